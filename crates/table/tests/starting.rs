@@ -12,6 +12,8 @@ use table::proto::{
 };
 
 type Disk = BTreeMap<(u16, Bytes), Bytes>;
+/// Sender, receiver and message.
+type Letter = (NodeId, NodeId, Message);
 
 #[derive(Default)]
 struct Node {
@@ -29,7 +31,7 @@ struct Node {
 struct Nodes {
     now: Duration,
     nodes: BTreeMap<NodeId, Node>,
-    mail: VecDeque<(NodeId, NodeId, Message)>,
+    mail: VecDeque<Letter>,
     answer: Option<Result<Answer, Failure>>,
     notices: Vec<Notice>,
 }
@@ -112,6 +114,16 @@ impl Nodes {
             self.input(&to, Input::Message { from, message });
         }
         true
+    }
+
+    /// Goes on until such a message is sent, and takes it out of the mail.
+    fn intercept(&mut self, is_meant: impl Fn(&Letter) -> bool) -> Letter {
+        loop {
+            if let Some(letter) = self.mail.iter().position(&is_meant).and_then(|at| self.mail.remove(at)) {
+                return letter;
+            }
+            assert!(self.deliver() || self.store(), "no such message is sent");
+        }
     }
 
     fn store(&mut self) -> bool {
@@ -197,6 +209,65 @@ fn an_event_that_only_a_former_holder_has_is_not_used_again() {
         assert_eq!(nodes.values(node, "first"), ["stored"], "at {node}");
     }
     assert_eq!(nodes.notices, []);
+}
+
+#[test]
+fn a_piece_for_a_copy_that_was_lost_since_is_not_taken() {
+    const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
+    let mut nodes = Nodes::start(&NAMES);
+    nodes.place(&NAMES, &NAMES);
+    nodes.run(5);
+    nodes.ask("ash", set("first", "kept")).expect("all are there");
+    nodes.reach("birch", false);
+    nodes.ask("ash", set("second", "kept")).expect("a majority is there");
+
+    // The piece for birch lacks the first key, which birch has. It waits at ash while birch loses its disk.
+    nodes.reach("birch", true);
+    let late = nodes.intercept(|(_, to, message)| *to == id("birch") && matches!(message, Message::Piece { .. }));
+    nodes.crash("birch");
+    nodes.node("birch").disk.clear();
+    nodes.run(1);
+    nodes.boot("birch");
+    nodes.place(&["birch"], &NAMES);
+    nodes.reach("birch", true);
+    nodes.mail.push_front(late);
+    nodes.run(20);
+    NAMES.iter().for_each(|node| assert_eq!(nodes.values(node, "first"), ["kept"], "at {node}"));
+}
+
+#[test]
+fn a_start_is_not_confirmed_by_an_answer_to_the_start_before() {
+    const NAMES: [&str; 2] = ["ash", "birch"];
+    let mut nodes = Nodes::start(&NAMES);
+    nodes.place(&NAMES, &NAMES);
+    nodes.run(5);
+    nodes.ask("ash", set("first", "kept")).expect("all are there");
+    let start_again = |nodes: &mut Nodes| {
+        nodes.run(1);
+        nodes.boot("ash");
+        nodes.place(&["ash"], &NAMES);
+        nodes.reach("ash", true);
+    };
+
+    // A start asks more than once, so one answer may still wait at birch when ash has begun to write.
+    nodes.crash("ash");
+    start_again(&mut nodes);
+    let late = nodes.intercept(|(_, to, message)| *to == id("ash") && matches!(message, Message::Seen { .. }));
+    nodes.run(5);
+    nodes.input(&id("ash"), Input::Request(set("lost", "by a crash"), ()));
+    assert!(nodes.deliver(), "birch is told before it is stored");
+    nodes.crash("ash");
+    nodes.run(1);
+    let what = Select::Key(key("lost"));
+    nodes.ask("birch", Request::Remove { what, replaces: None, copies: Copies::One }).expect("birch has it");
+
+    start_again(&mut nodes);
+    nodes.mail.push_front(late);
+    nodes.deliver();
+    if nodes.ask("ash", set("second", "kept")) == Err(Failure::Starting) {
+        nodes.ask("ash", set("second", "kept")).expect("it has started");
+    }
+    NAMES.iter().for_each(|node| assert_eq!(nodes.values(node, "second"), ["kept"], "at {node}"));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use netkernel::NodeId;
 
 use super::container::Container;
+use super::messages::Life;
 use super::placement::{FORMER_KEPT, Former, Holders};
 use super::ports::Copies;
 use super::siblings::CopyId;
@@ -15,6 +16,7 @@ use crate::key::Key;
 #[derive(Debug)]
 pub(super) struct Copy {
     pub(super) container: Container,
+    pub(super) life: Life,
     /// Whether the disk has it. What it has of an earlier copy is dropped with the first batch of a new one.
     pub(super) is_stored: bool,
     /// When this node began to have it, in this run.
@@ -63,11 +65,12 @@ pub(super) struct Pull {
 }
 
 impl Copy {
-    pub(super) fn new(container: Container, is_stored: bool, since: Duration) -> Self {
+    pub(super) fn new(container: Container, life: Life, is_stored: bool, since: Duration) -> Self {
         Self {
             is_intact: is_stored && !container.is_behind(),
             newcomers: BTreeMap::new(),
             container,
+            life,
             is_stored,
             since,
             is_restarted: false,

@@ -7,7 +7,7 @@ use netkernel::NodeId;
 
 use super::copy::{Copy, Pull, RESTARTED_WITHIN};
 use super::machine::Machine;
-use super::messages::{Known, Message, Piece, Summary};
+use super::messages::{Known, Life, Message, Piece, Summary};
 use super::pages::arrived;
 use super::placement::Holding;
 use super::ports::{Action, Notice};
@@ -16,6 +16,16 @@ use super::rules::Rule;
 use super::siblings::Siblings;
 use super::storing::Step;
 use crate::key::Key;
+
+/// A [`Message::Pull`], and who sent it.
+#[derive(Debug)]
+pub(super) struct Pulled {
+    pub(super) from: NodeId,
+    pub(super) partition: u16,
+    pub(super) life: Life,
+    pub(super) seen: Dots,
+    pub(super) after: Option<Key>,
+}
 
 impl<R> Machine<R> {
     /// Sends what there is to be compared to one other holder, or to all.
@@ -33,12 +43,13 @@ impl<R> Machine<R> {
             let mut others = holders.nodes.iter().filter(is_meant).peekable();
             let hash = if others.peek().is_some() { copy.container.hash() } else { 0 };
             for node in others {
+                let is_starting = copy.unconfirmed.contains(node) || !copy.is_intact || !self.is_clock_checked;
                 summaries.entry(node.clone()).or_default().push(Summary {
                     partition: *partition,
                     holding: holders.holding,
                     id: copy.container.id(),
                     hash,
-                    is_starting: copy.unconfirmed.contains(node) || !copy.is_intact || !self.is_clock_checked,
+                    starting: is_starting.then_some(copy.life),
                     is_behind: copy.container.is_behind(),
                     lasting: if self.is_clock_checked { None } else { copy.container.lasting(self.now_ms()) },
                 });
@@ -60,18 +71,18 @@ impl<R> Machine<R> {
     pub(super) fn compared(&mut self, from: &NodeId, summaries: Vec<Summary>) {
         let (mut seen, mut taken) = (Vec::new(), Vec::new());
         let now_ms = self.now_ms();
-        for Summary { partition, holding, id, hash, is_starting, is_behind, lasting } in summaries {
+        for Summary { partition, holding, id, hash, starting, is_behind, lasting } in summaries {
             if self.copies.get(&partition).is_some_and(|copy| copy.container.id() == id) {
                 // An operator has copied a table's file from one node to the other. Both would write the same events.
                 self.rename(partition);
             }
-            if is_starting {
+            if let Some(life) = starting {
                 let latest = self.latest(partition, id);
                 let mut copy = self.copies.get_mut(&partition);
                 let is_first = copy.as_mut().is_some_and(|copy| copy.is_first(from, id));
                 let copy = copy.filter(|_| self.is_clock_checked).zip(lasting);
                 let longer_ms = copy.and_then(|(copy, value)| copy.container.keeps_longer(&value, now_ms));
-                seen.push(Known { partition, id, latest, is_first, longer_ms });
+                seen.push(Known { partition, id, life, latest, is_first, longer_ms });
             }
             let Some(holders) = self.holders(partition).filter(|holders| holders.includes(&self.me)).cloned()
             else {
@@ -110,11 +121,14 @@ impl<R> Machine<R> {
 
     /// A node has said what it knows of copies that have just started, or have to catch up.
     pub(super) fn confirmed(&mut self, from: &NodeId, copies: &[Known]) {
-        self.is_answered = true;
-        for Known { partition, id, latest, is_first, longer_ms } in copies {
-            let Some(copy) = self.copies.get_mut(partition).filter(|copy| copy.container.id() == *id) else {
+        for Known { partition, id, life, latest, is_first, longer_ms } in copies {
+            let Some(copy) = self.copies.get_mut(partition).filter(|copy| copy.life == *life) else {
                 continue;
             };
+            self.is_answered = true;
+            if copy.container.id() != *id {
+                continue;
+            }
             let known = copy.container.seen().latest(id);
             if latest.is_some_and(|latest| latest > known.saturating_add(self.limits.ahead_events)) {
                 self.restored(*partition);
@@ -204,23 +218,23 @@ impl<R> Machine<R> {
     /// Asks for the next piece.
     fn ask(&mut self, partition: u16) {
         let Some(copy) = self.copies.get_mut(&partition) else { return };
-        let seen = Dots(copy.container.seen().clone());
+        let (life, seen) = (copy.life, Dots(copy.container.seen().clone()));
         let Some(pull) = &mut copy.pull else { return };
         pull.asked = Some(self.now);
         let (to, after) = (pull.from.clone(), pull.after.clone());
-        self.send(&to, Message::Pull { partition, seen, after });
+        self.send(&to, Message::Pull { partition, life, seen, after });
     }
 
     /// Another node reads a copy.
-    pub(super) fn pulled(&mut self, from: NodeId, partition: u16, seen: Dots, after: Option<Key>) {
-        let Some((from, partition, seen, after)) = self.delay((from, partition, seen, after)) else { return };
+    pub(super) fn pulled(&mut self, pull: Pulled) {
+        let Some(Pulled { from, partition, life, seen, after }) = self.delay(pull) else { return };
         let Some(holding) = self.holders(partition).map(|holders| holders.holding) else { return };
         let piece = self.copies.get(&partition).map(|copy| Piece {
             now_ms: self.now_ms(),
             former: copy.former.at(self.now).cloned().collect(),
             ..copy.container.piece(&seen.0, after.as_ref(), self.limits.piece_bytes)
         });
-        self.send(&from, Message::Piece { partition, holding, after, piece });
+        self.send(&from, Message::Piece { partition, life, holding, after, piece });
     }
 
     /// A piece of another copy has come.

@@ -10,7 +10,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::container::Container;
 use super::copy::Copy;
 use super::loading::{LoadError, Stored};
-use super::messages::Message;
+use super::exchange::Pulled;
+use super::messages::{Life, Message};
 use super::placement::{Holders, Holding, Placement};
 use super::ports::{Action, Input, Notice};
 use super::requests::Running;
@@ -87,9 +88,10 @@ impl<R> Machine<R> {
     ) -> Result<Self, LoadError> {
         let (containers, damaged) = stored.finish(rules)?;
         let is_clock_checked = containers.values().all(|container| container.next_expiry_ms().is_none());
+        let life = Life(seed >> 16);
         let copies = containers
             .into_iter()
-            .map(|(partition, container)| (partition, Copy::new(container, true, Duration::ZERO)));
+            .map(|(partition, container)| (partition, Copy::new(container, life, true, Duration::ZERO)));
         Ok(Self {
             me,
             rules,
@@ -212,9 +214,13 @@ impl<R> Machine<R> {
             Message::Fenced { request, token } => self.shut_out(&from, request, token),
             Message::Compare { copies } => self.compared(&from, copies),
             Message::Seen { copies } => self.confirmed(&from, &copies),
-            Message::Pull { partition, seen, after } => self.pulled(from, partition, seen, after),
-            Message::Piece { partition, holding, after, piece } => {
-                self.take(from, partition, holding, after, piece);
+            Message::Pull { partition, life, seen, after } => {
+                self.pulled(Pulled { from, partition, life, seen, after });
+            }
+            Message::Piece { partition, life, holding, after, piece } => {
+                if self.copies.get(&partition).is_some_and(|copy| copy.life == life) {
+                    self.take(from, partition, holding, after, piece);
+                }
             }
             Message::Taken { copies } => self.taken(&from, &copies),
         }
@@ -298,7 +304,8 @@ impl<R> Machine<R> {
     /// Begins a copy that has nothing. `former` were holders until now.
     pub(super) fn begin(&mut self, partition: u16, holders: &Holders, former: Vec<NodeId>) {
         let container = Container::new(self.new_id(), false, self.rules);
-        let mut copy = Copy::new(container, false, self.now);
+        let life = Life(container.id().0);
+        let mut copy = Copy::new(container, life, false, self.now);
         copy.is_intact = !self.rules.keep(Rule::LostCopiesCount);
         if self.rules.keep(Rule::FormerHoldersCount) {
             copy.former.add(former, self.now);

@@ -9,7 +9,7 @@ use super::record::{Dots, Record};
 use super::siblings::{Clock, CopyId};
 use crate::key::Key;
 
-/// From one node's machine to another's. Any may be lost or come late, and none comes twice.
+/// From one node's machine to another's. Any may be lost or come late, also after its receiver has started again. None comes twice.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
     /// What do you have of these keys?
@@ -63,6 +63,8 @@ pub enum Message {
     Pull {
         /// Which.
         partition: u16,
+        /// Of the copy that asks.
+        life: Life,
         /// What this copy has seen.
         seen: Dots,
         /// The last key of the piece before.
@@ -72,6 +74,8 @@ pub enum Message {
     Piece {
         /// Of which partition.
         partition: u16,
+        /// Of the copy that has asked.
+        life: Life,
         /// The holders that this node knows of.
         holding: Holding,
         /// The key that it was asked for the rest after.
@@ -92,6 +96,13 @@ pub enum Message {
         token: u64,
     },
 }
+
+/// Names the time from when a copy is begun or loaded until it is dropped or its node stops.
+///
+/// Questions carry it, and answers repeat it. A message may wait at its sender while the receiver starts again. An answer to an
+/// earlier life would leave out what the copy had then, and has lost since.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Life(pub(super) u64);
 
 /// Some records of a copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,8 +126,8 @@ pub struct Summary {
     pub(super) id: CopyId,
     /// Equal in copies that agree.
     pub(super) hash: u64,
-    /// It wants to be told what is known of it.
-    pub(super) is_starting: bool,
+    /// Set if it wants to be told what is known of it.
+    pub(super) starting: Option<Life>,
     /// Whether it has not caught up with all holders.
     pub(super) is_behind: bool,
     /// The value that expires last, if the copy has just started.
@@ -138,6 +149,8 @@ pub(crate) struct Lasting {
 pub struct Known {
     pub(super) partition: u16,
     pub(super) id: CopyId,
+    /// Of the copy, when it asked.
+    pub(super) life: Life,
     /// The number of the latest event that it has seen of the copy; 0 if there is none. `None` if it cannot tell, because its
     /// own copy was lost.
     pub(super) latest: Option<u64>,

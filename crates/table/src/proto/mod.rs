@@ -25,7 +25,7 @@
 //!    that one and a silent node may have acknowledged a write together. A copy whose node took itself for the only holder does the
 //!    same when the node hears of others: it may have lost its disk.
 //! 6. A node that is no holder any more keeps its copy until all holders have taken it.
-//! 7. Holders answer only those that know of the same holders.
+//! 7. Holders answer only those that know of the same holders. A copy takes no answer to what it asked before its last start.
 //! 8. A copy whose checksum fails begins anew. After each start a copy catches up before it answers reads, and the other holders
 //!    say how far they have seen its writes. After a crash they may have some that it had not stored itself. It then takes another
 //!    name, because an event that is used twice would stand for two values. It does so, too, if a holder does not answer within two
@@ -57,7 +57,7 @@ mod storing;
 
 pub use loading::{LoadError, Stored};
 pub use machine::{Counts, Machine};
-pub use messages::{Known, Message, Page, Piece, Summary};
+pub use messages::{Known, Life, Message, Page, Piece, Summary};
 pub use pages::change;
 pub use placement::{Holding, Placement};
 pub use ports::{

@@ -5,11 +5,11 @@ use netkernel::NodeId;
 
 use super::container::{Changes, Draft};
 use super::copy::Copy;
+use super::exchange::Pulled;
 use super::machine::Machine;
 use super::messages::{Message, Page, Piece};
 use super::placement::{Holders, Holding};
 use super::ports::{Action, Batch, Failure};
-use super::record::Dots;
 use super::rules::Rule;
 use super::siblings::{Clock, CopyId, Siblings, Value};
 use crate::key::Key;
@@ -90,8 +90,7 @@ pub(super) struct Storing {
     pulls: Vec<Pulled>,
 }
 
-/// The parts of a [`Message::Pull`], and who sent it.
-type Pulled = (NodeId, u16, Dots, Option<Key>);
+
 
 impl<R> Machine<R> {
     /// Stores what has been collected, unless a batch is under way.
@@ -241,8 +240,8 @@ impl<R> Machine<R> {
         for (partition, follow) in storing.follows {
             self.follow(partition, follow, is_stored);
         }
-        for (from, partition, seen, after) in storing.pulls {
-            self.pulled(from, partition, seen, after);
+        for pull in storing.pulls {
+            self.pulled(pull);
         }
     }
 
@@ -288,7 +287,7 @@ impl<R> Machine<R> {
     /// Lets a node wait that wants to read a copy which is being stored. What is acknowledged with that batch must not be missing
     /// from what the node reads.
     pub(super) fn delay(&mut self, pull: Pulled) -> Option<Pulled> {
-        if !self.is_being_stored(pull.1) {
+        if !self.is_being_stored(pull.partition) {
             return Some(pull);
         }
         self.storing.as_mut()?.pulls.push(pull);

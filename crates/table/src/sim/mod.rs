@@ -13,6 +13,7 @@
 mod clients;
 mod holders;
 mod host;
+mod network;
 mod oracle;
 mod random;
 mod report;

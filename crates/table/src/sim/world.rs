@@ -7,12 +7,13 @@ use netkernel::NodeId;
 use super::clients::{Call, FIELDS, Memory, ROWS};
 use super::holders::Guarded;
 use super::host::{Disk, Host};
+use super::network::{Network, Sent};
 use super::oracle::{Oracle, Violation};
 use super::random::Random;
 use super::report::Report;
 use super::{Scenario, Story};
 use crate::key::Key;
-use crate::proto::{Input, Message, Placement};
+use crate::proto::{Input, Placement};
 
 /// A node, by its number.
 pub(super) type Ix = usize;
@@ -28,12 +29,10 @@ pub(super) enum Happening {
         node: Ix,
         version: usize,
     },
+    /// A message arrives, if the session that it was sent by is there still.
     Arrival {
-        from: Ix,
-        to: Ix,
-        run: u64,
+        sent: Sent,
         link: u64,
-        message: Message,
     },
     /// A node notices that it has a session with another, or none.
     Link {
@@ -80,8 +79,7 @@ pub(super) struct World {
     pub(super) alone: BTreeSet<Ix>,
     /// The node that never comes back.
     pub(super) dead: Option<Ix>,
-    /// The number of the session between two nodes, the lower first, and whether there is one.
-    links: BTreeMap<(Ix, Ix), (u64, bool)>,
+    pub(super) network: Network,
     /// The holders of each row, since the beginning.
     pub(super) rings: Vec<[Vec<Ix>; 2]>,
     placements: Vec<Placement>,
@@ -95,7 +93,7 @@ pub(super) struct World {
     pub(super) guarded: Guarded,
     pub(super) oracle: Oracle,
     pub(super) report: Report,
-    is_quiet: bool,
+    pub(super) is_quiet: bool,
     is_settled: bool,
 }
 
@@ -117,7 +115,7 @@ impl World {
             misled: BTreeSet::new(),
             alone: BTreeSet::new(),
             dead: None,
-            links: BTreeMap::new(),
+            network: Network::default(),
             rings: vec![FIRST_RING.map(Vec::from)],
             placements: vec![place(&keys, &FIRST_RING.map(Vec::from))],
             eras: vec![[0, 0]],
@@ -179,17 +177,8 @@ impl World {
                     self.input(node, Input::Place(self.placement(version)));
                 }
             }
-            Happening::Arrival { from, to, run, link, message } => {
-                if self.is_running(to, run) && self.link(from, to) == (link, true) {
-                    self.input(to, Input::Message { from: id(from), message });
-                }
-            }
-            Happening::Link { node, peer, link, is_up } => {
-                if self.link(node, peer) == (link, is_up) {
-                    let peer = id(peer);
-                    self.input(node, if is_up { Input::Reachable(peer) } else { Input::Unreachable(peer) });
-                }
-            }
+            Happening::Arrival { sent, link } => self.arrive(sent, link),
+            Happening::Link { node, peer, link, is_up } => self.notice(node, peer, link, is_up),
             Happening::Stored { node, run } if self.is_running(node, run) => self.stored(node),
             Happening::Tick { node, run } if self.is_running(node, run) => self.ticked(node),
             Happening::Stored { .. } | Happening::Tick { .. } => {}
@@ -227,41 +216,8 @@ impl World {
         self.eras[self.known[node]][row]
     }
 
-    fn is_running(&self, node: Ix, run: u64) -> bool {
+    pub(super) fn is_running(&self, node: Ix, run: u64) -> bool {
         self.hosts[node].as_ref().is_some_and(|host| host.run == run)
-    }
-
-    fn link(&self, one: Ix, other: Ix) -> (u64, bool) {
-        self.links.get(&(one.min(other), one.max(other))).copied().unwrap_or((0, true))
-    }
-
-    pub(super) fn send(&mut self, from: Ix, to: Ix, message: Message) {
-        self.report.messages += 1;
-        let (link, is_up) = self.link(from, to);
-        let Some(run) = self.hosts[to].as_ref().map(|host| host.run).filter(|_| is_up) else { return };
-        if !self.is_quiet && self.random.one_in(200) {
-            return;
-        }
-        // Messages overtake each other: a machine is not to depend on their order.
-        let delay_us =
-            40 + self.random.below(300) + if self.random.one_in(30) { self.random.below(300_000) } else { 0 };
-        self.after(delay_us, Happening::Arrival { from, to, run, link, message });
-    }
-
-    /// Gives two nodes a new session, or none. What was under way is lost, and each notices in its own time.
-    fn relink(&mut self, one: Ix, other: Ix, is_up: bool) {
-        let link = self.number();
-        self.links.insert((one.min(other), one.max(other)), (link, is_up));
-        for (node, peer) in [(one, other), (other, one)] {
-            let notices_us = self.random.below(if is_up { 2_000 } else { 300_000 });
-            self.after(notices_us, Happening::Link { node, peer, link, is_up });
-        }
-    }
-
-    fn connect(&mut self, one: Ix, other: Ix) {
-        if self.hosts[one].is_some() && self.hosts[other].is_some() {
-            self.relink(one, other, true);
-        }
     }
 
     /// Something bad happens, or the holders change.
