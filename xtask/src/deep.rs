@@ -14,12 +14,14 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 
-use crate::sim::{simulator, tables};
+use crate::sim::{keyed, simulator, tables};
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Kind {
     /// The gossip simulator, seed after seed
     Sim,
+    /// The simulator of keyed servers, seed after seed
+    Keyed,
     /// The simulator of tables, seed after seed
     Tables,
     /// Days of fifty nodes at 5 % loss under a removal policy, which must remove nobody
@@ -44,7 +46,7 @@ pub(crate) struct Arguments {
     /// Of miri's packages, or of the fuzz targets, those whose name has this in it
     #[arg(long, default_value = "")]
     only: String,
-    /// Of `sim` and `tables`: so many seeds and no more; fewer within the time are a failure
+    /// Of `sim`, `keyed` and `tables`: so many seeds and no more; fewer within the time are a failure
     #[arg(long)]
     seeds: Option<NonZeroU64>,
 }
@@ -60,6 +62,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let seeds = arguments.seeds.map(NonZeroU64::get);
     let verdict = match arguments.kind {
         Kind::Sim => sim::run(root, simulator, limit, seed, seeds)?,
+        Kind::Keyed => sim::run(root, keyed, limit, seed, seeds)?,
         Kind::Tables => sim::run(root, tables, limit, seed, seeds)?,
         Kind::Liveness => liveness::run(root, limit, seed)?,
         Kind::Fuzz => fuzz::run(root, limit, seed, only)?,

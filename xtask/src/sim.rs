@@ -25,9 +25,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         Some((first, rest)) if first == "--figures" => {
             cargo::run(example(root, "run", "figures").arg("--").args(rest))
         }
-        Some((first, rest)) if first == "--keyed" => {
-            cargo::run(of_package(root, "run", "clusterluck-keyed", "keyed-sim").arg("--").args(rest))
-        }
+        Some((first, rest)) if first == "--keyed" => cargo::run(keyed(root, "run").arg("--").args(rest)),
         Some((first, rest)) if first == "--table" => cargo::run(tables(root, "run").arg("--").args(rest)),
         Some((first, rest)) if first == "--locks" => {
             cargo::run(of_package(root, "run", "clusterluck-lock", "lock-sim").arg("--").args(rest))
@@ -39,6 +37,11 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
 /// Cargo about to build or run the simulator.
 pub(crate) fn simulator(root: &Path, verb: &str) -> Command {
     example(root, verb, "sim")
+}
+
+/// Cargo about to build or run the simulator of keyed servers.
+pub(crate) fn keyed(root: &Path, verb: &str) -> Command {
+    of_package(root, verb, "clusterluck-keyed", "keyed-sim")
 }
 
 /// Cargo about to build or run the simulator of tables.
