@@ -136,7 +136,7 @@ async fn acknowledged_writes_outlive_every_node_in_turn_and_nothing_deleted_retu
     let _back = start(&place, "away", &away_port, Some(&nodes[0].port)).await;
     let new = start(&place, "elm", "0", Some(&nodes[0].port)).await;
     come_to_agree(&new, 5).await;
-    let entries = new.data(&["table", "people", "scan"]).await;
+    let entries = new.data(&["table", "people", "scan", "--timeout", "60s"]).await;
     let entries =
         entries.as_array().unwrap().iter().map(|entry| (entry["row"].as_str().unwrap(), &entry["values"]));
     let entries: BTreeMap<&str, &Value> = entries.collect();

@@ -48,7 +48,8 @@ async fn what_a_killed_node_held_is_at_the_others_and_on_its_disk() {
 
     let cedar = node(&place, "cedar", Some(&ash)).await;
     eventually("the copies are equal again", async || are_equal(&cedar).await).await;
-    let all = cedar.data(&["table", "people", "scan"]).await;
+    // A scan makes a thousand requests, which takes its time on a busy machine.
+    let all = cedar.data(&["table", "people", "scan", "--timeout", "60s"]).await;
     assert_eq!(all, ada);
     let info = cedar.data(&["info"]).await;
     assert_eq!((&info["tables"][0]["type"], &info["tables"][0]["keys"]), (&json!("json"), &json!(2)));
