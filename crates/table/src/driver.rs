@@ -8,19 +8,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use genserver::Locate;
-use netkernel::{NodeId, PeerEvent, PeerEvents, Refusal, Responder, Role, SendError};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
-use tokio::task::{JoinHandle, JoinSet};
+use netkernel::{NodeId, PeerEvent, PeerEvents, Refusal, Role};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::WallClock;
 use crate::loading::{Seed, load};
+use crate::outbox::{Caller, Outbox};
 use crate::proto::{Action, Batch, Input, Machine, NotStored, Notice, Placement, Request};
 use crate::raw::{Holders, Outcome, Raw};
 use crate::store::{Store, StoreError};
 use crate::watchers::Watchers;
-use crate::wire::{Call, Cast, encode};
+use crate::wire::{Call, Cast};
 
 /// Something for the driver.
 pub(crate) enum Event {
@@ -29,23 +30,13 @@ pub(crate) enum Event {
     /// Another node's machine has sent a message.
     Cast { from: NodeId, body: Bytes, _room: OwnedSemaphorePermit },
     /// Another node asks, or this one as another would.
-    Call { body: Bytes, responder: Responder, _room: Option<OwnedSemaphorePermit> },
+    Call { caller: Caller, body: Bytes, _room: Option<OwnedSemaphorePermit> },
 }
 
 /// What answers a request.
 pub(crate) enum Reply {
     Here(oneshot::Sender<Outcome>),
-    There(Responder),
-}
-
-impl Reply {
-    fn send(self, outcome: Outcome) {
-        match self {
-            // Without a receiver nobody waits any more.
-            Self::Here(reply) => drop(reply.send(outcome)),
-            Self::There(responder) => responder.reply(encode(&outcome)),
-        }
-    }
+    There(Caller),
 }
 
 /// A request that the machine is answering.
@@ -71,10 +62,7 @@ pub(crate) struct Driver {
     next_tick: Instant,
     /// The disk has refused the last batch.
     is_refused: bool,
-    /// Messages that wait for room in the queue to their node.
-    late: JoinSet<()>,
-    /// How many kibibytes more may wait so.
-    late_room: Arc<Semaphore>,
+    outbox: Outbox,
 }
 
 /// A batch on its way to the disk.
@@ -87,6 +75,7 @@ impl Driver {
     pub(crate) fn new(raw: Arc<Raw>, machine: Machine<Pending>, store: Option<Arc<dyn Store>>) -> Self {
         let (storing, watchers, pending) = (None, Watchers::default(), Arc::default());
         let clock = WallClock::start();
+        let outbox = Outbox::new(Arc::clone(&raw));
         Self {
             raw,
             machine,
@@ -97,8 +86,7 @@ impl Driver {
             watchers,
             next_tick: Instant::now(),
             is_refused: false,
-            late: JoinSet::new(),
-            late_room: Arc::new(Semaphore::new(LATE_KIB)),
+            outbox,
         }
     }
 
@@ -147,27 +135,35 @@ impl Driver {
         self.raw.handled.fetch_add(1, Ordering::Relaxed);
         match event {
             Event::Request(request, reply) => self.request(request, reply),
-            Event::Cast { from, body, .. } => match postcard::from_bytes(&body) {
+            Event::Cast { from, body, .. } => match self.raw.parts.read(&from, &body) {
                 Ok(Cast(message)) => self.input(Input::Message { from, message }),
                 Err(error) => {
                     tracing::warn!(table = self.raw.name, node = %from, %error, "a message about a table cannot be read");
                 }
             },
-            Event::Call { body, responder, .. } => match postcard::from_bytes(&body) {
-                Ok(Call::Request(request)) => self.request(request, Reply::There(responder)),
-                Ok(Call::Fingerprints) => {
-                    let fingerprints: Vec<(u16, u64)> = self.machine.fingerprints().collect();
-                    responder.reply(encode(&fingerprints));
-                }
-                Ok(Call::Watch(watch)) => {
-                    self.watchers.poll(watch, responder, Instant::now());
-                    self.next_tick = self.next_tick.min(Instant::now() + TICK_MAX);
-                }
-                Err(error) => {
-                    tracing::warn!(table = self.raw.name, %error, "a request to a table cannot be read");
-                    responder.refuse(Refusal::NoProc);
-                }
+            Event::Call { caller, body, .. } => self.answer(caller, &body),
+        }
+    }
+
+    fn answer(&mut self, caller: Caller, body: &[u8]) {
+        match self.raw.parts.read(&caller.node, body) {
+            Ok(Call::Request(request)) => self.request(request, Reply::There(caller)),
+            Ok(Call::Fingerprints) => {
+                let fingerprints: Vec<(u16, u64)> = self.machine.fingerprints().collect();
+                self.outbox.reply(caller, &fingerprints);
+            }
+            Ok(Call::Watch(watch)) => {
+                self.watchers.poll(watch, caller, Instant::now(), &mut self.outbox);
+                self.next_tick = self.next_tick.min(Instant::now() + TICK_MAX);
+            }
+            Ok(Call::Part(part)) => match self.raw.parts.receive(&caller.node, &part, Instant::now()) {
+                Ok(()) => caller.responder.reply(Bytes::new()),
+                Err(refusal) => caller.responder.refuse(refusal),
             },
+            Err(error) => {
+                tracing::warn!(table = self.raw.name, %error, "a request to a table cannot be read");
+                caller.responder.refuse(Refusal::NoProc);
+            }
         }
     }
 
@@ -180,8 +176,9 @@ impl Driver {
         self.next_tick = Instant::now() + IDLE;
         self.input(Input::Tick);
         self.publish();
+        self.raw.parts.expire(Instant::now());
         self.next_tick = self.clock.instant(self.machine.deadline());
-        if self.watchers.expire(Instant::now()) {
+        if self.watchers.expire(Instant::now(), &mut self.outbox) {
             self.next_tick = self.next_tick.min(Instant::now() + TICK_MAX);
         }
     }
@@ -196,8 +193,8 @@ impl Driver {
         while let Some(input) = next.take() {
             for action in self.machine.handle(self.clock.now(), input) {
                 match action {
-                    Action::Send { to, message } => self.send(&to, &Cast(message)),
-                    Action::Reply(pending, outcome) => pending.reply.send(outcome),
+                    Action::Send { to, message } => self.outbox.cast(to, message),
+                    Action::Reply(pending, outcome) => self.reply(pending.reply, outcome),
                     Action::Commit(batch) => next = self.commit(batch),
                     Action::Notice(notice) => self.report(&notice),
                 }
@@ -207,35 +204,18 @@ impl Driver {
         self.next_tick = self.next_tick.min(wanted);
     }
 
-    /// A message that cannot be sent is lost, as others are: the machines compare their copies when there is a session again.
-    fn send(&mut self, to: &NodeId, message: &Cast) {
-        while self.late.try_join_next().is_some() {}
-        let Some(net) = self.raw.system.net() else { return };
-        match net.try_cast(to, &self.raw.server, encode(message)) {
-            Ok(()) => {}
-            Err(SendError::TooLarge { bytes, max, .. }) => {
-                tracing::error!(table = self.raw.name, node = %to, bytes, max, "a message about a table is too large");
-            }
-            // One batch of large values fills the queue. The machine does not send again: a write would end as unsure.
-            Err(SendError::Busy { body, .. }) => {
-                let kib = u32::try_from(body.len() / 1_024 + 1).unwrap_or(u32::MAX);
-                let Ok(room) = Arc::clone(&self.late_room).try_acquire_many_owned(kib) else {
-                    return tracing::debug!(table = self.raw.name, node = %to, "too many messages wait: one is lost");
-                };
-                let (net, to, server) = (Arc::clone(net), to.clone(), self.raw.server.clone());
-                self.late.spawn(async move {
-                    let _lost = net.cast(&to, &server, body, LATE_MAX).await;
-                    drop(room);
-                });
-            }
-            Err(error) => tracing::debug!(table = self.raw.name, %error, "a message about a table is lost"),
+    fn reply(&mut self, reply: Reply, outcome: Outcome) {
+        match reply {
+            // Without a receiver nobody waits any more.
+            Reply::Here(reply) => drop(reply.send(outcome)),
+            Reply::There(caller) => self.outbox.reply(caller, &outcome),
         }
     }
 
     fn commit(&mut self, batch: Batch) -> Option<Input<Pending>> {
         let batch = Arc::new(batch);
         let Some(store) = self.store.clone() else {
-            self.watchers.tell(&batch, self.machine.time());
+            self.watchers.tell(&batch, self.machine.time(), &mut self.outbox);
             return Some(Input::Committed(Ok(())));
         };
         let stored = Arc::clone(&batch);
@@ -255,7 +235,7 @@ impl Driver {
                 if std::mem::take(&mut self.is_refused) {
                     tracing::info!(table, "the disk takes changes again");
                 }
-                self.watchers.tell(&batch, self.machine.time());
+                self.watchers.tell(&batch, self.machine.time(), &mut self.outbox);
                 self.input(Input::Committed(Ok(())));
             }
             Err(error @ (StoreError::Unsure { .. } | StoreError::Panicked)) => {
@@ -415,10 +395,6 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
 /// So often the counts are made known while anything changes.
 const TICK_MAX: Duration = Duration::from_secs(1);
 const IDLE: Duration = Duration::from_secs(3_600);
-/// No request waits longer for an answer.
-const LATE_MAX: Duration = Duration::from_secs(4);
-/// 64 MiB: twice what the requests of one node send at once to two other holders.
-const LATE_KIB: usize = 64 << 10;
 
 #[cfg(test)]
 mod tests {

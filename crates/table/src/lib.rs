@@ -39,7 +39,7 @@
 //! | | |
 //! |---|---|
 //! | a key | a row of 1 to 1,024 bytes, and a field of the same length or none |
-//! | a value | 1 MiB, together with those beside it that no writer has replaced. Each of three holders may add as much in a partition, and all of it goes in one message of 4 MiB |
+//! | a value | 4 MiB as it is encoded, together with those beside it that no writer has replaced. In a partition each side may add as much |
 //! | a table | lies in memory on each holder, and on its disk |
 //!
 //! # Module map
@@ -49,7 +49,7 @@
 //! - [`Json`]: any table's values, for operators.
 //! - [`Store`]: where a table lies on a disk, as [`DiskStore`].
 //! - [`proto`]: the pure core, which decides what each copy has and says. `driver` runs it, `tables` takes in what other nodes
-//!   send, `raw` asks the holders of a key.
+//!   send, `raw` asks the holders of a key. `outbox` sends what the driver says, in `parts` where it is large.
 #![cfg_attr(feature = "sim", doc = "- [`sim`]: the simulator of the core, and its oracle.")]
 #![cfg_attr(
     not(feature = "sim"),
@@ -66,6 +66,8 @@ mod key;
 mod loading;
 mod open;
 mod operation;
+mod outbox;
+mod parts;
 pub mod proto;
 mod raw;
 mod read;

@@ -5,7 +5,6 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use bytes::Bytes;
 use genserver::{Executed, Locate, System};
 use netkernel::{CallError, NodeId, Refusal, ServerName};
 use serde::de::DeserializeOwned;
@@ -15,9 +14,11 @@ use tokio::time::Instant;
 use crate::driver::{Event, Reply};
 use crate::error::TableError;
 use crate::key::PARTITIONS;
+use crate::outbox::Caller;
+use crate::parts::Parts;
 use crate::proto::{Answer, Counts, Failure, Request, VALUE_BYTES_MAX};
 use crate::settings::Settings;
-use crate::wire::{Call, encode};
+use crate::wire::{Call, enclose};
 
 /// What the driver, the network and callers share.
 pub(crate) struct Raw {
@@ -26,6 +27,7 @@ pub(crate) struct Raw {
     pub(crate) settings: Settings,
     /// Where other nodes take messages about it.
     pub(crate) server: ServerName,
+    pub(crate) parts: Parts,
     pub(crate) events: mpsc::Sender<Event>,
     /// What is here, some time in the last second.
     pub(crate) counts: watch::Sender<Counts>,
@@ -77,7 +79,21 @@ impl Raw {
         let (counts, holders) = (watch::Sender::default(), watch::Sender::default());
         let (sessions, room) = (RwLock::default(), Semaphore::new(ROOM));
         let (opened, handled) = (Instant::now(), AtomicU64::default());
-        Self { system, name, settings, server, events, counts, holders, sessions, room, opened, handled }
+        let parts = Parts::new(server.clone());
+        Self {
+            system,
+            name,
+            settings,
+            server,
+            parts,
+            events,
+            counts,
+            holders,
+            sessions,
+            room,
+            opened,
+            handled,
+        }
     }
 
     /// There is a session with a node, or none any more.
@@ -104,6 +120,11 @@ impl Raw {
 
     /// Has a request carried out by a holder. Another one is asked where the first has certainly changed nothing.
     pub(crate) async fn request(&self, request: Request, within: Duration) -> Result<Answer, TableError> {
+        let bytes = request.bytes();
+        if bytes > VALUE_BYTES_MAX {
+            let (node, failure) = (self.system.node().clone(), Failure::TooLarge { bytes });
+            return Err(TableError::Failed { node, failure });
+        }
         let deadline = Instant::now() + within.min(WITHIN_MAX);
         // It does no harm to claim a key twice with one token.
         let is_read = matches!(request, Request::Read { .. } | Request::Claim { .. });
@@ -113,7 +134,7 @@ impl Raw {
             for (at, (node, is_near)) in nodes.iter().enumerate() {
                 // What is left is for the holders: a write that is given up half-way may have been done.
                 let waits = deadline.saturating_duration_since(Instant::now()) / 2;
-                let room = tokio::time::timeout(waits, self.room(&request)).await;
+                let room = tokio::time::timeout(waits, self.room(bytes)).await;
                 let _room = room.map_err(|_| TableError::Busy)?;
                 let left = deadline.saturating_duration_since(Instant::now());
                 // A holder that does not answer is not to use up the time in which others may. But a write that may be under way
@@ -145,13 +166,7 @@ impl Raw {
     }
 
     /// Waits until the holders have answered enough of this node's other requests. More at once would only time out together.
-    async fn room(&self, request: &Request) -> SemaphorePermit<'_> {
-        let bytes = match request {
-            Request::Set { value, .. } | Request::Put { value: Some(value), .. } => value.len(),
-            _ => 0,
-        };
-        // The holder refuses a larger one.
-        let bytes = bytes.min(VALUE_BYTES_MAX);
+    async fn room(&self, bytes: usize) -> SemaphorePermit<'_> {
         let room = 1 + u32::try_from(bytes / ROOM_BYTES).unwrap_or(u32::MAX);
         self.room.acquire_many(room).await.expect("it is never closed")
     }
@@ -179,20 +194,25 @@ impl Raw {
         call: &Call,
         within: Duration,
     ) -> Result<A, TableError> {
-        let body = encode(call);
-        let under_way = match self.system.net().filter(|_| node != self.system.node()) {
-            Some(net) => net.call(node, &self.server, body, within),
-            None => netkernel::Call::local(within, |responder| {
-                // Where it has no room, the caller is told that there is no reply.
-                let _sent = self.events.try_send(Event::Call { body, responder, _room: None });
-            }),
-        };
-        let reply: Bytes = under_way.await.map_err(|error| match error {
+        let failed = |error| match error {
             CallError::Refused(Refusal::NoProc) => TableError::NotOpen { node: node.clone() },
             error => TableError::Call { node: node.clone(), error },
-        })?;
-        let unknown = |_| TableError::Call { node: node.clone(), error: Refusal::NoReply.into() };
-        postcard::from_bytes(&reply).map_err(unknown)
+        };
+        let body = enclose(call);
+        let under_way = match self.system.net().filter(|_| node != self.system.node()) {
+            Some(net) => {
+                let deadline = Instant::now() + within;
+                let body = self.parts.send_ahead(&**net, node, body, deadline).await.map_err(failed)?;
+                net.call(node, &self.server, body, deadline.saturating_duration_since(Instant::now()))
+            }
+            None => netkernel::Call::local(within, |responder| {
+                let caller = Caller { node: node.clone(), responder };
+                // Where it has no room, the caller is told that there is no reply.
+                let _sent = self.events.try_send(Event::Call { caller, body, _room: None });
+            }),
+        };
+        let reply = under_way.await.map_err(failed)?;
+        self.parts.read(node, &reply).map_err(|_| failed(Refusal::NoReply.into()))
     }
 }
 

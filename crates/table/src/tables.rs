@@ -19,6 +19,7 @@ use crate::driver::{Driver, Event, Placing};
 use crate::error::OpenError;
 use crate::loading::{Seed, begin, load};
 use crate::open::Open;
+use crate::outbox::Caller;
 use crate::proto::{Counts, Machine, Stored};
 use crate::raw::Raw;
 use crate::settings::Settings;
@@ -299,13 +300,14 @@ impl Dispatch for Tables {
         }
         let Some(events) = shared.events(server) else { return responder.refuse(Refusal::NoProc) };
         let Some(room) = shared.room(&body) else { return responder.refuse(Refusal::Overloaded) };
-        let refused = match events.try_send(Event::Call { body, responder, _room: Some(room) }) {
+        let caller = Caller { node: from.node.id.clone(), responder };
+        let refused = match events.try_send(Event::Call { caller, body, _room: Some(room) }) {
             Ok(()) => return,
             Err(mpsc::error::TrySendError::Full(event)) => (event, Refusal::Overloaded),
             Err(mpsc::error::TrySendError::Closed(event)) => (event, Refusal::Draining),
         };
-        if let (Event::Call { responder, .. }, refusal) = refused {
-            responder.refuse(refusal);
+        if let (Event::Call { caller, .. }, refusal) = refused {
+            caller.responder.refuse(refusal);
         }
     }
 }

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::Responder;
 use tokio::time::Instant;
 
+use crate::outbox::{Caller, Outbox};
 use crate::proto::{Batch, Entry, change};
-use crate::wire::{Changes, Watch, encode};
+use crate::wire::{Changes, Watch};
 
 /// The watchers of the partitions that this node tells of.
 #[derive(Default)]
@@ -20,17 +20,17 @@ struct Watcher {
     unread: VecDeque<Entry>,
     unread_bytes: usize,
     missed: bool,
-    waiting: Option<Responder>,
+    waiting: Option<Caller>,
     /// When it asked last.
     asked: Instant,
 }
 
 impl Watchers {
     /// A watcher asks for what is new.
-    pub(crate) fn poll(&mut self, watch: Watch, responder: Responder, now: Instant) {
+    pub(crate) fn poll(&mut self, watch: Watch, caller: Caller, now: Instant, outbox: &mut Outbox) {
         let is_new = !self.0.contains_key(&watch.id);
         if is_new && self.0.len() >= WATCHERS_MAX {
-            return responder.refuse(netkernel::Refusal::Overloaded);
+            return caller.responder.refuse(netkernel::Refusal::Overloaded);
         }
         let watcher = self.0.entry(watch.id).or_insert_with(|| Watcher {
             prefix: watch.prefix,
@@ -42,12 +42,12 @@ impl Watchers {
             asked: now,
         });
         watcher.asked = now;
-        watcher.waiting = Some(responder);
-        watcher.answer(is_new);
+        watcher.waiting = Some(caller);
+        watcher.answer(is_new, outbox);
     }
 
     /// These changes are stored.
-    pub(crate) fn tell(&mut self, batch: &Batch, now: Duration) {
+    pub(crate) fn tell(&mut self, batch: &Batch, now: Duration, outbox: &mut Outbox) {
         if self.0.is_empty() {
             return;
         }
@@ -63,15 +63,15 @@ impl Watchers {
             }
         }
         for watcher in self.0.values_mut() {
-            watcher.answer(false);
+            watcher.answer(false, outbox);
         }
     }
 
     /// Answers those that have waited for long, and forgets those that ask no more. Whether there are any left.
-    pub(crate) fn expire(&mut self, now: Instant) -> bool {
+    pub(crate) fn expire(&mut self, now: Instant, outbox: &mut Outbox) -> bool {
         self.0.retain(|_, watcher| watcher.waiting.is_some() || now - watcher.asked < FORGOTTEN_AFTER);
         for watcher in self.0.values_mut().filter(|watcher| now - watcher.asked >= ANSWERED_AFTER) {
-            watcher.answer(true);
+            watcher.answer(true, outbox);
         }
         !self.0.is_empty()
     }
@@ -89,11 +89,11 @@ impl Watcher {
     }
 
     /// Answers if there is anything new, or in any case.
-    fn answer(&mut self, in_any_case: bool) {
+    fn answer(&mut self, in_any_case: bool, outbox: &mut Outbox) {
         if self.unread.is_empty() && !self.missed && !in_any_case {
             return;
         }
-        let Some(responder) = self.waiting.take() else { return };
+        let Some(caller) = self.waiting.take() else { return };
         let (mut entries, mut bytes) = (Vec::new(), 0);
         while bytes < ANSWER_BYTES
             && let Some(entry) = self.unread.pop_front()
@@ -102,7 +102,7 @@ impl Watcher {
             entries.push(entry);
         }
         self.unread_bytes -= bytes;
-        responder.reply(encode(&Changes { entries, missed: std::mem::take(&mut self.missed) }));
+        outbox.reply(caller, &Changes { entries, missed: std::mem::take(&mut self.missed) });
     }
 }
 
@@ -115,8 +115,9 @@ fn size(entry: &Entry) -> usize {
 const WATCHERS_MAX: usize = 1_024;
 /// More than a watcher reads late that reads at all.
 const UNREAD_MAX: usize = 10_000;
-const UNREAD_BYTES_MAX: usize = 8 << 20;
-/// An answer ends with the value that reaches this size, and so fits into one message.
-const ANSWER_BYTES: usize = 1 << 20;
+/// Twice what one node writes at once. Watchers of the same keys share the values.
+const UNREAD_BYTES_MAX: usize = 32 << 20;
+/// An answer ends with the value that reaches this size.
+const ANSWER_BYTES: usize = 512 << 10;
 pub(crate) const ANSWERED_AFTER: Duration = Duration::from_secs(20);
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);

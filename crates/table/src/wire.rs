@@ -1,7 +1,8 @@
 //! What travels between the nodes of a table, besides the [messages](crate::proto::Message) of its machines.
 //!
 //! Those are [cast](Cast) to the table's server name, and these are the bodies of calls to it. The reply to a `Request` is a
-//! `Result<Answer, Failure>`, the reply to `Fingerprints` a list of partitions with a fingerprint each.
+//! `Result<Answer, Failure>`, the reply to `Fingerprints` a list of partitions with a fingerprint each. Each of these
+//! casts, calls and replies begins with an [`Envelope`].
 
 use bytes::Bytes;
 use netkernel::ServerName;
@@ -9,6 +10,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::proto::{Entry, Message, Request};
 use crate::settings::Settings;
+
+/// Where a body is.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Envelope {
+    /// It follows.
+    Whole,
+    /// It has come before, in parts with this id.
+    InParts { id: u64 },
+}
 
 /// From one node's machine to another's.
 #[derive(Debug, Serialize, Deserialize)]
@@ -23,6 +33,20 @@ pub(crate) enum Call {
     Fingerprints,
     /// What has changed since you were asked last? Answered when something has, or after 20 s.
     Watch(Watch),
+    /// Keep this, until a message names it. The reply is empty.
+    Part(Part),
+}
+
+/// Some bytes of a large body.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Part {
+    /// Of the body, among those of its sender.
+    pub(crate) id: u64,
+    /// The length of the body.
+    pub(crate) total: u64,
+    /// How much of it has come before.
+    pub(crate) offset: u64,
+    pub(crate) bytes: Bytes,
 }
 
 /// Which changes are wanted.
@@ -59,6 +83,11 @@ pub(crate) fn overview() -> ServerName {
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
     postcard::to_allocvec(value).expect("plain data, and a growing buffer").into()
+}
+
+/// A body that says it all.
+pub(crate) fn enclose(value: &impl Serialize) -> Bytes {
+    encode(&(Envelope::Whole, value))
 }
 
 /// Under which number `wire.lock` keeps the shape of these.

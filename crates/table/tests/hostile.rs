@@ -22,9 +22,10 @@ fn kept_inputs_and_their_beginnings_are_taken_without_harm() {
 proptest! {
     #[test]
     fn anything_is_taken_without_harm(
+        envelope in prop_oneof![9 => Just(0), 1 => 1..3_u8],
         kind in 0..12_u8,
         bytes in proptest::collection::vec(any::<u8>(), 0..100),
     ) {
-        decoders::inbox(&[&[kind][..], &bytes].concat());
+        decoders::inbox(&[&[envelope, kind][..], &bytes].concat());
     }
 }

@@ -223,7 +223,8 @@ fn a_piece_for_a_copy_that_was_lost_since_is_not_taken() {
 
     // The piece for birch lacks the first key, which birch has. It waits at ash while birch loses its disk.
     nodes.reach("birch", true);
-    let late = nodes.intercept(|(_, to, message)| *to == id("birch") && matches!(message, Message::Piece { .. }));
+    let late =
+        nodes.intercept(|(_, to, message)| *to == id("birch") && matches!(message, Message::Piece { .. }));
     nodes.crash("birch");
     nodes.node("birch").disk.clear();
     nodes.run(1);
@@ -252,7 +253,8 @@ fn a_start_is_not_confirmed_by_an_answer_to_the_start_before() {
     // A start asks more than once, so one answer may still wait at birch when ash has begun to write.
     nodes.crash("ash");
     start_again(&mut nodes);
-    let late = nodes.intercept(|(_, to, message)| *to == id("ash") && matches!(message, Message::Seen { .. }));
+    let late =
+        nodes.intercept(|(_, to, message)| *to == id("ash") && matches!(message, Message::Seen { .. }));
     nodes.run(5);
     nodes.input(&id("ash"), Input::Request(set("lost", "by a crash"), ()));
     assert!(nodes.deliver(), "birch is told before it is stored");

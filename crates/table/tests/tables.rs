@@ -231,6 +231,68 @@ async fn large_values_are_set_at_the_same_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn values_of_the_largest_size_are_written_read_and_watched_by_a_node_that_holds_none() {
+    let network = MemoryNetwork::new();
+    let nodes = nodes(&network, &["ash", "birch", "cedar", "dogwood"], None).await;
+    nodes.iter().for_each(|node| node.join(&NAMES));
+    let mut tables = Vec::new();
+    for node in &nodes {
+        tables.push(people(node).await);
+    }
+    let dogwood = tables.pop().unwrap();
+    dogwood.set("ada", "countess".into()).copies(Copies::All).await.unwrap();
+    let mut changes = dogwood.watch("document:").await.unwrap();
+    let documents: BTreeMap<_, _> =
+        ('a'..='f').map(|letter| (format!("document:{letter}"), vec![largest(letter)])).collect();
+    let mut writes = tokio::task::JoinSet::new();
+    for (key, values) in &documents {
+        writes.spawn(dogwood.set(key.clone(), values[0].clone()).copies(Copies::All).into_future());
+    }
+    writes.join_all().await.into_iter().for_each(Result::unwrap);
+
+    let mut told = BTreeMap::new();
+    while told.len() < documents.len() {
+        let read = changes.next().await.unwrap().unwrap();
+        told.insert(read.key().to_string(), read.into_values());
+    }
+    assert!(told == documents);
+    dogwood.remove("ada").await.unwrap();
+    assert!(all(&dogwood).await == documents);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_largest_values_of_all_sides_of_a_partition_are_kept_and_can_be_replaced() {
+    let network = MemoryNetwork::new();
+    let nodes = nodes(&network, &NAMES, None).await;
+    let tables = [people(&nodes[0]).await, people(&nodes[1]).await, people(&nodes[2]).await];
+    tables[0].set("ada", "countess".into()).copies(Copies::All).await.unwrap();
+    let pairs = [("ash", "birch"), ("ash", "cedar"), ("birch", "cedar")];
+    for (one, other) in pairs {
+        network.cut(one, other);
+    }
+    for (table, letter) in tables.iter().zip('a'..) {
+        table.set("ada", largest(letter)).copies(Copies::One).await.unwrap();
+    }
+    for (one, other) in pairs {
+        network.heal(one, other);
+    }
+    tokio::time::sleep(60 * SECOND).await;
+
+    assert!(tables[0].compare().await.is_equal());
+    let read = tables[1].read("ada").await.unwrap();
+    let mut values = read.values().to_vec();
+    values.sort();
+    assert!(values == ['a', 'b', 'c'].map(largest));
+    read.replace("countess".into()).await.unwrap();
+    assert_eq!(tables[2].read("ada").await.unwrap().values(), ["countess"]);
+}
+
+/// A text that takes as much as a value may, with its length and its type's version.
+fn largest(letter: char) -> String {
+    letter.to_string().repeat(table::proto::VALUE_BYTES_MAX - 5)
+}
+
+#[tokio::test(start_paused = true)]
 async fn of_too_many_operations_at_once_some_are_not_begun() {
     let network = MemoryNetwork::new();
     let nodes = nodes(&network, &NAMES, None).await;

@@ -43,7 +43,8 @@ impl<R> Machine<R> {
             let mut others = holders.nodes.iter().filter(is_meant).peekable();
             let hash = if others.peek().is_some() { copy.container.hash() } else { 0 };
             for node in others {
-                let is_starting = copy.unconfirmed.contains(node) || !copy.is_intact || !self.is_clock_checked;
+                let is_starting =
+                    copy.unconfirmed.contains(node) || !copy.is_intact || !self.is_clock_checked;
                 summaries.entry(node.clone()).or_default().push(Summary {
                     partition: *partition,
                     holding: holders.holding,

@@ -9,8 +9,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::container::Container;
 use super::copy::Copy;
-use super::loading::{LoadError, Stored};
 use super::exchange::Pulled;
+use super::loading::{LoadError, Stored};
 use super::messages::{Life, Message};
 use super::placement::{Holders, Holding, Placement};
 use super::ports::{Action, Input, Notice};

@@ -71,5 +71,5 @@ pub use siblings::CopyId;
 #[cfg(feature = "sim")]
 pub(crate) use rules::{Limits, Rules};
 
-/// The largest value, in bytes. All concurrent values of a key go in one message.
-pub const VALUE_BYTES_MAX: usize = 1 << 20;
+/// The largest value, in bytes, together with those beside it that its writer does not replace.
+pub const VALUE_BYTES_MAX: usize = 4 << 20;

@@ -81,7 +81,7 @@ impl Request {
     }
 
     /// How many bytes it stores.
-    fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Set { value, .. } | Self::Put { value: Some(value), .. } => value.len(),
             Self::Read { .. } | Self::Remove { .. } | Self::Claim { .. } | Self::Put { value: None, .. } => 0,

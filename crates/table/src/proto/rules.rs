@@ -43,7 +43,7 @@ pub enum Rule {
 /// How much goes into one message.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
-    /// A piece of a copy, or a page of keys, ends with the record that reaches this size. So it may be as large as a message.
+    /// A piece of a copy, or a page of keys, ends with the record that reaches this size.
     pub(crate) piece_bytes: usize,
     /// The keys of a page.
     pub(crate) page_keys: usize,

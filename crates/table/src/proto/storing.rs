@@ -90,8 +90,6 @@ pub(super) struct Storing {
     pulls: Vec<Pulled>,
 }
 
-
-
 impl<R> Machine<R> {
     /// Stores what has been collected, unless a batch is under way.
     pub(super) fn store(&mut self) {

@@ -109,6 +109,7 @@ const ALSO: &[(&str, &str, &str)] = &[
     ("gossip", "Message", "PROTOCOL"),
     ("groups", "Message", "PROTOCOL"),
     ("groups", "Reply", "PROTOCOL"),
+    ("table", "Envelope", "PROTOCOL"),
     ("table", "Cast", "PROTOCOL"),
     ("table", "Call", "PROTOCOL"),
     ("table", "Changes", "PROTOCOL"),

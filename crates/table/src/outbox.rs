@@ -1,0 +1,89 @@
+//! The casts and replies of a table's driver, which never waits: what cannot go at once is sent by a task.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use netkernel::{Net, NodeId, Responder, SendError};
+use serde::Serialize;
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::parts::{KEPT_BYTES_MAX, Parts};
+use crate::proto::Message;
+use crate::raw::Raw;
+use crate::wire::{Cast, enclose};
+
+pub(crate) struct Outbox {
+    raw: Arc<Raw>,
+    /// Messages that go in parts, or wait for room in the queue to their node.
+    late: JoinSet<()>,
+    /// How many kibibytes more may be late.
+    room: Arc<Semaphore>,
+}
+
+/// A node that waits for a reply, this one included.
+pub(crate) struct Caller {
+    pub(crate) node: NodeId,
+    pub(crate) responder: Responder,
+}
+
+impl Outbox {
+    pub(crate) fn new(raw: Arc<Raw>) -> Self {
+        Self { raw, late: JoinSet::new(), room: Arc::new(Semaphore::new(KEPT_BYTES_MAX >> 10)) }
+    }
+
+    /// A message that cannot be sent is lost, as others are: the machines compare their copies when there is a session again.
+    pub(crate) fn cast(&mut self, to: NodeId, message: Message) {
+        let Some(net) = self.raw.system.net() else { return };
+        let (table, mut body) = (&self.raw.name, enclose(&Cast(message)));
+        if Parts::fits(&body) {
+            body = match net.try_cast(&to, &self.raw.server, body) {
+                Ok(()) => return,
+                // One batch of large values fills the queue. The machine does not send again: a write would end as unsure.
+                Err(SendError::Busy { body, .. }) => body,
+                Err(SendError::TooLarge { bytes, max, .. }) => {
+                    return tracing::error!(table, node = %to, bytes, max, "a message about a table is too large");
+                }
+                Err(error) => return tracing::debug!(table, %error, "a message about a table is lost"),
+            };
+        }
+        self.send_later(Arc::clone(net), to, body, None);
+    }
+
+    /// A reply that cannot be sent ends its call as one without a reply.
+    pub(crate) fn reply(&mut self, Caller { node, responder }: Caller, value: &impl Serialize) {
+        let body = enclose(value);
+        match self.raw.system.net().filter(|_| !Parts::fits(&body) && node != *self.raw.system.node()) {
+            Some(net) => self.send_later(Arc::clone(net), node, body, Some(responder)),
+            None => responder.reply(body),
+        }
+    }
+
+    /// Sends a reply, or without a responder a cast.
+    fn send_later(&mut self, net: Arc<dyn Net>, to: NodeId, body: Bytes, responder: Option<Responder>) {
+        while self.late.try_join_next().is_some() {}
+        let (table, bytes) = (&self.raw.name, body.len());
+        if bytes >= KEPT_BYTES_MAX {
+            return tracing::error!(table, node = %to, bytes, "a key has too many concurrent values to be sent");
+        }
+        let kib = u32::try_from(bytes / 1_024 + 1).unwrap_or(u32::MAX);
+        let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(kib) else {
+            return tracing::debug!(table, node = %to, "too many messages wait: one is lost");
+        };
+        let raw = Arc::clone(&self.raw);
+        let within = responder.as_ref().map_or(LATE_MAX, Responder::remaining);
+        self.late.spawn(async move {
+            let _room = room;
+            match (raw.parts.send_ahead(&*net, &to, body, Instant::now() + within).await, responder) {
+                (Ok(body), Some(responder)) => responder.reply(body),
+                (Ok(body), None) => drop(net.cast(&to, &raw.server, body, LATE_MAX).await),
+                (Err(error), _) => tracing::debug!(table = raw.name, %error, "a large message is lost"),
+            }
+        });
+    }
+}
+
+/// No request waits longer for an answer.
+const LATE_MAX: Duration = Duration::from_secs(4);

@@ -1,0 +1,212 @@
+//! Bodies that are larger than one message of the mesh.
+//!
+//! A key's concurrent values travel together, and have no bound. So a large body goes ahead in parts, each by a call. The cast,
+//! call or reply then only names it:
+//!
+//! ```text
+//!  sender                                   receiver
+//!    │  call: Part { id, offset: 0, … } ──────▶│
+//!    │  call: Part { id, offset: 1 MiB, … } ──▶│   keeps them for some seconds
+//!    │  cast, call or reply: InParts { id } ──▶│   takes the body
+//! ```
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use netkernel::{CallError, Executed, Net, NodeId, Refusal, ServerName, Stage};
+use serde::de::DeserializeOwned;
+use thiserror::Error;
+use tokio::time::Instant;
+
+use crate::wire::{Call, Envelope, Part, enclose, encode};
+
+/// Both directions of one table.
+pub(crate) struct Parts {
+    server: ServerName,
+    next_id: AtomicU64,
+    /// One body goes to a node at a time. Many at once would all be late together.
+    turns: Mutex<BTreeMap<NodeId, Weak<Turn>>>,
+    arrived: Mutex<BTreeMap<(NodeId, u64), Arrived>>,
+}
+
+type Turn = tokio::sync::Mutex<()>;
+
+/// A body, or its beginning.
+struct Arrived {
+    bytes: Vec<u8>,
+    total: usize,
+    last_part: Instant,
+}
+
+/// Why a body was not read.
+#[derive(Debug, Error)]
+pub(crate) enum Unread {
+    #[error(transparent)]
+    Malformed(#[from] postcard::Error),
+    #[error("its parts are not here")]
+    Missing,
+}
+
+impl Parts {
+    pub(crate) fn new(server: ServerName) -> Self {
+        // A receiver may still have parts from this node's last run.
+        let next_id = AtomicU64::new(RandomState::new().hash_one(()));
+        Self { server, next_id, turns: Mutex::default(), arrived: Mutex::default() }
+    }
+
+    /// Whether a body goes as it is.
+    pub(crate) fn fits(body: &Bytes) -> bool {
+        body.len() <= PART_BYTES
+    }
+
+    /// Sends a large body ahead, and gives the body that stands for it. A small one stands for itself.
+    ///
+    /// # Errors
+    ///
+    /// Every error says that nothing was executed: parts alone do nothing.
+    pub(crate) async fn send_ahead(
+        &self,
+        net: &dyn Net,
+        to: &NodeId,
+        body: Bytes,
+        deadline: Instant,
+    ) -> Result<Bytes, CallError> {
+        if Self::fits(&body) {
+            return Ok(body);
+        }
+        let (turn, id) = (self.turn(to), self.next_id.fetch_add(1, Ordering::Relaxed));
+        let late = CallError::Timeout { stage: Stage::Queued };
+        let _turn = tokio::time::timeout_at(deadline, turn.lock()).await.map_err(|_| late.clone())?;
+        for offset in (0..body.len()).step_by(PART_BYTES) {
+            let bytes = body.slice(offset..body.len().min(offset + PART_BYTES));
+            let part = Part { id, total: body.len() as u64, offset: offset as u64, bytes };
+            let within = deadline.saturating_duration_since(Instant::now());
+            let sent = net.call(to, &self.server, enclose(&Call::Part(part)), within).await;
+            sent.map_err(|error| match error {
+                error if error.executed() == Executed::No => error,
+                CallError::Timeout { .. } => late.clone(),
+                _ => CallError::NotConnected { node: to.clone() },
+            })?;
+        }
+        Ok(encode(&Envelope::InParts { id }))
+    }
+
+    fn turn(&self, to: &NodeId) -> Arc<Turn> {
+        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        turns.retain(|_, turn| turn.strong_count() > 0);
+        turns.get(to).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let turn = Arc::default();
+            turns.insert(to.clone(), Arc::downgrade(&turn));
+            turn
+        })
+    }
+
+    /// Keeps a part that has come.
+    ///
+    /// # Errors
+    ///
+    /// Too much is kept already, or the part does not follow the one before.
+    pub(crate) fn receive(&self, from: &NodeId, part: &Part, now: Instant) -> Result<(), Refusal> {
+        self.expire(now);
+        let (mut arrived, key) = (self.arrived(), (from.clone(), part.id));
+        if part.offset == 0 {
+            // The sender has given up what it has not finished.
+            arrived.retain(|(node, _), body| node != from || body.bytes.len() == body.total);
+            let kept: usize = arrived.values().map(|body| body.total).sum();
+            let total = usize::try_from(part.total).ok().filter(|total| *total <= KEPT_BYTES_MAX - kept);
+            let total = total.filter(|_| arrived.len() < BODIES_MAX).ok_or(Refusal::Overloaded)?;
+            arrived.insert(key.clone(), Arrived { bytes: Vec::with_capacity(total), total, last_part: now });
+        }
+        let follows = |body: &&mut Arrived| {
+            body.bytes.len() as u64 == part.offset && part.bytes.len() <= body.total - body.bytes.len()
+        };
+        let body = arrived.get_mut(&key).filter(follows).ok_or(Refusal::NoReply)?;
+        body.bytes.extend_from_slice(&part.bytes);
+        body.last_part = now;
+        Ok(())
+    }
+
+    /// Reads a cast, call or reply, from its parts where it came so.
+    pub(crate) fn read<T: DeserializeOwned>(&self, from: &NodeId, body: &[u8]) -> Result<T, Unread> {
+        match postcard::take_from_bytes(body)? {
+            (Envelope::Whole, value) => Ok(postcard::from_bytes(value)?),
+            (Envelope::InParts { id }, _) => {
+                let arrived = self.arrived().remove(&(from.clone(), id));
+                let body = arrived.filter(|body| body.bytes.len() == body.total).ok_or(Unread::Missing)?;
+                Ok(postcard::from_bytes::<(Envelope, T)>(&body.bytes)?.1)
+            }
+        }
+    }
+
+    /// Drops the bodies that no message has come for.
+    pub(crate) fn expire(&self, now: Instant) {
+        self.arrived().retain(|_, body| now < body.last_part + KEPT_FOR);
+    }
+
+    fn arrived(&self) -> MutexGuard<'_, BTreeMap<(NodeId, u64), Arrived>> {
+        self.arrived.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Well below what a message of the mesh may have, so that other messages get their turn.
+const PART_BYTES: usize = 1 << 20;
+/// 128 MiB: a scan reads sixteen pages at once, and each may end with a value of 4 MiB.
+pub(crate) const KEPT_BYTES_MAX: usize = 128 << 20;
+/// As many as fill that, if each needs its parts.
+const BODIES_MAX: usize = KEPT_BYTES_MAX / PART_BYTES;
+/// The message that names a body follows its last part at once.
+const KEPT_FOR: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parts() -> (Parts, NodeId) {
+        (Parts::new(ServerName::new("people").unwrap()), NodeId::new("ash").unwrap())
+    }
+
+    fn part(id: u64, total: usize, offset: u64, bytes: &[u8]) -> Part {
+        Part { id, total: total as u64, offset, bytes: Bytes::copy_from_slice(bytes) }
+    }
+
+    fn read(parts: &Parts, from: &NodeId, id: u64) -> Option<String> {
+        parts.read(from, &encode(&Envelope::InParts { id })).ok()
+    }
+
+    #[tokio::test]
+    async fn a_body_is_read_once_and_only_as_its_senders() {
+        let ((parts, ash), now, body) = (parts(), Instant::now(), enclose(&"countess"));
+        parts.receive(&ash, &part(7, body.len(), 0, &body[..4]), now).unwrap();
+        parts.receive(&ash, &part(7, body.len(), 4, &body[4..]), now).unwrap();
+        assert_eq!(read(&parts, &NodeId::new("birch").unwrap(), 7), None);
+        assert_eq!(read(&parts, &ash, 7).as_deref(), Some("countess"));
+        assert_eq!(read(&parts, &ash, 7), None);
+    }
+
+    #[tokio::test]
+    async fn parts_that_do_not_follow_are_refused() {
+        let ((parts, ash), now, body) = (parts(), Instant::now(), enclose(&"countess"));
+        assert!(parts.receive(&ash, &part(7, body.len(), 4, &body[4..]), now).is_err(), "no beginning");
+        parts.receive(&ash, &part(7, body.len(), 0, &body[..4]), now).unwrap();
+        assert!(parts.receive(&ash, &part(7, body.len(), 5, &body[5..]), now).is_err(), "a gap");
+        assert!(parts.receive(&ash, &part(7, body.len(), 4, &body), now).is_err(), "beyond the end");
+        assert_eq!(read(&parts, &ash, 7), None);
+    }
+
+    #[tokio::test]
+    async fn what_is_kept_is_bounded_in_size_number_and_time() {
+        let ((parts, ash), now) = (parts(), Instant::now());
+        let refused = Err(Refusal::Overloaded);
+        assert_eq!(parts.receive(&ash, &part(0, KEPT_BYTES_MAX + 1, 0, b"x"), now), refused);
+        for id in 0..BODIES_MAX as u64 {
+            parts.receive(&ash, &part(id, 1, 0, b"x"), now).unwrap();
+        }
+        let next = part(u64::MAX, 1, 0, b"x");
+        assert_eq!(parts.receive(&ash, &next, now), refused);
+        assert_eq!(parts.receive(&ash, &next, now + KEPT_FOR), Ok(()));
+    }
+}
