@@ -227,7 +227,7 @@ impl KeyRing {
             .map_err(|source| KeyRingError::File { path: path.to_owned(), source })
     }
 
-    fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines();
         if lines.next() != Some(HEAD) {
             return None;

@@ -28,6 +28,8 @@ pub use passphrase::PassphraseError;
 pub(crate) use session_keys::SessionKeys;
 #[cfg(feature = "tls")]
 pub use tls::{Tls, TlsError};
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) use {session_keys::Keys, tls::after_proofs};
 
 use crate::error::HandshakeError;
 use crate::net::BoxFuture;

@@ -20,7 +20,7 @@ use super::secret::Secret;
 use super::{Cookie, KeyName, KeyRing};
 
 /// The keys of a running node, the primary first.
-pub(super) struct Keys(RwLock<Arc<[Arc<Key>]>>);
+pub(crate) struct Keys(RwLock<Arc<[Arc<Key>]>>);
 
 /// A cookie, in the forms that sessions need.
 pub(super) struct Key {
@@ -32,7 +32,7 @@ pub(super) struct Key {
 }
 
 impl Keys {
-    pub(super) fn new(ring: &KeyRing) -> Self {
+    pub(crate) fn new(ring: &KeyRing) -> Self {
         Self(RwLock::new(Self::of(ring)))
     }
 
@@ -65,7 +65,7 @@ pub(crate) struct SessionKeys {
 
 impl SessionKeys {
     /// Those of a session whose peer has proven nothing so far.
-    pub(super) fn new(own: Arc<Keys>, handshake_hash: [u8; 32], is_dialer: bool) -> Self {
+    pub(crate) fn new(own: Arc<Keys>, handshake_hash: [u8; 32], is_dialer: bool) -> Self {
         Self { own, handshake_hash, is_dialer, proven: Mutex::default() }
     }
 

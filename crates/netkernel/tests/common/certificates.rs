@@ -1,5 +1,4 @@
 //! Certificates for tests, in folders as `Tls` reads them.
-#![expect(clippy::unwrap_used, reason = "test support fails by panicking")]
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -2,7 +2,12 @@
 //!
 //! Not part of the crate's interface.
 
+#[cfg(test)]
+#[expect(dead_code, reason = "the replay uses a part of it")]
+#[path = "../common/certificates.rs"]
+mod certificates;
 mod credit;
+mod keys;
 mod pace;
 mod pair;
 mod stream;
@@ -17,6 +22,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::runtime::Runtime;
 
 pub use self::credit::credit;
+pub use self::keys::keys;
 pub use self::pace::pace;
 pub use self::pair::pair;
 pub use self::stream::{hostile_stream, stream};
@@ -62,16 +68,18 @@ fn read_all(stream: &[u8], sizes: &[u8]) -> Vec<Bytes> {
 /// A handshake from either end, with and without security: an error or a channel, at once.
 pub fn handshake(data: &[u8]) {
     let cookie: Cookie = "5a".repeat(32).parse().expect("a cookie is 64 digits");
-    let noise = Noise::new(&cookie);
+    handshake_by(&Noise::new(&cookie), data);
+    handshake_by(&Insecure, data);
+}
+
+/// A handshake from either end by this security: an error or a channel, at once.
+pub fn handshake_by(security: &dyn Security, data: &[u8]) {
     let connection = || {
         let read = Pieces { rest: data.to_vec(), sizes: Vec::new(), turn: 0 };
         Connection::new(read, tokio::io::sink(), Address::new("fuzz", 1).expect("a good address"))
     };
-    let authentic = || {};
-    for security in [&noise as &dyn Security, &Insecure] {
-        assert!(now(security.server(connection(), b"welcome".to_vec(), &authentic)).is_some());
-        assert!(now(security.client(connection(), b"hello".to_vec())).is_some());
-    }
+    assert!(now(security.server(connection(), b"welcome".to_vec(), &|| {})).is_some());
+    assert!(now(security.client(connection(), b"hello".to_vec())).is_some());
 }
 
 /// Bodies of control frames and handshake messages: what decodes encodes back to something that decodes alike.
@@ -171,9 +179,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::{KeyRing, Tls};
 
     /// Replays the inputs kept for a target, each also with every byte changed and cut short at every byte.
-    fn replay(target: &str, run: fn(&[u8])) {
+    fn replay(target: &str, run: impl Fn(&[u8])) {
         let folder = format!("{}/tests/corpus/{target}", env!("CARGO_MANIFEST_DIR"));
         let mut inputs = 0;
         for entry in std::fs::read_dir(&folder).unwrap() {
@@ -205,6 +214,18 @@ mod tests {
     #[test]
     fn inputs_of_the_handshake() {
         replay("netkernel_handshake", handshake);
+    }
+
+    #[test]
+    fn inputs_of_the_handshake_of_tls() {
+        let folder = certificates::Authority::new().folder(&["fuzz"]);
+        let tls = Tls::client(&folder, &KeyRing::new(Cookie::generate().unwrap())).unwrap();
+        replay("netkernel_tls", |data| handshake_by(&tls, data));
+    }
+
+    #[test]
+    fn inputs_of_keys() {
+        replay("netkernel_keys", keys);
     }
 
     #[test]

@@ -308,11 +308,7 @@ impl Handshake {
         }
         let mut message = vec![0; bytes];
         self.read_exact(&mut message).await?;
-        let (count, rest) = message.split_first().ok_or(HandshakeError::Authentication)?;
-        let proofs_bytes = usize::from(*count) * PROOF_BYTES;
-        let (proofs, message) = rest.split_at_checked(proofs_bytes).ok_or(HandshakeError::Malformed)?;
-        keys.came(proofs);
-        if keys.common().is_empty() { Err(HandshakeError::Authentication) } else { Ok(message.to_vec()) }
+        after_proofs(keys, &message).map(<[u8]>::to_vec)
     }
 
     /// Reads what the other end says inside TLS.
@@ -336,6 +332,15 @@ impl Handshake {
         channel.certifies = Some(Box::new(move |id, role| certifies(&certificate, id, role)));
         Ok(channel)
     }
+}
+
+/// What follows the proofs in the other end's message, if they show that it holds a cookie of this end's.
+pub(crate) fn after_proofs<'a>(keys: &SessionKeys, message: &'a [u8]) -> Result<&'a [u8], HandshakeError> {
+    let (count, rest) = message.split_first().ok_or(HandshakeError::Authentication)?;
+    let proofs_bytes = usize::from(*count) * PROOF_BYTES;
+    let (proofs, rest) = rest.split_at_checked(proofs_bytes).ok_or(HandshakeError::Malformed)?;
+    keys.came(proofs);
+    if keys.common().is_empty() { Err(HandshakeError::Authentication) } else { Ok(rest) }
 }
 
 /// What went wrong, for the operator of this end.
