@@ -61,6 +61,7 @@ const FRAMES: &[Expected] = &[
     ("data of the callee", 0x41, 0x0a, 300, None, b"hi"),
     ("window", 0x42, 0, 300, None, b"\x80\x80\x04"),
     ("abort", 0x43, 0x08, 300, None, b"\x00why"),
+    ("keys", 0x44, 0, 0, None, &[7; 32]),
     ("mark", 0x0c, 0, 0, None, &[77, 0, 0xac, 0x02, 1]),
 ];
 
@@ -76,7 +77,7 @@ fn golden_frames_say_what_the_page_says() {
         assert_eq!(frame.encode(), golden[*name], "{name}");
     }
     let named: std::collections::BTreeSet<u8> = FRAMES.iter().map(|frame| frame.1).collect();
-    assert!(named.into_iter().eq((0x01..=0x0c).chain(0x41..=0x43)), "a kind of frame has no golden bytes");
+    assert!(named.into_iter().eq((0x01..=0x0c).chain(0x41..=0x44)), "a kind of frame has no golden bytes");
 }
 
 #[test]
@@ -116,6 +117,7 @@ fn golden_bodies_say_what_the_page_says() {
     assert_eq!(golden["ready"], b"\x00\x02\xac\x02\x01");
     assert_eq!(golden["duplicate"], b"\x01\xad\x02");
     assert_eq!((&golden["myself"][..], &golden["unavailable"][..]), (&[2][..], &[3][..]));
+    assert_eq!(golden["uncertified"], [4]);
     let refusals = ["no proc", "overloaded", "no reply", "foreign ring", "draining", "not allowed"];
     for (code, name) in (1u8..).zip(refusals) {
         assert_eq!(golden[&format!("refusal {name}")], [code], "{name}");

@@ -98,6 +98,7 @@ fn frames_of_every_kind() {
         ("data of the callee", frame(Kind::Data, Flags::LAST.with(Flags::REPLY), 300, None, b"hi")),
         ("window", frame(Kind::Window, none, 300, None, &[0x80, 0x80, 4])),
         ("abort", frame(Kind::Abort, Flags::REPLY, 300, None, &encode_reason(&given_up))),
+        ("keys", frame(Kind::Keys, none, 0, None, &[7; 32])),
         // Its body is passed over: it named other sessions of the pair.
         ("mark", frame(Kind::Mark, none, 0, None, &[0x4d, 0, 0xac, 0x02, 1])),
     ] {
@@ -118,6 +119,7 @@ fn bodies_of_the_handshake_and_refusals() {
         ("duplicate", hello::encode(&Answer::Duplicate(Incarnation(301)))),
         ("myself", hello::encode(&Answer::Myself)),
         ("unavailable", hello::encode(&Answer::Unavailable)),
+        ("uncertified", hello::encode(&Answer::Uncertified)),
         ("refusal no proc", refusal::encode(&Refusal::NoProc).to_vec()),
         ("refusal overloaded", refusal::encode(&Refusal::Overloaded).to_vec()),
         ("refusal no reply", refusal::encode(&Refusal::NoReply).to_vec()),
