@@ -187,6 +187,10 @@ impl ByteStream {
         let moved_at = match found {
             Polled::Ready(found) => {
                 self.waits_since[side] = None;
+                // The other wait may have been given up long ago, and what is written now has yet to move.
+                if let Some(since) = &mut self.waits_since[1 - side] {
+                    *since = Instant::now();
+                }
                 return Poll::Ready(found);
             }
             Polled::Pending { since } => since,

@@ -265,6 +265,25 @@ async fn a_pause_before_a_wait_is_no_idle_time() {
     }
 }
 
+/// A read that was given up is no wait that goes on.
+#[tokio::test(start_paused = true)]
+async fn a_question_after_a_pause_has_its_time_though_a_read_was_given_up_before() {
+    let network = MemoryNetwork::new();
+    let (a, mut b) = connected(&network).await;
+    let (mut here, mut there) = open(&a, &mut b).await;
+    tokio::time::timeout(SECOND, here.read_chunk()).await.expect_err("nothing was written");
+    tokio::time::sleep(40 * SECOND).await;
+    let asks = async {
+        here.write_all(b"?").await.unwrap();
+        here.read_chunk().await
+    };
+    let answers = async {
+        let question = there.read_chunk().await?;
+        there.write_chunk(question.unwrap()).await
+    };
+    assert_eq!(tokio::join!(asks, answers), (Ok(Some("?".into())), Ok(())));
+}
+
 /// Asked, opened, in mid-stream, with one direction ended: both ends learn it, and the next session has streams as well.
 #[tokio::test(start_paused = true)]
 async fn a_link_cut_in_any_phase_ends_its_streams() {
