@@ -278,31 +278,29 @@ async fn a_dial_that_fails_is_told_with_its_causes_once() {
     assert_eq!(told("cannot reach c:1: connection refused"), 1, "{lines:?}");
 }
 
+/// Sessions last for months, so there may be no handshake in the last week.
 #[tokio::test(start_paused = true)]
 async fn a_certificate_that_expires_soon_is_told_once_a_day() {
-    Everything::listen();
-    let authority = Authority::new();
-    let folder = tempfile::tempdir().unwrap();
-    let connect = async |days: u32| {
-        let until =
-            SystemTime::UNIX_EPOCH + Duration::from_secs(UnixTime::now().as_secs()) + 86_400 * days * SECOND;
-        authority.write(folder.path(), &["a", "b"], |params| params.not_after = until.into());
-        let network = MemoryNetwork::new();
-        let node = async |name: &str| {
-            let tls = Tls::node(&folder, &id(name), &KeyRing::new("0".repeat(64).parse().unwrap())).unwrap();
-            let config = Config::builder(id(name), tls).transport(network.host(name));
-            start(config.listen(format!("{name}:0").parse().unwrap())).await
-        };
-        let (a, b) = (node("a").await, node("b").await);
-        for _ in 0..3 {
-            a.kernel.dial(&b.address(), None, SECOND).await.unwrap();
-        }
+    let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
+    let in_days = |days: u32| {
+        SystemTime::UNIX_EPOCH + Duration::from_secs(UnixTime::now().as_secs()) + 86_400 * days * SECOND
+    };
+    let warnings = async |own_days: u32, intermediate_days: u32| {
+        Everything::listen();
+        let intermediate =
+            authority.intermediate(|params| params.not_after = in_days(intermediate_days).into());
+        let (own, key) = intermediate.sign(&["a"], |params| params.not_after = in_days(own_days).into());
+        certificates::write(folder.path(), "tls.crt", &(own.pem() + &intermediate.pem()));
+        certificates::write(folder.path(), "tls.key", &key.serialize_pem());
+        certificates::write(folder.path(), "ca.crt", &authority.pem());
+        let tls = Tls::node(&folder, &id("a"), &KeyRing::new("0".repeat(64).parse().unwrap())).unwrap();
+        let _node = start(Config::builder(id("a"), tls).transport(MemoryNetwork::new().host("a"))).await;
+        tokio::time::sleep(200 * SECOND).await;
         tokio::time::advance(86_400 * SECOND).await;
-        a.kernel.dial(&b.address(), None, SECOND).await.unwrap();
+        tokio::time::sleep(200 * SECOND).await;
         Everything::heard().matches("the certificate expires soon").count()
     };
-    assert_eq!(connect(8).await, 0);
-    assert_eq!(connect(6).await, 4, "each node tells it on two days");
+    assert_eq!([warnings(8, 90).await, warnings(6, 90).await, warnings(90, 6).await], [0, 2, 2]);
 }
 
 #[tokio::test(start_paused = true)]

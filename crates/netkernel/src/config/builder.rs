@@ -158,8 +158,8 @@ impl Builder {
     /// How long a handshake may take at either end: until the first message has come and opened, and in all. The dialer gives
     /// the second time to the connection, too, before the handshake begins.
     ///
-    /// Default `first` 500 ms: a stranger's connection holds a place for no longer. Default `whole` 3 s: a peer may have to wait
-    /// while another node of its id is [probed](Self::probe).
+    /// Default `first` 500 ms: a stranger's connection holds a place for no longer. TLS gets a second more, for its further round trip.
+    /// Default `whole` 3 s: a peer may have to wait while another node of its id is [probed](Self::probe).
     pub fn handshake_time(mut self, first: Duration, whole: Duration) -> Self {
         self.limits().handshake_first = first;
         self.limits().handshake_whole = whole;

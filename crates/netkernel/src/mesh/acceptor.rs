@@ -10,6 +10,7 @@ use super::admission::{Handshakes, Slot};
 use super::handshake;
 use super::registry::Shared;
 use crate::error::HandshakeError;
+use crate::proto::pair::PATIENCE;
 use crate::transport::{Connection, Listener};
 
 /// Accepts until the kernel closes.
@@ -58,6 +59,8 @@ const ACCEPTS_AGAIN_AFTER: Duration = Duration::from_millis(100);
 async fn one(shared: Arc<Shared>, connection: Connection, slot: Slot) {
     let remote = connection.remote.clone();
     let limits = &shared.config.limits;
+    let round_trips = PATIENCE * shared.config.security.round_trips();
+    let as_stranger = limits.handshake_first.saturating_add(round_trips).min(limits.handshake_whole);
     let made = tokio::select! {
         () = slot.evict.cancelled() => {
             slot.set_over();
@@ -66,9 +69,9 @@ async fn one(shared: Arc<Shared>, connection: Connection, slot: Slot) {
         }
         () = shared.closing.cancelled() => Err(HandshakeError::Unavailable),
         () = async {
-            tokio::time::sleep(limits.handshake_first).await;
+            tokio::time::sleep(as_stranger).await;
             if slot.is_authentic() {
-                tokio::time::sleep(limits.handshake_whole.saturating_sub(limits.handshake_first)).await;
+                tokio::time::sleep(limits.handshake_whole.saturating_sub(as_stranger)).await;
             }
         } => Err(HandshakeError::Timeout),
         made = handshake::accept(&shared, connection, &slot) => made,

@@ -8,13 +8,15 @@ use tokio::time::Instant;
 
 use super::registry::Shared;
 use crate::config::Limits;
+use crate::proto::throttle::Throttle;
 
 /// Looks at every session at each beat, until the kernel stops: one that is silent is asked for a sign of life, and ended if it
-/// gives none. Tells of messages that were dropped.
+/// gives none. Tells of messages that were dropped, and refreshes the security.
 pub(super) async fn run(shared: Arc<Shared>) {
     let (epoch, beat) = (Instant::now(), beat(&shared.config.limits));
     let mut at_leisure = true;
     let mut awake = Awake { stood_still: Duration::ZERO, since: epoch };
+    let mut refreshes = Throttle::new(REFRESH_EVERY);
     loop {
         let step = if at_leisure { 2 * beat } else { beat };
         // Waits count from beat to beat: a moment's delay of one does not make them a beat longer.
@@ -27,6 +29,9 @@ pub(super) async fn run(shared: Arc<Shared>) {
         for link in shared.all_links() {
             at_leisure &= link.look(now, awake.since);
             shared.report_losses(&link);
+        }
+        if refreshes.event(epoch.elapsed()).is_some() {
+            shared.config.security.refresh();
         }
     }
 }
@@ -66,6 +71,8 @@ fn next_beat(epoch: Instant, at: Instant, beat: Duration) -> Instant {
 const BEAT_MIN: Duration = Duration::from_millis(10);
 /// No more rarely than this while a session is busy or was asked, however long they are; half as often otherwise.
 const BEAT_MAX: Duration = Duration::from_secs(1);
+/// As `Security::refresh` promises.
+const REFRESH_EVERY: Duration = Duration::from_secs(60);
 /// The finest step of the clock.
 const TICK: Duration = Duration::from_millis(1);
 

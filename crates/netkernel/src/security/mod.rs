@@ -77,6 +77,16 @@ pub trait Security: Send + Sync + fmt::Debug + 'static {
     fn set_keys(&self, keys: &KeyRing) -> bool {
         self.noise().inspect(|noise| noise.set_keys(keys)).is_some()
     }
+
+    /// How many round trips the accepting end needs after the dialer's first bytes, until it has found it authentic. The kernel
+    /// allows a second for each. By default none.
+    fn round_trips(&self) -> u32 {
+        0
+    }
+
+    /// Does what is due while no connection is made. The kernel calls it once a minute, and it must not take long. By default
+    /// nothing is due.
+    fn refresh(&self) {}
 }
 
 impl<T: Security + ?Sized> Security for Arc<T> {
@@ -103,6 +113,14 @@ impl<T: Security + ?Sized> Security for Arc<T> {
 
     fn set_keys(&self, keys: &KeyRing) -> bool {
         T::set_keys(self, keys)
+    }
+
+    fn round_trips(&self) -> u32 {
+        T::round_trips(self)
+    }
+
+    fn refresh(&self) {
+        T::refresh(self);
     }
 }
 

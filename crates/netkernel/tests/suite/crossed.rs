@@ -70,7 +70,7 @@ async fn of_two_dials_that_cross_one_makes_the_session_and_no_message_is_lost() 
 
 /// Each connection takes its own time, the same for all that is on it.
 #[derive(Debug, Clone)]
-struct Far {
+pub(crate) struct Far {
     host: MemoryHost,
     way: Duration,
     jitter_us: u64,
@@ -79,6 +79,11 @@ struct Far {
 }
 
 impl Far {
+    /// A host that is always so far from the others, one way.
+    pub(crate) fn new(host: MemoryHost, way: Duration) -> Self {
+        Self { host, way, jitter_us: 1, random: Arc::default(), tasks: Arc::default() }
+    }
+
     fn takes(&self) -> Duration {
         let next = self
             .random

@@ -7,12 +7,13 @@ use netkernel::{
     Address, Config, ConnectError, DownReason, HandshakeError, Insecure, KeyRing, MemoryNetwork, Net,
     PeerEvent, PeerState, RefusedReason, Role, Tls, TlsError, Transport,
 };
-use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, date_time_ymd};
+use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, date_time_ymd};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::certificates::{self, Authority};
 use crate::common::{SECOND, TestNode, cookie, id, next, node, settle, start};
+use crate::crossed::Far;
 use crate::wire::Wire;
 
 fn keys() -> KeyRing {
@@ -213,6 +214,57 @@ async fn certificates_that_do_not_work_leave_the_old_ones_in_use() {
     assert!(connects().await);
 }
 
+/// A node with a certificate of one authority has got one of another. Only the mode of its key is wrong, and is put right.
+#[cfg(unix)]
+#[tokio::test(start_paused = true)]
+async fn certificates_that_did_not_work_are_tried_again_though_their_files_are_the_same() {
+    use std::os::unix::fs::PermissionsExt;
+    let (network, old, new) = (MemoryNetwork::new(), Authority::new(), Authority::new());
+    let (a, folder) = good(&network, "a", &old).await;
+    let (b, _b_folder) = good(&network, "b", &new).await;
+    let set_mode =
+        |mode| fs::set_permissions(folder.path().join("tls.key"), fs::Permissions::from_mode(mode));
+    new.write(folder.path(), &["a"], |_| {});
+    set_mode(0o644).unwrap();
+    assert!(reason(refusal(&a, &b).await).contains("another authority"));
+    set_mode(0o600).unwrap();
+    tokio::time::sleep(65 * SECOND).await;
+    a.kernel.dial(&b.address(), None, SECOND).await.unwrap();
+}
+
+/// The acceptor knows the dialer a round trip later than by Noise.
+#[tokio::test(start_paused = true)]
+async fn nodes_may_be_as_far_apart_as_without_tls() {
+    let (network, authority) = (MemoryNetwork::new(), Authority::new());
+    let folder = authority.folder(&["a", "b"]);
+    let far = async |name: &str| {
+        let config = Config::builder(id(name), Tls::node(&folder, &id(name), &keys()).unwrap());
+        let config = config.transport(Far::new(network.host(name), Duration::from_millis(400)));
+        start(config.listen(Address::new(name, 0).unwrap())).await
+    };
+    let (a, b) = (far("a").await, far("b").await);
+    a.kernel.dial(&b.address(), None, 10 * SECOND).await.unwrap();
+    a.echo(&b, "far").await.unwrap();
+
+    let _stranger = network.host("stranger").connect(&b.address()).await.unwrap();
+    tokio::time::sleep(2 * SECOND).await;
+    assert_eq!(b.kernel.refused(), [(RefusedReason::Timeout, 1)], "a stranger has less time than a member");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_need_not_know_who_stands_between_a_certificate_and_its_authority() {
+    let (network, authority) = (MemoryNetwork::new(), Authority::new());
+    let (b, _b_folder) = good(&network, "b", &authority).await;
+    let (folder, intermediate) = (authority.folder(&["a"]), authority.intermediate(|_| {}));
+    let (own, key) = intermediate.sign(&["a"], |_| {});
+    certificates::write(folder.path(), "tls.crt", &(own.pem() + &intermediate.pem()));
+    certificates::write(folder.path(), "tls.key", &key.serialize_pem());
+    let a = node_by(&network, "a", Tls::node(&folder, &id("a"), &keys()).unwrap()).await;
+    for (from, to) in [(&a, &b), (&b, &a)] {
+        from.kernel.dial(&to.address(), None, SECOND).await.unwrap();
+    }
+}
+
 /// What a node says of certificates that no peer would accept.
 #[test]
 fn a_node_does_not_begin_with_certificates_that_do_not_work() {
@@ -236,6 +288,8 @@ fn a_node_does_not_begin_with_certificates_that_do_not_work() {
     says("tls.crt cannot be used: it has expired");
     written(&["a"], |params| params.not_before = date_time_ymd(2400, 1, 1));
     says("tls.crt cannot be used: it is not valid yet by the clock of this machine");
+    written(&["a"], |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
+    says("tls.crt cannot be used: it is an authority's: make it with basicConstraints=CA:FALSE");
     for usage in [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth] {
         authority.write(path, &["a"], |params| params.extended_key_usages = vec![usage]);
         says("tls.crt cannot be used: its extended key usage has to be for both servers and clients");
@@ -245,6 +299,8 @@ fn a_node_does_not_begin_with_certificates_that_do_not_work() {
     written(&["a"], |_| {});
     certificates::write(path, "tls.key", &authority.sign(&["a"], |_| {}).1.serialize_pem());
     says("tls.key cannot be used: it is not the private key of tls.crt");
+    certificates::write(path, "tls.key", "-----BEGIN PRIVATE KEY-----\nMAA=\n-----END PRIVATE KEY-----\n");
+    says("tls.key cannot be used: it is no key of P-256, P-384, Ed25519, or RSA of 2,048 bits or more");
     certificates::write(path, "tls.key", "-----BEGIN ENCRYPTED PRIVATE KEY-----\n");
     says("tls.key cannot be used: it holds no private key in PEM without a passphrase");
     certificates::write(path, "tls.crt", "");

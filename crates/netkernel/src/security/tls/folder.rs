@@ -118,17 +118,23 @@ impl Folder {
         let (chain, key) = (self.certificates(CHAIN)?, self.key()?);
         self.check(&chain, &*clients, &servers).map_err(|error| self.unusable(CHAIN, fault(error)))?;
         let expires = expires(&chain, &*clients);
-        let not_of_chain = |_| self.unusable(KEY, format!("it is not the private key of {CHAIN}"));
+        let wrong_key = |error| match error {
+            Error::InconsistentKeys(_) => self.unusable(KEY, format!("it is not the private key of {CHAIN}")),
+            _ => self.unusable(
+                KEY,
+                "it is no key of P-256, P-384, Ed25519, or RSA of 2,048 bits or more".to_owned(),
+            ),
+        };
 
         let acceptor = ServerConfig::builder_with_provider(Arc::clone(&provider));
         let acceptor =
             acceptor.with_protocol_versions(&[&TLS13]).expect("the provider has suites of TLS 1.3");
         let acceptor = acceptor.with_client_cert_verifier(clients);
-        let mut acceptor = acceptor.with_single_cert(chain.clone(), key.clone_key()).map_err(not_of_chain)?;
+        let mut acceptor = acceptor.with_single_cert(chain.clone(), key.clone_key()).map_err(wrong_key)?;
         let dialer = ClientConfig::builder_with_provider(provider);
         let dialer = dialer.with_protocol_versions(&[&TLS13]).expect("the provider has suites of TLS 1.3");
         let dialer = dialer.dangerous().with_custom_certificate_verifier(servers);
-        let mut dialer = dialer.with_client_auth_cert(chain, key).map_err(not_of_chain)?;
+        let mut dialer = dialer.with_client_auth_cert(chain, key).map_err(wrong_key)?;
         // Each connection shows its certificates anew.
         (acceptor.send_tls13_tickets, dialer.resumption) = (0, Resumption::disabled());
         // The name of whom it is for would be readable on the way.
@@ -258,13 +264,18 @@ pub(super) fn certifies(certificate: &CertificateDer<'_>, id: &NodeId, role: Rol
     certificate.is_ok_and(|certificate| verify_server_name(&certificate, &name).is_ok())
 }
 
-/// When a certificate expires: who asks whether it will be good at the end of time is told.
+/// The earliest moment at which one of these expires. The verifier says that of one at a time, if it is asked about a later moment.
 fn expires(chain: &[CertificateDer<'static>], clients: &dyn ClientCertVerifier) -> UnixTime {
-    let end = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
-    match clients.verify_client_cert(&chain[0], &chain[1..], end) {
-        Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => not_after,
-        _ => end,
+    let mut end = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
+    for _certificate in chain {
+        match clients.verify_client_cert(&chain[0], &chain[1..], end) {
+            Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
+                end = not_after;
+            }
+            _ => break,
+        }
     }
+    end
 }
 
 /// What is wrong with a certificate.
@@ -278,6 +289,15 @@ pub(super) fn fault_of(error: &CertificateError) -> String {
         E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
             "its extended key usage has to be for both servers and clients"
         }
+        E::UnsupportedSignatureAlgorithmContext { .. } => {
+            "it is signed in a way that is not accepted: by SHA-1, say, or with a key of P-521"
+        }
+        // The type inside is not one of rustls, so only its name tells.
+        E::Other(other) => match &*other.to_string() {
+            "CaUsedAsEndEntity" => "it is an authority's: make it with basicConstraints=CA:FALSE",
+            "UnsupportedCertVersion" => "it is of X.509 version 1: make it with extensions",
+            other => return other.to_owned(),
+        },
         error => return error.to_string(),
     };
     fault.to_owned()

@@ -54,8 +54,9 @@ pub use self::folder::TlsError;
 /// A node's certificate names the node's id, as a server's names its host: `DNS:ash` among its subject alternative names. So under TLS
 /// an id is a host name or an IP address. A client may use any certificate of the authority, and an id that is neither.
 ///
-/// The files are read again when they have changed, at the next handshake. Sessions that exist go on. Where the new files do not work, the
-/// old ones stay in use, and the log says why. In the last week before the certificate expires, the log says so once a day.
+/// The files are read again once a minute, and at a handshake if they have changed. Sessions that exist go on. Where the new files do not
+/// work, the old ones stay in use, and the log says why. In the last week before a certificate in `tls.crt` expires, the log says so once a
+/// day.
 ///
 /// ```no_run
 /// use netkernel::{Config, Cookie, KeyRing, NodeId, Tls};
@@ -68,7 +69,7 @@ pub use self::folder::TlsError;
 pub struct Tls {
     keys: Arc<Keys>,
     folder: Folder,
-    read: Mutex<(Stamp, Ends)>,
+    loaded: Mutex<Loaded>,
     /// Warnings that the certificate expires soon.
     warnings: LogLimit,
 }
@@ -94,34 +95,45 @@ impl Tls {
     }
 
     fn new(folder: Folder, keys: &KeyRing) -> Result<Self, TlsError> {
-        let read = Mutex::new((folder.stamp(), folder.read()?));
-        Ok(Self { keys: Arc::new(Keys::new(keys)), folder, read, warnings: LogLimit::every(DAY) })
+        let loaded = Mutex::new(Loaded { stamp: folder.stamp(), ends: folder.read()?, is_stale: false });
+        Ok(Self { keys: Arc::new(Keys::new(keys)), folder, loaded, warnings: LogLimit::every(DAY) })
     }
 
     /// The certificates as they are on disk. To look whether they have changed takes microseconds, so it is done here and not on a thread
     /// for blocking work.
     fn ends(&self) -> Ends {
-        let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
-        let stamp = self.folder.stamp();
-        if read.0 != stamp {
-            read.0 = stamp;
-            match self.folder.read() {
-                Ok(ends) => {
-                    tracing::info!(folder = %self.folder, "the certificates have changed and are in use");
-                    read.1 = ends;
+        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        if loaded.stamp != self.folder.stamp() {
+            loaded.read_again(&self.folder);
+        }
+        loaded.ends.clone()
+    }
+}
+
+/// The certificates in use.
+struct Loaded {
+    /// Of the files that were read last, whether they worked or not.
+    stamp: Stamp,
+    ends: Ends,
+    /// Those files did not work.
+    is_stale: bool,
+}
+
+impl Loaded {
+    fn read_again(&mut self, folder: &Folder) {
+        let stamp = folder.stamp();
+        match folder.read() {
+            Ok(ends) => {
+                if self.is_stale || self.stamp != stamp {
+                    tracing::info!(%folder, "the certificates have changed and are in use");
                 }
-                Err(error) => {
-                    tracing::warn!(%error, "the certificates have changed and do not work: the old ones stay in use");
-                }
+                *self = Self { stamp, ends, is_stale: false };
+            }
+            Err(error) => {
+                tracing::warn!(%error, "the certificates on disk do not work: those read before stay in use");
+                (self.stamp, self.is_stale) = (stamp, true);
             }
         }
-        // Sessions may last for months, and nobody notices an expired certificate before one has to be made anew.
-        let left = read.1.expires.as_secs().saturating_sub(UnixTime::now().as_secs());
-        if left < 7 * DAY.as_secs() && self.warnings.event().is_some() {
-            let hours = left / 3_600;
-            tracing::warn!(folder = %self.folder, hours, "the certificate expires soon, and no session begins after that: renew it");
-        }
-        read.1.clone()
     }
 }
 
@@ -193,6 +205,23 @@ impl Security for Tls {
     fn set_keys(&self, keys: &KeyRing) -> bool {
         self.keys.replace(keys);
         true
+    }
+
+    /// The dialer proves nothing before it has the acceptor's answer.
+    fn round_trips(&self) -> u32 {
+        1
+    }
+
+    fn refresh(&self) {
+        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        // Also under the same stamp: the key's mode may have been put right, or the certificate's first second have come.
+        loaded.read_again(&self.folder);
+        // Sessions may last for months, and nobody notices an expired certificate before one has to be made anew.
+        let left = loaded.ends.expires.as_secs().saturating_sub(UnixTime::now().as_secs());
+        if left < 7 * DAY.as_secs() && self.warnings.event().is_some() {
+            let hours = left / 3_600;
+            tracing::warn!(folder = %self.folder, hours, "the certificate expires soon, and no session begins after that: renew it");
+        }
     }
 }
 
