@@ -59,7 +59,10 @@ impl Send {
         let file = File::open(&self.file).await.with_context(cannot_open)?;
         // Says what is wrong with the address, the cookie or the node, if anything is.
         Session::open(options, format).await?.close().await;
-        let client = Client::builder().cookie(cookie::find(options)?.cookie).within(options.timeout);
+        let mut client = Client::builder().cookie(cookie::find(options)?.cookie).within(options.timeout);
+        if let Some(folder) = &options.tls {
+            client = client.tls(folder);
+        }
         let client = client.seed(options.address()?.to_string()).connect().await?;
         let sent = self.send(&client, (file, about.len()), options.timeout, format).await;
         client.shutdown(CLOSING).await;
