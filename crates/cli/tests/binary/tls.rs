@@ -38,6 +38,11 @@ async fn nodes_with_certificates_are_a_cluster_and_others_are_told_what_they_lac
     let client = client.seed(format!("127.0.0.1:{}", birch.port)).within(Duration::from_secs(30));
     assert_eq!(client.connect().await.unwrap().ring().len(), 3);
 
+    // The file gets as far as the node, which has no use for it.
+    let file = place.private_file("file", "some bytes").display().to_string();
+    let sent = first.run(&["--text", "--tls", &operator, "send", &file, "birch:nobody"]).await;
+    assert!(sent.err.contains("`birch` has no gen_server `nobody`"), "{}", sent.err);
+
     let without = first.run(&["--text", "nodes"]).await;
     let said = format!(
         "the node at 127.0.0.1:{} uses TLS: give --tls the folder of a certificate, or set CLUSTERLUCK_TLS",
@@ -67,6 +72,8 @@ async fn a_node_without_its_certificate_says_what_is_missing() {
     assert!(missing.contains("give --tls a folder with tls.crt, tls.key and ca.crt"), "{missing}");
     let of_another = start("ash", "birch").await;
     assert!(of_another.contains("`ash` has to be among its subject alternative names"), "{of_another}");
+    let of_an_operator = start("operator", "operator").await;
+    assert!(of_an_operator.contains("it does not name this node"), "{of_an_operator}");
     let unnamed = start("no host", "ash").await;
     assert!(unnamed.contains("under TLS a node's id is a host name"), "{unnamed}");
 }
