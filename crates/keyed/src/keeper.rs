@@ -96,6 +96,8 @@ impl Keeper {
                 for action in self.machine.handle(self.begun.elapsed(), input) {
                     following.extend(self.act(action));
                 }
+                // A key has not ended if its server could not start for one message, and has started for the next.
+                following.retain(|input| !matches!(input, Input::Ended(key, _) if self.slots.has(key)));
                 next = following.pop_front();
             }
         }

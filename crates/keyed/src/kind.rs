@@ -101,7 +101,10 @@ impl<S: GenServer + Wire> Kind<S> {
     fn read(&self, system: &System, state: &State) -> Result<(S, u64), Exit> {
         let saved: Saved = system.decode(state).map_err(failed)?;
         let Some(read) = self.readers.get(&(saved.tag.as_str(), saved.version)) else {
-            return Err(failed(CallError::Decode { tag: saved.tag, version: saved.version }));
+            let Saved { tag, version, .. } = saved;
+            return Err(failed(format_args!(
+                "its state is a `{tag}` version {version}, which this node cannot read"
+            )));
         };
         let server = contain(|| under_lock(|| read(system, &saved.state)))?.map_err(failed)?;
         Ok((server, saved.handled))
@@ -161,9 +164,11 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
         watch: Watch,
         state: Option<&State>,
     ) -> Result<Arc<dyn AnyServer>, Exit> {
-        let (server, before) = match state {
-            Some(state) => self.read(system, state)?,
-            None => {
+        let (server, before) = match state.map(|state| (state, self.read(system, state))) {
+            Some((_, Ok(read))) => read,
+            Some((state, Err(exit))) if handled(system, state) != Some(0) => return Err(exit),
+            // A state that has handled no message holds nothing to keep. It may be of another type, which took none.
+            _ => {
                 let server = contain(|| under_lock(|| (self.begin)(watch.key().name())))?;
                 self.check(system, &server)?;
                 (server, 0)
@@ -197,8 +202,12 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
 
 /// Of two states, the one whose servers have handled more messages.
 pub(crate) fn busier(system: &System, one: State, other: State) -> State {
-    let handled = |state: &State| system.decode::<Saved>(state).map_or(0, |saved| saved.handled);
-    if handled(&other) > handled(&one) { other } else { one }
+    if handled(system, &other) > handled(system, &one) { other } else { one }
+}
+
+/// How many messages the servers of a state have handled.
+fn handled(system: &System, state: &State) -> Option<u64> {
+    system.decode::<Saved>(state).ok().map(|saved| saved.handled)
 }
 
 /// The running server of a key, of any type.

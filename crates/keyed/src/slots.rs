@@ -286,7 +286,9 @@ impl Slots {
             let Some(kind) = self.shared.kind(key.kind()) else { continue };
             let info = running.server.info();
             if info.handled != running.handled || info.mailbox_messages > 0 || info.handling.is_some() {
-                (running.handled, running.idle_since, running.before) = (info.handled, now, None);
+                (running.handled, running.idle_since) = (info.handled, now);
+                // A server that has handled nothing may be in its `init`, and fail.
+                running.before.take_if(|_| info.handled > 0);
             } else if now.duration_since(running.idle_since) >= kind.idle() {
                 idle.push(key.clone());
             }
@@ -297,6 +299,11 @@ impl Slots {
             self.stop(&key, Stopping::default());
         }
         if self.looked.is_some() { TICK } else { (self.shared.shortest_idle() / 4).clamp(LOOK_MIN, LOOK_MAX) }
+    }
+
+    /// Whether the key has a server or a state here.
+    pub(crate) fn has(&self, key: &Key) -> bool {
+        self.keys.contains_key(key)
     }
 
     /// The keys of a kind that are here.

@@ -1,6 +1,8 @@
 //! Keyed servers: their protocol, its simulations, and their driver.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod bounds;
+mod kinds;
 mod machine;
 mod needed;
 mod servers;

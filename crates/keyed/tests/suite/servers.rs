@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::future::IntoFuture;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -13,13 +14,13 @@ use keyed::{Event, Keyed, Kind, Members, Placement, PlacementId, Servers};
 use netkernel::{Address, Cookie, Dispatch, Kernel, MemoryNetwork, Net, NodeId, Noise, Role};
 use serde::{Deserialize, Serialize};
 
-const SECOND: Duration = Duration::from_secs(1);
-const MS: Duration = Duration::from_millis(1);
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const MS: Duration = Duration::from_millis(1);
 
 /// A list, which is all that moves.
 #[derive(Default, Serialize, Deserialize)]
-struct List {
-    items: Vec<u32>,
+pub(crate) struct List {
+    pub(crate) items: Vec<u32>,
     ballast: String,
     /// Since it started here.
     #[serde(skip)]
@@ -29,7 +30,7 @@ struct List {
 macro_rules! message {
     ($name:ident $(($field:ty))?, $tag:literal $(, $reply:ty)?) => {
         #[derive(Debug, Serialize, Deserialize)]
-        struct $name $(($field))?;
+        pub(crate) struct $name $((pub(crate) $field))?;
         impl Wire for $name {
             const TAG: &'static str = $tag;
         }
@@ -121,7 +122,7 @@ impl Placement for Sole {
 pub(crate) struct Node {
     kernel: Kernel,
     pub(crate) servers: Servers,
-    lists: Keyed<List>,
+    pub(crate) lists: Keyed<List>,
 }
 
 impl Node {
@@ -134,7 +135,7 @@ impl Node {
         Self { kernel, servers, lists }
     }
 
-    async fn items(&self, key: &str) -> Vec<u32> {
+    pub(crate) async fn items(&self, key: &str) -> Vec<u32> {
         self.lists.key(key).call(Show).timeout(60 * SECOND).await.unwrap().0
     }
 }
@@ -155,7 +156,7 @@ pub(crate) async fn nodes<const N: usize>(names: [&str; N]) -> Vec<Node> {
     nodes_with(names, || Kind::new(|_| List::default())).await
 }
 
-async fn nodes_with<const N: usize>(names: [&str; N], kind: fn() -> Kind<List>) -> Vec<Node> {
+pub(crate) async fn nodes_with<const N: usize>(names: [&str; N], kind: fn() -> Kind<List>) -> Vec<Node> {
     let (network, mut nodes) = (MemoryNetwork::new(), Vec::new());
     for name in names {
         nodes.push(Node::start(&network, name, kind()).await);
@@ -170,15 +171,19 @@ async fn nodes_with<const N: usize>(names: [&str; N], kind: fn() -> Kind<List>) 
 
 /// Lets these nodes see each other as all members there are, and `owner` as the owner of every key.
 pub(crate) fn place(owner: &Node, nodes: &[&Node]) {
-    let present: BTreeSet<NodeId> = nodes.iter().map(|node| node.kernel.local().id).collect();
     for node in nodes {
-        let placement = Arc::new(Sole(owner.kernel.local().id));
-        node.servers.place(Members { placement, present: present.clone() });
+        place_at(node, owner, nodes);
     }
 }
 
+/// The same, as one node alone sees it.
+pub(crate) fn place_at(node: &Node, owner: &Node, nodes: &[&Node]) {
+    let present: BTreeSet<NodeId> = nodes.iter().map(|node| node.kernel.local().id).collect();
+    node.servers.place(Members { placement: Arc::new(Sole(owner.kernel.local().id)), present });
+}
+
 /// Waits until all of a node's keys have gone.
-async fn emptied(node: &Node) {
+pub(crate) async fn emptied(node: &Node) {
     assert!(node.servers.hand_over(60 * SECOND).await, "{:?}", node.servers);
 }
 
@@ -301,6 +306,22 @@ async fn a_caller_who_gives_up_while_a_key_moves_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_server_that_is_busy_for_too_long_loses_its_state_and_holds_up_no_node() {
+    let nodes = nodes(["a", "b"]).await;
+    let [a, b] = &nodes[..] else { unreachable!() };
+    place(a, &[a, b]);
+    for item in 0..40 {
+        a.lists.key("x").cast(AddSlowly(item)).await.unwrap();
+    }
+    let mut events = a.servers.events();
+    place(b, &[a, b]);
+    assert!(!a.servers.hand_over(20 * SECOND).await, "the server has 30 s");
+    emptied(a).await;
+    assert!(matches!(events.recv().await, Ok(Some(Event::Lost { key, .. })) if key.name() == "x"));
+    assert!(a.items("x").await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_large_state_moves_in_parts() {
     let nodes = nodes(["a", "b"]).await;
     let [a, b] = &nodes[..] else { unreachable!() };
@@ -388,6 +409,46 @@ async fn a_state_that_moves_on_while_its_server_fails_to_start_is_kept() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_state_is_kept_though_its_server_takes_long_to_fail_to_start() {
+    // The node looks for idle servers several times while `init` runs.
+    let nodes = nodes_with(["a"], || Kind::new(|_| List::default()).idle(40 * MS)).await;
+    place(&nodes[0], &[&nodes[0]]);
+    let list = nodes[0].lists.key("x");
+    list.cast(Add(UNLUCKY)).await.unwrap();
+    tokio::time::sleep(SECOND).await;
+    // An empty list would start.
+    for _ in 0..2 {
+        let error = list.call(Show).await.unwrap_err();
+        assert!(matches!(error, CallError::Exited { .. }), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_whose_server_begins_at_the_second_try_moves_as_any_other() {
+    static IS_FIRST: AtomicBool = AtomicBool::new(true);
+    let begin = || {
+        Kind::new(|_| {
+            assert!(!IS_FIRST.swap(false, Ordering::Relaxed), "not yet");
+            List::default()
+        })
+    };
+    let nodes = nodes_with(["a", "b"], begin).await;
+    let [a, b] = &nodes[..] else { unreachable!() };
+    // Both messages wait for the other member's answer, and are delivered together.
+    place_at(a, a, &[a, b]);
+    let agreeing = async {
+        tokio::time::sleep(SECOND).await;
+        place(a, &[a, b]);
+    };
+    let add = |item| a.lists.key("x").cast(Add(item)).into_future();
+    let (first, second, ()) = tokio::join!(add(1), add(1), agreeing);
+    assert!(first.is_ok() != second.is_ok(), "{first:?}, {second:?}");
+    place(b, &[a, b]);
+    emptied(a).await;
+    assert_eq!(b.items("x").await, [1]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn what_makes_a_server_and_asks_for_the_keys_fails_and_does_not_hang() {
     let servers = Arc::new(OnceLock::<Servers>::new());
     let asked = Arc::clone(&servers);
@@ -442,15 +503,18 @@ async fn keys_that_move_often_leave_nothing_behind() {
     for key in 0..KEYS {
         a.lists.key(key.to_string()).cast(Add(key)).await.unwrap();
     }
-    for _ in 0..100 {
+    for turn in 0..100 {
         place(b, &[a, b]);
         emptied(a).await;
+        // A key arrives asleep. This one has a server when it moves back.
+        assert_eq!(a.items(&turn.to_string()).await, [turn]);
         place(a, &[a, b]);
         emptied(b).await;
     }
     tokio::time::sleep(SECOND).await;
     assert_eq!(tasks(), before, "no server runs, and nothing is under way");
     assert_eq!((a.servers.counts().active, b.servers.counts()), (KEYS as usize, Default::default()));
+    assert_eq!(b.servers.active_keys("lists"), [""; 0]);
     for key in 0..KEYS {
         assert_eq!(b.items(&key.to_string()).await, [key]);
     }
@@ -466,7 +530,7 @@ const KEYS: u32 = 1_000;
 message!(Ask((NodeId, Vec<Question>)), "ask", Vec<Option<u8>>);
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Question {
+pub(crate) enum Question {
     ListKeys,
     Take(String),
 }
