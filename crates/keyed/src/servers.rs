@@ -48,7 +48,8 @@ pub(crate) struct Shared {
     refused: OnceLock<AtomicU64>,
     /// The keeper wants to be told that time passes.
     pub(crate) unsettled: Notify,
-    events: broadcast::Sender<Event>,
+    /// `None` once the node has stopped.
+    events: Mutex<Option<broadcast::Sender<Event>>>,
 }
 
 /// A kind that this node keeps.
@@ -127,7 +128,7 @@ impl Servers {
             status: watch::Sender::default(),
             refused: OnceLock::new(),
             unsettled: Notify::new(),
-            events: broadcast::Sender::new(EVENTS_KEPT),
+            events: Mutex::new(Some(broadcast::Sender::new(EVENTS_KEPT))),
         });
         let callers = Callers::new(shared.system.clone(), Arc::clone(&shared) as Arc<dyn Owners>);
         Self { keeper: Keeper::new(Arc::clone(&shared)), callers, shared, service: Arc::default() }
@@ -207,7 +208,8 @@ impl Servers {
     /// It only waits.
     pub async fn close(&self, within: Duration) {
         if !self.keeps_any() {
-            return;
+            // No service ends the events.
+            return self.shared.end_events();
         }
         let refused = self.shared.refused.get_or_init(AtomicU64::default);
         let quiet = async {
@@ -254,7 +256,8 @@ impl Servers {
     /// What happens to this node's keys from now on.
     #[must_use]
     pub fn events(&self) -> Events {
-        Events::new(self.shared.events.subscribe())
+        let events = self.shared.events().as_ref().map(broadcast::Sender::subscribe);
+        Events::new(events.unwrap_or_else(|| broadcast::channel(1).1))
     }
 
     /// How many keys this node has.
@@ -366,7 +369,16 @@ impl Shared {
 
     pub(crate) fn tell(&self, event: Event) {
         // An error means that nobody listens.
-        let _nobody = self.events.send(event);
+        let _nobody = self.events().as_ref().map(|events| events.send(event));
+    }
+
+    /// Readers get the events that are left, and then no more.
+    pub(crate) fn end_events(&self) {
+        *self.events() = None;
+    }
+
+    fn events(&self) -> MutexGuard<'_, Option<broadcast::Sender<Event>>> {
+        self.events.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn show(&self, status: Status) {

@@ -87,5 +87,6 @@ impl HandleCall<Find> for Service {
 impl Drop for Service {
     fn drop(&mut self) {
         self.0.keeper().stop();
+        self.0.shared.end_events();
     }
 }
