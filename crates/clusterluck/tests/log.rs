@@ -119,5 +119,28 @@ async fn keyed_servers_that_end_with_a_dropped_node_have_one_line_together() {
     drop((kept, dropped));
     tokio::time::sleep(60 * SECOND).await;
     assert_eq!(lines("the node stops with keyed servers"), 1, "{:?}", LINES.lock().unwrap());
-    assert_eq!(lines("a keyed server"), 0, "{:?}", LINES.lock().unwrap());
+    assert_eq!(lines("key=kept/"), 0, "{:?}", LINES.lock().unwrap());
+}
+
+/// A server that takes nothing.
+#[derive(Serialize, Deserialize)]
+struct Deaf;
+
+impl Wire for Deaf {
+    const TAG: &'static str = "deaf";
+}
+
+impl GenServer for Deaf {}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_that_no_keyed_server_takes_has_one_line_with_its_kind_and_key() {
+    listen();
+    let node = node(&MemoryNetwork::new(), "alone").await;
+    node.spawn_keyed("panics", |_: &str| -> Kept { panic!("no such key") }).unwrap();
+    node.spawn_keyed("deaf", |_: &str| Deaf).unwrap();
+    let long = "x".repeat(256);
+    for (kind, key) in [("panics", "1"), ("deaf", "2"), ("unkept", "3"), ("empty", ""), ("long", &long)] {
+        node.keyed::<Kept>(kind).key(key).cast(Kept).await.unwrap_err();
+        assert_eq!(lines(&format!("key={kind}/{key} ")), 1, "{kind}: {:?}", LINES.lock().unwrap());
+    }
 }

@@ -38,6 +38,13 @@ pub trait Owners: Send + Sync + 'static {
     fn reach(&self, node: &NodeId) {
         let _ = node;
     }
+
+    /// Whether a call to this member leaves at once. If not, callers ask another member first: a call to a host that has
+    /// vanished would wait until the dial fails. By default it does.
+    fn is_connected(&self, node: &NodeId) -> bool {
+        let _ = node;
+        true
+    }
 }
 
 /// What all callers of one node or client share.
@@ -56,19 +63,17 @@ impl Callers {
         Arc::new(Self { system, owners, layer: server_name(), away: Mutex::default() })
     }
 
-    /// The member to ask for a key: its owner, or the next that may know if that one is away.
+    /// The member to ask for a key: its owner, or the next that may know if that one is away or has no session.
     fn owner(&self, key: &Key, tries: u32) -> Option<NodeId> {
         let owner = |nth| self.owners.owner(key.name(), tries as usize / TRIES_EACH as usize + nth);
         let mut away = self.away.lock().unwrap_or_else(PoisonError::into_inner);
         if !away.is_empty() {
             let now = Instant::now();
             away.retain(|_, until| now < *until);
-            let others = (0..OTHERS_MAX).map_while(owner);
-            if let Some(present) = others.into_iter().find(|node| !away.contains_key(node)) {
-                return Some(present);
-            }
         }
-        owner(0)
+        let present = || (0..OTHERS_MAX).map_while(owner).filter(|node| !away.contains_key(node));
+        let connected = present().find(|node| self.owners.is_connected(node));
+        connected.or_else(|| present().next()).or_else(|| owner(0))
     }
 
     fn passes_over(&self, node: NodeId) {
@@ -219,13 +224,20 @@ struct Sending<M> {
 impl<M> Sending<M> {
     async fn run<R: DeserializeOwned>(self, what: What, prepare: Prepare<M, R>) -> Result<R, CallError> {
         let Self { callers, key, message, timeout } = self;
-        let key = key.map_err(|malformed| CallError::NoProc {
-            node: callers.system.node().clone(),
-            name: malformed.to_string(),
+        let key = key.map_err(|malformed| {
+            let name = malformed.to_string();
+            // The key may be a user's input: the line has a limit, and no line break.
+            let shown: String = name.escape_debug().take(SHOWN_MAX).collect();
+            tracing::warn!(key = %shown, "no keyed server has such a kind or key: a key has 1 to 255 bytes");
+            CallError::NoProc { node: callers.system.node().clone(), name }
         })?;
         let prepared = prepare(&callers.system, &prefix(what, Some(&key)), &message, timeout)?;
         drop(message);
-        callers.send(&key, &prepared).await
+        let sent = callers.send(&key, &prepared).await;
+        if let Err(error @ (CallError::NoProc { .. } | CallError::Unsupported { .. })) = &sent {
+            tracing::warn!(%key, %error, "no keyed server takes a message: do all members keep this kind?");
+        }
+        sent
     }
 }
 
@@ -381,6 +393,8 @@ impl fmt::Debug for Callers {
 
 const NO_CALLERS: &str =
     "the address of a key is read from a message, by a node or client that can call keyed servers";
+/// Characters of a malformed key in the log: more than the longest kind and key have.
+const SHOWN_MAX: usize = 400;
 /// How often one node is asked before the next.
 const TRIES_EACH: u32 = 4;
 /// Nodes that may be away at the same time before callers wait for one of them.

@@ -111,4 +111,8 @@ impl Owners for Links {
     fn reach(&self, node: &NodeId) {
         self.wish(node);
     }
+
+    fn is_connected(&self, node: &NodeId) -> bool {
+        self.kernel.is_connected(node)
+    }
 }

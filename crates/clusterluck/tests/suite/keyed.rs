@@ -12,6 +12,7 @@ use clusterluck::keyed::{KeyAddr, Keyed, SpawnError};
 use clusterluck::netkernel::MemoryNetwork;
 use clusterluck::{Client, Cluster, control};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use crate::common::{SECOND, agree, builder, cookie, ring_of};
 
@@ -262,6 +263,8 @@ async fn an_operator_sees_the_kinds_of_a_node_and_where_a_key_is() {
     let here = nodes[0].keyed_servers().active_keys("carts").len() as u64;
     assert_eq!((kinds.len(), kinds[0].name.as_str()), (1, "carts"));
     assert_eq!((kinds[0].keys, kinds[0].handled, kinds[0].moving), (here, here, 0));
+    let active = nodes[0].metrics().into_iter().find(|metric| metric.name == "clusterluck_keyed_active");
+    assert_eq!(active.unwrap().samples[0].value, here as f64);
     for user in 0..USERS {
         let user = user.to_string();
         let active = operator.run(&control::Active { key: user.clone().into_bytes() }).await.unwrap();
@@ -301,6 +304,61 @@ async fn a_killed_node_takes_only_its_own_keys_along() {
         let cart = carts.key(user.to_string());
         let (items, _) = cart.call(Look).timeout(60 * SECOND).await.unwrap();
         assert_eq!(items.is_empty(), lost.contains(&user.to_string()), "the cart of {user}");
+    }
+}
+
+/// Nothing refuses a connection: whoever dials the host waits.
+#[tokio::test(start_paused = true)]
+async fn a_client_finds_the_keys_of_a_host_that_has_vanished_at_their_next_owners() {
+    let network = MemoryNetwork::new();
+    let nodes = ring_of(&network, 3).await;
+    keep_carts(&nodes);
+    let client = Client::builder().cookie(cookie(false)).transport(network.host("client"));
+    let client = client.seed(nodes[0].address().to_string()).connect().await.unwrap();
+    let carts = client.keyed::<Cart>("carts");
+    fill(&carts).await;
+    let lost = nodes[2].keyed_servers().active_keys("carts");
+    for other in ["n0", "n1", "client"] {
+        network.mute("n2", other);
+    }
+    tokio::time::sleep(60 * SECOND).await;
+    let mut slow = Vec::new();
+    for user in lost.iter().cycle().take(60) {
+        let begun = Instant::now();
+        let called = carts.key(user).call(Look).await;
+        if called.is_err() || begun.elapsed() > SECOND / 2 {
+            slow.push((begun.elapsed(), called));
+        }
+        tokio::time::sleep(SECOND).await;
+    }
+    assert_eq!(slow, []);
+}
+
+/// It owns keys by the ring on its disk, before it has heard from anyone.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_starts_again_takes_its_keys_back_before_it_serves_them() {
+    let (network, folder) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let mut nodes = ring_of(&network, 2).await;
+    let stored = || builder(&network, "stored").data_dir(folder.path()).listen("stored:9");
+    nodes.push(stored().meet(nodes[0].address().to_string()).start_joined(5 * SECOND).await.unwrap());
+    agree(&nodes, 3).await;
+    fill(&keep_carts(&nodes)).await;
+    nodes.pop().unwrap().shutdown(10 * SECOND).await;
+    tokio::time::sleep(60 * SECOND).await;
+    let again = stored().start().await.unwrap();
+    check(&keep_carts(std::slice::from_ref(&again))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_end_when_their_node_has_stopped() {
+    let nodes = ring_of(&MemoryNetwork::new(), 2).await;
+    keep_carts(&nodes[..1]);
+    for node in &nodes {
+        let mut events = node.keyed_servers().events();
+        node.shutdown(10 * SECOND).await;
+        for events in [&mut events, &mut node.keyed_servers().events()] {
+            assert_eq!(tokio::time::timeout(SECOND, events.recv()).await, Ok(Ok(None)));
+        }
     }
 }
 
