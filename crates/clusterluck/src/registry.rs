@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use genserver::{
-    Addr, CallError, Cx, GenServer, HandleCall, Info, InitError, LocalAddr, MonitorRef, Outcome, Pid,
-    ReplyTo, Request, Routes, System, Wire,
+    Addr, CallError, Cx, GenServer, HandleCall, HandleCast, Info, InitError, LocalAddr, MonitorRef, Outcome,
+    Pid, ReplyTo, Request, Routes, System, Wire,
 };
-use keyed::{Key, KeyError, Keyed, Kind, SpawnError};
+use keyed::{Key, KeyError, Keyed, Kind, Servers, SpawnError};
 use netkernel::PeerEvent;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -24,9 +25,12 @@ pub struct Names(Arc<Shared>);
 
 struct Shared {
     system: System,
+    servers: Servers,
     names: Keyed<Name>,
     /// The names of this node's servers.
     held: Mutex<BTreeMap<String, Held>>,
+    /// How many of them had a server that ran, when that was last looked at.
+    open: AtomicUsize,
 }
 
 /// The server of this node that has a name.
@@ -84,8 +88,10 @@ impl Cluster {
         let kind = Kind::new(|_: &str| Name::default()).idle(Duration::MAX).merge(Name::merge);
         let shared = Shared {
             system: self.servers().clone(),
+            servers: self.keyed_servers().clone(),
             names: self.spawn_keyed(KIND, kind)?,
             held: Mutex::default(),
+            open: AtomicUsize::new(0),
         };
         let names = Names(Arc::new(shared));
         self.run(names.clone().claim_again(self.events()));
@@ -117,9 +123,13 @@ impl Names {
         if let Some(other) = before.filter(|other| other.pid != pid && (other.is_open)()) {
             return Err(RegisterError::Taken { by: other.pid });
         }
+        // Each time the names have doubled, so that a name costs the same however many there are.
+        if self.held().len() > 2 * self.0.open.load(Ordering::Relaxed) {
+            self.forget_ended();
+        }
         // From now on it is claimed again after each change of the members.
         self.held().insert(name.to_owned(), held);
-        let claimed = self.claim(name, &pid).await;
+        let claimed = self.claim(name, &pid, Instant::now() + PATIENCE).await;
         if claimed.is_err() {
             self.forget(name, &pid);
         }
@@ -150,8 +160,8 @@ impl Names {
         Ok(pid.map(|pid| self.0.system.addr_of_instance(pid.node(), pid.incarnation(), pid.number())))
     }
 
-    async fn claim(&self, name: &str, pid: &Pid) -> Result<(), RegisterError> {
-        let until = Instant::now() + PATIENCE;
+    /// Waits for a name that another server has until then.
+    async fn claim(&self, name: &str, pid: &Pid, until: Instant) -> Result<(), RegisterError> {
         while let Some(by) = self.0.names.key(name).call(Claim(pid.clone())).await? {
             if Instant::now() >= until {
                 return Err(RegisterError::Taken { by });
@@ -174,13 +184,26 @@ impl Names {
                 Err(_elapsed) => {}
             }
             all_claimed = self.claim_all().await;
+            self.wake_all().await;
+        }
+    }
+
+    /// A name that has moved to this node sleeps, and monitors nobody until its first message. If the node of its server is
+    /// gone, no claim brings that message.
+    async fn wake_all(&self) {
+        for name in self.0.servers.active_keys(KIND) {
+            if let Err(error) = self.0.names.key(&name).call(Find).await {
+                tracing::debug!(name, %error, "a name of this node does not answer");
+            }
         }
     }
 
     /// False if a claim has to be made again.
     async fn claim_all(&self) -> bool {
-        self.held().retain(|_, held| (held.is_open)());
+        self.forget_ended();
         let all = self.held().clone();
+        // One wait for all: names that are lost must not hold up the others.
+        let until = Instant::now() + PATIENCE;
         let mut all_claimed = true;
         for (name, Held { pid, .. }) in all {
             // Its server may have given it up since, or does so while it is claimed.
@@ -188,7 +211,7 @@ impl Names {
             if !is_held() {
                 continue;
             }
-            match self.claim(&name, &pid).await {
+            match self.claim(&name, &pid, until).await {
                 Ok(()) if !is_held() => {
                     let freed = self.0.names.key(&name).call(Free(pid.clone())).await;
                     tracing::debug!(name, server = %pid, ?freed, "a name was given up while it was claimed again");
@@ -212,6 +235,12 @@ impl Names {
         if held.get(name).is_some_and(|held| held.pid == *pid) {
             held.remove(name);
         }
+    }
+
+    fn forget_ended(&self) {
+        let mut held = self.held();
+        held.retain(|_, held| (held.is_open)());
+        self.0.open.store(held.len(), Ordering::Relaxed);
     }
 
     fn held(&self) -> MutexGuard<'_, BTreeMap<String, Held>> {
@@ -338,9 +367,18 @@ impl HandleCall<Free> for Name {
 }
 
 impl HandleCall<Find> for Name {
-    async fn call(&mut self, _: Find, reply: ReplyTo<Option<Pid>>, _cx: &mut Cx<Self>) -> Outcome {
+    async fn call(&mut self, _: Find, reply: ReplyTo<Option<Pid>>, cx: &mut Cx<Self>) -> Outcome {
         let _answered = reply.send(self.holder.clone());
-        // Nobody has the name, so there is nothing to keep.
+        // A free name has nothing to keep. Its server ends after the calls in its mailbox, or else each would need a new one.
+        let goes_on = self.holder.is_some() || cx.addr().try_cast(EndIfFree).is_ok();
+        if goes_on { Outcome::Continue } else { Outcome::Stop }
+    }
+}
+
+struct EndIfFree;
+
+impl HandleCast<EndIfFree> for Name {
+    async fn cast(&mut self, _: EndIfFree, _cx: &mut Cx<Self>) -> Outcome {
         if self.holder.is_none() { Outcome::Stop } else { Outcome::Continue }
     }
 }

@@ -1,9 +1,10 @@
 //! Names that one gen_server of the cluster has.
 
 use clusterluck::genserver::{Addr, LocalAddr, Stop};
-use clusterluck::gossip::View;
+use clusterluck::gossip::{Member, View};
 use clusterluck::netkernel::MemoryNetwork;
 use clusterluck::{Cluster, Names, RegisterError};
+use tokio::task::JoinSet;
 
 use crate::common::{Echo, SECOND, agree, builder, ring_of};
 
@@ -115,5 +116,91 @@ async fn names_that_have_moved_are_free_when_their_servers_end() {
         server.stop(Stop::Now).await;
         tokio::time::sleep(SECOND).await;
         assert_eq!(at_third.whereis::<Echo>(&number.to_string()).await, Ok(None), "{number}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_may_ask_for_a_free_name_at_once() {
+    let (nodes, names) = members(&MemoryNetwork::new(), 2).await;
+    for names in &names {
+        let mut asking = JoinSet::new();
+        for _ in 0..300 {
+            let names = names.clone();
+            asking.spawn(async move { names.whereis::<Echo>(NAME).await });
+        }
+        let failed = asking.join_all().await.into_iter().filter(|found| *found != Ok(None));
+        assert_eq!(failed.count(), 0);
+    }
+    tokio::time::sleep(10 * SECOND).await;
+    assert!(nodes.iter().all(|node| node.keyed_servers().counts().active == 0), "a free name takes no room");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_forgets_the_names_of_servers_that_have_ended() {
+    let (nodes, names) = members(&MemoryNetwork::new(), 1).await;
+    for number in 0..20 {
+        let server = echo(&nodes[0]).await;
+        names[0].register(&number.to_string(), &server).await.unwrap();
+        server.stop(Stop::Now).await;
+    }
+    tokio::time::sleep(SECOND).await;
+    assert_eq!(format!("{:?}", names[0]), "Names { held: 1 }", "the last is forgotten later");
+    assert_eq!(nodes[0].keyed_servers().counts().active, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_has_its_name_again_after_a_connection_has_broken() {
+    let network = MemoryNetwork::new();
+    let (nodes, names) = members(&network, 2).await;
+    let owner = nodes[0].keyed::<Echo>("$names").key(NAME).owner().unwrap();
+    let holder = nodes.iter().position(|node| node.id() != owner).unwrap();
+    let server = echo(&nodes[holder]).await;
+    names[holder].register(NAME, &server).await.unwrap();
+    tokio::time::sleep(10 * SECOND).await;
+    network.reset("n0", "n1");
+    tokio::time::sleep(5 * SECOND).await;
+    assert_eq!(names[1 - holder].whereis(NAME).await, Ok(Some(server.addr())));
+}
+
+/// The first member's servers have lost many names in a partition, and then the member dies that looks after another name.
+#[tokio::test(start_paused = true)]
+async fn names_that_were_lost_do_not_hold_up_those_that_are_claimed_again() {
+    let network = MemoryNetwork::new();
+    let (nodes, names) = members(&network, 2).await;
+    let owned_by_n1 =
+        |name: &String| nodes[0].keyed::<Echo>("$names").key(name).owner() == Some(nodes[1].id());
+    let all: Vec<String> = (100..).map(|number| number.to_string()).filter(owned_by_n1).take(41).collect();
+    let (last, lost) = all.split_last().unwrap();
+    let (one, two) = (echo(&nodes[0]).await, echo(&nodes[1]).await);
+    for name in &all {
+        names[0].register(name, &one).await.unwrap();
+    }
+    network.cut("n0", "n1");
+    tokio::time::sleep(60 * SECOND).await;
+    for name in lost {
+        names[1].register(name, &two).await.unwrap();
+    }
+    network.heal("n0", "n1");
+    for node in &nodes {
+        node.gossip().watch().until(|view| view.members().iter().all(Member::is_up)).await.unwrap();
+    }
+    tokio::time::sleep(5 * SECOND).await;
+    assert_eq!(names[1].whereis(last).await, Ok(Some(one.addr())));
+    assert_eq!(format!("{:?}", names[0]), "Names { held: 1 }");
+}
+
+/// Some of them are looked after by the node itself, and move as it stops.
+#[tokio::test(start_paused = true)]
+async fn the_names_of_a_node_that_has_stopped_are_free_before_anybody_asks() {
+    let (nodes, names) = members(&MemoryNetwork::new(), 2).await;
+    let server = echo(&nodes[0]).await;
+    for number in 0..20 {
+        names[0].register(&number.to_string(), &server).await.unwrap();
+    }
+    tokio::time::sleep(10 * SECOND).await;
+    nodes[0].shutdown(10 * SECOND).await;
+    tokio::time::sleep(30 * SECOND).await;
+    for number in 0..20 {
+        assert_eq!(names[1].whereis::<Echo>(&number.to_string()).await, Ok(None), "{number}");
     }
 }
