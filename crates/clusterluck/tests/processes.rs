@@ -187,22 +187,43 @@ fn this_program() -> Command {
     Command::new(std::env::current_exe().unwrap())
 }
 
-/// Signs its own books one after the other, until told to stop. Gives the calls that succeeded, and how the first one that did
-/// not has ended.
-async fn sign_on(books: Keyed<Book>, caller: u32, stop: Arc<AtomicBool>) -> Result<u32, CallError> {
-    let mut pace = tokio::time::interval(PACE);
-    for turn in 0.. {
-        if stop.load(Ordering::Relaxed) {
-            return Ok(turn);
-        }
-        pace.tick().await;
-        let (book, guest) = (turn % BOOKS, turn / BOOKS);
-        let guests = books.key(format!("{caller}:{book}")).call(Sign(guest)).await?;
-        assert!(guests.into_iter().eq(0..=guest), "a guest of book {caller}:{book} is gone");
-    }
-    unreachable!("nobody calls for so long");
+/// Signs its own books one after the other, again and again.
+struct Caller {
+    books: Keyed<Book>,
+    id: u32,
+    own: u32,
+    turn: u32,
 }
 
+impl Caller {
+    async fn sign_next(&mut self) -> Result<(), CallError> {
+        let (key, guest) = (format!("{}:{}", self.id, self.turn % self.own), self.turn / self.own);
+        let guests = self.books.key(&key).call(Sign(guest)).await?;
+        assert!(guests.into_iter().eq(0..=guest), "a guest of book {key} is gone");
+        self.turn += 1;
+        Ok(())
+    }
+
+    async fn sign_each(mut self) -> Result<Self, CallError> {
+        for _ in 0..self.own {
+            self.sign_next().await?;
+        }
+        Ok(self)
+    }
+
+    /// Signs until told to stop, and then each book once more. Gives the calls before that.
+    async fn sign_until(mut self, stop: Arc<AtomicBool>) -> Result<u32, CallError> {
+        let (mut pace, mut calls) = (tokio::time::interval(PACE), 0);
+        while !stop.load(Ordering::Relaxed) {
+            pace.tick().await;
+            self.sign_next().await?;
+            calls += 1;
+        }
+        self.sign_each().await.map(|_| calls)
+    }
+}
+
+/// With 100,000 keys: `CLUSTERLUCK_TEST_BOOKS=100000 cargo test --release -p clusterluck --test processes rolling`.
 #[test]
 fn a_rolling_restart_under_load_loses_no_call_and_no_state() {
     let folder = tempfile::tempdir().unwrap();
@@ -221,8 +242,14 @@ fn a_rolling_restart_under_load_loses_no_call_and_no_state() {
     let builder = Client::builder().cookie(Cookie::read_file(&cookie).unwrap());
     let seeded = nodes.iter().fold(builder, |builder, node| builder.seed(node.address.as_str()));
     let client = runtime.block_on(seeded.connect()).unwrap();
-    for caller in 0..CALLERS {
-        load.spawn_on(sign_on(client.keyed("books"), caller, Arc::clone(&stop)), runtime.handle());
+    let own = std::env::var(BOOKS).map_or(1_000, |books| books.parse().unwrap()) / CALLERS;
+    let mut filling = JoinSet::new();
+    for id in 0..CALLERS {
+        let caller = Caller { books: client.keyed("books"), id, own, turn: 0 };
+        filling.spawn_on(caller.sign_each(), runtime.handle());
+    }
+    for caller in runtime.block_on(filling.join_all()) {
+        load.spawn_on(caller.unwrap().sign_until(Arc::clone(&stop)), runtime.handle());
     }
     for at in 0..NODES {
         nodes.remove(0).stop();
@@ -231,7 +258,7 @@ fn a_rolling_restart_under_load_loses_no_call_and_no_state() {
     stop.store(true, Ordering::Relaxed);
     let outcomes = runtime.block_on(load.join_all());
     let calls: Result<Vec<u32>, CallError> = outcomes.into_iter().collect();
-    assert!(calls.unwrap().iter().all(|calls| *calls > BOOKS));
+    assert!(calls.unwrap().iter().all(|calls| *calls > 20), "there was no load");
 }
 
 #[test]
@@ -283,8 +310,8 @@ fn both_sides_of_a_partition_serve_a_key_and_one_server_remains() {
 const NODE: &str = "CLUSTERLUCK_TEST_NODE";
 const NODES: usize = 5;
 const CALLERS: u32 = 8;
-/// Of each caller.
-const BOOKS: u32 = 20;
+/// Says how many there are.
+const BOOKS: &str = "CLUSTERLUCK_TEST_BOOKS";
 /// The machine has nodes to run, too.
 const PACE: Duration = Duration::from_millis(2);
 const KEYS: u32 = 30;
