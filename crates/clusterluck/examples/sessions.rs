@@ -5,7 +5,8 @@
 //! ```
 //!
 //! The program starts itself as three nodes and calls them over HTTP. Meanwhile it adds a fourth, restarts all in turn, and
-//! kills one. Each session counts its own visits, so one that begins afresh shows.
+//! kills one. Each session counts its own visits, so one that begins afresh shows. The program fails if one does, or if a visit
+//! fails while no node is killed.
 //!
 //! A session is a keyed server that writes each visit to a table, and begins with what the table says. So the sessions of a
 //! killed node go on where they were.
@@ -197,12 +198,25 @@ impl Site {
         }
     }
 
-    fn report(&self, what: &str) {
+    fn report(&self, what: &str, may_fail: bool) -> Result<(), Failure> {
         let seen = std::mem::take(&mut *self.seen.lock().unwrap_or_else(PoisonError::into_inner));
         let Seen { visits, failed, wrong, slowest } = seen;
         println!(
             "{what:32} {visits:>7} visits, {failed} failed, {wrong} begun afresh, slowest {slowest:.1?}"
         );
+        let is_kept = visits > 0 && wrong == 0 && (failed == 0 || may_fail);
+        if is_kept { Ok(()) } else { Err("the store has let its callers down".into()) }
+    }
+
+    /// Visits as one user, many times at once and by all nodes.
+    async fn rush(&self) -> Result<(), Failure> {
+        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let visit = |node: String| async move { get(&node, "user:hasty").await };
+        let visits: JoinSet<_> = nodes.values().cycle().take(RUSH).cloned().map(visit).collect();
+        let errors = visits.join_all().await.into_iter().filter_map(Result::err);
+        let refused = errors.filter(|error| error.to_string().starts_with("HTTP/1.1 429")).count();
+        println!("{:32} {RUSH:>7} visits, {refused} refused", "one user comes too fast");
+        if refused > 0 { Ok(()) } else { Err("the rate has no limit".into()) }
     }
 }
 
@@ -280,23 +294,24 @@ async fn drive(folder: &Path) -> Result<(), Failure> {
     for name in ["ash", "birch", "cedar"] {
         tokio::task::block_in_place(|| processes.start(name))?;
     }
+    site.rush().await?;
     let mut callers = JoinSet::new();
     for caller in 0..CALLERS {
         callers.spawn(Arc::clone(&site).visit(caller));
     }
     tokio::time::sleep(PHASE).await;
-    site.report("three nodes");
+    site.report("three nodes", false)?;
     tokio::task::block_in_place(|| processes.start("dogwood"))?;
     tokio::time::sleep(PHASE).await;
-    site.report("a fourth is added");
+    site.report("a fourth is added", false)?;
     for name in ["ash", "birch", "cedar", "dogwood"] {
         tokio::task::block_in_place(|| processes.stop(name).and_then(|()| processes.start(name)))?;
         tokio::time::sleep(PHASE / 4).await;
     }
-    site.report("all are restarted in turn");
+    site.report("all are restarted in turn", false)?;
     tokio::task::block_in_place(|| processes.kill("birch"))?;
     tokio::time::sleep(2 * PHASE).await;
-    site.report("one is killed");
+    site.report("one is killed", true)?;
     callers.shutdown().await;
     Ok(())
 }
@@ -311,7 +326,8 @@ async fn main() -> Result<(), Failure> {
     drive(folder.path()).await
 }
 
-const VISITS_A_SECOND: u32 = 50;
+const VISITS_A_SECOND: u32 = 5;
+const RUSH: usize = 20;
 const CALLERS: u64 = 8;
 const USERS_A_CALLER: usize = 100;
 /// A bounded load, so that what is seen is the store and not the machine.
