@@ -57,7 +57,7 @@
 //!
 //! | | |
 //! |---|---|
-//! | a group's name | 1 to 255 bytes |
+//! | a group's name | 1 to 255 bytes, without control characters and without `$` at its start |
 //! | members on one node | a list of 3 MiB: 140,000, with names of ten bytes |
 //! | a message | what the network takes, 4 MiB by default |
 //!

@@ -82,7 +82,8 @@
 //! | keys of a node | 1,000,000; callers of another one get `Overloaded` |
 //! | messages that wait for a server to start or to arrive | 1,024 of a kind, and 16 MiB |
 //! | states on their way to a node | 512, besides those that are called for; 16 MiB in all |
-//! | a server that moves or falls asleep | has 30 s for what it has accepted |
+//! | a server that moves or falls asleep | has 30 s for what it has accepted. After that it is killed, and its state is [lost](Event::Lost) |
+//! | a state | has no limit of its own: a large one moves in parts |
 //!
 //! A node that keeps no kind of servers takes no part. One that keeps some and not others owns keys of those too, and callers
 //! get `NoProc`: every member that may own keys keeps the same kinds.
