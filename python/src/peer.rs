@@ -68,6 +68,7 @@ impl Peer {
             builder = match name.as_str() {
                 "cookie_file" => builder.cookie_file(value),
                 "keys_file" => builder.keys_file(value),
+                "tls" => builder.tls(value),
                 "ring" => builder.ring(value),
                 name => return Err(PyValueError::new_err(format!("a client has no setting `{name}`"))),
             };
@@ -95,6 +96,7 @@ impl Peer {
                 "cookie_file" => builder.cookie_file(value),
                 "listen" => builder.listen(value),
                 "advertise" => builder.advertise(value),
+                "tls" => builder.tls(value),
                 "ring" => builder.ring(value),
                 "zone" => builder.zone(value),
                 "data_dir" => builder.data_dir(value),

@@ -123,7 +123,8 @@ class Client(Caller):
 
     `seeds` are nodes to ask for the ring, as `host:port`: one is enough, others are for when it is away. Without a
     `cookie_file` the user's own cookie is used. `keys_file` is the file `keys` in a node's data folder: with it the client knows
-    all cookies that the node does, while the cluster's is changed.
+    all cookies that the node does, while the cluster's is changed. `tls` is for clusters that use TLS: a folder with
+    `tls.crt`, `tls.key` and `ca.crt`.
     """
 
     def __init__(
@@ -132,8 +133,9 @@ class Client(Caller):
         *,
         cookie_file: str | os.PathLike[str] | None = None,
         keys_file: str | os.PathLike[str] | None = None,
+        tls: str | os.PathLike[str] | None = None,
         ring: str | None = None,
         within: float = TIMEOUT,
     ) -> None:
-        given = settings(cookie_file=cookie_file, keys_file=keys_file, ring=ring)
+        given = settings(cookie_file=cookie_file, keys_file=keys_file, tls=tls, ring=ring)
         super().__init__(_native.Peer.connect(texts(seeds), given, within))

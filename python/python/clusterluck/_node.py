@@ -20,7 +20,8 @@ class Node(Caller):
     """A member of the ring, with gen_servers that are written in Python.
 
     It listens at `listen`, `host:port`, and looks for the nodes at `meet`. With `within` it waits so many seconds until it has
-    met one, and raises an `Error` if there is none.
+    met one, and raises an `Error` if there is none. `tls` is for clusters that use TLS: a folder with `tls.crt`, `tls.key`
+    and `ca.crt`, whose certificate names `id`.
     """
 
     def __init__(
@@ -31,6 +32,7 @@ class Node(Caller):
         advertise: str | None = None,
         meet: str | Iterable[str] = (),
         cookie_file: str | os.PathLike[str] | None = None,
+        tls: str | os.PathLike[str] | None = None,
         ring: str | None = None,
         data_dir: str | os.PathLike[str] | None = None,
         weight: int | None = None,
@@ -38,7 +40,7 @@ class Node(Caller):
         within: float | None = None,
     ) -> None:
         given = settings(
-            cookie_file=cookie_file, listen=listen, advertise=advertise, ring=ring, data_dir=data_dir, zone=zone
+            cookie_file=cookie_file, tls=tls, listen=listen, advertise=advertise, ring=ring, data_dir=data_dir, zone=zone
         )
         peer = _native.Peer.start(id, texts(meet), weight, given, within)
         super().__init__(peer)

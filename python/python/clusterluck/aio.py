@@ -160,11 +160,12 @@ class Client(Caller):
         *,
         cookie_file: str | os.PathLike[str] | None = None,
         keys_file: str | os.PathLike[str] | None = None,
+        tls: str | os.PathLike[str] | None = None,
         ring: str | None = None,
         within: float = TIMEOUT,
     ) -> None:
         super().__init__(
-            lambda: _client.Client(seeds, cookie_file=cookie_file, keys_file=keys_file, ring=ring, within=within)
+            lambda: _client.Client(seeds, cookie_file=cookie_file, keys_file=keys_file, tls=tls, ring=ring, within=within)
         )
 
 
@@ -179,6 +180,7 @@ class Node(Caller):
         advertise: str | None = None,
         meet: str | Iterable[str] = (),
         cookie_file: str | os.PathLike[str] | None = None,
+        tls: str | os.PathLike[str] | None = None,
         ring: str | None = None,
         data_dir: str | os.PathLike[str] | None = None,
         weight: int | None = None,
@@ -192,6 +194,7 @@ class Node(Caller):
                 advertise=advertise,
                 meet=meet,
                 cookie_file=cookie_file,
+                tls=tls,
                 ring=ring,
                 data_dir=data_dir,
                 weight=weight,
