@@ -72,7 +72,9 @@ def test_a_call_ends_when_its_node_is_killed(cookie_file: Path) -> None:
 import os, threading
 from clusterluck import Node
 class Idle:
-    def wait(self): threading.Event().wait()
+    def wait(self):
+        print("begun", flush=True)
+        threading.Event().wait()
 node = Node("victim", cookie_file=os.environ["COOKIE"])
 node.serve("idle", Idle())
 print(node.address, flush=True)
@@ -97,9 +99,10 @@ threading.Event().wait()
 
             waiting = threading.Thread(target=wait)
             waiting.start()
+            assert victim.stdout.readline() == "begun\n"
             victim.kill()
             waiting.join(20)
-            assert [failed.executed for failed in failures] in (["maybe"], ["no"])
+            assert [failed.executed for failed in failures] == ["maybe"]
     finally:
         victim.kill()
         victim.communicate()
@@ -139,7 +142,8 @@ for thread in threads: thread.join()
 print("done")
 """
     )
-    assert (ended.stdout, ended.returncode) == ("done\n", 0), ended.stderr
+    # What fails in a thread is printed, and changes no exit code.
+    assert (ended.stdout, ended.stderr, ended.returncode) == ("done\n", "", 0)
 
 
 def test_a_forked_child_makes_a_client_of_its_own(run: Run) -> None:
