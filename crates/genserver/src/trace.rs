@@ -143,8 +143,16 @@ impl Part {
         // Texts cost subscribers less than values to be formatted.
         let (name, server) = (span_name(server, label), server.to_string());
         let (name, server) = (name.as_str(), server.as_str());
-        self.span =
-            tracing::info_span!("handler", otel.name = name, otel.kind = "server", server, message = label);
+        // Its parent is the tracer's business. As a child in `tracing`, a task's span would keep its handler's from being
+        // exported for as long as the task runs.
+        self.span = tracing::info_span!(
+            parent: None,
+            "handler",
+            otel.name = name,
+            otel.kind = "server",
+            server,
+            message = label
+        );
         tracer.adopt(&self.span, self.parent);
     }
 }

@@ -44,6 +44,8 @@ impl Subscriber for Spans {
     fn new_span(&self, attributes: &Attributes<'_>) -> Id {
         let mut name = Name(attributes.metadata().name().to_owned());
         attributes.record(&mut name);
+        // A subscriber keeps a span open for as long as it has children, and a task may last for days.
+        assert!(name.0 == "request" || attributes.is_root(), "{} would keep its parent open", name.0);
         let mut spans = SPANS.lock().unwrap();
         let number = spans.len() as u64 + 1;
         spans.insert(number, Known { trace: number, path: name.0 });
