@@ -64,7 +64,7 @@ pub(crate) fn kind(queue: &Arc<Queue>, system: &System, name: &str, merges: bool
         };
         let both = format!("[{first},{second}]");
         // Python has logged what went wrong: then one of the two stays.
-        match now(queue.ask(Work::new("merge", 0, one.kind.clone(), Some(both)))) {
+        match now(queue.ask(Work::new("merge", 0, one.kind.clone(), Some(both))), MERGES_WITHIN) {
             Ok(merged) => Keyed { state: State::Saved(Some(merged)), ..one },
             Err(_logged) => one,
         }
@@ -72,9 +72,9 @@ pub(crate) fn kind(queue: &Arc<Queue>, system: &System, name: &str, merges: bool
 }
 
 /// Waits for Python where nothing can be awaited: states are written and merged in one go.
-fn now(asked: impl Future<Output = Answer>) -> Answer {
-    let late = |_| Err(JsonFailure::Failed { reason: format!("it took longer than {SAVES_WITHIN:?}") });
-    let asked = async { tokio::time::timeout(SAVES_WITHIN, asked).await.unwrap_or_else(late) };
+fn now(asked: impl Future<Output = Answer>, within: Duration) -> Answer {
+    let late = |_| Err(JsonFailure::Failed { reason: format!("it took longer than {within:?}") });
+    let asked = async { tokio::time::timeout(within, asked).await.unwrap_or_else(late) };
     block_in_place(|| Handle::current().block_on(asked))
 }
 
@@ -89,7 +89,8 @@ impl Serialize for Keyed {
         let state = match &self.state {
             State::Saved(state) => state.clone(),
             State::Live(object) => {
-                Some(now(object.ask("save", &self.kind, &self.key, None)).map_err(ser::Error::custom)?)
+                let saved = now(object.ask("save", &self.kind, &self.key, None), SAVES_WITHIN);
+                Some(saved.map_err(ser::Error::custom)?)
             }
         };
         Saved { kind: self.kind.clone(), key: self.key.clone(), state }.serialize(serializer)
@@ -131,4 +132,6 @@ impl HandleCast<JsonRequest> for Keyed {
 }
 
 /// Half of what a caller of the key waits at most.
-const SAVES_WITHIN: Duration = Duration::from_secs(2);
+const MERGES_WITHIN: Duration = Duration::from_secs(2);
+/// A state is saved after the messages that its object has accepted. A server in Rust has as long for those.
+const SAVES_WITHIN: Duration = Duration::from_secs(30);

@@ -219,14 +219,15 @@ impl Peer {
         if shared.host.is_of_parent() {
             return Ok(());
         }
-        let sender = shared.sender.clone();
+        let (sender, queue) = (shared.sender.clone(), Arc::clone(&shared.queue));
         shared.host.close(py, async move {
             match sender {
                 Sender::Client(client) => drop(client.shutdown(within).await),
                 Sender::Node(cluster) => drop(cluster.shutdown(within).await),
             }
+            // Before the runtime ends: a thread of it that waits for a state has a timer there.
+            queue.close();
         });
-        shared.queue.close();
         Ok(())
     }
 }

@@ -13,6 +13,7 @@ use clusterluck::genserver::{
 };
 use pyo3::prelude::*;
 use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 
 use crate::host;
 
@@ -180,7 +181,7 @@ impl Turn {
 pub(crate) struct Queue {
     sender: mpsc::Sender<Arc<Inbox>>,
     receiver: tokio::sync::Mutex<mpsc::Receiver<Arc<Inbox>>>,
-    is_open: AtomicBool,
+    closed: CancellationToken,
     forks: u64,
     idle: AtomicUsize,
     numbers: AtomicU64,
@@ -193,7 +194,7 @@ impl Queue {
         Arc::new(Self {
             sender,
             receiver: tokio::sync::Mutex::new(receiver),
-            is_open: AtomicBool::new(true),
+            closed: CancellationToken::new(),
             forks: host::forks(),
             idle: AtomicUsize::new(0),
             numbers: AtomicU64::new(1),
@@ -212,12 +213,12 @@ impl Queue {
 
     /// Whether there are threads to take anything: after a fork they are not in the child.
     pub(crate) fn is_open(&self) -> bool {
-        self.is_open.load(Ordering::Relaxed) && self.forks == host::forks()
+        self.forks == host::forks() && !self.closed.is_cancelled()
     }
 
-    /// Nobody comes for work any more.
+    /// Nobody comes for work any more, and whoever asked for some stops waiting.
     pub(crate) fn close(&self) {
-        self.is_open.store(false, Ordering::Relaxed);
+        self.closed.cancel();
     }
 
     /// A number for a new object of Python's.
@@ -232,9 +233,12 @@ impl Queue {
 
     async fn ask_in(&self, inbox: &Arc<Inbox>, work: Work) -> Answer {
         let (answer, answered) = oneshot::channel();
-        self.put(inbox, work.asked_by(Asker::Server(answer))).await;
-        let closing = |_| JsonFailure::Failed { reason: "its node is closing".to_owned() };
-        answered.await.map_err(closing)?
+        let asked = async {
+            self.put(inbox, work.asked_by(Asker::Server(answer))).await;
+            answered.await.ok()
+        };
+        let closing = || JsonFailure::Failed { reason: "its node is closing".to_owned() };
+        self.closed.run_until_cancelled(asked).await.flatten().ok_or_else(closing)?
     }
 
     /// Waits for room in the inbox, and tells a thread of it. Once the node is closed, whoever asked is told so by the drop.

@@ -108,6 +108,28 @@ threading.Event().wait()
         victim.communicate()
 
 
+def test_a_node_closes_while_a_key_waits_for_its_handler_to_move(run: Run) -> None:
+    ended = run(
+        CLIENT
+        + """
+import dataclasses
+begun = threading.Event()
+@dataclasses.dataclass
+class Idle:
+    def wait(self):
+        begun.set()
+        threading.Event().wait()
+one = Node("one", cookie_file=os.environ["COOKIE"])
+two = Node("two", meet=one.address, cookie_file=os.environ["COOKIE"], within=10)
+for node in (one, two): node.serve_keyed("idle", Idle)
+two.keyed("idle", next(key for key in map(str, range(100)) if two.owners(key) == ["two"])).cast("wait")
+begun.wait()
+two.close(within=0.4)
+"""
+    )
+    assert ended.returncode == 0 and "panicked" not in ended.stderr, ended.stderr
+
+
 def test_ctrl_c_ends_a_waiting_call(run: Run) -> None:
     ended = run(
         CLIENT
