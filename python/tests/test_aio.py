@@ -40,6 +40,29 @@ def test_a_call_under_way_when_its_client_is_closed_may_have_been_carried_out(sn
     asyncio.run(main())
 
 
+def test_a_call_that_begins_while_its_client_closes_is_refused(snake: Node, cookie_file: Path) -> None:
+    async def main() -> None:
+        async with aio.Client(snake.address, cookie_file=cookie_file) as luck:
+            call = asyncio.wait_for(luck.call("greeter", "count", node="snake"), 10)
+            _, failed = await asyncio.gather(luck.close(), call, return_exceptions=True)
+            assert isinstance(failed, CallFailed) and failed.executed == "no"
+
+    asyncio.run(main())
+
+
+def test_calls_end_with_a_node_that_was_closed_from_within(cookie_file: Path) -> None:
+    async def main() -> None:
+        async with aio.Node("one", cookie_file=cookie_file) as one:
+            call = asyncio.ensure_future(one.keyed("absent", "key").call("wait", timeout=60))
+            await asyncio.sleep(0)  # it begins
+            one.node.close()
+        assert not one._waiting
+        with pytest.raises(CallFailed):
+            await call
+
+    asyncio.run(main())
+
+
 def test_events_go_on_beside_calls(snake: Node, cookie_file: Path) -> None:
     async def main() -> None:
         async with aio.Client(snake.address, cookie_file=cookie_file) as luck:

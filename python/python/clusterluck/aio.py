@@ -28,6 +28,7 @@ class Caller:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._numbers = itertools.count(1)
         self._waiting: _Waiting = {}
+        self._is_closed = False
 
     async def __aenter__(self: Self) -> Self:
         if self._base is not None:
@@ -44,15 +45,15 @@ class Caller:
 
     async def close(self, within: float = TIMEOUT) -> None:
         """Ends it in good order, within so many seconds. Calls under way raise `CallFailed`."""
-        if self._base is None or not self._base._ends.detach():
+        if self._base is None or self._is_closed:
             return
-        peer = self._base._native
-        asyncio.get_running_loop().remove_reader(peer.bell)
+        self._is_closed = True
+        asyncio.get_running_loop().remove_reader(self._base._native.bell)
         for future in self._waiting.values():
             if not future.done():
                 future.set_exception(CallFailed("it was closed meanwhile", "maybe"))
         self._waiting.clear()
-        await asyncio.to_thread(peer.close, within)
+        await asyncio.to_thread(self._base.close, within)
 
     def members(self) -> dict[str, str]:
         """The members of the ring that own keys, by id, each with its address."""
@@ -133,6 +134,8 @@ class Caller:
         loop = asyncio.get_running_loop()
         if loop is not self._loop:
             raise Error("it belongs to another event loop: make another in this one")
+        if self._is_closed:  # the native part may be open for a moment yet, but nobody would hear its answer
+            raise CallFailed("it is closed", "no")
         number = next(self._numbers)
         future: asyncio.Future[str] = loop.create_future()
         under_way = begin(number)
@@ -205,7 +208,7 @@ class Node(Caller):
 
     @property
     def node(self) -> _node.Node:
-        """The node itself, which serves objects, meets others and leaves. What is asked of it there keeps the event loop."""
+        """The node itself, which serves objects, meets others and leaves. Its methods block the event loop."""
         node = self._open()
         assert isinstance(node, _node.Node)
         return node
