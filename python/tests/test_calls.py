@@ -149,6 +149,12 @@ def test_events_tell_who_comes(node_of: NodeOf) -> None:
     assert next(event for event in events if event.name == "member_up").node == "two"
 
 
+def test_events_keep_their_client(snake: Node, cookie_file: Path) -> None:
+    events = Client(snake.address, cookie_file=cookie_file).events()
+    with Client(snake.address, cookie_file=cookie_file):
+        assert next(events).name in ("link_up", "link_down")
+
+
 @dataclass
 class Item:
     sku: str

@@ -1,11 +1,14 @@
 """One Python object for each key."""
 
-from dataclasses import dataclass, field
+import threading
+from collections import Counter
+from dataclasses import dataclass, field, make_dataclass
+from datetime import date
 from pathlib import Path
 
 import pytest
 
-from clusterluck import Client
+from clusterluck import Client, Error, Node
 from conftest import NodeOf
 
 
@@ -53,3 +56,55 @@ def test_two_states_of_a_key_become_one(node_of: NodeOf) -> None:
 def test_only_a_dataclass_can_move(node_of: NodeOf) -> None:
     with pytest.raises(TypeError, match="has to be a dataclass"):
         node_of("one").serve_keyed("words", str)
+
+
+@pytest.mark.parametrize("kind", [date, list[date | None], Counter[str], dict[tuple[int, int], str]])
+def test_a_state_that_would_not_come_back_is_refused(snake: Node, kind: object) -> None:
+    with pytest.raises(TypeError, match="Diary.days"):
+        snake.serve_keyed("diaries", make_dataclass("Diary", [("days", kind)]))
+
+
+@dataclass
+class Tally:
+    parts: "list[Tally]" = field(default_factory=list)
+    total: int = field(default=0, init=False)
+
+    def add(self) -> int:
+        self.total += 1
+        return self.total
+
+
+def test_a_key_moves_with_all_its_fields(node_of: NodeOf) -> None:
+    one = node_of("one")
+    one.serve_keyed("tallies", Tally)
+    two = node_of("two", meet=one.address, within=10)
+    two.serve_keyed("tallies", Tally)
+    key = next(key for key in map(str, range(100)) if two.owners(key) == ["two"])
+    two.keyed("tallies", key).cast("add")
+    two.close()
+    assert one.keyed("tallies", key).call("add") == 2
+
+
+def test_a_kind_that_is_refused_leaves_the_first_of_its_name(node_of: NodeOf) -> None:
+    one = node_of("one")
+    one.serve_keyed("carts", Cart)
+    with pytest.raises(Error, match="carts"):
+        one.serve_keyed("carts", Tally)
+    assert one.keyed("carts", "user:42").call("put", "apple") == 1
+
+
+def test_a_merge_that_returns_nothing_leaves_one_of_the_states(node_of: NodeOf) -> None:
+    merged = threading.Event()
+
+    class InPlace(Cart):
+        def merge(self, other: Cart) -> None:  # type: ignore[override]
+            self.items += other.items
+            merged.set()
+
+    one, two = node_of("one"), node_of("two")
+    for node in (one, two):
+        node.serve_keyed("carts", InPlace)
+        node.keyed("carts", "user:42").call("put", "apple")
+    two.meet(one.address)
+    assert merged.wait(20)
+    assert one.keyed("carts", "user:42").call("count") == 1

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from clusterluck import CallFailed, Error, aio
+from clusterluck import CallFailed, Error, Node, aio
 from conftest import NodeOf
 
 
@@ -88,3 +88,9 @@ def test_a_table_from_asyncio(cookie_file: Path) -> None:
             assert one.members() == {"one": one.node.address}
 
     asyncio.run(main())
+
+
+def test_a_table_keeps_its_node(cookie_file: Path) -> None:
+    people = Node("one", cookie_file=cookie_file).table("people")
+    people.set("ada", 1815)
+    assert people.get("ada") == 1815

@@ -7,9 +7,10 @@
 """
 
 from clusterluck import aio
-from clusterluck._client import Client
+from clusterluck._client import Client, KeyedServer
 from clusterluck._errors import CallFailed, CallTimeout, Error
 from clusterluck._events import Event
 from clusterluck._node import Node
+from clusterluck._tables import Table
 
-__all__ = ["CallFailed", "CallTimeout", "Client", "Error", "Event", "Node", "aio"]
+__all__ = ["CallFailed", "CallTimeout", "Client", "Error", "Event", "KeyedServer", "Node", "Table", "aio"]

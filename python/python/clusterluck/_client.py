@@ -8,6 +8,7 @@ from typing import Any, TypeVar, overload
 from clusterluck import _native, _values
 from clusterluck._events import Event, stream
 from clusterluck._peer import TIMEOUT, Base, To, place, settings, texts
+from clusterluck._servers import this_thread
 
 T = TypeVar("T")
 Self = TypeVar("Self", bound="Caller")
@@ -79,7 +80,7 @@ class Caller(Base):
 
     def events(self) -> Iterator[Event]:
         """What happens in the cluster from now on, as a member tells it: a node itself, or one that the client knows."""
-        return stream(self._native)
+        return stream(self)
 
     def close(self, within: float = TIMEOUT) -> None:
         """Ends it in good order, within so many seconds. Calls under way raise `CallFailed`."""
@@ -95,7 +96,11 @@ class Caller(Base):
         self.close()
 
     def _send(self, to: To, message: str, value: object, reply: Any, is_cast: bool, timeout: float) -> Any:
-        text = self._native.call(to, (message, _values.dump(value)), is_cast, timeout)
+        said, servers = (message, _values.dump(value)), this_thread.servers
+        if servers is None:
+            text = self._native.call(to, said, is_cast, timeout)
+        else:
+            text = servers.wait_for(self._native.call, to, said, is_cast, timeout)
         return _values.answer(text, reply)
 
 

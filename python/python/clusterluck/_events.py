@@ -4,7 +4,8 @@ import json
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from clusterluck._native import Peer, Watcher
+from clusterluck._native import Watcher
+from clusterluck._peer import Base
 
 
 @dataclass(frozen=True)
@@ -24,13 +25,13 @@ def events(text: str) -> list[Event]:
     return [Event(**event) for event in json.loads(text)]
 
 
-def stream(peer: Peer) -> Iterator[Event]:
+def stream(owner: Base) -> Iterator[Event]:
     """What happens from now on."""
-    watcher = Watcher(peer)
+    watcher = Watcher(owner._native)
     watcher.next()  # says from where on
 
-    def follow() -> Iterator[Event]:
+    def follow(_kept_open: Base) -> Iterator[Event]:
         while True:
             yield from events(watcher.next())
 
-    return follow()
+    return follow(owner)

@@ -66,6 +66,8 @@ class Node(Caller):
         A method of one parameter gets the whole message, one of several gets its fields. Their types are checked, and an
         exception is the answer to its caller: the server goes on.
         """
+        if isinstance(server, type):
+            raise TypeError(f"a server is an object, not a class: say {server.__name__}()")
         number, handlers = self._native.number(), Handlers(type(server))
         # Messages may come as soon as it starts.
         self._servers.objects[number] = (server, handlers)
@@ -77,7 +79,8 @@ class Node(Caller):
         `begin` makes the object of a new key; by default that is the class without arguments. A method `merge` makes one
         object of two, after a partition in which both sides had one. Every member that may own keys says this once.
         """
-        self._servers.kinds[kind] = Kind(server, begin)
+        # A second kind of this name is refused below, and the first goes on.
+        self._servers.kinds.setdefault(kind, Kind(server, begin))
         self._native.serve_keyed(kind, hasattr(server, "merge"))
 
     @overload
@@ -90,4 +93,4 @@ class Node(Caller):
         Every member that may own keys opens it in the same way, right after it has started. Without a `data_dir` a node has
         its part in memory alone.
         """
-        return Table(self._native.table(name, copies), of)
+        return Table(self, self._native.table(name, copies), of)

@@ -14,7 +14,19 @@ from clusterluck._native import Peer, Work
 _log = logging.getLogger("clusterluck")
 
 THREADS_MAX = 64
-"""Handlers that may run at the same time, each of another server. The rest wait."""
+"""The threads of a node for handlers, besides those that wait for a call. Other handlers wait for a thread."""
+ALL_THREADS_MAX = 1_024
+"""The same with those that wait for a call."""
+TEXT_MAX = 4_096
+"""The characters of an exception that travel. An answer over the limit of a message would say that the call was carried out."""
+
+
+class _Thread(threading.local):
+    servers: "Servers | None" = None
+    """Those whose messages this thread handles."""
+
+
+this_thread = _Thread()
 
 
 class Handlers:
@@ -26,7 +38,7 @@ class Handlers:
         for name, method in methods.items():
             if inspect.iscoroutinefunction(method):
                 raise TypeError(f"{of.__name__}.{name} is a coroutine: handlers are plain methods, in threads of their own")
-        self.methods = {name: _Method(method) for name, method in methods.items() if name != "merge"}
+        self.methods = {name: _Method(method) for name, method in methods.items()}
 
     def find(self, tag: str) -> "_Method":
         """The method for a message's tag, whose spaces and hyphens are underscores here."""
@@ -40,6 +52,9 @@ class _Method:
     def __init__(self, method: Callable[..., Any]) -> None:
         hints, parameters = get_type_hints(method), list(inspect.signature(method).parameters.values())[1:]
         self.method = method
+        if named := [parameter.name for parameter in parameters if parameter.kind is parameter.KEYWORD_ONLY]:
+            first = len(parameters) - len(named)
+            self.method = lambda server, *given: method(server, *given[:first], **dict(zip(named, given[first:])))
         self.kinds = {parameter.name: hints.get(parameter.name, Any) for parameter in parameters}
         self.defaults = {parameter.name: parameter.default for parameter in parameters if parameter.default is not parameter.empty}
 
@@ -72,8 +87,10 @@ class Kind:
     def __init__(self, of: type, begin: Callable[[str], object] | None) -> None:
         if not dataclasses.is_dataclass(of):
             raise TypeError(f"{of.__name__} has to be a dataclass: its fields are what moves with a key")
+        _values.check(of, of.__name__)
         self.of = of
         self.handlers = Handlers(of)
+        self.handlers.methods.pop("merge", None)
         self.begin = begin or (lambda key: of())
 
 
@@ -85,12 +102,13 @@ class Servers:
         self.objects: dict[int, tuple[Any, Handlers]] = {}
         self.kinds: dict[str, Kind] = {}
         self.threads = 0
+        self.waiting = 0
         self.lock = threading.Lock()
 
     def start_thread(self) -> None:
         """One more, unless there are enough."""
         with self.lock:
-            if self.threads == THREADS_MAX:
+            if self.threads - self.waiting >= THREADS_MAX or self.threads == ALL_THREADS_MAX:
                 return
             self.threads += 1
             thread = threading.Thread(target=self.run, name=f"clusterluck-{self.threads}", daemon=True)
@@ -99,8 +117,21 @@ class Servers:
         except RuntimeError:  # the program is ending
             _log.debug("no thread more", exc_info=True)
 
+    def wait_for(self, call: Callable[..., str], *arguments: object) -> str:
+        """Makes a handler's own call. Its server may be of this node, and then needs a thread as well."""
+        with self.lock:
+            self.waiting += 1
+        try:
+            if self.threads >= THREADS_MAX:
+                self.start_thread()
+            return call(*arguments)
+        finally:
+            with self.lock:
+                self.waiting -= 1
+
     def run(self) -> None:
         """Handles messages until the node is closed."""
+        this_thread.servers = self
         while True:
             try:
                 found = self.peer.work()
@@ -125,14 +156,14 @@ class Servers:
         try:
             answer = getattr(self, work.verb)(work)
         except _Refused as refused:
-            return work.refused(str(refused))
+            return work.refused(_text(refused))
         except BaseException as error:
             _log.exception("a handler of `%s` failed", work.name)
-            return work.failed(f"{type(error).__name__}: {error}")
+            return work.failed(f"{type(error).__name__}: {_text(error)}")
         try:
             work.done(_values.dump(answer))
-        except (TypeError, ValueError) as error:
-            work.unwritable(f"cannot be written in JSON: {error}")
+        except Exception as error:
+            work.unwritable(f"cannot be written in JSON: {type(error).__name__}: {_text(error)}")
 
     def call(self, work: Work) -> object:
         """A message for an object."""
@@ -140,7 +171,7 @@ class Servers:
         try:
             method = handlers.find(work.name)
             arguments = method.read(work.text or "null")
-        except ValueError as error:
+        except Exception as error:
             raise _Refused(f"`{work.name}` cannot be read: {error}") from None
         return method.method(server, *arguments)
 
@@ -168,8 +199,19 @@ class Servers:
         """Two states of one key, after a partition."""
         of = self.kinds[work.name].of
         one, other = (_values.read(state, of) for state in _values.load(work.text or ""))
-        return one.merge(other)
+        merged = one.merge(other)
+        if not isinstance(merged, of):
+            raise TypeError(f"`merge` has to return the {of.__name__} that stays")
+        return merged
 
 
 class _Refused(Exception):
     """A message was not carried out."""
+
+
+def _text(error: BaseException) -> str:
+    """What an exception says, as UTF-8 can carry it. To raise here would leave its server without a thread for ever."""
+    try:
+        return str(error)[:TEXT_MAX].encode(errors="backslashreplace").decode()
+    except Exception:
+        return "(it has no text)"

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Any, Generic, Literal, TypeVar
 
 from clusterluck import _native, _values
-from clusterluck._peer import TIMEOUT
+from clusterluck._peer import TIMEOUT, Base
 
 T = TypeVar("T")
 
@@ -21,8 +21,8 @@ _Wanted = tuple[Literal["get", "set", "remove"], bytes, bytes | None, str | None
 class Table(Generic[T]):
     """Values of one type, each at several members. From `Node.table`."""
 
-    def __init__(self, native: _native.Table, of: Any) -> None:
-        self._native, self._of = native, of
+    def __init__(self, node: Base, native: _native.Table, of: Any) -> None:
+        self._kept_open, self._native, self._of = node, native, of
 
     def get(self, key: Key, *, timeout: float = TIMEOUT) -> T | None:
         """The value of a key, or `None`. If writers did not see each other there are several, and this is one of them.

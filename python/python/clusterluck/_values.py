@@ -6,7 +6,7 @@ import functools
 import json
 import types
 from collections.abc import Callable
-from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
+from typing import Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
 
 from clusterluck._errors import CallFailed
 
@@ -48,13 +48,33 @@ def answer(text: str, kind: Any) -> Any:
     """The reply to a call, as that type. Where it is of another, the call was carried out all the same."""
     try:
         return load(text, kind)
-    except (TypeError, ValueError) as error:
+    except Exception as error:
         raise CallFailed(f"it was carried out, but its reply cannot be read: {error}", "yes") from None
 
 
 def read(plain: Any, kind: Any, at: str = "it") -> Any:
     """Makes a value of that type out of what JSON has."""
     return _reader(kind)(plain, at)
+
+
+def check(kind: Any, at: str, within: tuple[Any, ...] = ()) -> None:
+    """Raises `TypeError` unless values of that type come back from JSON as they were."""
+    origin, of = get_origin(kind) or kind, get_args(kind)
+    if kind in within or origin is Literal:
+        return
+    try:
+        _make(kind)
+    except TypeError as error:
+        raise TypeError(f"{at}: {error}") from None
+    if origin is dict and of and (get_origin(of[0]) or of[0]) in (tuple, frozenset, bytes):
+        raise TypeError(f"{at}: the keys of a dictionary are texts or numbers in JSON")
+    parts = [(at, part) for part in of]
+    if dataclasses.is_dataclass(origin):
+        parts += [(f"{at}.{field.name}", get_type_hints(origin)[field.name]) for field in dataclasses.fields(origin)]
+    elif is_typeddict(origin) or _is_named_tuple(origin):
+        parts += [(f"{at}.{name}", part) for name, part in _hints(origin).items()]
+    for name, part in parts:
+        check(part, name, (*within, kind))
 
 
 _Reader = Callable[[Any, str], Any]
@@ -73,36 +93,63 @@ def _made(kind: Any) -> _Reader:
 
 
 def _make(kind: Any) -> _Reader:
+    """Raises `TypeError` for a class that JSON has no form for."""
     origin, of = get_origin(kind), get_args(kind)
+    container = origin or kind
     if origin is Union or origin is types.UnionType:
         return _union(of)
     if origin is Literal:
         return lambda plain, at: plain if plain in of else _refuse(plain, " or ".join(map(repr, of)), at)
-    if dataclasses.is_dataclass(kind):
-        return _dataclass(kind)
-    if isinstance(kind, type) and issubclass(kind, enum.Enum):
+    if hasattr(kind, "__supertype__"):  # a `NewType`
+        return _reader(kind.__supertype__)
+    if kind is None or kind is type(None):
+        return lambda plain, at: _of(type(None), plain, at, "null")
+    if kind is Any or kind is object or not isinstance(container, type):
+        return lambda plain, at: plain
+    if dataclasses.is_dataclass(container):
+        return _dataclass(container)
+    if is_typeddict(container):
+        return _typed_dict(container)
+    if _is_named_tuple(container):
+        return _named_tuple(container)
+    if issubclass(container, enum.Enum):
         return lambda plain, at: kind(plain)
     if kind in (bytes, bytearray):
-        return lambda plain, at: kind(_of(list, plain, at))
+        return lambda plain, at: _bytes(kind, _of(list, plain, at), at)
     if kind is float:
         return lambda plain, at: float(_of((int, float), plain, at, "float"))
     if kind in (bool, int, str):
         return lambda plain, at: _of(kind, plain, at)
-    if kind is None or kind is type(None):
-        return lambda plain, at: _of(type(None), plain, at, "null")
-    container = origin or kind
-    if container in (list, set, frozenset):
-        item = _lazily(of[0] if of else Any)
-        return lambda plain, at: container(item(each, f"{at}[{n}]") for n, each in enumerate(_of(list, plain, at)))
     if container is tuple:
         return _tuple(of)
-    if container is dict:
+    for made in (list, set, frozenset):
+        if issubclass(made, container):  # a list is a `Sequence`, too
+            item = _lazily(of[0] if of else Any)
+            return lambda plain, at: made(item(each, f"{at}[{n}]") for n, each in enumerate(_of(list, plain, at)))
+    if issubclass(dict, container):
         key, value = (_lazily(each) for each in of or (Any, Any))
-        numbered = bool(of) and of[0] is int  # JSON has texts for keys
         return lambda plain, at: {
-            key(int(k) if numbered else k, at): value(v, f"{at}[{k!r}]") for k, v in _of(dict, plain, at).items()
+            _key(key, k, at): value(v, f"{at}[{k!r}]") for k, v in _of(dict, plain, at).items()
         }
-    return lambda plain, at: plain  # nothing that is known here
+    raise TypeError(f"a {container.__name__} cannot be read from JSON: make it a dataclass, or plain data")
+
+
+def _bytes(kind: Any, numbers: list[Any], at: str) -> Any:
+    try:
+        return kind(numbers)
+    except TypeError:
+        return _refuse(numbers, "bytes", at)
+
+
+def _key(reader: _Reader, text: str, at: str) -> Any:
+    """JSON has texts for keys, also where they are numbers."""
+    try:
+        return reader(text, at)
+    except ValueError as error:
+        try:
+            return reader(json.loads(text), at)
+        except ValueError:
+            raise error from None
 
 
 def _lazily(kind: Any) -> _Reader:
@@ -112,17 +159,43 @@ def _lazily(kind: Any) -> _Reader:
 
 def _dataclass(kind: Any) -> _Reader:
     def whole(plain: Any, at: str) -> Any:
-        given, known = _of(dict, plain, at, kind.__name__), {}
+        given, known, later = _of(dict, plain, at, kind.__name__), {}, []
         hints = _hints(kind)
         for field in dataclasses.fields(kind):
-            if field.name in given and field.init:
-                known[field.name] = read(given[field.name], hints[field.name], f"{at}.{field.name}")
+            if field.name in given:
+                value = read(given[field.name], hints[field.name], f"{at}.{field.name}")
+                if field.init:
+                    known[field.name] = value
+                else:
+                    later.append((field.name, value))
         try:
-            return kind(**known)
+            made = kind(**known)
         except TypeError as error:
             raise ValueError(f"{at}: {error}") from None
+        for name, value in later:
+            object.__setattr__(made, name, value)  # it may be frozen
+        return made
 
     return whole
+
+
+def _typed_dict(kind: Any) -> _Reader:
+    def whole(plain: Any, at: str) -> Any:
+        given, hints = _of(dict, plain, at, kind.__name__), _hints(kind)
+        if missing := kind.__required_keys__ - given.keys():
+            raise ValueError(f"{at}: {', '.join(sorted(missing))} missing")
+        return {name: read(value, hints.get(name, Any), f"{at}.{name}") for name, value in given.items()}
+
+    return whole
+
+
+def _is_named_tuple(kind: Any) -> bool:
+    return isinstance(kind, type) and hasattr(kind, "_fields") and issubclass(kind, tuple)
+
+
+def _named_tuple(kind: Any) -> _Reader:
+    items = _tuple(tuple(_hints(kind).get(name, Any) for name in kind._fields))
+    return lambda plain, at: kind(*items(plain, at))
 
 
 @functools.cache
