@@ -68,6 +68,7 @@ impl Peer {
             builder = match name.as_str() {
                 "cookie_file" => builder.cookie_file(value),
                 "keys_file" => builder.keys_file(value),
+                "tls" => builder.tls(value),
                 "ring" => builder.ring(value),
                 name => return Err(PyValueError::new_err(format!("a client has no setting `{name}`"))),
             };
@@ -95,6 +96,7 @@ impl Peer {
                 "cookie_file" => builder.cookie_file(value),
                 "listen" => builder.listen(value),
                 "advertise" => builder.advertise(value),
+                "tls" => builder.tls(value),
                 "ring" => builder.ring(value),
                 "zone" => builder.zone(value),
                 "data_dir" => builder.data_dir(value),
@@ -217,14 +219,15 @@ impl Peer {
         if shared.host.is_of_parent() {
             return Ok(());
         }
-        let sender = shared.sender.clone();
+        let (sender, queue) = (shared.sender.clone(), Arc::clone(&shared.queue));
         shared.host.close(py, async move {
             match sender {
                 Sender::Client(client) => drop(client.shutdown(within).await),
                 Sender::Node(cluster) => drop(cluster.shutdown(within).await),
             }
+            // Before the runtime ends: a thread of it that waits for a state has a timer there.
+            queue.close();
         });
-        shared.queue.close();
         Ok(())
     }
 }

@@ -72,7 +72,9 @@ def test_a_call_ends_when_its_node_is_killed(cookie_file: Path) -> None:
 import os, threading
 from clusterluck import Node
 class Idle:
-    def wait(self): threading.Event().wait()
+    def wait(self):
+        print("begun", flush=True)
+        threading.Event().wait()
 node = Node("victim", cookie_file=os.environ["COOKIE"])
 node.serve("idle", Idle())
 print(node.address, flush=True)
@@ -97,12 +99,35 @@ threading.Event().wait()
 
             waiting = threading.Thread(target=wait)
             waiting.start()
+            assert victim.stdout.readline() == "begun\n"
             victim.kill()
             waiting.join(20)
-            assert [failed.executed for failed in failures] in (["maybe"], ["no"])
+            assert [failed.executed for failed in failures] == ["maybe"]
     finally:
         victim.kill()
         victim.communicate()
+
+
+def test_a_node_closes_while_a_key_waits_for_its_handler_to_move(run: Run) -> None:
+    ended = run(
+        CLIENT
+        + """
+import dataclasses
+begun = threading.Event()
+@dataclasses.dataclass
+class Idle:
+    def wait(self):
+        begun.set()
+        threading.Event().wait()
+one = Node("one", cookie_file=os.environ["COOKIE"])
+two = Node("two", meet=one.address, cookie_file=os.environ["COOKIE"], within=10)
+for node in (one, two): node.serve_keyed("idle", Idle)
+two.keyed("idle", next(key for key in map(str, range(100)) if two.owners(key) == ["two"])).cast("wait")
+begun.wait()
+two.close(within=0.4)
+"""
+    )
+    assert ended.returncode == 0 and "panicked" not in ended.stderr, ended.stderr
 
 
 def test_ctrl_c_ends_a_waiting_call(run: Run) -> None:
@@ -139,7 +164,8 @@ for thread in threads: thread.join()
 print("done")
 """
     )
-    assert (ended.stdout, ended.returncode) == ("done\n", 0), ended.stderr
+    # What fails in a thread is printed, and changes no exit code.
+    assert (ended.stdout, ended.stderr, ended.returncode) == ("done\n", "", 0)
 
 
 def test_a_forked_child_makes_a_client_of_its_own(run: Run) -> None:

@@ -20,7 +20,8 @@ class Node(Caller):
     """A member of the ring, with gen_servers that are written in Python.
 
     It listens at `listen`, `host:port`, and looks for the nodes at `meet`. With `within` it waits so many seconds until it has
-    met one, and raises an `Error` if there is none.
+    met one, and raises an `Error` if there is none. `tls` is for clusters that use TLS: a folder with `tls.crt`, `tls.key`
+    and `ca.crt`, whose certificate names `id`.
     """
 
     def __init__(
@@ -31,6 +32,7 @@ class Node(Caller):
         advertise: str | None = None,
         meet: str | Iterable[str] = (),
         cookie_file: str | os.PathLike[str] | None = None,
+        tls: str | os.PathLike[str] | None = None,
         ring: str | None = None,
         data_dir: str | os.PathLike[str] | None = None,
         weight: int | None = None,
@@ -38,7 +40,7 @@ class Node(Caller):
         within: float | None = None,
     ) -> None:
         given = settings(
-            cookie_file=cookie_file, listen=listen, advertise=advertise, ring=ring, data_dir=data_dir, zone=zone
+            cookie_file=cookie_file, tls=tls, listen=listen, advertise=advertise, ring=ring, data_dir=data_dir, zone=zone
         )
         peer = _native.Peer.start(id, texts(meet), weight, given, within)
         super().__init__(peer)
@@ -64,6 +66,8 @@ class Node(Caller):
         A method of one parameter gets the whole message, one of several gets its fields. Their types are checked, and an
         exception is the answer to its caller: the server goes on.
         """
+        if isinstance(server, type):
+            raise TypeError(f"a server is an object, not a class: say {server.__name__}()")
         number, handlers = self._native.number(), Handlers(type(server))
         # Messages may come as soon as it starts.
         self._servers.objects[number] = (server, handlers)
@@ -75,7 +79,8 @@ class Node(Caller):
         `begin` makes the object of a new key; by default that is the class without arguments. A method `merge` makes one
         object of two, after a partition in which both sides had one. Every member that may own keys says this once.
         """
-        self._servers.kinds[kind] = Kind(server, begin)
+        # A second kind of this name is refused below, and the first goes on.
+        self._servers.kinds.setdefault(kind, Kind(server, begin))
         self._native.serve_keyed(kind, hasattr(server, "merge"))
 
     @overload
@@ -88,4 +93,4 @@ class Node(Caller):
         Every member that may own keys opens it in the same way, right after it has started. Without a `data_dir` a node has
         its part in memory alone.
         """
-        return Table(self._native.table(name, copies), of)
+        return Table(self, self._native.table(name, copies), of)
