@@ -143,4 +143,10 @@ async fn a_message_that_no_keyed_server_takes_has_one_line_with_its_kind_and_key
         node.keyed::<Kept>(kind).key(key).cast(Kept).await.unwrap_err();
         assert_eq!(lines(&format!("key={kind}/{key} ")), 1, "{kind}: {:?}", LINES.lock().unwrap());
     }
+
+    tokio::time::sleep(SECOND).await;
+    for _ in 0..1_000 {
+        node.keyed::<Kept>("flood").key("").cast(Kept).await.unwrap_err();
+    }
+    assert_eq!(lines("key=flood/ "), 10);
 }

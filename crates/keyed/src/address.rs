@@ -54,13 +54,26 @@ pub struct Callers {
     layer: ServerName,
     /// Nodes that took no messages when they were last called, and until when others are asked in their place.
     away: Mutex<BTreeMap<NodeId, Instant>>,
+    /// When the present second of the log began, and the lines about failed messages in it.
+    logged: Mutex<(Instant, u32)>,
 }
 
 impl Callers {
     /// Callers that send over this system's network.
     #[must_use]
     pub fn new(system: System, owners: Arc<dyn Owners>) -> Arc<Self> {
-        Arc::new(Self { system, owners, layer: server_name(), away: Mutex::default() })
+        let (away, logged) = (Mutex::default(), Mutex::new((Instant::now(), 0)));
+        Arc::new(Self { system, owners, layer: server_name(), away, logged })
+    }
+
+    /// Keys may be users' input, and a flood of bad ones must not fill the log. Each caller has its error all the same.
+    fn may_log(&self) -> bool {
+        let (now, mut logged) = (Instant::now(), self.logged.lock().unwrap_or_else(PoisonError::into_inner));
+        if now >= logged.0 + Duration::from_secs(1) {
+            *logged = (now, 0);
+        }
+        logged.1 = logged.1.saturating_add(1);
+        logged.1 <= LINES_A_SECOND
     }
 
     /// The member to ask for a key: its owner, or the next that may know if that one is away or has no session.
@@ -226,15 +239,19 @@ impl<M> Sending<M> {
         let Self { callers, key, message, timeout } = self;
         let key = key.map_err(|malformed| {
             let name = malformed.to_string();
-            // The key may be a user's input: the line has a limit, and no line break.
-            let shown: String = name.escape_debug().take(SHOWN_MAX).collect();
-            tracing::warn!(key = %shown, "no keyed server has such a kind or key: a key has 1 to 255 bytes");
+            if callers.may_log() {
+                // The key may be a user's input: the line has a limit, and no line break.
+                let shown: String = name.escape_debug().take(SHOWN_MAX).collect();
+                tracing::warn!(key = %shown, "no keyed server has such a kind or key: a key has 1 to 255 bytes");
+            }
             CallError::NoProc { node: callers.system.node().clone(), name }
         })?;
         let prepared = prepare(&callers.system, &prefix(what, Some(&key)), &message, timeout)?;
         drop(message);
         let sent = callers.send(&key, &prepared).await;
-        if let Err(error @ (CallError::NoProc { .. } | CallError::Unsupported { .. })) = &sent {
+        if let Err(error @ (CallError::NoProc { .. } | CallError::Unsupported { .. })) = &sent
+            && callers.may_log()
+        {
             tracing::warn!(%key, %error, "no keyed server takes a message: do all members keep this kind?");
         }
         sent
@@ -395,6 +412,8 @@ const NO_CALLERS: &str =
     "the address of a key is read from a message, by a node or client that can call keyed servers";
 /// Characters of a malformed key in the log: more than the longest kind and key have.
 const SHOWN_MAX: usize = 400;
+/// Enough to tell which kinds and keys fail.
+const LINES_A_SECOND: u32 = 10;
 /// How often one node is asked before the next.
 const TRIES_EACH: u32 = 4;
 /// Nodes that may be away at the same time before callers wait for one of them.
