@@ -1,5 +1,6 @@
 //! A cluster gets another cookie while it works, whatever the order of the steps, and keeps it over restarts.
 
+use std::collections::VecDeque;
 use std::path::Path;
 
 use clusterluck::control::{AddKey, Client, ClientError, KeysInfo, ListKeys, RetireKey, UseKey};
@@ -86,58 +87,81 @@ impl Random {
     }
 }
 
-/// Five nodes take the steps in any order, each its own, and are started again in between. A step that would cut somebody off
-/// is refused, and taken later. All nodes reach each other after every step.
+const STEPS: [Step; 3] = [Step::Add(1), Step::Use(1), Step::Retire(0)];
+
+/// Five nodes take the steps in any order, each its own, and some are started again in between.
 #[tokio::test(start_paused = true)]
 async fn any_order_of_steps_with_restarts_ends_with_the_new_key_alone_and_cuts_nobody_off() {
     for seed in 0..8 {
-        let (mut random, network, folder) =
-            (Random(seed), MemoryNetwork::new(), tempfile::tempdir().unwrap());
-        let mut nodes = Vec::new();
-        for index in 0..5 {
-            let node = started(&network, &format!("n{index}"), 0, folder.path()).await;
-            if let Some(first) = nodes.first().map(Cluster::address) {
-                node.meet(first.to_string()).await.unwrap();
-            }
-            nodes.push(node);
+        let mut random = Random(seed);
+        let mut steps: Vec<_> = (0..5).flat_map(|node| STEPS.map(|step| (node, step))).collect();
+        let order = (0..steps.len()).map(|_| steps.swap_remove(random.below(steps.len()))).collect();
+        rotate(5, order, |_| (random.below(4) == 0).then(|| random.below(5))).await;
+    }
+}
+
+/// Whether two nodes reach each other depends on the keys of these two alone. So every order of five nodes is one of these for
+/// each pair.
+#[tokio::test(start_paused = true)]
+async fn all_orders_of_the_steps_of_two_nodes_cut_neither_off() {
+    // Bit n says which node takes step n. The orders in which the other node begins are the same with the nodes exchanged.
+    for turns in (0..64_usize).filter(|turns| turns.count_ones() == 3 && turns % 2 == 0) {
+        let mut left = [STEPS.into_iter(), STEPS.into_iter()];
+        let nodes = (0..6).map(|step| (turns >> step) & 1);
+        let order: VecDeque<_> = nodes.map(|node| (node, left[node].next().unwrap())).collect();
+        let restarts: [fn(usize) -> Option<usize>; 3] = [|_| None, Some, |node| Some(1 - node)];
+        for restart in restarts {
+            rotate(2, order.clone(), restart).await;
         }
-        agree(&nodes, 5).await;
-        let mut steps: Vec<(usize, Step)> = (0..5)
-            .flat_map(|node| [Step::Add(1), Step::Use(1), Step::Retire(0)].map(|step| (node, step)))
-            .collect();
-        let mut refused = 0;
-        while !steps.is_empty() {
-            let (at, step) = steps.swap_remove(random.below(steps.len()));
-            let holds = names(&operate_by_any(&network, &nodes[at], Step::List).await.unwrap());
-            let taken = operate_by_any(&network, &nodes[at], step).await;
-            match taken {
-                Ok(_) => {}
-                Err(ClientError::Failure(failure)) => {
-                    refused += 1;
-                    assert!(refused < 500, "seed {seed}: {at} {step:?} {holds:?}: {failure}");
-                    steps.push((at, step));
-                }
-                Err(error) => panic!("seed {seed}: {at} {step:?}: {error}"),
-            }
-            if random.below(4) == 0 {
-                let at = random.below(5);
-                let address = nodes[at].address();
-                nodes[at].shutdown(SECOND).await;
-                // The file that the cookie is given in may be the old one for as long as anybody likes.
-                let id = format!("n{at}");
-                let again = builder(&network, &id).cookie(key(0)).data_dir(folder.path().join(&id));
-                nodes[at] = again.listen(address.to_string()).start().await.unwrap();
-                serve_echo(&nodes[at..=at]).await;
-                back(&nodes).await;
-            }
-            call_all(&nodes).await.unwrap();
+    }
+}
+
+/// Has nodes take these steps. One that would cut somebody off is refused, and taken later. `restart` says which node is started
+/// again after a node's step. All nodes reach each other after every step.
+async fn rotate(
+    count: usize,
+    mut steps: VecDeque<(usize, Step)>,
+    mut restart: impl FnMut(usize) -> Option<usize>,
+) {
+    println!("{steps:?}");
+    let (network, folder) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let mut nodes = Vec::new();
+    for index in 0..count {
+        let node = started(&network, &format!("n{index}"), 0, folder.path()).await;
+        if let Some(first) = nodes.first().map(Cluster::address) {
+            node.meet(first.to_string()).await.unwrap();
         }
-        for node in &nodes {
-            let error = operate(&network, node, 0, Step::List).await.unwrap_err();
-            assert!(is_refused(&error), "seed {seed}: {error}");
-            assert_eq!(names(&operate(&network, node, 1, Step::List).await.unwrap()), [name(1)]);
-            node.shutdown(SECOND).await;
+        nodes.push(node);
+    }
+    agree(&nodes, count).await;
+    let mut refused = 0;
+    while let Some((at, step)) = steps.pop_front() {
+        match operate_by_any(&network, &nodes[at], step).await {
+            Ok(_) => {}
+            Err(ClientError::Failure(failure)) => {
+                refused += 1;
+                assert!(refused < 500, "{at} {step:?}: {failure}");
+                steps.push_back((at, step));
+            }
+            Err(error) => panic!("{at} {step:?}: {error}"),
         }
+        if let Some(at) = restart(at) {
+            let address = nodes[at].address();
+            nodes[at].shutdown(SECOND).await;
+            // The file that the cookie is given in may be the old one for as long as anybody likes.
+            let id = format!("n{at}");
+            let again = builder(&network, &id).cookie(key(0)).data_dir(folder.path().join(&id));
+            nodes[at] = again.listen(address.to_string()).start().await.unwrap();
+            serve_echo(&nodes[at..=at]).await;
+            back(&nodes).await;
+        }
+        call_all(&nodes).await.unwrap();
+    }
+    for node in &nodes {
+        let error = operate(&network, node, 0, Step::List).await.unwrap_err();
+        assert!(is_refused(&error), "{error}");
+        assert_eq!(names(&operate(&network, node, 1, Step::List).await.unwrap()), [name(1)]);
+        node.shutdown(SECOND).await;
     }
 }
 
