@@ -154,7 +154,10 @@ impl TablesOnRing {
                 match value.parse() {
                     // The table's type may be a text all the same.
                     Ok(json) => match write(json).await {
-                        Err(error @ TableError::Unwritable { .. }) => write(text).await.map_err(|_| error),
+                        Err(error @ TableError::Unwritable { .. }) => match write(text).await {
+                            Err(TableError::Unwritable { .. }) => Err(error),
+                            outcome => outcome,
+                        },
                         outcome => outcome,
                     },
                     Err(_) => write(text).await,
@@ -167,20 +170,21 @@ impl TablesOnRing {
                 Ok(TableAnswer::Done)
             }
             TableRequest::Scan { prefix, max } => {
-                let (mut scan, mut entries) = (table.scan(), Vec::new());
+                let (mut scan, mut entries, mut more) = (table.scan(), Vec::new(), false);
                 while let Some(read) = scan.next().await.map_err(unread)? {
                     if !read.key().row_name().starts_with(&prefix) {
                         continue;
                     }
                     if entries.len() as u64 == max {
-                        return Ok(TableAnswer::Entries { entries, more: true });
+                        more = true;
+                        break;
                     }
                     entries.push(entry(&read));
                 }
                 entries.sort_by(|one, other| {
                     (&one.key.row, &one.key.field).cmp(&(&other.key.row, &other.key.field))
                 });
-                Ok(TableAnswer::Entries { entries, more: false })
+                Ok(TableAnswer::Entries { entries, more })
             }
             TableRequest::Watch { id, prefix } => self.watch(&table, id, &prefix, within).await,
             TableRequest::Compare => {
@@ -218,9 +222,9 @@ impl TablesOnRing {
         };
         // Whoever has asked before, and was forgotten, has missed what came since.
         let (mut entries, mut more) = (Vec::new(), is_new);
-        let mut wait = if is_new { Duration::ZERO } else { within };
+        let mut until = Instant::now() + if is_new { Duration::ZERO } else { within };
         while entries.len() < ENTRIES_MAX
-            && let Ok(change) = tokio::time::timeout(wait, watch.next()).await
+            && let Ok(change) = tokio::time::timeout_at(until, watch.next()).await
         {
             match change {
                 Ok(Some(read)) => entries.push(entry(&read)),
@@ -228,7 +232,7 @@ impl TablesOnRing {
                 Err(WatchError::Missed) => more = true,
                 Err(error) => return Err(Failure::Failed { reason: error.to_string() }),
             }
-            wait = TOGETHER;
+            until = until.min(Instant::now() + TOGETHER);
         }
         self.watched().insert(id, (watch, Instant::now()));
         Ok(TableAnswer::Entries { entries, more })
@@ -332,6 +336,6 @@ const LEAVES_WITHIN: Duration = Duration::from_secs(30);
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// Three times as long as an operator's question stays open.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
-/// Changes that come so close to each other go in one answer.
+/// Changes that come so soon after the first go in the same answer.
 const TOGETHER: Duration = Duration::from_millis(10);
 const ENTRIES_MAX: usize = 1_000;

@@ -185,3 +185,64 @@ async fn operators_see_values_in_json() {
     let error = client.run(&unknown).await.unwrap_err().to_string();
     assert_eq!(error, "this node has no table `pets` open; it has: people");
 }
+
+/// An operator of the table `people`.
+struct Operator(control::Client);
+
+impl Operator {
+    async fn of(network: &MemoryNetwork, node: &Cluster) -> Self {
+        let (host, address, cookie) = (network.host("operator"), node.address(), cookie(false));
+        Self(control::Client::connect_over(host, &address, None, &cookie, 5 * SECOND).await.unwrap())
+    }
+
+    async fn ask(&self, request: TableRequest) -> Result<TableAnswer, control::ClientError> {
+        let asked = control::Table { name: "people".into(), request, wait_ms: 1_000 };
+        self.0.run_within(&asked, 60 * SECOND).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_is_told_why_a_number_was_not_set_as_a_text() {
+    let network = MemoryNetwork::new();
+    let mut nodes = ring_of(&network, 2).await;
+    let (table, _second) = (people(&nodes[0]).await, people(&nodes[1]).await);
+    are_usable(&table, 1).await;
+    kill(&network, &mut nodes);
+    let operator = Operator::of(&network, &nodes[0]).await;
+    let set = async |value: &str| {
+        let key = TableKey { row: "ada".into(), field: None };
+        let set = TableRequest::Set { key, value: value.into(), expires_ms: None };
+        operator.ask(set).await.unwrap_err().to_string()
+    };
+    assert_eq!(set("42").await, set("countess").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_sees_changes_at_once_while_more_keep_coming() {
+    let network = MemoryNetwork::new();
+    let node = builder(&network, "ash").start().await.unwrap();
+    let (table, operator) = (people(&node).await, Operator::of(&network, &node).await);
+    are_usable(&table, 1).await;
+    let watch = || operator.ask(TableRequest::Watch { id: 7, prefix: Vec::new() });
+    watch().await.unwrap();
+    let load = async {
+        let mut pace = tokio::time::interval(SECOND / 200);
+        for number in 0..200 {
+            pace.tick().await;
+            table.set("ada", number.to_string()).await.unwrap();
+        }
+    };
+    let (answer, ()) = tokio::join!(tokio::time::timeout(SECOND / 10, watch()), load);
+    assert!(matches!(answer, Ok(Ok(TableAnswer::Entries { entries, more: false })) if !entries.is_empty()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scan_that_is_cut_short_is_in_order() {
+    let network = MemoryNetwork::new();
+    let node = builder(&network, "ash").start().await.unwrap();
+    are_usable(&people(&node).await, 20).await;
+    let scan = TableRequest::Scan { prefix: Vec::new(), max: 10 };
+    let answer = Operator::of(&network, &node).await.ask(scan).await.unwrap();
+    let TableAnswer::Entries { entries, more: true } = answer else { unreachable!() };
+    assert!(entries.len() == 10 && entries.is_sorted_by_key(|entry| &entry.key.row), "{entries:?}");
+}
