@@ -229,7 +229,8 @@ impl Start {
             .context("cannot start the echo server")?;
         for (name, copies) in self.tables.iter().flatten() {
             if let Err(error) = cluster.table::<Json>(name).copies(*copies).open().await {
-                output::warn(&format!("`{}` goes on without the table `{name}`: {error}", self.id));
+                let error = anyhow!(error);
+                output::warn(&format!("`{}` goes on without the table `{name}`: {error:#}", self.id));
             }
         }
         Ok(cluster)

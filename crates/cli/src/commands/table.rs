@@ -14,7 +14,7 @@ use crate::args::{Options, duration};
 use crate::client::Session;
 use crate::output::{self, Answer, Format, UNPRINTED, print_text};
 use crate::render::table::{Cell, Table as Rows};
-use crate::render::text::{BAD, FAINT, GOOD, STRONG, count, printable};
+use crate::render::text::{BAD, GOOD, STRONG, count, printable};
 use crate::signals::Signals;
 use crate::values::Meant;
 
@@ -51,7 +51,7 @@ enum What {
         /// What the rows begin with
         #[arg(default_value = "")]
         prefix: OsString,
-        /// How many keys at most
+        /// How many keys at most; if there are more, these are any of them, and a warning says so
         #[arg(short = 'n', long, default_value_t = 1_000)]
         max: u64,
     },
@@ -127,8 +127,11 @@ impl Table {
         let asked = control::Table { name: self.name, request, wait_ms: session.timeout_ms() };
         match session.ask_on(None, &asked).await? {
             TableAnswer::Entries { entries, more } => {
+                if more {
+                    output::warn("there are more keys: raise --max, or give a longer prefix");
+                }
                 let fails = is_get && entries.is_empty();
-                Ok(Answer::in_json(documents(&entries)?).with_text(listed(&entries, more)).failing(fails))
+                Ok(Answer::in_json(documents(&entries)?).with_text(listed(&entries)).failing(fails))
             }
             TableAnswer::Copies { copies, differing, is_equal } => Ok(compared(&copies, differing, is_equal)),
             _ => Ok(Answer::done(said)),
@@ -171,14 +174,13 @@ async fn watch(session: &Session, name: &str, prefix: Vec<u8>) -> Result<()> {
     }
 }
 
-fn listed(entries: &[TableEntry], more: bool) -> String {
+fn listed(entries: &[TableEntry]) -> String {
     let mut rows = Rows::new(["row", "field", "value"]);
     for entry in entries {
         let field = entry.key.field.as_deref().map_or("-".to_owned(), text);
-        rows.row([text(&entry.key.row).into(), field.into(), values(entry).into()]);
+        rows.whole_row([text(&entry.key.row).into(), field.into(), values(entry).into()]);
     }
-    let more = if more { format!("\n{FAINT}there are more: --max{FAINT:#}") } else { String::new() };
-    format!("{rows}{more}")
+    rows.to_string()
 }
 
 fn values(entry: &TableEntry) -> String {

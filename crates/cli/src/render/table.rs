@@ -56,6 +56,11 @@ impl Table {
         self.rows.push(row);
     }
 
+    /// One more row, of which nothing is cut.
+    pub(crate) fn whole_row<const COLUMNS: usize>(&mut self, cells: [Cell; COLUMNS]) {
+        self.rows.push(cells.into());
+    }
+
     fn width(&self, at: usize) -> usize {
         let cells = self.rows.iter().filter_map(|row| row.get(at)).map(|cell| cell.text.width());
         cells.chain([self.columns[at].heading.width()]).max().unwrap_or(0)

@@ -2,11 +2,14 @@
 
 use std::fs::File;
 use std::io::Write;
+use std::process::Stdio;
 
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::mounts;
-use crate::support::{Node, Place, eventually};
+use crate::schemas::assert_valid;
+use crate::support::{Node, Place, eventually, in_time};
 
 async fn node<'a>(place: &'a Place, id: &str, seed: Option<&Node<'_>>) -> Node<'a> {
     let data = place.path().join(id).display().to_string();
@@ -56,6 +59,62 @@ async fn what_a_killed_node_held_is_at_the_others_and_on_its_disk() {
     let servers = cedar.data(&["servers"]).await;
     let people = servers.as_array().unwrap().iter().find(|server| server["name"] == "people").unwrap();
     assert_eq!(people["table"]["keys"], 2, "{servers}");
+    let metrics = cedar.data(&["metrics"]).await;
+    let keys = metrics.as_array().unwrap().iter().find(|metric| metric["name"] == "clusterluck_table_keys");
+    assert_eq!(keys.unwrap()["samples"][0]["value"].as_f64(), Some(2.0), "{metrics}");
+}
+
+#[tokio::test]
+async fn a_scan_shows_whole_keys_and_says_that_there_are_more() {
+    let place = Place::new();
+    let ash = place.node("ash", &["--table", "people"]).await;
+    let rows = [1, 2].map(|last| format!("session:123e4567-e89b-12d3-a456-42661417400{last}"));
+    for row in &rows {
+        ash.change(&["table", "people", "set", row, "1"]).await;
+    }
+    let all = ash.run(&["--text", "table", "people", "scan", "--timeout", "60s"]).await;
+    assert!(rows.iter().all(|row| all.out.contains(row)) && all.err.is_empty(), "{all:?}");
+    let some = ash.run(&["table", "people", "scan", "--max", "1", "--timeout", "60s"]).await;
+    assert_eq!(some.document()["data"].as_array().unwrap().len(), 1);
+    assert!(some.err.contains("there are more keys"), "{some:?}");
+}
+
+#[tokio::test]
+async fn a_watch_shows_a_value_and_that_its_time_is_over() {
+    let place = Place::new();
+    let ash = place.node("ash", &["--table", "people"]).await;
+    let mut command = place.binary();
+    command.args(["-p", &ash.port, "--cookie-file"]).arg(place.cookie());
+    let mut watcher = command.args(["table", "people", "watch", "a"]).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(watcher.stdout.take().unwrap()).lines();
+    let mut next = async || {
+        let line = in_time(lines.next_line()).await.unwrap().expect("it watches on");
+        let document: Value = serde_json::from_str(&line).unwrap();
+        assert_valid("table", &document);
+        document["data"].clone()
+    };
+    // A watch prints nothing when it begins.
+    let writes = eventually("the watch has begun", async || {
+        ash.change(&["table", "people", "set", "bob", "butcher"]).await;
+        ash.change(&["table", "people", "set", "ada", "countess"]).await;
+        false
+    });
+    tokio::select! {
+        () = writes => {}
+        change = next() => assert_eq!(change, entry("ada", &json!("countess"))),
+    }
+    ash.change(&["table", "people", "set", "alan", "41", "--expires-in", "100ms"]).await;
+    while next().await != json!({"row": "alan", "field": null, "values": []}) {}
+}
+
+#[tokio::test]
+async fn a_node_says_why_the_system_refuses_a_table() {
+    let place = Place::new();
+    std::fs::create_dir_all(place.path().join("ash").join("tables").join("people.table")).unwrap();
+    let mut ash = node(&place, "ash", None).await;
+    ash.end_input();
+    let (_, log) = ash.ended().await;
+    assert!(log.contains("people.table: Is a directory"), "{log}");
 }
 
 #[tokio::test]
