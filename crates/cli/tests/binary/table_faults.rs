@@ -23,7 +23,8 @@ struct History {
     is_maybe_removed: bool,
 }
 
-/// Writes keys of its own, one after the other, to whichever node answers.
+/// Writes keys of its own, one after the other, to whichever node answers. Every fourth write replaces or removes a key of long
+/// before. The other keys are written once, so that no later write makes up for one that was lost.
 async fn write(
     writer: usize,
     ports: Vec<String>,
@@ -43,9 +44,10 @@ async fn write(
             client = Client::connect(&address, None, &cookie, Duration::from_secs(2)).await.ok();
         }
         let Some(connected) = &client else { continue };
-        let (row, value) = (format!("key:{writer}:{}", number % KEYS), format!("value {number}"));
+        let key = if number % 4 == 3 { number / 4 * 2 } else { number };
+        let (row, value) = (format!("key:{writer}:{key}"), format!("value {number}"));
         let key = TableKey { row: row.clone().into_bytes(), field: None };
-        let is_removal = number % 5 == 0;
+        let is_removal = number % 8 == 3;
         let request = if is_removal {
             TableRequest::Remove { key }
         } else {
@@ -59,12 +61,9 @@ async fn write(
         match (outcome, is_removal) {
             (Ok(_), true) => (history.acknowledged, history.is_maybe_removed) = (None, false),
             (Ok(_), false) => (history.acknowledged, history.is_maybe_removed) = (Some(value), false),
+            (Err(error), _) if error.to_string().ends_with("nothing was changed") => {}
             (Err(_), true) => history.is_maybe_removed = true,
-            (Err(_), false) => {
-                history.unsure.insert(value);
-                // It may have replaced the last one.
-                history.is_maybe_removed = true;
-            }
+            (Err(_), false) => drop(history.unsure.insert(value)),
         }
         if is_gone {
             client = None;
@@ -90,7 +89,7 @@ async fn come_to_agree(node: &Node<'_>, members: usize) {
 
 /// Waits until the load has gone on for a while.
 async fn more_is_stored(stored: &mut watch::Receiver<usize>) {
-    let enough = *stored.borrow() + KEYS * WRITERS;
+    let enough = *stored.borrow() + WRITES;
     in_time(stored.wait_for(|stored| *stored >= enough)).await.unwrap();
 }
 
@@ -136,13 +135,13 @@ async fn acknowledged_writes_outlive_every_node_in_turn_and_nothing_deleted_retu
     let _back = start(&place, "away", &away_port, Some(&nodes[0].port)).await;
     let new = start(&place, "elm", "0", Some(&nodes[0].port)).await;
     come_to_agree(&new, 5).await;
-    let entries = new.data(&["table", "people", "scan", "--timeout", "60s"]).await;
+    let entries = new.data(&["table", "people", "scan", "--max", "1000000", "--timeout", "60s"]).await;
     let entries =
         entries.as_array().unwrap().iter().map(|entry| (entry["row"].as_str().unwrap(), &entry["values"]));
     let entries: BTreeMap<&str, &Value> = entries.collect();
     assert!(!entries.contains_key("old"), "{entries:?}");
     let acknowledged = histories.iter().filter(|(_, history)| history.acknowledged.is_some()).count();
-    assert!(acknowledged > KEYS * WRITERS / 4, "{acknowledged} keys have an acknowledged value");
+    assert!(acknowledged > WRITES, "{acknowledged} keys have an acknowledged value");
     for (row, history) in histories {
         let values =
             entries.get(row.as_str()).and_then(|values| values.as_array()).cloned().unwrap_or_default();
@@ -150,14 +149,18 @@ async fn acknowledged_writes_outlive_every_node_in_turn_and_nothing_deleted_retu
             values.iter().map(|value| value.as_str().unwrap().to_owned()).collect();
         let History { acknowledged, unsure, is_maybe_removed } = history;
         let is_there = acknowledged.as_ref().is_none_or(|value| values.contains(value));
-        assert!(is_there || is_maybe_removed, "{row} has {values:?}, and lacks {acknowledged:?}");
+        let is_replaced = !values.is_disjoint(&unsure);
+        assert!(
+            is_there || is_replaced || is_maybe_removed,
+            "{row} has {values:?}, and lacks {acknowledged:?}"
+        );
         let returned =
             values.iter().find(|value| Some(*value) != acknowledged.as_ref() && !unsure.contains(*value));
         assert!(returned.is_none(), "{row} has {values:?}: replaced or removed, and back again");
     }
 }
 
-/// Of each writer.
-const KEYS: usize = 12;
+/// That are acknowledged between two faults, at least.
+const WRITES: usize = 96;
 /// While two of the four nodes are in trouble, some keys have no majority, and their writers wait in vain.
 const WRITERS: usize = 8;
