@@ -125,7 +125,12 @@ async fn comes_back(
     let away = nodes.pop().ok_or("there are three")?;
     away.shutdown(Duration::from_secs(10)).await;
     let writing = table.clone();
-    together(KEYS, move |number| set(&writing, number)).await?;
+    // Copies are compared by their values, so these have to be other values than the node has.
+    let change = move |number| {
+        let setting = writing.set(format!("key:{number}"), "y".repeat(VALUE_BYTES));
+        async move { Ok(setting.await?) }
+    };
+    together(KEYS, change).await?;
     let back = start(cookie, folder, "cedar", nodes.first()).await?;
     let begun = Instant::now();
     let _copy = back.table::<String>("figures").open().await?;
@@ -168,6 +173,8 @@ fn resident_bytes() -> Result<usize, Failure> {
 
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
+    // First, because memory that other parts have freed would be used again, and not be counted.
+    by_size().await?;
     let (cookie, folder) = (Cookie::generate()?, tempfile::tempdir()?);
     let mut nodes: Vec<Cluster> = Vec::new();
     for id in ["ash", "birch", "cedar"] {
@@ -180,8 +187,7 @@ async fn main() -> Result<(), Failure> {
         tables.push(node.table::<String>("figures").open().await?);
     }
     beside_peers(&tables[0]).await?;
-    comes_back(&cookie, folder.path(), &mut nodes, &tables[0]).await?;
-    by_size().await
+    comes_back(&cookie, folder.path(), &mut nodes, &tables[0]).await
 }
 
 const CLIENTS: usize = 64;
