@@ -36,7 +36,7 @@ fn laid_out(json: &str, mut depth: Option<usize>) -> String {
         let next_line = |out: &mut String, depth: Option<usize>| {
             if let Some(depth) = depth {
                 out.push('\n');
-                out.extend(iter::repeat_n("  ", depth));
+                out.extend(iter::repeat_n("  ", depth.min(INDENTED_MAX)));
             }
         };
         match letter {
@@ -75,6 +75,9 @@ fn laid_out(json: &str, mut depth: Option<usize>) -> String {
     }
     out
 }
+
+/// Deeper levels are indented no further, or else the output would grow with the square of a value's depth.
+const INDENTED_MAX: usize = 32;
 
 /// `{"ok": false, "error": {"message": …, "_error": true}}`, with `advice` where the original's wording gives none.
 pub(crate) fn failure(message: &str, advice: Option<&str>) -> Value {
@@ -135,6 +138,12 @@ mod tests {
             let whole = serde_json::to_string_pretty(&success(Some(&data))).unwrap();
             assert_eq!(success_of(&data.to_string()), whole);
         }
+    }
+
+    #[test]
+    fn a_deep_value_takes_room_in_proportion_to_its_size() {
+        let deep = ["[".repeat(5_000), "]".repeat(5_000)].concat();
+        assert!(success_of(&deep).len() < 100 * deep.len());
     }
 
     #[test]
