@@ -35,6 +35,41 @@ async fn what_a_killed_node_held_is_at_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn nothing_is_missed_and_nothing_returns_where_all_holders_of_a_key_are_new() {
+    for (copies, old, new) in [(1, 1, 1), (1, 1, 3), (3, 3, 3)] {
+        let network = MemoryNetwork::new();
+        let open = async |node: &Cluster| node.table::<u64>("numbers").copies(copies).open().await.unwrap();
+        let (mut nodes, mut tables) = (ring_of(&network, old).await, Vec::new());
+        for node in &nodes {
+            tables.push(open(node).await);
+        }
+        for number in 0..200 {
+            tables[0].set(number.to_string(), number).await.unwrap();
+        }
+        for node in old..old + new {
+            let joining = builder(&network, &format!("n{node}")).meet(nodes[0].address().to_string());
+            nodes.push(joining.start_joined(60 * SECOND).await.unwrap());
+        }
+        agree(&nodes, old + new).await;
+        // The new nodes have seen no ring but this one.
+        for node in &nodes[old..] {
+            tables.push(open(node).await);
+        }
+        let mut removals = tokio::task::JoinSet::new();
+        for number in 0..200 {
+            let table = tables[old].clone();
+            removals.spawn(async move {
+                assert_eq!(table.get(number.to_string()).await, Ok(Some(number)), "{copies} copies");
+                table.remove(number.to_string()).await.unwrap();
+            });
+        }
+        removals.join_all().await;
+        tokio::time::sleep(10 * SECOND).await;
+        assert!(tables[0].scan().next().await.unwrap().is_none(), "{copies} copies");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_member_that_leaves_hands_over_and_one_that_comes_takes_part() {
     let network = MemoryNetwork::new();
     let mut nodes = ring_of(&network, 3).await;

@@ -117,6 +117,8 @@ impl<T: Send + 'static> Table<T> {
     }
 
     /// Removes a row with all its fields, or one field. It never comes back, whoever was away.
+    ///
+    /// It fails as [`Fenced`](crate::proto::Failure::Fenced) where a [claimed](Self::claim) key has a value: only its claim removes that.
     pub fn remove(&self, key: impl IntoKey) -> Operation<T, ()> {
         let what = key.into_key().map(|key| match key.field_name() {
             Some(_) => Select::Key(key),
@@ -138,7 +140,7 @@ impl<T: Send + 'static> Table<T> {
         Scan::new(self.clone())
     }
 
-    /// Removes all keys. What is written meanwhile may or may not be removed.
+    /// Removes all keys but [claimed](Self::claim) ones. What is written meanwhile may or may not be removed.
     ///
     /// # Errors
     ///
@@ -162,7 +164,7 @@ impl<T: Send + 'static> Table<T> {
     }
 
     /// Guards a key by a fencing token, as a lock gives one, and reads it. From then on only a [`Claim`] writes the key, and only
-    /// the one with the latest token. It holds while the key's holders stay.
+    /// the one with the latest token. It holds while the key's holders stay. Tokens count from 1, and 0 guards nothing.
     ///
     /// # Errors
     ///

@@ -74,6 +74,23 @@ async fn a_value_is_gone_when_its_time_is_over() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_row_with_a_claimed_value_is_not_removed() {
+    let tables = table::Tables::new(genserver::System::local(), None);
+    let runs = tables.table::<u64>("runs").open().await.unwrap();
+    runs.set(("billing", "note"), 1).await.unwrap();
+    let mut claim = runs.claim("billing", 5).await.unwrap();
+    claim.set(2).await.unwrap();
+    let refused = runs.remove("billing").await.unwrap_err();
+    let fenced = table::proto::Failure::Fenced { token: 5 };
+    assert!(matches!(&refused, TableError::Failed { failure, .. } if *failure == fenced), "{refused}");
+    assert_eq!(runs.row("billing").await.unwrap().len(), 2);
+
+    claim.remove().await.unwrap();
+    runs.remove("billing").await.unwrap();
+    assert!(runs.row("billing").await.unwrap().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_watch_tells_what_becomes_of_its_keys() {
     let network = MemoryNetwork::new();
     let nodes = nodes(&network, &NAMES, None).await;

@@ -156,7 +156,9 @@ impl Container {
         let of_key = |(key, record): (&Key, &Record)| {
             let siblings = record.siblings(&Clock::new()).expect("records are checked when they come here");
             let key = xxh3_64(key.as_bytes());
-            siblings.values.iter().fold(0, |all, sibling| all ^ xxh3_64_with_seed(&sibling.value.bytes, key))
+            // A sum, because two writers may have written the same value.
+            let hashes = siblings.values.iter().map(|sibling| xxh3_64_with_seed(&sibling.value.bytes, key));
+            hashes.fold(0, u64::wrapping_add)
         };
         self.records.iter().map(of_key).fold(0, |all, hash| all ^ hash)
     }

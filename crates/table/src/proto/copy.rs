@@ -25,6 +25,9 @@ pub(super) struct Copy {
     pub(super) is_restarted: bool,
     /// Nodes that it has to catch up with before it answers reads.
     pub(super) missing: BTreeSet<NodeId>,
+    /// Members that are no holders, and have not said yet that they have no copy. A node that has just come does not know who
+    /// held the partition before, and all of the holders may be as new as it is.
+    pub(super) unheard: BTreeSet<NodeId>,
     /// Nodes that it has caught up with under the present holders.
     pub(super) caught_up: BTreeSet<NodeId>,
     /// The most holders there were at a time since it had caught up with all. It may lack what a majority of them has.
@@ -75,6 +78,7 @@ impl Copy {
             since,
             is_restarted: false,
             missing: BTreeSet::new(),
+            unheard: BTreeSet::new(),
             caught_up: BTreeSet::new(),
             holders_max: 0,
             also_behind: BTreeMap::new(),
@@ -96,7 +100,7 @@ impl Copy {
 
     /// Whether it has all that was acknowledged to anyone while it was a holder.
     pub(super) fn answers_reads(&self) -> bool {
-        self.is_confirmed() && self.missing.is_empty()
+        self.is_confirmed() && self.missing.is_empty() && self.unheard.is_empty()
     }
 
     /// This node has been started with it. The others may have seen later writes of it, if the node had crashed or its disk
@@ -135,6 +139,7 @@ impl Copy {
     /// All that another node had is here, and both know of the same holders.
     pub(super) fn has_caught_up(&mut self, with: &NodeId, holders: &Holders) {
         self.missing.remove(with);
+        self.unheard.remove(with);
         self.caught_up.insert(with.clone());
         if holders.nodes.iter().all(|node| self.caught_up.contains(node)) {
             self.holders_max = holders.nodes.len();
@@ -151,7 +156,13 @@ impl Copy {
         self.miss(holders.nodes.iter().cloned());
         let former: Vec<NodeId> = self.former.at(now).cloned().collect();
         self.miss(former);
-        self.container.set_behind(!self.missing.is_empty());
+        self.container.set_behind(!self.missing.is_empty() || !self.unheard.is_empty());
+    }
+
+    /// It has fallen behind, and answers no reads before these members have said whether they have a copy.
+    pub(super) fn ask_around(&mut self, members: impl IntoIterator<Item = NodeId>) {
+        self.unheard = members.into_iter().collect();
+        self.container.set_behind(self.container.is_behind() || !self.unheard.is_empty());
     }
 
     /// These nodes may have what it lacks, unless it has caught up with them.
@@ -162,7 +173,7 @@ impl Copy {
 
     /// Whether nothing is to be asked of others.
     pub(super) fn is_settled(&self) -> bool {
-        self.missing.is_empty() && self.differs.is_empty() && self.unconfirmed.is_empty()
+        [&self.missing, &self.unheard, &self.differs, &self.unconfirmed].iter().all(|nodes| nodes.is_empty())
     }
 
     /// These nodes are holders from now on, and were none before.
@@ -192,6 +203,10 @@ impl Copy {
         if self.is_restarted && now >= self.since + RESTARTED_WITHIN {
             self.missing.clear();
         }
+        if now >= self.since + silent_after {
+            // A member that runs and has a copy has offered it by now, and is among the missing.
+            self.unheard.clear();
+        }
         let is_late = now >= self.since + FORMER_KEPT;
         if is_late {
             self.missing.retain(|node| holders.includes(node));
@@ -206,7 +221,7 @@ impl Copy {
         if (are_silent || is_late) && are_few && (self.is_intact || are_new) {
             left_out = std::mem::take(&mut self.missing);
         }
-        let is_over = self.container.is_behind() && self.missing.is_empty();
+        let is_over = self.container.is_behind() && self.missing.is_empty() && self.unheard.is_empty();
         if is_over {
             self.container.set_behind(false);
             self.is_intact = true;
@@ -217,7 +232,7 @@ impl Copy {
         is_over
     }
 
-    /// The next node to read, if it is time to: each in turn.
+    /// The next node to read, if it is time to: each in turn. Members that most likely have nothing come last.
     pub(super) fn next_source(
         &self,
         now: Duration,
@@ -225,7 +240,11 @@ impl Copy {
     ) -> Option<&NodeId> {
         let is_free = self.pull.is_none() && self.rests_until <= now;
         let nodes = || self.missing.union(&self.differs).filter(|node| is_free && is_reachable(node));
-        nodes().find(|node| Some(*node) > self.last_source.as_ref()).or_else(|| nodes().next())
+        let unheard = || self.unheard.iter().find(|node| is_free && is_reachable(node));
+        nodes()
+            .find(|node| Some(*node) > self.last_source.as_ref())
+            .or_else(|| nodes().next())
+            .or_else(unheard)
     }
 }
 

@@ -260,6 +260,9 @@ impl<R> Machine<R> {
         if piece.seen.0.latest(&id) > known.saturating_add(self.limits.ahead_events) {
             return self.restored(partition);
         }
+        if copy.unheard.contains(&from) {
+            copy.miss([from.clone()]);
+        }
         if copy.container.is_behind() {
             copy.miss(piece.former.drain(..).filter(|_| self.rules.keep(Rule::FormerHoldersCount)));
         }

@@ -146,7 +146,10 @@ impl<R> Machine<R> {
                 self.compare(Some(&node));
             }
             Input::Unreachable(node) => self.lose(&node),
-            Input::Committed(outcome) => self.committed(outcome.is_ok()),
+            Input::Committed(outcome) => {
+                self.is_refused = outcome.is_err();
+                self.committed(outcome.is_ok());
+            }
             Input::Tick => self.tick(),
         }
         self.pull();
@@ -258,7 +261,11 @@ impl<R> Machine<R> {
             copy.distrust();
         }
         if self.rules.keep(Rule::StartsAreConfirmed) || copy.container.is_behind() {
+            let is_behind = copy.container.is_behind();
             copy.restart(&me, holders, now);
+            if is_behind {
+                self.ask_around(partition);
+            }
             self.lacking.insert(partition);
             self.name(partition);
         }
@@ -289,8 +296,11 @@ impl<R> Machine<R> {
             if was_alone || !is_safe {
                 copy.fall_behind(&me, holders, now);
             }
+            if was_alone {
+                self.ask_around(partition);
+            }
         } else {
-            (copy.pull, copy.differs, copy.missing) = (None, BTreeSet::new(), BTreeSet::new());
+            (copy.pull, copy.differs, copy.missing, copy.unheard) = Default::default();
             self.pulling.remove(&partition);
             self.heard.extend(holders.nodes.iter().map(|node| (node.clone(), now)));
             if !self.rules.keep(Rule::CopiesAreHandedOver) {
@@ -314,7 +324,18 @@ impl<R> Machine<R> {
             copy.fall_behind(&self.me, holders, self.now);
         }
         self.copies.insert(partition, copy);
+        self.ask_around(partition);
         self.lacking.insert(partition);
+    }
+
+    /// Lets a copy that has fallen behind ask all other members, too.
+    fn ask_around(&mut self, partition: u16) {
+        let is_kept = self.rules.keep(Rule::NewCopiesCatchUp) && self.rules.keep(Rule::FormerHoldersCount);
+        if let (true, Some(placement), Some(copy)) =
+            (is_kept, &self.placement, self.copies.get_mut(&partition))
+        {
+            copy.ask_around(placement.others(partition).cloned());
+        }
     }
 
     /// A name that no copy has or had.

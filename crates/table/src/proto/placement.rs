@@ -1,5 +1,6 @@
 //! Which nodes hold which partition.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,11 @@ use crate::key::PARTITIONS;
 
 /// The nodes that hold each partition of a table, as one node sees them at one moment.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Placement(Arc<[Holders]>);
+pub struct Placement {
+    partitions: Arc<[Holders]>,
+    /// All that hold any partition.
+    members: Arc<BTreeSet<NodeId>>,
+}
 
 /// The nodes that hold one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,11 +33,18 @@ pub struct Holding(u64);
 impl Placement {
     /// `holders` gives the nodes of each partition, from 0 to 1,023: first the one that clients ask first.
     pub fn new(holders: impl FnMut(u16) -> Vec<NodeId>) -> Self {
-        Self((0..PARTITIONS).map(holders).map(Holders::new).collect())
+        let partitions: Arc<[Holders]> = (0..PARTITIONS).map(holders).map(Holders::new).collect();
+        let members = partitions.iter().flat_map(|holders| holders.nodes.iter().cloned()).collect();
+        Self { partitions, members: Arc::new(members) }
     }
 
     pub(super) fn of(&self, partition: u16) -> &Holders {
-        &self.0[usize::from(partition)]
+        &self.partitions[usize::from(partition)]
+    }
+
+    /// The nodes that hold other partitions, and not this one.
+    pub(super) fn others(&self, partition: u16) -> impl Iterator<Item = &NodeId> {
+        self.members.iter().filter(move |node| !self.of(partition).includes(node))
     }
 }
 

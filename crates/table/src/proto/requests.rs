@@ -246,6 +246,14 @@ impl<R> Machine<R> {
             let siblings = siblings.into_values().next().unwrap_or_default();
             return self.have_claimed(running, key, token, siblings);
         }
+        if let Request::Remove { what: Select::Row { .. }, .. } = running.request {
+            let is_present =
+                |of: &&Siblings| of.values.iter().any(|sibling| sibling.value.is_present(now_ms));
+            let token = siblings.values().filter(is_present).map(Siblings::latest_token).max();
+            if let Some(token @ 1..) = token {
+                return self.reply(running, Err(Failure::Fenced { token }));
+            }
+        }
         let is_one = matches!(running.request.what(), Select::Key(_));
         let is_set = matches!(running.request, Request::Set { .. });
         let is_meant = |key: &Key, siblings: &Siblings| {

@@ -16,7 +16,7 @@ pub enum Rule {
     WritesReadFirst,
     /// A copy that begins anew answers no reads before it has caught up with all other holders.
     NewCopiesCatchUp,
-    /// It also catches up with those that were holders until lately.
+    /// It also catches up with those that were holders until lately, and asks all other members whether they were.
     FormerHoldersCount,
     /// It does not wait for silent nodes that are too few to have acknowledged anything alone.
     SilentAreLeftOut,

@@ -214,7 +214,6 @@ impl<R> Machine<R> {
     /// A batch is on disk, or was refused. Only now is anything said of it.
     pub(super) fn committed(&mut self, is_stored: bool) {
         let Some(storing) = self.storing.take() else { return };
-        self.is_refused = !is_stored;
         for (partition, changes) in storing.changes.into_iter().filter(|_| is_stored) {
             if let Some(copy) = self.copies.get_mut(&partition) {
                 copy.is_stored |= changes.is_needed;

@@ -74,7 +74,11 @@ impl World {
             16..19 => {
                 (Request::Remove { what: Select::Key(key.clone()), replaces, copies }, vec![key.clone()])
             }
-            _ => (Request::Remove { what: row_key, replaces: None, copies }, self.keys[row].clone()),
+            _ => {
+                // From its first field on: the row itself may be claimed.
+                let what = Select::Row { from: self.keys[row][0].clone(), is_next: false };
+                (Request::Remove { what, replaces: None, copies }, self.keys[row].clone())
+            }
         };
         let begun_us = self.now_us;
         let era = self.era(at, row);
