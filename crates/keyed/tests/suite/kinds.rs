@@ -4,7 +4,8 @@ use genserver::{CallError, Cx, Executed, GenServer, HandleCall, Outcome, ReplyTo
 use keyed::{Keyed, Kind};
 use serde::{Deserialize, Serialize};
 
-use crate::servers::{List, Node, SECOND, emptied, nodes, place};
+use crate::list::List;
+use crate::servers::{Node, SECOND, emptied, nodes, place};
 
 /// Counts its calls. Version 2 counts in tens.
 #[derive(Default, Serialize, Deserialize)]

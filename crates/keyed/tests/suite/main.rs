@@ -3,6 +3,7 @@
 
 mod bounds;
 mod kinds;
+mod list;
 mod machine;
 mod needed;
 mod servers;

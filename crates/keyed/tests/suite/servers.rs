@@ -6,101 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use genserver::{
-    CallError, Config, Cx, Executed, GenServer, HandleCall, HandleCast, InitError, Outcome, Prepared,
-    ReplyTo, Request, Routes, System, Wire,
-};
+use genserver::{CallError, Config, Executed, Prepared, Request, System, Wire};
 use keyed::{Event, Keyed, Kind, Members, Placement, PlacementId, Servers};
 use netkernel::{Address, Cookie, Dispatch, Kernel, MemoryNetwork, Net, NodeId, Noise, Role};
 use serde::{Deserialize, Serialize};
 
+use crate::list::{Add, AddSlowly, Fill, List, Quit, Show, UNLUCKY, message};
+
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const MS: Duration = Duration::from_millis(1);
-
-/// A list, which is all that moves.
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct List {
-    pub(crate) items: Vec<u32>,
-    ballast: String,
-    /// Since it started here.
-    #[serde(skip)]
-    handled: u32,
-}
-
-macro_rules! message {
-    ($name:ident $(($field:ty))?, $tag:literal $(, $reply:ty)?) => {
-        #[derive(Debug, Serialize, Deserialize)]
-        pub(crate) struct $name $((pub(crate) $field))?;
-        impl Wire for $name {
-            const TAG: &'static str = $tag;
-        }
-        $(impl Request for $name {
-            type Reply = $reply;
-        })?
-    };
-}
-
-message!(Add(u32), "add");
-message!(AddSlowly(u32), "add-slowly");
-message!(Fill(u32), "fill");
-message!(Quit, "quit");
-// What is in the list, and how many messages its server has handled here.
-message!(Show, "show", (Vec<u32>, u32));
-
-impl Wire for List {
-    const TAG: &'static str = "list";
-}
-
-impl GenServer for List {
-    async fn init(&mut self, _cx: &mut Cx<Self>) -> Result<(), InitError> {
-        if self.items == [UNLUCKY] {
-            tokio::time::sleep(100 * MS).await;
-            return Err("an unlucky list".into());
-        }
-        Ok(())
-    }
-
-    fn routes(routes: &mut Routes<Self>) {
-        routes.cast::<Add>().cast::<AddSlowly>().cast::<Fill>().cast::<Quit>().call::<Show>();
-    }
-}
-
-impl HandleCast<Add> for List {
-    async fn cast(&mut self, Add(item): Add, _cx: &mut Cx<Self>) -> Outcome {
-        (self.handled, _) = (self.handled + 1, self.items.push(item));
-        Outcome::Continue
-    }
-}
-
-impl HandleCast<AddSlowly> for List {
-    async fn cast(&mut self, AddSlowly(item): AddSlowly, _cx: &mut Cx<Self>) -> Outcome {
-        tokio::time::sleep(SECOND).await;
-        self.items.push(item);
-        Outcome::Continue
-    }
-}
-
-impl HandleCast<Fill> for List {
-    async fn cast(&mut self, Fill(bytes): Fill, _cx: &mut Cx<Self>) -> Outcome {
-        self.ballast = "x".repeat(bytes as usize);
-        Outcome::Continue
-    }
-}
-
-impl HandleCast<Quit> for List {
-    async fn cast(&mut self, _: Quit, _cx: &mut Cx<Self>) -> Outcome {
-        Outcome::Stop
-    }
-}
-
-impl HandleCall<Show> for List {
-    async fn call(&mut self, _: Show, reply: ReplyTo<(Vec<u32>, u32)>, _cx: &mut Cx<Self>) -> Outcome {
-        reply.send((self.items.clone(), self.handled))
-    }
-}
-
-/// A list of this one item does not start again.
-const UNLUCKY: u32 = 1_313;
 
 /// One member owns every key.
 struct Sole(NodeId);
