@@ -29,9 +29,8 @@ impl Nodes {
     fn start(&mut self, name: &str, copy: u64) {
         let machine = Machine::new(id(name), copy, Stored::default()).expect("an empty disk");
         self.machines.insert(id(name), machine);
-        // Another node has the other partitions.
         let held = key().partition();
-        let holders = |partition| if partition == held { NODES.map(id).to_vec() } else { vec![id("oak")] };
+        let holders = |partition| if partition == held { NODES.map(id).to_vec() } else { Vec::new() };
         self.input(name, Input::Place(Placement::new(holders)));
     }
 

@@ -273,6 +273,34 @@ fn a_start_is_not_confirmed_by_an_answer_to_the_start_before() {
 }
 
 #[test]
+fn a_removal_that_is_repeated_reaches_a_majority() {
+    const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
+    for what in [Select::Key(key("first")), Select::Row { from: key("first"), is_next: false }] {
+        let mut nodes = Nodes::start(&NAMES);
+        nodes.place(&NAMES, &NAMES);
+        nodes.run(5);
+        nodes.reach("cedar", false);
+        nodes.ask("ash", set("first", "old")).expect("a majority is there");
+        nodes.reach("ash", false);
+        let remove = |copies| Request::Remove { what: what.clone(), replaces: None, copies };
+        nodes.ask("birch", remove(Copies::One)).expect("birch has it");
+
+        // Birch has removed the value, and cedar has never had it. They have no time to compare their copies.
+        nodes.node("cedar").is_cut_off = false;
+        nodes.input(&id("birch"), Input::Reachable(id("cedar")));
+        nodes.mail.clear();
+        nodes.input(&id("birch"), Input::Request(remove(Copies::Majority), ()));
+        while nodes.deliver() || nodes.store() {}
+        assert_eq!(nodes.answer, Some(Ok(Answer::Done { next: None })));
+
+        nodes.crash("birch");
+        nodes.reach("ash", true);
+        nodes.input(&id("ash"), Input::Unreachable(id("birch")));
+        assert_eq!(nodes.values("ash", "first"), [""; 0]);
+    }
+}
+
+#[test]
 fn an_event_is_not_taken_for_seen_before_it_is_stored() {
     const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
     let mut nodes = Nodes::start(&NAMES);

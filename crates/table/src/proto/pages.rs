@@ -28,6 +28,10 @@ impl Container {
             }
             Select::Partition { after, .. } => (beyond(after.as_ref()), None),
         };
+        // The key that is named is always spoken of, so that its removal is written even where no value is left.
+        if let Some(key) = what.named().filter(|key| self.record(key).is_empty()) {
+            page.records.push((key.clone(), Record::default()));
+        }
         let mut bytes = 0;
         for (key, record) in
             self.records(from).take_while(|(key, _)| row.is_none_or(|row| key.row_name() == row))
@@ -40,6 +44,16 @@ impl Container {
             page.records.push((key.clone(), record.clone()));
         }
         page
+    }
+}
+
+impl Select {
+    /// The one key, or the first of a row.
+    pub(super) fn named(&self) -> Option<&Key> {
+        match self {
+            Self::Key(key) | Self::Row { from: key, is_next: false } => Some(key),
+            Self::Row { .. } | Self::Partition { .. } => None,
+        }
     }
 }
 

@@ -254,10 +254,11 @@ impl<R> Machine<R> {
                 return self.reply(running, Err(Failure::Fenced { token }));
             }
         }
-        let is_one = matches!(running.request.what(), Select::Key(_));
-        let is_set = matches!(running.request, Request::Set { .. });
+        // The named key is removed though nobody has it: one holder may have removed it alone, and the other may never have had it.
+        let what = running.request.what();
         let is_meant = |key: &Key, siblings: &Siblings| {
-            is_set || (known.contains(key) && (is_one || siblings.latest_token() == 0))
+            let is_found = known.contains(key) || what.named() == Some(key);
+            matches!(what, Select::Key(_)) || (is_found && siblings.latest_token() == 0)
         };
         let writes = siblings.into_iter().filter(|(key, siblings)| is_meant(key, siblings));
         let writes: BTreeMap<_, _> = writes.map(|(key, siblings)| (key, siblings.context)).collect();

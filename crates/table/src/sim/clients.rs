@@ -133,11 +133,13 @@ impl World {
             Ok(Answer::Done { next }) => {
                 self.report.acknowledged += 1;
                 let is_one = call.copies == Copies::One;
-                for write in writes {
+                for (at, write) in writes.into_iter().enumerate() {
+                    // Holders cannot tell each other of a field that one has removed alone, and the other has never had.
+                    let is_sure = !is_one && (at == 0 || !self.oracle.is_being_removed(write));
                     let write = &mut self.oracle.writes[write];
                     if next.as_ref().is_some_and(|next| write.key > *next) {
                         write.outcome = Outcome::Refused;
-                    } else if !is_one {
+                    } else if is_sure {
                         write.outcome = Outcome::Acknowledged { at_us: now_us };
                     }
                 }

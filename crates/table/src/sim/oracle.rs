@@ -94,6 +94,17 @@ impl Oracle {
         self.found.get_or_insert(what);
     }
 
+    /// Whether another removal of a write's key may be done at fewer holders than a majority, and nothing was acknowledged since.
+    pub(super) fn is_being_removed(&self, number: usize) -> bool {
+        let this = &self.writes[number];
+        let others = self.writes.iter().enumerate().rev();
+        let others =
+            others.filter(|(at, other)| *at != number && other.key == this.key).map(|(_, other)| other);
+        others
+            .take_while(|other| !other.is_acknowledged_before(this.begun_us))
+            .any(|other| other.value.is_none() && other.outcome != Outcome::Refused)
+    }
+
     pub(super) fn read(&mut self, read: &Read<'_>) {
         let writes: Vec<&Write> = self.writes.iter().filter(|write| write.key == *read.key).collect();
         let (mut wrong, mut is_stale) = (None, false);
