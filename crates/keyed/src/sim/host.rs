@@ -146,6 +146,12 @@ impl World {
     fn start(&mut self, node: Ix, key: Key, done: Done) {
         let runs = |host: &Option<Host>| host.as_ref().is_some_and(|host| host.servers.contains_key(&key));
         let beside: Vec<Ix> = (0..self.hosts.len()).filter(|other| runs(&self.hosts[*other])).collect();
+        // Late news may say that a node is down which runs again. Other members would not agree, but a node may be alone.
+        let present = self.hosts[node].as_ref().map(|host| &host.machine.members().present);
+        let is_alone = present.is_some_and(|present| present.iter().eq([&id(node)]));
+        if is_alone && beside.iter().any(|other| self.is_member(*other)) {
+            self.oracle.split();
+        }
         self.report.doubles += u64::from(!beside.is_empty());
         self.report.lost += u64::from(self.oracle.started(&key, &done, &beside));
         let kind = if done.is_empty() { &mut self.report.begun } else { &mut self.report.moved };

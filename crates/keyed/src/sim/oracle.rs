@@ -83,6 +83,11 @@ impl Oracle {
         self.done.insert(key.clone(), state.clone());
     }
 
+    /// Nodes take each other for down, though the story has no doubts: from now on a key may run twice.
+    pub(super) fn split(&mut self) {
+        self.story = Story::Opinions;
+    }
+
     /// A node is killed that had something of this key.
     pub(super) fn excuse(&mut self, key: Key) {
         self.excused.insert(key);

@@ -347,6 +347,10 @@ impl World {
         }
     }
 
+    pub(super) fn is_member(&self, node: Ix) -> bool {
+        self.members.contains(&node)
+    }
+
     fn may_leave(&self, node: Ix) -> bool {
         // Those that are doubted cannot tell what they hold.
         self.scenario.story != Story::Opinions

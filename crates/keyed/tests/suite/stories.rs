@@ -45,6 +45,12 @@ fn a_killed_node_takes_only_its_own_keys_along() {
 }
 
 #[test]
+fn a_key_that_runs_twice_because_a_lone_node_hears_late_of_a_death_is_merged() {
+    let report = Scenario::new(Story::Crashes, 15_414).run().unwrap();
+    assert!(report.doubles > 0 && report.merges > 0, "{report}");
+}
+
+#[test]
 fn keys_that_ran_on_both_sides_of_a_partition_are_merged() {
     let report = run(Story::Opinions);
     assert!(report.doubles > 0 && report.merges > 0, "{report}");
