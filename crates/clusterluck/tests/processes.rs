@@ -223,7 +223,7 @@ impl Caller {
     }
 }
 
-/// With 100,000 keys: `CLUSTERLUCK_TEST_BOOKS=100000 cargo test --release -p clusterluck --test processes rolling`.
+/// With 100,000 keys: `TEST_KEYS=100000 cargo test --release -p clusterluck --test processes rolling`.
 #[test]
 fn a_rolling_restart_under_load_loses_no_call_and_no_state() {
     let folder = tempfile::tempdir().unwrap();
@@ -311,7 +311,7 @@ const NODE: &str = "CLUSTERLUCK_TEST_NODE";
 const NODES: usize = 5;
 const CALLERS: u32 = 8;
 /// Says how many there are.
-const BOOKS: &str = "CLUSTERLUCK_TEST_BOOKS";
+const BOOKS: &str = "TEST_KEYS";
 /// The machine has nodes to run, too.
 const PACE: Duration = Duration::from_millis(2);
 const KEYS: u32 = 30;
