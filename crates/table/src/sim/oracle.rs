@@ -73,6 +73,8 @@ pub(super) struct Oracle {
     pub(super) writes: Vec<Write>,
     /// Whether reads have to be right also after other nodes have become holders.
     pub(super) is_strict: bool,
+    /// Eras of partitions in which a node was no holder, and never heard of it. It cannot know that it has missed their writes.
+    pub(super) leapt: BTreeSet<(u16, u64)>,
     /// The first violation.
     pub(super) found: Option<String>,
     /// Reads that lacked a write, or found a value again, while other nodes became holders.
@@ -117,7 +119,8 @@ impl Oracle {
             if let Some((what, era)) = read.judge(write, &writes) {
                 // What is promised to readers holds while the holders stay. Without other trouble it also holds for a node that
                 // has heard of the same change as the writer, or of a later one.
-                let is_promised = read.era == era || (self.is_strict && read.era > era);
+                let is_leapt = era.is_some_and(|era| self.leapt.contains(&(read.key.partition(), era)));
+                let is_promised = read.era == era || (self.is_strict && read.era > era && !is_leapt);
                 if is_promised || read.era.is_none() || era.is_none() {
                     wrong = Some(what);
                 } else {

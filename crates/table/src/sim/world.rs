@@ -173,7 +173,7 @@ impl World {
             Happening::Act => self.act(),
             Happening::News { node, version } => {
                 if self.known[node] < version {
-                    self.known[node] = version;
+                    self.leap(node, version);
                     self.input(node, Input::Place(self.placement(version)));
                 }
             }
@@ -208,6 +208,17 @@ impl World {
             Happening::Empty(node) => drop(self.full.remove(&node)),
             Happening::Quiet => self.quiet(),
             Happening::Look => self.look(),
+        }
+    }
+
+    /// A node learns of a later ring, and of none in between.
+    fn leap(&mut self, node: Ix, version: usize) {
+        let known = std::mem::replace(&mut self.known[node], version);
+        for (row, keys) in self.keys.iter().enumerate() {
+            let holds = |version: &usize| self.rings[*version][row].contains(&node);
+            let missed =
+                (known + 1..version).filter(|between| holds(&known) && holds(&version) && !holds(between));
+            self.oracle.leapt.extend(missed.map(|between| (keys[0].partition(), self.eras[between][row])));
         }
     }
 
