@@ -65,7 +65,7 @@ def test_what_a_table_cannot_do_is_said(node_of: NodeOf) -> None:
     with pytest.raises(TypeError, match="a complex cannot be written"):
         one.table("people").set("ada", 1j)
     with pytest.raises(CallFailed) as failed:
-        one.table("people").set("ada", "x" * (2 << 20))
+        one.table("people").set("ada", "x" * (5 << 20))
     assert failed.value.executed == "no"
     one.table("people").set("bob", "a text")
     with pytest.raises(ValueError, match="expected Person, got"):
