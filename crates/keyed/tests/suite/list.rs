@@ -1,4 +1,4 @@
-//! The keyed server of these tests, and its messages.
+//! The keyed server of these tests, and its messages. Its sleeps take no time: every test has `start_paused = true`.
 
 use genserver::{Cx, GenServer, HandleCall, HandleCast, InitError, Outcome, ReplyTo, Request, Routes, Wire};
 use serde::{Deserialize, Serialize};
