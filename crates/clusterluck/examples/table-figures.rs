@@ -146,7 +146,8 @@ async fn comes_back(
 }
 
 /// What a key takes in memory and in time, on one node without a disk.
-async fn by_size() -> Result<(), Failure> {
+async fn by_size() -> Result<Vec<Tables>, Failure> {
+    let mut measured = Vec::new();
     for keys in [10_000, 1_000_000] {
         let tables = Tables::new(genserver::System::local(), None);
         let table = tables.table::<String>("sized").open().await?;
@@ -160,8 +161,9 @@ async fn by_size() -> Result<(), Failure> {
         println!(
             "{keys:>9} keys of {VALUE_BYTES} B in memory: {bytes} B, {write:.1} µs a write and {read:.1} µs a read"
         );
+        measured.push(tables);
     }
-    Ok(())
+    Ok(measured)
 }
 
 /// Of this process.
@@ -173,8 +175,9 @@ fn resident_bytes() -> Result<usize, Failure> {
 
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
-    // First, because memory that other parts have freed would be used again, and not be counted.
-    by_size().await?;
+    // First, because memory that other parts have freed would be used again, and not be counted. Kept, because freeing a
+    // million keys would slow down what is measured next.
+    let _sized = by_size().await?;
     let (cookie, folder) = (Cookie::generate()?, tempfile::tempdir()?);
     let mut nodes: Vec<Cluster> = Vec::new();
     for id in ["ash", "birch", "cedar"] {
