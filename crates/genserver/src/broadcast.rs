@@ -66,6 +66,20 @@ impl Broadcast {
         self.0
     }
 
+    /// The message's tag and version. `None` if the bytes are malformed.
+    #[must_use]
+    pub fn identity(&self) -> Option<(&str, u16)> {
+        body::split(&self.0).ok().map(|(header, _)| (header.tag, header.version))
+    }
+
+    /// Decodes the message. `None` if it is not a well-formed `M`. Addresses in it belong to `system`.
+    #[must_use]
+    pub fn decode<M: Wire>(&self, system: &System) -> Option<M> {
+        let (header, message) = body::split(&self.0).ok()?;
+        let is_ours = (header.tag, header.version) == (M::TAG, M::VERSION);
+        is_ours.then(|| body::decode(system, message).ok())?
+    }
+
     /// Puts the message into the mailbox of the server that has this [number](Pid::number) in this run of the node.
     ///
     /// # Errors

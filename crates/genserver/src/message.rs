@@ -31,7 +31,7 @@ pub trait Request: Send + 'static {
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be sent to another node: it has no wire identity",
     label = "not `Wire`",
-    note = "derive `Serialize` and `Deserialize` and write `impl Wire for {Self} {{ const TAG: &'static str = \"…\"; }}`",
+    note = "write `#[derive(Serialize, Deserialize, Wire)]` on `{Self}`, or implement `Wire` by hand",
     note = "a server that is certainly on this node takes any message: use its `LocalAddr`"
 )]
 pub trait Wire: Serialize + DeserializeOwned + Send + 'static {
@@ -40,6 +40,10 @@ pub trait Wire: Serialize + DeserializeOwned + Send + 'static {
 
     /// Which shape of the message this is.
     const VERSION: u16 = 1;
+
+    /// Set by `#[clusterluck::server]`: the fields are these arguments of a method, so JSON may give them in several forms.
+    #[doc(hidden)]
+    const ARGUMENTS: Option<&'static [&'static str]> = None;
 }
 
 macro_rules! plain {

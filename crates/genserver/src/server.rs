@@ -31,6 +31,11 @@ pub type InitError = Box<dyn std::error::Error + Send + Sync>;
 ///
 /// All methods are written as plain `async fn`, and all may be left out. While one handler awaits, no other runs: what takes long belongs in
 /// [`Cx::spawn`] or [`Cx::cast_when`].
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a server",
+    label = "not a `GenServer`",
+    note = "write `#[clusterluck::server]` above `impl {Self}`, or implement `GenServer` by hand"
+)]
 pub trait GenServer: Sized + Send + 'static {
     /// Prepares the server: the place to start timers and monitors, and to refuse to start. The name is registered
     /// already; messages wait until this is done.

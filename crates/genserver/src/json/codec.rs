@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::Serialize;
 
+use super::arguments;
 use super::outside::JsonFailure;
 use super::shape::shape_of;
 use crate::message::Wire;
@@ -24,7 +25,11 @@ impl Codec {
 }
 
 fn read<M: Wire>(text: &str) -> Result<Bytes, String> {
-    let message: M = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let message: M = match M::ARGUMENTS {
+        Some(names) => arguments::read(text, names),
+        None => serde_json::from_str(text),
+    }
+    .map_err(|error| error.to_string())?;
     let sound = body::check_whole(M::TAG, &message);
     sound.and_then(|()| body::encode_reply(&message)).map_err(|error| error.to_string())
 }

@@ -6,6 +6,8 @@
 //! What that needs of each type costs compile time: it is built with the feature `json` alone.
 
 #[cfg(feature = "json")]
+mod arguments;
+#[cfg(feature = "json")]
 mod codec;
 #[cfg(not(feature = "json"))]
 #[path = "no_codec.rs"]

@@ -1,0 +1,53 @@
+//! Reads a message whose fields are the arguments of a method: by name, by position, or as one bare value.
+
+use std::collections::BTreeMap;
+
+use serde::de::value::SeqAccessDeserializer;
+use serde::de::{DeserializeOwned, DeserializeSeed, IgnoredAny, SeqAccess};
+use serde_json::de::StrRead;
+use serde_json::{Deserializer, Result, from_str};
+
+/// `M` is a struct with the fields `names`, or a unit struct if there are none.
+pub(super) fn read<M: DeserializeOwned>(text: &str, names: &[&str]) -> Result<M> {
+    match names {
+        [] if is_empty(text) => from_str("null"),
+        // serde's error would name the struct, which the caller does not know.
+        [] => from_str(text).map_err(|_| serde::de::Error::custom("it takes no arguments")),
+        // If both forms fit, the name wins. If neither does, the error is about the form that the caller meant.
+        [name] if has_only_key(text, name) => from_str(text).or_else(|error| bare(text).or(Err(error))),
+        [_] => bare(text).or_else(|error| from_str(text).or(Err(error))),
+        _ if from_str::<()>(text).is_ok() => from_str("{}"),
+        _ => from_str(text),
+    }
+}
+
+fn is_empty(text: &str) -> bool {
+    from_str::<[IgnoredAny; 0]>(text).is_ok() || keys(text).is_some_and(|keys| keys.is_empty())
+}
+
+fn has_only_key(text: &str, name: &str) -> bool {
+    keys(text).is_some_and(|keys| keys.len() == 1 && keys.contains_key(name))
+}
+
+/// `None` unless the text is an object.
+fn keys(text: &str) -> Option<BTreeMap<String, IgnoredAny>> {
+    from_str(text).ok()
+}
+
+/// Reads the text as the value of the only field.
+fn bare<M: DeserializeOwned>(text: &str) -> Result<M> {
+    let mut json = Deserializer::from_str(text);
+    let message = M::deserialize(SeqAccessDeserializer::new(OneValue(Some(&mut json))))?;
+    json.end().map(|()| message)
+}
+
+/// A sequence whose only element is a whole JSON text.
+struct OneValue<'a, 'de>(Option<&'a mut Deserializer<StrRead<'de>>>);
+
+impl<'de> SeqAccess<'de> for OneValue<'_, 'de> {
+    type Error = serde_json::Error;
+
+    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>> {
+        self.0.take().map(|json| seed.deserialize(json)).transpose()
+    }
+}
