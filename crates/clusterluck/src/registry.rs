@@ -106,6 +106,18 @@ impl Cluster {
     }
 }
 
+impl crate::Client {
+    /// The server that has a cluster-wide name, as [`Names::whereis`] finds it on a member. The server type `S` is not checked.
+    ///
+    /// # Errors
+    ///
+    /// [`CallError`] of the name's owner on the ring. It is `NoProc` if the members have not [declared](crate::Builder::names) names.
+    pub async fn whereis<S: GenServer>(&self, name: &str) -> Result<Option<Addr<S>>, CallError> {
+        let pid = self.keyed::<Name>(KIND).key(name).call(Find).await?;
+        Ok(pid.map(|pid| self.addr_of(&pid)))
+    }
+}
+
 impl Names {
     /// Gives a server of this node a name, which it has until it ends. If it has the name already, nothing happens.
     ///

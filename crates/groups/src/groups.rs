@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use genserver::{Addr, Broadcast, CastFailure, GenServer, LocalAddr, System, Wire};
-use netkernel::{CallError, Dispatch, NameError, NodeId, Refusal, ServerName};
+use netkernel::{CallError, Dispatch, NameError, NodeId, ServerName};
 use thiserror::Error;
 use tokio_util::sync::DropGuard;
 
@@ -14,8 +13,9 @@ use crate::driver;
 use crate::inbox::Inbox;
 use crate::proto::ListFull;
 use crate::shared::Shared;
+use crate::subscription::{Subscription, is_subscriber};
 use crate::watch::Watch;
-use crate::wire::{Message, Reply, encode};
+use crate::wire::Reply;
 
 /// A handle to the groups known to a node. Clones share the same state.
 ///
@@ -132,7 +132,8 @@ impl Groups {
     pub fn members<S: GenServer>(&self, group: &str) -> Vec<Addr<S>> {
         let Ok(group) = ServerName::new(group) else { return Vec::new() };
         let members = self.0.shared.state().machine.members(&group);
-        members.iter().map(|member| self.0.shared.addr(member)).collect()
+        let servers = members.iter().filter(|member| !is_subscriber(member.server));
+        servers.map(|member| self.0.shared.addr(member)).collect()
     }
 
     /// Casts a message to all members of a group, regardless of their types. It is sent once per node, which delivers it
@@ -151,21 +152,19 @@ impl Groups {
     pub async fn abcast<M: Wire + Sync>(&self, group: &str, message: &M) -> Result<Delivery, CastFailure> {
         let message = Broadcast::new(message)?;
         let Ok(group) = ServerName::new(group) else { return Ok(Delivery::default()) };
-        let shared = &self.0.shared;
-        let nodes = shared.state().machine.nodes(&group);
-        let mut delivery = Delivery::default();
-        delivery.add(&shared.deliver(&group, &message));
-        if let Some(net) = shared.system.net().filter(|_| !nodes.is_empty()) {
-            let body = encode(&Message::Broadcast { group, message: message.into_bytes() });
-            for (node, reply) in net.multicall(&nodes, &shared.name, &body, ANSWERED_WITHIN).await {
-                match reply.map(|reply| postcard::from_bytes(&reply)) {
-                    Ok(Ok(reached)) => delivery.add(&reached),
-                    Ok(Err(_)) => delivery.failed.push((node, Refusal::NoReply.into())),
-                    Err(error) => delivery.failed.push((node, error)),
-                }
-            }
-        }
-        Ok(delivery)
+        Ok(self.0.shared.publish(group, message).await)
+    }
+
+    /// Receives the messages of type `M` that are sent to a group, in a task instead of a server.
+    ///
+    /// Other nodes learn of it within a round trip. A subscription counts as a member in a [`Delivery`] and in
+    /// [`list`](Self::list). It has no address, so [`members`](Self::members) and [`watch`](Self::watch) omit it.
+    ///
+    /// # Errors
+    ///
+    /// [`JoinError`]
+    pub fn subscribe<M: Wire>(&self, group: &str) -> Result<Subscription<M>, JoinError> {
+        Subscription::new(&self.0.shared, &ServerName::new(group)?)
     }
 
     /// Watches servers join and leave a group. The current members are reported first.
@@ -209,7 +208,7 @@ impl Groups {
 }
 
 impl Delivery {
-    fn add(&mut self, reply: &Reply) {
+    pub(crate) fn add(&mut self, reply: &Reply) {
         if let Reply::Reached { members, missed } = reply {
             self.members += usize::try_from(*members).unwrap_or(usize::MAX);
             self.missed += usize::try_from(*missed).unwrap_or(usize::MAX);
@@ -223,6 +222,3 @@ impl fmt::Debug for Groups {
         formatter.debug_struct("Groups").field("members", &counts).finish_non_exhaustive()
     }
 }
-
-/// The default timeout of a call.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(5);

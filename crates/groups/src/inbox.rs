@@ -6,6 +6,7 @@ use bytes::Bytes;
 use genserver::Broadcast;
 use netkernel::{Dispatch, Peer, Refusal, Responder, Role, ServerName};
 
+use crate::gateway;
 use crate::proto::News;
 use crate::shared::Shared;
 use crate::wire::{Message, Reply, encode};
@@ -21,10 +22,12 @@ impl Dispatch for Inbox {
 
     fn call(&self, from: &Arc<Peer>, _server: &ServerName, body: Bytes, responder: Responder) {
         let Some(shared) = self.0.upgrade() else { return responder.refuse(Refusal::Draining) };
-        if from.role != Role::Node {
-            return responder.refuse(Refusal::NotAllowed);
-        }
         let reply = match postcard::from_bytes(&body) {
+            Ok(Message::Client { group, request }) if from.role == Role::Client => {
+                return gateway::serve(&shared, group, request, responder);
+            }
+            Ok(Message::Client { .. }) => return responder.refuse(Refusal::NotAllowed),
+            _ if from.role != Role::Node => return responder.refuse(Refusal::NotAllowed),
             Ok(Message::News(news)) => receive(&shared, from, news, &responder),
             Ok(Message::Broadcast { group, message }) => {
                 shared.deliver(&group, &Broadcast::from_bytes(message))

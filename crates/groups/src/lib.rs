@@ -66,19 +66,26 @@
 //! - [`Groups`]: join, leave, [`members`](Groups::members), [`list`](Groups::list), [`abcast`](Groups::abcast) and its
 //!   [`Delivery`]
 //! - [`Watch`]: joins and leaves, as [`Change`]s
+//! - [`Subscription`]: a group's messages, for a task instead of a server
+//! - [`ClientGroups`]: the same operations for a client, which a node's `gateway` executes
 //! - `proto`: the pure core. `driver` sends its updates, and `inbox` receives those of other nodes
 //!
 //! [`pg`]: https://www.erlang.org/doc/apps/kernel/pg.html
 
+mod client;
 mod driver;
+mod gateway;
 mod groups;
 mod inbox;
 mod proto;
 mod shared;
+mod subscription;
 mod watch;
 mod wire;
 
+pub use client::{ClientError, ClientGroups, ClientSubscription, Gateways};
 pub use groups::{Delivery, GroupInfo, Groups, JoinError};
+pub use subscription::{Missed, Subscription};
 pub use watch::{Change, Watch};
 pub use wire::server_name;
 

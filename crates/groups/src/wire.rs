@@ -1,7 +1,7 @@
 //! The wire format: calls to the system server `$groups`, and their replies.
 
 use bytes::Bytes;
-use netkernel::ServerName;
+use netkernel::{NodeId, ServerName};
 use serde::{Deserialize, Serialize};
 
 use crate::proto::News;
@@ -19,6 +19,31 @@ pub(crate) enum Message {
     News(News),
     /// For the members of a group on the receiving node, as genserver encodes it.
     Broadcast { group: ServerName, message: Bytes },
+    /// A client asks this node to act for it.
+    Client { group: ServerName, request: ClientRequest },
+}
+
+/// What a client asks about a group.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ClientRequest {
+    /// For the members on all nodes.
+    Publish {
+        message: Bytes,
+    },
+    Members,
+    /// The reply opens a stream, with a [`frame`] for each message of this tag and version.
+    Subscribe {
+        tag: String,
+        version: u16,
+    },
+}
+
+/// The members of a group on one node.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NodeMembers {
+    pub(crate) node: NodeId,
+    pub(crate) run: u64,
+    pub(crate) servers: Vec<u64>,
 }
 
 /// The answer to a request.
@@ -27,8 +52,27 @@ pub(crate) enum Reply {
     /// Acknowledges an update, with the number of changes applied from the sender's list.
     Has(u64),
     /// Answers a broadcast, with the numbers of members that accepted and missed it.
-    Reached { members: u64, missed: u64 },
+    Reached {
+        members: u64,
+        missed: u64,
+    },
+    /// Answers a client's `Publish`. Each failed node comes with whether it may have delivered the message.
+    Published {
+        members: u64,
+        missed: u64,
+        failed: Vec<(NodeId, bool)>,
+    },
+    Members(Vec<NodeMembers>),
+    Subscribed,
 }
+
+/// A message after its length, in big-endian order. An empty frame says that messages were missed.
+pub(crate) fn frame(message: &[u8]) -> Bytes {
+    let bytes = u32::try_from(message.len()).expect("a subscriber accepts at most 8 MiB");
+    [&bytes.to_be_bytes(), message].concat().into()
+}
+
+pub(crate) const FRAME_HEADER_BYTES: usize = 4;
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
     postcard::to_allocvec(value).expect("plain data, and a growing buffer").into()

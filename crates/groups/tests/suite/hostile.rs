@@ -18,7 +18,7 @@ fn kept_inputs_are_taken_without_harm() {
 proptest! {
     #[test]
     fn any_request_is_taken_without_harm(
-        kind in 0..3_u8,
+        kind in 0..4_u8,
         bytes in proptest::collection::vec(any::<u8>(), 0..100),
     ) {
         decoders::inbox(&[&[kind][..], &bytes].concat());
