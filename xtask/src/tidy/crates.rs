@@ -11,6 +11,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("clusterluck-vclock", &[]),
     ("clusterluck-hashring", &[]),
     ("clusterluck-storage", &[]),
+    ("clusterluck-macros", &[]),
     ("clusterluck-netkernel", &["clusterluck-storage"]),
     (
         "clusterluck-gossip",

@@ -4,6 +4,7 @@
 mod away;
 mod calling;
 mod client;
+mod client_groups;
 mod cluster;
 #[path = "../common/mod.rs"]
 mod common;
@@ -17,6 +18,7 @@ mod keys;
 mod life;
 #[cfg(feature = "locks")]
 mod locks;
+mod macros;
 mod names;
 #[cfg(all(feature = "locks", feature = "table"))]
 mod operations;

@@ -1,0 +1,150 @@
+//! `#[derive(Wire)]`, and the tags and versions that both macros share.
+
+use proc_macro2::{TokenStream, TokenTree};
+use quote::{ToTokens, quote, quote_spanned};
+use syn::meta::ParseNestedMeta;
+use syn::parse::ParseBuffer;
+use syn::{Attribute, Data, DeriveInput, Error, Ident, LitInt, LitStr, Meta, Result, Type, parse_quote};
+
+use crate::syntax::{at, snake_case, without_self};
+
+/// The options `tag` and `version`, as far as they are given.
+#[derive(Default)]
+pub(crate) struct IdentityOptions {
+    tag: Option<LitStr>,
+    version: Option<u16>,
+}
+
+/// What identifies a type on the wire and on disk.
+#[derive(PartialEq, Eq)]
+pub(crate) struct Identity {
+    pub(crate) tag: String,
+    pub(crate) version: u16,
+}
+
+impl IdentityOptions {
+    /// Returns `false` for any other option.
+    pub(crate) fn parse(&mut self, option: &ParseNestedMeta<'_>) -> Result<bool> {
+        if option.path.is_ident("tag") {
+            let tag = option.value().and_then(ParseBuffer::parse);
+            set_once(
+                &mut self.tag,
+                tag.map_err(|_| option.error("write the tag as `tag = \"name\"`"))?,
+                option,
+            )?;
+        } else if option.path.is_ident("version") {
+            let version = option.value().and_then(|value| value.parse::<LitInt>()?.base10_parse());
+            let malformed = |_| option.error("write the version as `version = 2`, at most 65535");
+            set_once(&mut self.version, version.map_err(malformed)?, option)?;
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    pub(crate) fn is_given(&self) -> bool {
+        self.tag.is_some() || self.version.is_some()
+    }
+
+    /// Fills in the defaults. `default_tag` was derived from `name`.
+    pub(crate) fn resolve(self, name: &Ident, default_tag: String) -> Result<Identity> {
+        let (tag, span) = self.tag.map_or((default_tag, name.span()), |tag| (tag.value(), tag.span()));
+        if tag.is_empty() || tag.len() > TAG_BYTES_MAX || tag.starts_with('$') || tag.contains('@') {
+            let rule =
+                "a tag has 1 to 64 bytes, no `@` and no leading `$`: choose another with `tag = \"name\"`";
+            return Err(Error::new(span, rule));
+        }
+        Ok(Identity { tag, version: self.version.unwrap_or(1) })
+    }
+}
+
+/// The constants of an `impl Wire`.
+impl ToTokens for Identity {
+    fn to_tokens(&self, tokens: &mut TokenStream) {
+        let Self { tag, version } = self;
+        tokens.extend(quote! {
+            const TAG: &'static str = #tag;
+            const VERSION: u16 = #version;
+        });
+    }
+}
+
+pub(crate) fn set_once<T>(place: &mut Option<T>, value: T, option: &ParseNestedMeta<'_>) -> Result<()> {
+    match place.replace(value) {
+        Some(_) => Err(option.error("this option is given twice")),
+        None => Ok(()),
+    }
+}
+
+pub(crate) fn expand(item: &DeriveInput) -> Result<TokenStream> {
+    let (mut identity, mut reply) = (IdentityOptions::default(), None::<Type>);
+    for attribute in item.attrs.iter().filter(|attribute| attribute.path().is_ident("wire")) {
+        attribute.parse_nested_meta(|option| match identity.parse(&option)? {
+            true => Ok(()),
+            false if option.path.is_ident("reply") => set_once(&mut reply, option.value()?.parse()?, &option),
+            false => Err(option.error("unknown option: `#[wire]` takes `tag`, `version` and `reply`")),
+        })?;
+    }
+    check_serde(&item.attrs)?;
+    for attributes in inner_attributes(&item.data) {
+        check_serde(attributes)?;
+        if let Some(misplaced) = attributes.iter().find(|attribute| attribute.path().is_ident("wire")) {
+            return Err(Error::new_spanned(misplaced, "`#[wire]` belongs on the type, below its `derive`"));
+        }
+    }
+    let (name, span) = (&item.ident, at(item.ident.span()));
+    let identity = identity.resolve(name, snake_case(name))?;
+    let mut generics = item.generics.clone();
+    if !generics.params.is_empty() {
+        generics.make_where_clause().predicates.push(parse_quote!(Self: ::clusterluck::__private::Portable));
+    }
+    let (parameters, arguments, bounds) = generics.split_for_impl();
+    let request = reply.map(|reply| {
+        let reply = without_self(reply.into_token_stream(), &parse_quote!(#name #arguments));
+        quote_spanned! {span=>
+            impl #parameters ::clusterluck::genserver::Request for #name #arguments #bounds {
+                type Reply = #reply;
+            }
+        }
+    });
+    Ok(quote_spanned! {span=>
+        impl #parameters ::clusterluck::genserver::Wire for #name #arguments #bounds {
+            #identity
+        }
+        #request
+    })
+}
+
+/// The attributes of each variant and field.
+fn inner_attributes(data: &Data) -> Vec<&[Attribute]> {
+    match data {
+        Data::Struct(data) => data.fields.iter().map(|field| &field.attrs[..]).collect(),
+        Data::Enum(data) => {
+            let fields = data.variants.iter().flat_map(|variant| &variant.fields);
+            let variants = data.variants.iter().map(|variant| &variant.attrs[..]);
+            variants.chain(fields.map(|field| &field.attrs[..])).collect()
+        }
+        Data::Union(_) => Vec::new(),
+    }
+}
+
+/// Rejects the serde attributes that need a format with field names.
+pub(crate) fn check_serde(attributes: &[Attribute]) -> Result<()> {
+    let options = attributes.iter().flat_map(|attribute| match &attribute.meta {
+        Meta::List(list) if list.path.is_ident("serde") => list.tokens.clone(),
+        _ => TokenStream::new(),
+    });
+    for option in options {
+        if let TokenTree::Ident(name) = option
+            && NEED_FIELD_NAMES.iter().any(|unsupported| name == unsupported)
+        {
+            let reason = "the encoding has no field names, so the value could not be read again";
+            return Err(Error::new(name.span(), format!("serde's `{name}` does not work here: {reason}")));
+        }
+    }
+    Ok(())
+}
+
+const NEED_FIELD_NAMES: [&str; 4] = ["flatten", "skip_serializing_if", "tag", "untagged"];
+/// The limit that `genserver` checks when a server starts.
+const TAG_BYTES_MAX: usize = 64;
