@@ -23,6 +23,10 @@ mod comparison {}
 mod getting_started {}
 
 #[cfg(doctest)]
+#[doc = include_str!("../pages/tutorial.md")]
+mod tutorial {}
+
+#[cfg(doctest)]
 #[doc = include_str!("../pages/three-machines.md")]
 mod three_machines {}
 
