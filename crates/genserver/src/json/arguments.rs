@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::de::value::SeqAccessDeserializer;
-use serde::de::{DeserializeOwned, DeserializeSeed, IgnoredAny, SeqAccess};
+use serde::de::{DeserializeOwned, DeserializeSeed, Error, IgnoredAny, SeqAccess};
 use serde_json::de::StrRead;
 use serde_json::{Deserializer, Result, from_str};
 
@@ -12,10 +12,12 @@ pub(super) fn read<M: DeserializeOwned>(text: &str, names: &[&str]) -> Result<M>
     match names {
         [] if is_empty(text) => from_str("null"),
         // serde's error would name the struct, which the caller does not know.
-        [] => from_str(text).map_err(|_| serde::de::Error::custom("it takes no arguments")),
+        [] => from_str(text).map_err(|_| Error::custom("it takes no arguments")),
         // If both forms fit, the name wins. If neither does, the error is about the form that the caller meant.
         [name] if has_only_key(text, name) => from_str(text).or_else(|error| bare(text).or(Err(error))),
-        [_] => bare(text).or_else(|error| from_str(text).or(Err(error))),
+        [name] => bare(text).or_else(|error| {
+            from_str(text).map_err(|_| Error::custom(format_args!("argument `{name}`: {error}")))
+        }),
         _ if from_str::<()>(text).is_ok() => from_str("{}"),
         _ => from_str(text),
     }

@@ -93,7 +93,7 @@ async fn wrong_arguments_are_rejected_with_the_reason() {
         ("one", "[1, 2]", "expected u64"),
         ("one", "1 2", "trailing characters"),
         ("one", "", "EOF"),
-        ("optional", r#"{"m": 2}"#, "expected u64"),
+        ("optional", r#"{"m": 2}"#, "argument `n`: invalid type: map, expected u64"),
         ("several", "null", "missing field `to`"),
         ("several", r#"{"to": "bob", "not": "x"}"#, "unknown field `not`, expected one of `to`, `note`, `n`"),
     ] {
