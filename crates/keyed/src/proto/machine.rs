@@ -7,8 +7,8 @@ use std::time::Duration;
 use netkernel::NodeId;
 
 use super::agreement::Agreement;
-use super::figures::{Counts, Limits};
-use super::holders::Holders;
+use super::limits::{Counts, Limits};
+use super::directory::Holders;
 use super::lists::Lists;
 use super::ports::{Action, Input, Request, State};
 use super::rules::{Rule, Rules};

@@ -33,8 +33,8 @@
 
 mod agreement;
 mod exchange;
-mod figures;
-mod holders;
+mod limits;
+mod directory;
 mod lists;
 mod machine;
 mod ports;
@@ -42,7 +42,7 @@ mod rules;
 
 use std::time::Duration;
 
-pub use figures::{Counts, Limits};
+pub use limits::{Counts, Limits};
 pub use machine::Machine;
 pub use ports::{Action, Answer, Epoch, Input, Keys, Mark, Request, State};
 pub use rules::Rule;
