@@ -1,6 +1,5 @@
 //! What a handler does besides changing its state. It all commits with the turn, or not at all.
 
-use std::any::{Any, TypeId};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, SystemTime};
@@ -12,7 +11,6 @@ use netkernel::{BoxFuture, host};
 
 use crate::address::DurableAddr;
 use crate::error::Error;
-use crate::kind::Resources;
 use crate::registers;
 use crate::rows::Scheduled;
 use crate::schedule::{self, Schedule};
@@ -64,9 +62,6 @@ pub trait DurableCx<S: GenServer>: sealed::Sealed {
 
     /// Casts `message` to the members of a group after the turn has committed, at most once.
     fn publish<M: Wire + Sync>(&mut self, group: &str, message: M);
-
-    /// The value of this type that [`Kind::resource`](crate::Kind::resource) has given the servers on this node.
-    fn resource<T: Any>(&mut self) -> Option<&T>;
 }
 
 mod sealed {
@@ -124,10 +119,6 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
         });
         Effects::of(self).push(Ok(Effect::Publish(publication)));
     }
-
-    fn resource<T: Any>(&mut self) -> Option<&T> {
-        Effects::of(self).resources.get(&TypeId::of::<T>())?.downcast_ref()
-    }
 }
 
 fn encode<S: GenServer, M: Wire>(cx: &Cx<S>, message: &M) -> Result<Tagged, Error> {
@@ -139,7 +130,6 @@ pub(crate) struct Effects {
     pub(crate) key: Key,
     /// The shard's next number.
     pub(crate) numbers: Arc<AtomicU64>,
-    resources: Arc<Resources>,
     /// Or the first one that was invalid.
     pending: Result<Vec<Effect>, Error>,
 }
@@ -154,8 +144,8 @@ pub(crate) enum Effect {
 pub(crate) type Publication = Box<dyn FnOnce(Groups) -> BoxFuture<'static, ()> + Send>;
 
 impl Effects {
-    pub(crate) fn new(key: Key, numbers: Arc<AtomicU64>, resources: Arc<Resources>) -> Self {
-        Self { key, numbers, resources, pending: Ok(Vec::new()) }
+    pub(crate) fn new(key: Key, numbers: Arc<AtomicU64>) -> Self {
+        Self { key, numbers, pending: Ok(Vec::new()) }
     }
 
     pub(crate) fn of<S: GenServer>(cx: &mut Cx<S>) -> &mut Self {

@@ -1,14 +1,15 @@
 //! Kinds of durable servers: how their states begin, are stored and are read again.
 
-use std::any::{Any, TypeId};
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use genserver::{Exit, GenServer, JsonError, Outcome, Stepped, SteppedReply, System, Tagged, Wire};
+use genserver::{
+    Exit, GenServer, JsonError, Outcome, Resources, Stepped, SteppedReply, System, Tagged, Wire,
+};
 
 use crate::effects::Effects;
 use crate::error::Error;
@@ -43,13 +44,11 @@ pub struct Kind<S: GenServer> {
 
 type Reader<S> = fn(&System, &[u8]) -> Option<S>;
 
-pub(crate) type Resources = BTreeMap<TypeId, Box<dyn Any + Send + Sync>>;
-
 pub(crate) struct Options {
     pub(crate) idle: Duration,
     pub(crate) mailbox: usize,
     pub(crate) delete_after: Option<Duration>,
-    pub(crate) resources: Arc<Resources>,
+    resources: Resources,
 }
 
 impl<S: GenServer + Wire> Kind<S> {
@@ -62,7 +61,12 @@ impl<S: GenServer + Wire> Kind<S> {
         Self {
             begin: Box::new(begin),
             readers: BTreeMap::from([((S::TAG, S::VERSION), read)]),
-            options: Options { idle: IDLE, mailbox: MAILBOX, delete_after: None, resources: Arc::default() },
+            options: Options {
+                idle: IDLE,
+                mailbox: MAILBOX,
+                delete_after: None,
+                resources: Resources::default(),
+            },
         }
     }
 
@@ -100,11 +104,10 @@ impl<S: GenServer + Wire> Kind<S> {
     }
 
     /// Gives the servers on this node a value that is not part of their state, such as a connection pool. They get it by its
-    /// type, from [`DurableCx::resource`](crate::DurableCx::resource).
+    /// type, from [`Cx::resource`](genserver::Cx::resource).
     #[must_use]
     pub fn resource<T: Any + Send + Sync>(mut self, resource: T) -> Self {
-        let resources = Arc::get_mut(&mut self.options.resources).expect("no server has started yet");
-        resources.insert(TypeId::of::<T>(), Box::new(resource));
+        self.options.resources = self.options.resources.with(resource);
         self
     }
 
@@ -165,7 +168,8 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
             Some(stored) => self.read(system, stored)?,
             None => contain(|| (self.begin)(key.name()))?,
         };
-        Ok(Box::new(Stepped::new(system, state, key, effects).map_err(Error::invalid)?))
+        let server = Stepped::new(system, state, key, effects).map_err(Error::invalid)?;
+        Ok(Box::new(server.resources(self.options.resources.clone())))
     }
 
     fn check(&self, system: &System, state: &Tagged) -> Result<(), Error> {

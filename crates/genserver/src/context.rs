@@ -14,6 +14,7 @@ use crate::envelope::{CastOf, seal};
 use crate::monitor::{Info, MonitorRef, Subject, Watch, watch_nodes};
 use crate::pid::Pid;
 use crate::process::{AnyProcess, Process};
+use crate::resources::Resources;
 use crate::scope;
 use crate::server::{GenServer, HandleCast};
 use crate::system::System;
@@ -27,6 +28,7 @@ pub struct Cx<S: GenServer> {
     background: Option<Box<Background>>,
     monitors: BTreeMap<u64, Subject>,
     extension: Option<Box<dyn Any + Send>>,
+    pub(crate) resources: Resources,
 }
 
 /// What runs beside a server.
@@ -40,8 +42,8 @@ struct Background {
 }
 
 impl<S: GenServer> Cx<S> {
-    pub(crate) fn new(process: Arc<Process<S>>) -> Self {
-        Self { process, background: None, monitors: BTreeMap::new(), extension: None }
+    pub(crate) fn new(process: Arc<Process<S>>, resources: Resources) -> Self {
+        Self { process, background: None, monitors: BTreeMap::new(), extension: None, resources }
     }
 
     pub(crate) fn set_extension(&mut self, extension: Box<dyn Any + Send>) {
@@ -51,6 +53,13 @@ impl<S: GenServer> Cx<S> {
     /// The value that the owner of a [`Stepped`](crate::Stepped) server has given it, if that is a `T`.
     pub fn extension<T: Any>(&mut self) -> Option<&mut T> {
         self.extension.as_mut()?.downcast_mut()
+    }
+
+    /// This node's value of type `T`, such as a connection pool. Keyed and durable servers get theirs from `Kind::resource`, and
+    /// other servers from [`Spawn::resources`](crate::Spawn::resources).
+    #[must_use]
+    pub fn resource<T: Any>(&self) -> Option<&T> {
+        self.resources.get()
     }
 
     pub(crate) fn has_background(&self) -> bool {

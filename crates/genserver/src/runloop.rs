@@ -15,6 +15,7 @@ use crate::error::StartError;
 use crate::exit::Exit;
 use crate::message::Outcome;
 use crate::process::Process;
+use crate::resources::Resources;
 use crate::scope::{self, Scope};
 use crate::server::GenServer;
 use crate::taken::{Taken, Urgency};
@@ -28,10 +29,11 @@ pub(crate) type Started = oneshot::Sender<Result<(), StartError>>;
 pub(crate) async fn run<S: GenServer>(
     process: Arc<Process<S>>,
     server: S,
+    resources: Resources,
     started: Option<Started>,
     traced: Traced,
 ) {
-    let mut core = Box::new(Core { server, cx: Cx::new(Arc::clone(&process)) });
+    let mut core = Box::new(Core { server, cx: Cx::new(Arc::clone(&process), resources) });
     let mut life = Life::new(process);
     if let Err((error, exit)) = Box::pin(life.init(&mut core, traced)).await {
         life.bury(&exit, core);

@@ -13,6 +13,7 @@ use crate::error::StartError;
 use crate::exit::{Ended, Exit};
 use crate::pid::Pid;
 use crate::process::{self, Options, Process, Role, Then};
+use crate::resources::Resources;
 use crate::runloop::{self, Started};
 use crate::server::GenServer;
 use crate::system::{DIRECT, GRACE, System};
@@ -28,18 +29,25 @@ pub struct Spawn<S: GenServer> {
     options: Options,
     then: Option<Then<S>>,
     role: Option<Role>,
+    resources: Resources,
 }
 
 impl<S: GenServer> Spawn<S> {
     pub(crate) fn new(system: System, name: Option<String>, server: S) -> Self {
         let mailbox_messages = system.config().mailbox_messages;
         let options = Options { mailbox_messages, supervised: false, listed: true };
-        Self { system, name, server, options, then: None, role: None }
+        Self { system, name, server, options, then: None, role: None, resources: Resources::default() }
     }
 
     /// How many messages its mailbox holds, instead of what the [`Config`](crate::Config) says. Zero counts as one.
     pub fn mailbox(mut self, messages: usize) -> Self {
         self.options.mailbox_messages = messages.max(1);
+        self
+    }
+
+    /// Gives the server the values that [`Cx::resource`](crate::Cx::resource) returns.
+    pub fn resources(mut self, resources: Resources) -> Self {
+        self.resources = resources;
         self
     }
 
@@ -100,13 +108,13 @@ impl<S: GenServer> Spawn<S> {
 
     /// Runs the server's task, which tells `started` how the start went.
     fn launch(self, started: Option<Started>) -> Result<Arc<Process<S>>, StartError> {
-        let Self { system, name, server, options, then, role } = self;
+        let Self { system, name, server, options, then, role, resources } = self;
         let name = name.map(checked).transpose()?;
         let routes = system.routes::<S>()?;
         let pid = Pid::new(system.node().clone(), system.incarnation(), system.number(), name);
         let process = Process::new(pid, system.clone(), routes, options, then, role);
         system.register(process.clone())?;
-        system.run_server(runloop::run(Arc::clone(&process), server, started, Traced::now()));
+        system.run_server(runloop::run(Arc::clone(&process), server, resources, started, Traced::now()));
         Ok(process)
     }
 

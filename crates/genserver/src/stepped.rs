@@ -23,6 +23,7 @@ use crate::pid::Pid;
 use crate::process::{Options, Process};
 use crate::remote::body::{self, Held};
 use crate::remote::refusal;
+use crate::resources::Resources;
 use crate::runloop::contain;
 use crate::scope::{self, Scope};
 use crate::server::GenServer;
@@ -117,10 +118,19 @@ impl<S: GenServer> Stepped<S> {
         let scope = Scope::of(pid.clone(), system.clone());
         let process =
             Process::new(pid, system.clone(), system.routes()?, options, None, Some(Box::new(role)));
-        let mut cx = Cx::new(Arc::clone(&process));
+        let mut cx = Cx::new(Arc::clone(&process), Resources::default());
         cx.set_extension(Box::new(extension));
         let (core, turn) = (Some(Box::new(Core { server, cx })), Turn::Staged(seal::<S, _>(Init)));
         Ok(Self { process, taken: Taken::new(), scope, core, turn })
+    }
+
+    /// Gives the server the values that [`Cx::resource`] returns. Call it before the first turn.
+    #[must_use]
+    pub fn resources(mut self, resources: Resources) -> Self {
+        if let Some((_, cx)) = self.parts() {
+            cx.resources = resources;
+        }
+        self
     }
 
     /// The state and the context. `None` during a turn, and after one has panicked.

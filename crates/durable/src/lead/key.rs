@@ -231,7 +231,7 @@ impl Active {
             };
             let shared = &self.lead.seat.shared;
             let loaded = shared.kind(self.key.kind()).and_then(|kind| {
-                let effects = Effects::new(self.key.clone(), numbers, Arc::clone(&kind.options().resources));
+                let effects = Effects::new(self.key.clone(), numbers);
                 let mut server = kind.load(&shared.system, effects, stored.as_ref().map(|row| &row.value))?;
                 let state = server.encode(&shared.system)?;
                 let stored = stored.map(|Expiring { expires_ms, .. }| Expiring { expires_ms, value: () });
