@@ -114,6 +114,9 @@ pub enum TableError {
     /// This node has closed the table.
     #[error("this node has closed the table")]
     Closed,
+    /// The table was [dropped](crate::Table::drop_table), and has not been created again with this type.
+    #[error("the table was dropped: open or recreate it to use the name again")]
+    Dropped,
 }
 
 impl TableError {
@@ -143,6 +146,53 @@ impl TableError {
             _ => false,
         }
     }
+}
+
+/// Why a table was not dropped, recreated or repaired, or its replication factor not changed. All of these are safe to retry.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum AdminError {
+    /// A member would ignore the change. Nothing was changed.
+    #[error("node `{node}` runs an earlier release, or a program without tables: upgrade it first")]
+    EarlierRelease {
+        /// The member.
+        node: NodeId,
+    },
+    /// A drop needs more than half of the members. Nothing was changed.
+    #[error("only {reached} of {members} members answered, and a drop needs more than half")]
+    NoQuorum {
+        /// How many have answered.
+        reached: usize,
+        /// How many there are.
+        members: usize,
+    },
+    /// A change of the replication factor needs all members. The table keeps the factor that it has reached.
+    #[error("node `{node}` does not answer: all members must be up to change the replication factor")]
+    Unreachable {
+        /// The member.
+        node: NodeId,
+    },
+    /// The replication factor is out of range. Nothing was changed.
+    #[error("a replication factor of {copies}: expected 1 to 255")]
+    Copies {
+        /// The replication factor that was requested.
+        copies: usize,
+    },
+    /// Only a dropped table can be recreated. Nothing was changed.
+    #[error("the table exists: only a dropped table can be recreated")]
+    Exists,
+    /// The key needs no repair. Nothing was changed.
+    #[error("the key is not claimed: set or remove it as usual")]
+    NotClaimed,
+    /// The cluster remembers as many dropped or changed tables as it can. Nothing was changed.
+    #[error("10,000 names of tables were dropped or changed, and no more can be: clear the table instead")]
+    CatalogFull,
+    /// A request has failed. [`TableError::executed`] says whether a repair may have been stored.
+    #[error(transparent)]
+    Table(#[from] TableError),
+    /// This node cannot read or write its catalog of tables. The change may still take effect.
+    #[error(transparent)]
+    Store(#[from] StoreError),
 }
 
 /// Why a watch has not reported a change. The watch continues.

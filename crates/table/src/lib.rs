@@ -46,6 +46,8 @@
 //!
 //! - [`Tables`]: the tables of a node. [`Open`] has the settings of one.
 //! - [`Table`] with [`Read`], [`Set`], [`Scan`], [`Watch`] and [`Claim`]; [`Key`]: a row, or a field of a row.
+//! - [`Table::drop_table`], [`Table::set_copies`] and [`Table::repair_claim`]: administration. `catalog` replicates their results,
+//!   and `lifecycle` applies a drop.
 //! - [`Json`]: any table's values, for operators.
 //! - [`Store`] and [`DiskStore`]: durable storage.
 //! - [`proto`]: the protocol, without I/O. `driver` runs it, `tables` routes incoming messages, and `raw` routes requests to a
@@ -56,15 +58,19 @@
     doc = "- `sim`, with that feature: the simulator of the core, and its oracle."
 )]
 
+mod admin;
 mod bulk;
+mod catalog;
 mod claim;
 mod clock;
 mod codec;
 mod comparing;
+mod definition;
 mod driver;
 mod error;
 mod health;
 mod key;
+mod lifecycle;
 mod loading;
 mod open;
 mod operation;
@@ -85,10 +91,11 @@ mod watch;
 mod watchers;
 mod wire;
 
+pub use admin::Resize;
 pub use claim::Claim;
 pub use codec::{Json, NotJson};
 pub use comparing::{Comparison, Fingerprint};
-pub use error::{OpenError, TableError, WatchError};
+pub use error::{AdminError, OpenError, TableError, WatchError};
 pub use health::Health;
 pub use key::{KEY_BYTES_MAX, Key, KeyError, PARTITIONS};
 pub use open::Open;

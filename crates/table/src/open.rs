@@ -25,8 +25,8 @@ impl<T: Wire> Open<T> {
         Self { tables, name: name.to_owned(), copies: COPIES, readers: BTreeMap::new() }
     }
 
-    /// The replication factor. Default 3. A smaller cluster keeps a replica on every node. It cannot be changed after the
-    /// table's first use.
+    /// The replication factor. Default 3. A smaller cluster keeps a replica on every node. After
+    /// [`Table::set_copies`] or a drop, the table's stored factor applies instead.
     pub fn copies(mut self, copies: usize) -> Self {
         self.copies = copies;
         self
@@ -39,6 +39,9 @@ impl<T: Wire> Open<T> {
     }
 
     /// Opens the table and loads this node's replicas. If it is open already, this returns another handle.
+    ///
+    /// A [dropped](Table::drop_table) table is created again, empty, on all members. The exception is a node that still has its
+    /// old file because it has missed the drop: it deletes the file, and the table stays dropped.
     ///
     /// # Errors
     ///

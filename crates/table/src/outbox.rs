@@ -37,9 +37,9 @@ impl Outbox {
     /// A message that cannot be sent is lost, as others are: the machines compare their replicas when there is a session again.
     pub(crate) fn cast(&mut self, to: NodeId, message: Message) {
         let Some(net) = self.raw.system.net() else { return };
-        let (table, mut body) = (&self.raw.name, enclose(&Cast(message)));
+        let (table, server, mut body) = (&self.raw.name, self.raw.server(), enclose(&Cast(message)));
         if Parts::fits(&body) {
-            body = match net.try_cast(&to, &self.raw.server, body) {
+            body = match net.try_cast(&to, &server, body) {
                 Ok(()) => return,
                 // One batch of large values fills the queue. The machine does not send again: a write would end as unsure.
                 Err(SendError::Busy { body, .. }) => body,
@@ -72,13 +72,16 @@ impl Outbox {
         let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(kib) else {
             return tracing::debug!(table, node = %to, "too many messages wait: one is lost");
         };
-        let raw = Arc::clone(&self.raw);
+        let (raw, server) = (Arc::clone(&self.raw), self.raw.server());
         let within = responder.as_ref().map_or(LATE_MAX, Responder::remaining);
         self.late.spawn(async move {
             let _room = room;
-            match (raw.parts.send_ahead(&*net, &to, body, Instant::now() + within).await, responder) {
+            match (
+                raw.parts.send_ahead(&*net, (&to, &server), body, Instant::now() + within).await,
+                responder,
+            ) {
                 (Ok(body), Some(responder)) => responder.reply(body),
-                (Ok(body), None) => drop(net.cast(&to, &raw.server, body, LATE_MAX).await),
+                (Ok(body), None) => drop(net.cast(&to, &server, body, LATE_MAX).await),
                 (Err(error), _) => tracing::debug!(table = raw.name, %error, "a large message is lost"),
             }
         });

@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use netkernel::ServerName;
 use serde::{Deserialize, Serialize};
 
 /// A table's type and replication factor. They are stored with its data, and must match on all nodes.
@@ -12,13 +11,6 @@ pub struct Settings {
     pub tag: String,
     /// The replication factor.
     pub copies: u8,
-}
-
-impl Settings {
-    /// The server that receives the table's messages. A node with other settings has no server of this name.
-    pub(crate) fn server_name(&self, table: &str) -> ServerName {
-        ServerName::system(&format!("table/{table}/{}/{}", self.copies, self.tag)).expect("both are short")
-    }
 }
 
 impl fmt::Display for Settings {

@@ -191,7 +191,13 @@ impl<T: Send + 'static> Table<T> {
         &self.raw.name
     }
 
-    /// The table's type and replication factor.
+    /// The replication factor that this node applies now. [`set_copies`](Self::set_copies) changes it.
+    #[must_use]
+    pub fn copies(&self) -> usize {
+        self.raw.definition().settings.copies.into()
+    }
+
+    /// The table's type, and the replication factor that it had when this node opened it.
     #[must_use]
     pub fn settings(&self) -> &Settings {
         &self.raw.settings
@@ -286,7 +292,9 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::driver::{Event, Reply};
+    use crate::catalog::Catalog;
+    use crate::definition::Definition;
+    use crate::driver::Event;
     use crate::proto::Failure;
     use crate::raw::ReplicaSets;
 
@@ -305,13 +313,14 @@ mod tests {
         let codec = Codec::new(&system, BTreeMap::new());
         let here = Here(system.node().clone());
         let settings = Settings { tag: "string".to_owned(), copies: 1 };
-        let raw = Raw::new(system, "people".to_owned(), settings, events);
-        raw.replica_sets.send_replace(ReplicaSets::locate(&here, "people", 1));
+        let raw =
+            Raw::new(Catalog::new(system, None), "people".to_owned(), Definition::first(settings), events);
+        raw.replica_sets.send_replace(ReplicaSets::locate(Arc::new(here), "people", 1));
         let table = Table::<String>::new(Arc::new(raw), Arc::new(codec));
         let next = Key::field("ada", "email").ok();
         let answers = async {
             for outcome in [Ok(Answer::Done { next }), Err(Failure::Fenced { token: 1 })] {
-                let Some(Event::Request(_, Reply::Here(reply))) = inbox.recv().await else { return };
+                let Some(Event::Request(_, _, reply)) = inbox.recv().await else { return };
                 reply.send(outcome).expect("somebody waits for it");
             }
         };

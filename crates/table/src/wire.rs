@@ -8,6 +8,8 @@ use bytes::Bytes;
 use netkernel::ServerName;
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::Definitions;
+use crate::definition::Definition;
 use crate::proto::{Entry, Message, Request, Stage};
 use crate::settings::Settings;
 
@@ -37,6 +39,8 @@ pub(crate) enum Call {
     Part(Part),
     /// Which partitions are empty on this node? The reply is [`Empty`]. The first releases reject it.
     Empty,
+    /// How many replicas have yet to sync? The reply is [`Progress`]. The first releases reject it.
+    Progress,
 }
 
 /// Follows a [`Call::Request`] in the same body. The first releases ignore it, and execute the whole request.
@@ -50,6 +54,26 @@ pub(crate) struct Empty {
     pub(crate) layout: [u8; 32],
     /// The partitions for which it would answer a read with nothing.
     pub(crate) partitions: Vec<u16>,
+}
+
+/// The reply to [`Call::Progress`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    /// The revision of the definition that the node has applied.
+    pub(crate) revision: u64,
+    /// The ring that the node follows.
+    pub(crate) layout: [u8; 32],
+    /// Its replicas that have yet to sync with their replica set, or to hand off.
+    pub(crate) unsynced: u16,
+}
+
+/// The body of a call to [`catalog`], without an envelope. The reply is the receiver's catalog, after it has stored the call.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum CatalogCall {
+    /// Keep the later definition of each table.
+    Merge(Definitions),
+    /// Keep this definition, unless you have one of the same version or a later one.
+    Propose { table: String, definition: Definition },
 }
 
 /// Some bytes of a large body.
@@ -94,6 +118,11 @@ pub(crate) struct Opened {
 /// Where a node says which tables it has open.
 pub(crate) fn overview() -> ServerName {
     ServerName::system("tables").expect("a well-formed name")
+}
+
+/// Where a node syncs its catalog. The first releases have no such server.
+pub(crate) fn catalog() -> ServerName {
+    ServerName::system("table-catalog").expect("a well-formed name")
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {

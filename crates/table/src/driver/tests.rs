@@ -5,6 +5,8 @@ use std::io;
 use genserver::{Located, System};
 
 use super::*;
+use crate::catalog::Catalog;
+use crate::definition::Definition;
 use crate::key::Key;
 use crate::proto::{Copies, Stored};
 use crate::settings::Settings;
@@ -35,8 +37,13 @@ impl Locate for Alone {
 #[tokio::test(start_paused = true)]
 async fn a_table_is_closed_though_its_disk_cannot_be_read_any_more() {
     let (system, settings) = (System::local(), Settings { tag: "text".to_owned(), copies: 1 });
-    let (me, (events, inbox)) = (system.node().clone(), mpsc::channel(8));
-    let raw = Arc::new(Raw::new(system, "people".to_owned(), settings, events));
+    let (me, (events, mut inbox)) = (system.node().clone(), mpsc::channel(8));
+    let raw = Arc::new(Raw::new(
+        Catalog::new(system, None),
+        "people".to_owned(),
+        Definition::first(settings),
+        events,
+    ));
     let machine = Machine::new(me.clone(), 1, Stored::default()).expect("nothing is stored");
     let driver = Driver::new(Arc::clone(&raw), machine, Some(Arc::new(Broken)));
     let placing = watch::Sender::new(Some(Arc::new(Alone(me)) as Arc<dyn Locate>));
@@ -48,7 +55,7 @@ async fn a_table_is_closed_though_its_disk_cannot_be_read_any_more() {
         stop.cancel();
         outcome
     };
-    let both = async { tokio::join!(client, driver.run(inbox, placing.subscribe(), stop.clone())) };
+    let both = async { tokio::join!(client, driver.run(&mut inbox, placing.subscribe(), stop.clone())) };
     let (outcome, ()) = tokio::time::timeout(Duration::from_secs(60), both).await.expect("it is closed");
     assert!(outcome.is_err());
 }

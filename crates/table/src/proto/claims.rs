@@ -15,7 +15,7 @@ use netkernel::NodeId;
 use super::machine::Machine;
 use super::messages::Message;
 use super::placement::Holding;
-use super::ports::{Answer, Claimed, Failure, Select};
+use super::ports::{Answer, Claimed, Failure, Select, Stage};
 use super::requests::Running;
 use super::rules::Rule;
 use super::siblings::{Clock, Order, Siblings, Value};
@@ -60,7 +60,7 @@ impl<R> Machine<R> {
         let is_removed = value.as_ref().is_none_or(|value| !value.is_present(self.now_ms()));
         let bytes = value.map(|value| value.bytes).filter(|_| !is_removed);
         let answer = Answer::Claimed(Claimed { value: bytes.clone(), count });
-        if running.only_prepares || !self.rules.keep(Rule::ClaimsWriteBack) {
+        if running.stage != Stage::Whole || !self.rules.keep(Rule::ClaimsWriteBack) {
             return self.reply(running, Ok(answer));
         }
         let order = Some(Order { token, count, is_removed });

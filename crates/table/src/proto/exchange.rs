@@ -75,6 +75,11 @@ impl<R> Machine<R> {
         if is_settled { COMPARISON_EVERY } else { COMPARISON_EVERY / 10 }
     }
 
+    /// Brings the next comparison forward, because an operator waits for all replicas to sync.
+    pub(crate) fn hurry(&mut self) {
+        self.next_comparison = self.next_comparison.min(self.now + COMPARISON_EVERY / 10);
+    }
+
     /// Another node has replicas of the same partitions.
     pub(super) fn compared(&mut self, from: &NodeId, summaries: Vec<Summary>) {
         let (mut seen, mut taken) = (Vec::new(), Vec::new());

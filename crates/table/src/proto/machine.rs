@@ -60,7 +60,7 @@ pub struct Machine<R> {
     pub(super) storing: Option<Storing>,
     /// The disk has refused a batch, and has not accepted a value since.
     pub(super) is_refused: bool,
-    next_comparison: Duration,
+    pub(super) next_comparison: Duration,
     pub(super) clock: ExpiryClock,
     /// When the next value expires, or an earlier time.
     pub(super) next_expiry: Duration,

@@ -202,6 +202,8 @@ pub(crate) enum Stage {
     Prepare,
     /// A `Remove` of exactly what `Prepare` has found.
     Remove(Found),
+    /// Like `Prepare`, but a `Read` of a claimed key fails with its token.
+    Token,
 }
 
 /// A selection of keys within one partition.

@@ -23,8 +23,7 @@ use crate::key::Key;
 pub(super) struct Running<R> {
     request: Request,
     reply: R,
-    /// Whether it ends after its read. See [`Stage::Prepare`].
-    pub(super) only_prepares: bool,
+    pub(super) stage: Stage,
     replica_set: ReplicaSet,
     /// How many replicas have to take part.
     wanted: usize,
@@ -52,19 +51,11 @@ impl<R> Machine<R> {
         };
         let phase = Phase::Reading { pages: Vec::new(), is_hurried: false };
         let (asked, open) = (Vec::new(), Vec::new());
-        let (partition, only_prepares) = (request.partition(), stage == Stage::Prepare);
-        let running = Running {
-            request,
-            reply,
-            only_prepares,
-            replica_set,
-            wanted,
-            began: self.now,
-            asked,
-            open,
-            phase,
-        };
-        let Stage::Remove(Found { entries, next }) = stage else { return self.begin_request(running) };
+        let partition = request.partition();
+        let mut running =
+            Running { request, reply, stage, replica_set, wanted, began: self.now, asked, open, phase };
+        let Stage::Remove(found) = &mut running.stage else { return self.begin_request(running) };
+        let Found { entries, next } = std::mem::take(found);
         let entries = entries.into_iter().filter(|entry| entry.key.partition() == partition);
         self.write_found(running, entries.map(|entry| (entry.key, entry.context.0)).collect(), next);
     }
@@ -218,7 +209,7 @@ impl<R> Machine<R> {
             let wanted = running.wanted;
             return self.reply(running, Err(Failure::Unreached { reached: 0, wanted }));
         };
-        if let (Request::Read { what, .. }, false) = (&running.request, running.only_prepares) {
+        if let (Request::Read { what, .. }, Stage::Whole) = (&running.request, &running.stage) {
             let answer = found(siblings, next, what, now_ms);
             return self.reply(running, Ok(Answer::Found(answer)));
         }
@@ -231,13 +222,12 @@ impl<R> Machine<R> {
             return self.have_claimed(running, key, token, siblings);
         }
         let what = running.request.what();
-        if let Select::Row { .. } = what {
-            let is_present =
-                |of: &&Siblings| of.values.iter().any(|sibling| sibling.value.is_present(now_ms));
-            let token = siblings.values().filter(is_present).map(Siblings::latest_token).max();
-            if let Some(token @ 1..) = token {
-                return self.reply(running, Err(Failure::Fenced { token }));
-            }
+        let is_checked = |of: &&Siblings| match what {
+            Select::Row { .. } => of.values.iter().any(|sibling| sibling.value.is_present(now_ms)),
+            Select::Key(_) | Select::Partition { .. } => running.stage == Stage::Token,
+        };
+        if let Some(token @ 1..) = siblings.values().filter(is_checked).map(Siblings::latest_token).max() {
+            return self.reply(running, Err(Failure::Fenced { token }));
         }
         // The named key is removed though nobody has it: one replica may have removed it alone, and the other may never have had it.
         let is_meant = |key: &Key, siblings: &Siblings| {
@@ -246,7 +236,7 @@ impl<R> Machine<R> {
         };
         let writes = siblings.into_iter().filter(|(key, siblings)| is_meant(key, siblings));
         let writes = writes.map(|(key, siblings)| (key, siblings.context));
-        if running.only_prepares {
+        if running.stage != Stage::Whole {
             let entries = writes.map(|(key, read)| Entry { key, values: Vec::new(), context: Context(read) });
             return self.reply(running, Ok(Answer::Found(Found { entries: entries.collect(), next })));
         }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use netkernel::NodeId;
 
 use super::machine::Machine;
+use super::replica::Replica;
 
 /// The state of one node's replicas of a table, at one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,6 +25,19 @@ pub struct Status {
     pub keys_to_hand_off: u64,
     /// The highest fencing token that guards a key here.
     pub fence: u64,
+}
+
+impl<R> Machine<R> {
+    /// How many replicas have yet to sync with all of their replica set, or to hand off.
+    pub(crate) fn unsynced(&self) -> u16 {
+        let is_synced = |partition: u16, replica: &Replica| {
+            let nodes =
+                self.replica_set(partition).filter(|_| self.is_replica(partition)).map(|set| &set.nodes);
+            replica.answers_reads()
+                && nodes.is_some_and(|nodes| nodes.iter().all(|node| replica.synced.contains(node)))
+        };
+        self.replicas.iter().map(|(partition, replica)| u16::from(!is_synced(*partition, replica))).sum()
+    }
 }
 
 impl Status {

@@ -204,7 +204,7 @@ impl World {
     pub(super) fn read_all(&mut self) {
         let copies = if self.dead.is_some() { Copies::Majority } else { Copies::All };
         for row in 0..ROWS.len() {
-            let at = self.living_holders(row)[0];
+            let at = self.living_replicas(row)[0];
             for key in self.keys[row].clone() {
                 let (keys, origin) =
                     (vec![key.clone()], Origin { is_rebalancing: false, ..self.origin(at, row) });

@@ -11,6 +11,7 @@
 //! ```
 
 mod clients;
+mod faults;
 mod fencing;
 mod holders;
 mod host;
@@ -56,6 +57,7 @@ pub struct Scenario {
     seed: u64,
     without: Option<Rule>,
     trace: Option<Trace>,
+    is_resizing: bool,
 }
 
 /// Takes what happens in a run, with the virtual time in microseconds.
@@ -65,13 +67,21 @@ impl Scenario {
     /// The run of a story that this seed makes.
     #[must_use]
     pub fn new(story: Story, seed: u64) -> Self {
-        Self { story, seed, without: None, trace: None }
+        Self { story, seed, without: None, trace: None, is_resizing: false }
     }
 
     /// Lets no node keep a rule of the protocol.
     #[must_use]
     pub fn without(mut self, rule: Rule) -> Self {
         self.without = Some(rule);
+        self
+    }
+
+    /// Begins with one to five replicas, and changes their number as [`Table::set_copies`](crate::Table::set_copies) does, in
+    /// place of the story's ring changes. The oracle makes no exception for these changes.
+    #[must_use]
+    pub fn resizing(mut self) -> Self {
+        self.is_resizing = true;
         self
     }
 

@@ -71,7 +71,7 @@ pub(super) struct World {
     pub(super) hosts: Vec<Option<Host>>,
     pub(super) disks: Vec<Disk>,
     /// Earlier states of the disks.
-    backups: Vec<Disk>,
+    pub(super) backups: Vec<Disk>,
     /// Nodes whose disks are full.
     pub(super) full: BTreeSet<Ix>,
     /// Nodes whose clocks are wrong when they start next.
@@ -80,16 +80,16 @@ pub(super) struct World {
     pub(super) undetected: BTreeMap<u64, (Ix, u64)>,
     /// When each node started last.
     pub(super) booted_us: [u64; NODES],
-    /// Nodes that have lost their disks, and take themselves for the only holders before they have met another.
+    /// Nodes that have lost their disks, and take themselves for the only replicas before they have met another.
     pub(super) alone: BTreeSet<Ix>,
     /// The node that never comes back.
     pub(super) dead: Option<Ix>,
     pub(super) network: Network,
-    /// The holders of each row, since the beginning.
+    /// The replicas of each row, since the beginning.
     pub(super) rings: Vec<[Vec<Ix>; 2]>,
-    placements: Vec<Placement>,
-    /// Counts how often the holders of each row had changed by then.
-    eras: Vec<[u64; 2]>,
+    pub(super) placements: Vec<Placement>,
+    /// Counts how often the replicas of each row had changed by then.
+    pub(super) eras: Vec<[u64; 2]>,
     /// Which of them each node knows.
     pub(super) known: Vec<usize>,
     pub(super) keys: [Vec<Key>; 2],
@@ -100,7 +100,7 @@ pub(super) struct World {
     pub(super) report: Report,
     pub(super) is_quiet: bool,
     /// Whether the last ring change was unfinished when the last request began.
-    is_rebalancing: bool,
+    pub(super) is_rebalancing: bool,
     pub(super) is_settled: bool,
 }
 
@@ -140,6 +140,11 @@ impl World {
             is_settled: false,
         };
         world.oracle.rebalancing.has_faults = scenario.story == Story::Storms;
+        if scenario.is_resizing {
+            let copies = 1 + world.random.index(5);
+            let ring = [(0..copies).collect(), (1..=copies).collect()];
+            (world.placements, world.rings) = (vec![place(&world.keys, &ring)], vec![ring]);
+        }
         (0..NODES).for_each(|node| world.boot(node));
         world
     }
@@ -253,143 +258,12 @@ impl World {
         self.hosts[node].as_ref().is_some_and(|host| host.run == run)
     }
 
-    /// Something bad happens, or the holders change.
-    fn trouble(&mut self) {
-        if self.is_quiet {
-            return;
-        }
-        let (node, peer) = (self.random.index(NODES), self.random.index(NODES));
-        let (breaks, moves) = match self.scenario.story {
-            Story::Crashes => (true, false),
-            Story::Disks => (self.random.one_in(2), false),
-            Story::Moves | Story::Deaths => (false, true),
-            Story::Storms => (true, true),
-        };
-        if self.scenario.story == Story::Deaths && self.dead.is_none() {
-            self.restart(node);
-            (self.dead, self.oracle.has_lost_disk) = (Some(node), true);
-        }
-        match self.random.below(8) {
-            0 | 1 if breaks && node != peer => {
-                self.relink(node, peer, false);
-                let heals_us = self.random.below(800_000);
-                self.after(heals_us, Happening::Heal(node, peer));
-            }
-            2 | 3 if breaks && self.hosts[node].is_some() => {
-                // A crash does most harm in the middle of a commit.
-                let is_storing = |host: &Option<Host>| host.as_ref().is_some_and(Host::is_storing);
-                self.restart(self.hosts.iter().position(is_storing).unwrap_or(node));
-            }
-            4 if breaks => {
-                self.full.insert(node);
-                let empty_us = self.random.below(200_000);
-                self.after(empty_us, Happening::Empty(node));
-            }
-            5 | 6 if moves => self.change_ring(),
-            _ if self.scenario.story == Story::Disks => self.hurt_disk(node),
-            _ => {}
-        }
-        let span_us = [50_000, 200_000, 1_000_000][self.random.index(3)];
-        let after_us = self.random.below(span_us);
-        self.after(after_us, Happening::Trouble);
-    }
-
-    fn restart(&mut self, node: Ix) {
-        self.report.kills += 1;
-        self.kill(node);
-        (0..NODES).filter(|peer| *peer != node).for_each(|peer| self.relink(node, peer, false));
-        let back_us = 1_000 + self.random.below(600_000);
-        self.after(back_us, Happening::Boot(node));
-    }
-
-    /// Loses a disk, puts it back to an earlier state, or changes a byte. No other replica may be in trouble.
-    fn hurt_disk(&mut self, node: Ix) {
-        let is_well = |host: &Option<Host>| {
-            let counts = host.as_ref().map(|host| host.machine.counts());
-            counts.is_some_and(|counts| counts.behind == 0 && counts.leaving == 0)
-        };
-        if self.random.one_in(2) {
-            self.backups[node] = self.disks[node].clone();
-            return;
-        }
-        let is_known = self.known.iter().all(|known| known + 1 == self.rings.len());
-        if !is_known || !self.alone.is_empty() || !self.hosts.iter().all(is_well) {
-            return;
-        }
-        self.report.disks += 1;
-        self.oracle.has_lost_disk = true;
-        self.restart(node);
-        let other = self.random.index(NODES);
-        if other != node && self.random.one_in(4) {
-            // It keeps its disk, and may be away when the first is back.
-            self.restart(other);
-        }
-        match self.random.below(5) {
-            0 => {
-                self.disks[node].clear();
-                if self.random.one_in(2) {
-                    self.alone.insert(node);
-                }
-            }
-            3 => drop(self.misled.insert(node)),
-            1 | 2 => self.disks[node] = self.backups[node].clone(),
-            _ => {
-                let at = self.random.index(self.disks[node].len());
-                if let Some(value) = self.disks[node].values_mut().nth(at) {
-                    let mut bytes = value.to_vec();
-                    let at = self.random.index(bytes.len());
-                    bytes[at] ^= 1 << self.random.below(8);
-                    *value = bytes.into();
-                }
-            }
-        }
-    }
-
-    /// Other nodes hold a row. Each node hears of it in its own time, and may leap over what came between.
-    fn change_ring(&mut self) {
-        let mut ring = self.rings.last().expect("there is a ring").clone();
-        let row = self.random.index(ROWS.len());
-        let holders = &mut ring[row];
-        let others: Vec<Ix> = (0..NODES).filter(|node| !holders.contains(node)).collect();
-        let new = others[self.random.index(others.len())];
-        let at = self.random.index(holders.len());
-        // With fewer holders a quorum might be one node, and what it alone has acknowledged would die with it.
-        let kind = if self.scenario.story == Story::Deaths { 4 } else { self.random.below(6) };
-        match kind {
-            0 if holders.len() > 1 => drop(holders.remove(at)),
-            1 | 2 if holders.len() < 4 => holders.push(new),
-            3 => *holders = others,
-            _ => holders[at] = new,
-        }
-        // A node that has not heard of the change would take those that are holders again for holders still.
-        let is_same =
-            |known: &[Vec<Ix>; 2]| known[row].iter().collect::<BTreeSet<_>>() == ring[row].iter().collect();
-        if matches!(self.scenario.story, Story::Moves | Story::Deaths) && self.rings.iter().any(is_same) {
-            return;
-        }
-        self.placements.push(place(&self.keys, &ring));
-        self.rings.push(ring);
-        let mut eras = self.eras.last().copied().unwrap_or_default();
-        eras[row] += 1;
-        self.eras.push(eras);
-        self.report.changes += 1;
-        self.is_rebalancing = true;
-        for node in 0..NODES {
-            let delay_us = if self.random.one_in(6) {
-                self.random.below(500_000)
-            } else {
-                500 + self.random.below(20_000)
-            };
-            self.after(delay_us, Happening::News { node, version: self.rings.len() - 1 });
-        }
-    }
-
-    /// What a node learns of the holders of that time.
+    /// What a node learns of the replicas of that time.
     pub(super) fn placement(&self, version: usize) -> Placement {
         self.placements[version].clone()
     }
 
-    /// What a node takes for the holders when it starts.
+    /// What a node takes for the replicas when it starts.
     pub(super) fn first_placement(&self, node: Ix) -> Placement {
         if self.alone.contains(&node) {
             return place(&self.keys, &[vec![node], vec![node]]);
@@ -410,13 +284,13 @@ impl World {
         self.after(10_000, Happening::Look);
     }
 
-    /// The holders of a row in the end, but for the one that never comes back.
-    pub(super) fn living_holders(&self, row: usize) -> Vec<Ix> {
-        let holders = &self.rings.last().expect("there is a ring")[row];
-        holders.iter().copied().filter(|node| self.dead != Some(*node)).collect()
+    /// The replicas of a row in the end, but for the one that never comes back.
+    pub(super) fn living_replicas(&self, row: usize) -> Vec<Ix> {
+        let replicas = &self.rings.last().expect("there is a ring")[row];
+        replicas.iter().copied().filter(|node| self.dead != Some(*node)).collect()
     }
 
-    /// Whether the holders of each row have the same, and nobody else has anything. A replica that a dead node has not taken is
+    /// Whether the replicas of each row have the same, and nobody else has anything. A replica that a dead node has not taken is
     /// kept.
     pub(super) fn look(&mut self) {
         let machines =
@@ -427,11 +301,11 @@ impl World {
                 let mut copies = machine.fingerprints();
                 (node, copies.find(|(copy, _)| *copy == partition).map(|(_, fingerprint)| fingerprint))
             });
-            let holders: BTreeSet<Ix> = self.living_holders(row).into_iter().collect();
-            let is_meant = |node: &Ix| self.dead.is_none() || holders.contains(node);
+            let replicas: BTreeSet<Ix> = self.living_replicas(row).into_iter().collect();
+            let is_meant = |node: &Ix| self.dead.is_none() || replicas.contains(node);
             let copies = copies.filter(|(node, _)| is_meant(node));
             let copies: BTreeMap<Ix, u64> = copies.filter_map(|(node, copy)| Some((node, copy?))).collect();
-            copies.keys().copied().eq(holders) && copies.values().collect::<BTreeSet<_>>().len() == 1
+            copies.keys().copied().eq(replicas) && copies.values().collect::<BTreeSet<_>>().len() == 1
         });
         let settles_within_us = if self.dead.is_some() { DEAD_WITHIN_US } else { SETTLES_WITHIN_US };
         let is_ready = machines().all(|(_, machine)| machine.counts().behind == 0);
@@ -449,7 +323,7 @@ impl World {
     }
 }
 
-fn place(keys: &[Vec<Key>; 2], ring: &[Vec<Ix>; 2]) -> Placement {
+pub(super) fn place(keys: &[Vec<Key>; 2], ring: &[Vec<Ix>; 2]) -> Placement {
     let partitions = keys.each_ref().map(|keys| keys[0].partition());
     Placement::new(|partition| {
         let row = partitions.iter().position(|known| *known == partition);
@@ -467,12 +341,12 @@ pub(super) fn ix(id: &NodeId) -> Ix {
 
 /// Few, so that each is often in the middle of something when the next thing happens.
 pub(super) const NODES: usize = 6;
-/// The first holders of each row.
+/// The first replicas of each row.
 const FIRST_RING: [[Ix; 3]; 2] = [[0, 1, 2], [1, 2, 3]];
 /// From then on nothing bad happens.
 pub(super) const QUIET_AT_US: u64 = 5_000_000;
 const LOOK_EVERY_US: u64 = 50_000;
-/// A replica may wait a minute for a former holder that was lost.
+/// A replica may wait a minute for a former replica that was lost.
 const SETTLES_WITHIN_US: u64 = 75_000_000;
 /// Nobody waits for long for a node that is dead.
 const DEAD_WITHIN_US: u64 = 8_000_000;

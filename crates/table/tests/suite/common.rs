@@ -31,13 +31,23 @@ pub(crate) struct Node {
 impl Node {
     /// Starts a node. With a folder its tables are on disk.
     pub(crate) async fn start(network: &MemoryNetwork, name: &str, folder: Option<PathBuf>) -> Self {
+        Self::start_behind(network, name, folder, |tables| Arc::new(tables)).await
+    }
+
+    /// Starts a node whose incoming messages go through `dispatch`.
+    pub(crate) async fn start_behind(
+        network: &MemoryNetwork,
+        name: &str,
+        folder: Option<PathBuf>,
+        dispatch: fn(Tables) -> Arc<dyn Dispatch>,
+    ) -> Self {
         let cookie: Cookie = "0".repeat(64).parse().expect("a cookie");
         let config = netkernel::Config::builder(id(name), Noise::new(&cookie)).transport(network.host(name));
         let config = config.listen(Address::new(name, 7_000).expect("an address")).build().expect("in range");
         let kernel = Kernel::bind(config).await.expect("the port is free");
         let system = System::new(Arc::new(kernel.clone()), genserver::Config::default());
         let tables = Tables::new(system, folder);
-        kernel.serve(Arc::new(tables.clone()) as Arc<dyn Dispatch>);
+        kernel.serve(dispatch(tables.clone()));
         Self { kernel, tables }
     }
 

@@ -1,6 +1,7 @@
 //! Tables: the protocol core, its simulator, and nodes on a network in memory.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod admin;
 mod common;
 #[path = "../decoders/mod.rs"]
 mod decoders;

@@ -43,4 +43,11 @@ fn a_dead_holder_keeps_no_other_from_its_work() {
     assert!(report.changes > SEEDS && report.kills == SEEDS, "{report}");
 }
 
+#[test]
+fn no_request_misses_a_write_while_the_replication_factor_changes_amid_faults() {
+    let report =
+        Seeds::new(0..SEEDS).check(|seed| Scenario::new(Story::Crashes, seed).resizing().run()).total();
+    assert!(report.changes > SEEDS && report.kills > SEEDS, "{report}");
+}
+
 const SEEDS: u64 = 100;

@@ -116,6 +116,8 @@ const ALSO: &[(&str, &str, &str)] = &[
     ("table", "Trailer", "PROTOCOL"),
     ("table", "Empty", "PROTOCOL"),
     ("table", "Opened", "PROTOCOL"),
+    ("table", "Progress", "PROTOCOL"),
+    ("table", "CatalogCall", "PROTOCOL"),
     ("durable", "Request", "PROTOCOL"),
     ("durable", "Reply", "PROTOCOL"),
     ("durable", "Greeting", "PROTOCOL"),

@@ -1,0 +1,293 @@
+//! The definitions of all tables that were dropped or changed. Every node stores them, and syncs them with its peers.
+//!
+//! Two catalogs merge by keeping the later [`Definition`] of each name. Entries are never removed, so a node that returns
+//! after any time learns of a drop from the first member that it reaches.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use genserver::System;
+use netkernel::host::{self, watch};
+use netkernel::{CallError, NodeId, Refusal, Responder, Role};
+use tokio::sync::Mutex;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::definition::Definition;
+use crate::health::causes;
+use crate::sessions::{Session, next};
+use crate::settings::{Settings, is_name};
+use crate::store::{StoreError, failed};
+use crate::wire::{CatalogCall, catalog, encode};
+
+/// By the table's name.
+pub(crate) type Definitions = BTreeMap<String, Definition>;
+
+/// How each peer has answered.
+pub(crate) type Synced = BTreeMap<NodeId, Result<(), CallError>>;
+
+/// One node's catalog.
+pub(crate) struct Catalog {
+    pub(crate) system: System,
+    path: Option<PathBuf>,
+    /// A definition is on disk before it appears here.
+    pub(crate) definitions: watch::Sender<Definitions>,
+    /// Whether the file has been read. It is locked while the file is in use.
+    is_loaded: Arc<Mutex<bool>>,
+    has_synced: AtomicBool,
+}
+
+impl Catalog {
+    pub(crate) fn new(system: System, folder: Option<&Path>) -> Arc<Self> {
+        Arc::new(Self {
+            system,
+            path: folder.map(|folder| folder.join("catalog")),
+            definitions: watch::Sender::default(),
+            is_loaded: Arc::default(),
+            has_synced: AtomicBool::new(false),
+        })
+    }
+
+    pub(crate) fn get(&self, table: &str) -> Option<Definition> {
+        self.definitions.borrow().get(table).cloned()
+    }
+
+    /// Whether any peer has answered since this node started.
+    pub(crate) fn has_synced(&self) -> bool {
+        self.has_synced.load(Ordering::Acquire)
+    }
+
+    /// Stores a definition on this node, unless a later one is known.
+    pub(crate) async fn insert(&self, table: &str, definition: Definition) -> Result<(), StoreError> {
+        self.apply(CatalogCall::Merge(Definitions::from([(table.to_owned(), definition)]))).await
+    }
+
+    /// Creates a dropped table again, and publishes that.
+    pub(crate) async fn create(
+        &self,
+        table: &str,
+        dropped: &Definition,
+        settings: Settings,
+    ) -> Result<(), StoreError> {
+        self.insert(table, dropped.revised(settings)).await?;
+        self.sync().await.map(drop)
+    }
+
+    /// Asks one node to store a definition, unless it has one of that version. So of concurrent proposals to the same node,
+    /// only one is ever applied anywhere.
+    pub(crate) async fn propose(
+        &self,
+        arbiter: &NodeId,
+        table: &str,
+        definition: Definition,
+    ) -> Result<Synced, StoreError> {
+        let call = CatalogCall::Propose { table: table.to_owned(), definition };
+        if arbiter == self.system.node() {
+            return self.apply(call).await.map(|()| Synced::new());
+        }
+        self.call(std::slice::from_ref(arbiter), &call).await
+    }
+
+    /// Exchanges catalogs with all connected nodes.
+    pub(crate) async fn sync(&self) -> Result<Synced, StoreError> {
+        self.sync_with(&self.peers()).await
+    }
+
+    async fn sync_with(&self, nodes: &[NodeId]) -> Result<Synced, StoreError> {
+        self.apply(CatalogCall::Merge(Definitions::new())).await?;
+        let call = CatalogCall::Merge(self.definitions.borrow().clone());
+        self.call(nodes, &call).await
+    }
+
+    /// Every reply is a catalog, which is merged.
+    async fn call(&self, nodes: &[NodeId], call: &CatalogCall) -> Result<Synced, StoreError> {
+        let mut synced = Synced::new();
+        let Some(net) = self.system.net() else { return Ok(synced) };
+        for (node, reply) in net.multicall(nodes, &catalog(), &encode(call), ANSWERED_WITHIN).await {
+            let malformed = |_| CallError::from(Refusal::NoReply);
+            let outcome = match reply.and_then(|reply| postcard::from_bytes(&reply).map_err(malformed)) {
+                Ok(definitions) => Ok(self.apply(CatalogCall::Merge(definitions)).await?),
+                Err(error) => Err(error),
+            };
+            self.has_synced.fetch_or(outcome.as_ref().err().is_none_or(lacks_catalog), Ordering::Release);
+            synced.insert(node, outcome);
+        }
+        Ok(synced)
+    }
+
+    /// Answers a peer, once its definitions are on disk.
+    pub(crate) async fn answer(&self, body: &[u8], responder: Responder) {
+        let Ok(call) = postcard::from_bytes(body) else { return responder.refuse(Refusal::NoReply) };
+        match self.apply(call).await {
+            Ok(()) => responder.reply(encode(&*self.definitions.borrow())),
+            Err(error) => {
+                tracing::error!(error = causes(&error), "the catalog of tables cannot be stored");
+                responder.refuse(Refusal::NoReply);
+            }
+        }
+    }
+
+    /// Syncs with each node that connects, and with all nodes after a change. It never returns.
+    pub(crate) async fn replicate(&self) {
+        let mut sessions = self.system.net().map(|net| net.events());
+        let mut definitions = self.definitions.subscribe();
+        let mut pending: BTreeSet<NodeId> = self.peers().into_iter().collect();
+        loop {
+            let nodes: Vec<NodeId> = self.peers().into_iter().filter(|node| pending.contains(node)).collect();
+            match self.sync_with(&nodes).await {
+                Ok(synced) => pending.retain(|node| {
+                    synced
+                        .get(node)
+                        .is_some_and(|outcome| outcome.as_ref().is_err_and(|error| !lacks_catalog(error)))
+                }),
+                Err(error) => {
+                    tracing::error!(error = causes(&error), "the catalog of tables cannot be stored");
+                }
+            }
+            host::select! {
+                Ok(()) = definitions.changed() => pending.extend(self.peers()),
+                session = next(&mut sessions) => match session {
+                    Session::Began(node) => pending.extend([node]),
+                    Session::Missed => pending.extend(self.peers()),
+                    Session::Ended(_) => {}
+                },
+                () = tokio::time::sleep(RETRY_AFTER), if !pending.is_empty() => {}
+            }
+        }
+    }
+
+    /// Waits until the file is no longer being written.
+    pub(crate) async fn close(&self) {
+        drop(self.is_loaded.lock().await);
+    }
+
+    pub(crate) fn peers(&self) -> Vec<NodeId> {
+        let peers = self.system.net().map(|net| net.peers()).unwrap_or_default().into_iter();
+        peers.filter(|peer| peer.connected && peer.role == Some(Role::Node)).map(|peer| peer.id).collect()
+    }
+
+    async fn apply(&self, call: CatalogCall) -> Result<(), StoreError> {
+        let mut is_loaded = Arc::clone(&self.is_loaded).lock_owned().await;
+        if let Some(path) = self.path.clone().filter(|_| !*is_loaded) {
+            let stored = host::blocking(move || read(&path)).await.unwrap_or(Err(StoreError::Panicked))?;
+            self.definitions.send_replace(stored);
+            *is_loaded = true;
+        }
+        let Some(definitions) = applied(&self.definitions.borrow(), call) else { return Ok(()) };
+        let Some(path) = self.path.clone() else {
+            self.definitions.send_replace(definitions);
+            return Ok(());
+        };
+        // The lock and the publication go with the write, which continues if this future is dropped.
+        let published = self.definitions.clone();
+        let stored = host::blocking(move || {
+            write(&path, &definitions)?;
+            published.send_replace(definitions);
+            drop(is_loaded);
+            Ok(())
+        });
+        stored.await.unwrap_or(Err(StoreError::Panicked))
+    }
+}
+
+/// Whether a node runs a release without catalogs, or a program without tables.
+pub(crate) fn lacks_catalog(error: &CallError) -> bool {
+    matches!(error, CallError::Refused(Refusal::NoProc))
+}
+
+/// The catalog after a call, if that changes it.
+fn applied(known: &Definitions, call: CatalogCall) -> Option<Definitions> {
+    let mut later = match call {
+        CatalogCall::Merge(definitions) => definitions,
+        CatalogCall::Propose { table, definition } => {
+            let is_free = known.get(&table).is_none_or(|known| known.version() < definition.version());
+            is_free.then_some((table, definition)).into_iter().collect()
+        }
+    };
+    later.retain(|table, definition| {
+        is_name(table)
+            && definition.is_valid()
+            && known.get(table).is_none_or(|known| definition.supersedes(known))
+    });
+    (!later.is_empty()).then(|| known.clone().into_iter().chain(later).collect())
+}
+
+/// The format, the definitions, and a checksum of both.
+fn write(path: &Path, definitions: &Definitions) -> Result<(), StoreError> {
+    let content = encode(&(FORMAT, definitions));
+    path.parent().map_or(Ok(()), storage::create_dir_all).map_err(failed)?;
+    storage::replace(path, &[&content[..], &xxh3_64(&content).to_le_bytes()].concat()).map_err(failed)
+}
+
+fn read(path: &Path) -> Result<Definitions, StoreError> {
+    if !storage::exists(path) {
+        return Ok(Definitions::new());
+    }
+    let bytes = storage::read(path).map_err(failed)?;
+    let damaged = || StoreError::Damaged { path: path.to_owned(), reason: "a wrong checksum".to_owned() };
+    let checked =
+        bytes.split_last_chunk().filter(|(content, sum)| xxh3_64(content) == u64::from_le_bytes(**sum));
+    match postcard::take_from_bytes(checked.ok_or_else(damaged)?.0).map_err(|_| damaged())? {
+        (FORMAT, definitions) => postcard::from_bytes(definitions).map_err(|_| damaged()),
+        (format, _) => Err(StoreError::LaterFormat { path: path.to_owned(), format, newest: FORMAT }),
+    }
+}
+
+/// So many entries fit into one message.
+pub(crate) const ENTRIES_MAX: usize = 10_000;
+const FORMAT: u64 = 1;
+/// A peer may have to write its file first.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn people(generation: u64, revision: u64, copies: u8) -> Definitions {
+        let settings = Settings { tag: "string".to_owned(), copies };
+        Definitions::from([("people".to_owned(), Definition { generation, revision, settings })])
+    }
+
+    #[test]
+    fn a_drop_wins_over_every_change_and_loses_against_the_next_creation() {
+        assert_eq!(applied(&people(0, 9, 5), CatalogCall::Merge(people(1, 0, 3))), Some(people(1, 0, 3)));
+        assert_eq!(applied(&people(1, 1, 1), CatalogCall::Merge(people(1, 0, 3))), None);
+    }
+
+    #[test]
+    fn only_the_first_proposal_of_a_version_is_applied() {
+        let propose = |known: &Definitions, copies| {
+            let (table, definition) = people(0, 2, copies).pop_first().unwrap();
+            applied(known, CatalogCall::Propose { table, definition })
+        };
+        assert_eq!(propose(&people(0, 1, 3), 2), Some(people(0, 2, 2)));
+        assert_eq!(propose(&people(0, 2, 2), 4), None);
+    }
+
+    #[test]
+    fn invalid_entries_of_a_peer_are_ignored() {
+        let mut invalid = people(0, 1, 0);
+        invalid.extend(people(1, 0, 3).into_values().map(|definition| ("../people".to_owned(), definition)));
+        assert_eq!(applied(&Definitions::new(), CatalogCall::Merge(invalid)), None);
+    }
+
+    #[test]
+    fn every_damaged_byte_of_the_file_is_detected() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("catalog");
+        write(&path, &people(1, 0, 3)).unwrap();
+        assert_eq!(read(&path).unwrap(), people(1, 0, 3));
+        let bytes = std::fs::read(&path).unwrap();
+        for at in 0..bytes.len() {
+            let mut flipped = bytes.clone();
+            flipped[at] ^= 1;
+            for damaged in [&flipped[..], &bytes[..at]] {
+                std::fs::write(&path, damaged).unwrap();
+                assert!(matches!(read(&path), Err(StoreError::Damaged { .. })), "byte {at}");
+            }
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! The faults and ring changes of a run.
+
+use std::collections::BTreeSet;
+
+use super::Story;
+use super::clients::ROWS;
+use super::host::Host;
+use super::world::{Happening, Ix, NODES, World, place};
+use crate::proto::Input;
+
+impl World {
+    /// Injects a fault, or changes the ring.
+    pub(super) fn trouble(&mut self) {
+        if self.is_quiet {
+            return;
+        }
+        let (node, peer) = (self.random.index(NODES), self.random.index(NODES));
+        let (breaks, moves) = match self.scenario.story {
+            Story::Crashes => (true, false),
+            Story::Disks => (self.random.one_in(2), false),
+            Story::Moves | Story::Deaths => (false, true),
+            Story::Storms => (true, true),
+        };
+        if self.scenario.story == Story::Deaths && self.dead.is_none() {
+            self.restart(node);
+            (self.dead, self.oracle.has_lost_disk) = (Some(node), true);
+        }
+        match self.random.below(8) {
+            0 | 1 if breaks && node != peer => {
+                self.relink(node, peer, false);
+                let heals_us = self.random.below(800_000);
+                self.after(heals_us, Happening::Heal(node, peer));
+            }
+            2 | 3 if breaks && self.hosts[node].is_some() => {
+                // A crash does most harm in the middle of a commit.
+                let is_storing = |host: &Option<Host>| host.as_ref().is_some_and(Host::is_storing);
+                self.restart(self.hosts.iter().position(is_storing).unwrap_or(node));
+            }
+            4 if breaks => {
+                self.full.insert(node);
+                let empty_us = self.random.below(200_000);
+                self.after(empty_us, Happening::Empty(node));
+            }
+            5..=7 if self.scenario.is_resizing => self.resize(),
+            5 | 6 if moves => self.change_ring(),
+            _ if self.scenario.story == Story::Disks => self.hurt_disk(node),
+            _ => {}
+        }
+        let span_us = [50_000, 200_000, 1_000_000][self.random.index(3)];
+        let after_us = self.random.below(span_us);
+        self.after(after_us, Happening::Trouble);
+    }
+
+    fn restart(&mut self, node: Ix) {
+        self.report.kills += 1;
+        self.kill(node);
+        (0..NODES).filter(|peer| *peer != node).for_each(|peer| self.relink(node, peer, false));
+        let back_us = 1_000 + self.random.below(600_000);
+        self.after(back_us, Happening::Boot(node));
+    }
+
+    /// Loses a disk, puts it back to an earlier state, or changes a byte. No other replica may be in trouble.
+    fn hurt_disk(&mut self, node: Ix) {
+        let is_well = |host: &Option<Host>| {
+            let counts = host.as_ref().map(|host| host.machine.counts());
+            counts.is_some_and(|counts| counts.behind == 0 && counts.leaving == 0)
+        };
+        if self.random.one_in(2) {
+            self.backups[node] = self.disks[node].clone();
+            return;
+        }
+        let is_known = self.known.iter().all(|known| known + 1 == self.rings.len());
+        if !is_known || !self.alone.is_empty() || !self.hosts.iter().all(is_well) {
+            return;
+        }
+        self.report.disks += 1;
+        self.oracle.has_lost_disk = true;
+        self.restart(node);
+        let other = self.random.index(NODES);
+        if other != node && self.random.one_in(4) {
+            // It keeps its disk, and may be away when the first is back.
+            self.restart(other);
+        }
+        match self.random.below(5) {
+            0 => {
+                self.disks[node].clear();
+                if self.random.one_in(2) {
+                    self.alone.insert(node);
+                }
+            }
+            3 => drop(self.misled.insert(node)),
+            1 | 2 => self.disks[node] = self.backups[node].clone(),
+            _ => {
+                let at = self.random.index(self.disks[node].len());
+                if let Some(value) = self.disks[node].values_mut().nth(at) {
+                    let mut bytes = value.to_vec();
+                    let at = self.random.index(bytes.len());
+                    bytes[at] ^= 1 << self.random.below(8);
+                    *value = bytes.into();
+                }
+            }
+        }
+    }
+
+    /// Changes the replica set of a row.
+    fn change_ring(&mut self) {
+        let mut ring = self.rings.last().expect("there is a ring").clone();
+        let row = self.random.index(ROWS.len());
+        let replicas = &mut ring[row];
+        let others: Vec<Ix> = (0..NODES).filter(|node| !replicas.contains(node)).collect();
+        let new = others[self.random.index(others.len())];
+        let at = self.random.index(replicas.len());
+        // With fewer replicas a quorum might be one node, and what it alone has acknowledged would die with it.
+        let kind = if self.scenario.story == Story::Deaths { 4 } else { self.random.below(6) };
+        match kind {
+            0 if replicas.len() > 1 => drop(replicas.remove(at)),
+            1 | 2 if replicas.len() < 4 => replicas.push(new),
+            3 => *replicas = others,
+            _ => replicas[at] = new,
+        }
+        // A node that has not heard of the change would take those that are replicas again for replicas still.
+        let is_same =
+            |known: &[Vec<Ix>; 2]| known[row].iter().collect::<BTreeSet<_>>() == ring[row].iter().collect();
+        if matches!(self.scenario.story, Story::Moves | Story::Deaths) && self.rings.iter().any(is_same) {
+            return;
+        }
+        self.is_rebalancing = true;
+        self.publish(ring, row);
+    }
+
+    /// Adds or removes one replica, under the condition of `Table::set_copies`. That is no rebalancing: no request may miss a write.
+    fn resize(&mut self) {
+        let is_synced = |node: Ix| {
+            self.known[node] + 1 == self.rings.len()
+                && self.hosts[node].as_ref().is_some_and(|host| host.machine.unsynced() == 0)
+        };
+        if !(0..NODES).all(is_synced) {
+            for node in 0..NODES {
+                self.hosts[node].iter_mut().for_each(|host| host.machine.hurry());
+                self.input(node, Input::Tick);
+            }
+            return;
+        }
+        let mut ring = self.rings.last().expect("there is a ring").clone();
+        let row = self.random.index(ROWS.len());
+        let replicas = &mut ring[row];
+        let other = (0..NODES).find(|node| !replicas.contains(node));
+        match other.filter(|_| replicas.len() == 1 || self.random.one_in(2)) {
+            Some(other) => replicas.push(other),
+            None => drop(replicas.pop()),
+        }
+        self.publish(ring, row);
+    }
+
+    /// Each node learns of the ring in its own time, and may skip those in between.
+    fn publish(&mut self, ring: [Vec<Ix>; 2], row: usize) {
+        self.placements.push(place(&self.keys, &ring));
+        self.rings.push(ring);
+        let mut eras = self.eras.last().copied().unwrap_or_default();
+        eras[row] += 1;
+        self.eras.push(eras);
+        self.report.changes += 1;
+        for node in 0..NODES {
+            let delay_us = if self.random.one_in(6) {
+                self.random.below(500_000)
+            } else {
+                500 + self.random.below(20_000)
+            };
+            self.after(delay_us, Happening::News { node, version: self.rings.len() - 1 });
+        }
+    }
+}
