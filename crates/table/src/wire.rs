@@ -26,7 +26,7 @@ pub(crate) enum Envelope {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Cast(pub(crate) Message);
 
-/// What a node asks one that holds a part of a table.
+/// A call to a node that has replicas of a table.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Call {
     /// For a client.
@@ -115,7 +115,7 @@ pub(crate) struct Opened {
     pub(crate) settings: Settings,
 }
 
-/// Where a node says which tables it has open.
+/// The server that lists a node's open tables.
 pub(crate) fn overview() -> ServerName {
     ServerName::system("tables").expect("a well-formed name")
 }
@@ -129,7 +129,7 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
     postcard::to_allocvec(value).expect("plain data, and a growing buffer").into()
 }
 
-/// A body that says it all.
+/// A body that is not sent in parts.
 pub(crate) fn enclose(value: &impl Serialize) -> Bytes {
     encode(&(Envelope::Whole, value))
 }

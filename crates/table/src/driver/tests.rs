@@ -8,7 +8,7 @@ use super::*;
 use crate::catalog::Catalog;
 use crate::definition::Definition;
 use crate::key::Key;
-use crate::proto::{Copies, Stored};
+use crate::proto::{Batch, Copies, Stored};
 use crate::settings::Settings;
 use crate::store::Reader;
 

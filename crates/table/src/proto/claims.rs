@@ -14,20 +14,13 @@ use netkernel::NodeId;
 
 use super::machine::Machine;
 use super::messages::Message;
-use super::placement::Holding;
 use super::ports::{Answer, Claimed, Failure, Select, Stage};
 use super::requests::Running;
 use super::rules::Rule;
 use super::siblings::{Clock, Order, Siblings, Value};
-use super::storing::Step;
 use crate::key::Key;
 
 impl<R> Machine<R> {
-    /// Shuts out earlier tokens here, as a claim of this node or of another one asks for.
-    pub(super) fn fence(&mut self, from: NodeId, request: u64, holding: Holding, key: Key, token: u64) {
-        self.waiting.push((key.partition(), Step::Fence { from, request, holding, key, token }));
-    }
-
     /// This replica has stored the fence of a claim, or knows a higher token.
     pub(super) fn fenced(&mut self, to: &NodeId, request: u64, key: Key, later: Option<u64>) {
         let page =
@@ -38,14 +31,10 @@ impl<R> Machine<R> {
             (None, Some(token)) => Message::Fenced { request, token },
             (None, None) => Message::Refused { request },
         };
-        if *to == self.me {
-            self.receive(to.clone(), message);
-        } else {
-            self.send(to, message);
-        }
+        self.send(to, message);
     }
 
-    /// A quorum refuses earlier tokens from now on, and has said what it has.
+    /// A quorum rejects lower tokens from now on, and has returned its values.
     pub(super) fn have_claimed(&mut self, running: Running<R>, key: Key, token: u64, siblings: Siblings) {
         let values = siblings.values.len();
         if siblings.order().is_none() && values > 1 {

@@ -26,7 +26,7 @@ use crate::key::Key;
 
 #[derive(Debug)]
 pub(super) struct ExpiryClock {
-    /// Tells the answers to this run from those to an earlier one.
+    /// Distinguishes the answers to this run from those to an earlier one.
     life: Life,
     /// How far the node's clock is ahead of the time by which stored values expire.
     ahead_ms: i64,

@@ -73,8 +73,8 @@ pub(super) struct Changes {
 }
 
 impl Container {
-    pub(super) fn new(id: CopyId, is_behind: bool, rules: Rules) -> Self {
-        let head = Head { id, is_behind, ..Head::default() };
+    pub(super) fn new(id: CopyId, rules: Rules) -> Self {
+        let head = Head { id, ..Head::default() };
         let (records, bare, expiring) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         Self { head, records, bare, expiring, live: 0, bytes: 0, fence: 0, reading: None, rules }
     }
@@ -85,7 +85,7 @@ impl Container {
     ///
     /// If a record is malformed, or the records are not those that the head was stored with.
     pub(super) fn load(head: Head, records: BTreeMap<Key, Record>, rules: Rules) -> Result<Self, BadRecord> {
-        let mut container = Self { head, ..Self::new(CopyId::default(), false, rules) };
+        let mut container = Self { head, ..Self::new(CopyId::default(), rules) };
         let mut sum = 0;
         for (key, record) in &records {
             let siblings = record.siblings(&Clock::new())?;
@@ -107,6 +107,15 @@ impl Container {
 
     pub(super) fn id(&self) -> CopyId {
         self.head.id
+    }
+
+    pub(super) fn keeps(&self, rule: Rule) -> bool {
+        self.rules.keep(rule)
+    }
+
+    /// The number of its own latest event.
+    pub(super) fn latest(&self) -> u64 {
+        self.head.seen.latest(&self.head.id)
     }
 
     pub(super) fn seen(&self) -> &Seen {
@@ -227,7 +236,7 @@ impl Container {
     }
 
     /// The value that expires last, and how long it has.
-    pub(super) fn lasting(&self, now_ms: u64) -> Option<TtlProbe> {
+    pub(super) fn ttl_probe(&self, now_ms: u64) -> Option<TtlProbe> {
         // Some are kept for as long as can be counted.
         let (at_ms, key) = self.expiring.iter().rev().find(|(at_ms, _)| left_ms(*at_ms, now_ms).is_some())?;
         let siblings = self.siblings(key);

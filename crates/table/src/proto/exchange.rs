@@ -9,15 +9,15 @@ use super::clocks::CLOCK;
 use super::machine::Machine;
 use super::messages::{Known, Life, Message, Piece, Summary};
 use super::pages::arrived;
-use super::placement::Holding;
+use super::placement::{Holding, ReplicaSet};
 use super::ports::{Action, Notice};
 use super::record::Dots;
-use super::replica::{Pull, RESTARTED_WITHIN, Replica};
+use super::replica::{Pull, Replica};
 use super::rules::Rule;
 use super::storing::Step;
 use crate::key::Key;
 
-/// A [`Message::Pull`], and who sent it.
+/// A [`Message::Pull`] and its sender.
 #[derive(Debug)]
 pub(super) struct Pulled {
     pub(super) from: NodeId,
@@ -30,35 +30,23 @@ pub(super) struct Pulled {
 impl<R> Machine<R> {
     /// Sends the summaries of shared partitions to one peer, or to all.
     pub(super) fn compare(&mut self, with: Option<&NodeId>) {
+        let is_meant = |node: &&NodeId| {
+            **node != self.me && with.is_none_or(|with| with == *node) && !self.unreachable.contains(*node)
+        };
         let mut summaries: BTreeMap<NodeId, Vec<Summary>> = BTreeMap::new();
-        for (partition, replica) in &self.replicas {
-            let Some(replica_set) =
-                self.replica_set(*partition).filter(|_| !self.is_being_stored(*partition))
-            else {
-                continue;
-            };
-            let is_meant = |node: &&NodeId| {
-                **node != self.me
-                    && with.is_none_or(|with| with == *node)
-                    && !self.unreachable.contains(*node)
-            };
-            let mut others = replica_set.nodes.iter().filter(is_meant).peekable();
-            let hash = if others.peek().is_some() { replica.container.hash() } else { 0 };
-            for node in others {
-                let is_starting =
-                    replica.unconfirmed.contains(node) || !replica.is_intact || !self.clock.is_checked;
+        for (partition, replica) in
+            self.replicas.iter().filter(|(partition, _)| !self.is_being_stored(**partition))
+        {
+            let (container, mut hash) = (&replica.container, None);
+            for node in replica.set().nodes.iter().filter(is_meant) {
                 summaries.entry(node.clone()).or_default().push(Summary {
                     partition: *partition,
-                    holding: replica_set.holding,
-                    id: replica.container.id(),
-                    hash,
-                    starting: is_starting.then_some(replica.life),
-                    is_behind: replica.container.is_behind(),
-                    lasting: if self.clock.is_checked {
-                        None
-                    } else {
-                        replica.container.lasting(self.now_ms())
-                    },
+                    holding: replica.set().holding,
+                    id: container.id(),
+                    hash: *hash.get_or_insert_with(|| container.hash()),
+                    starting: (replica.asks(node) || !self.clock.is_checked).then_some(replica.life),
+                    is_behind: container.is_behind(),
+                    lasting: (!self.clock.is_checked).then(|| container.ttl_probe(self.now_ms())).flatten(),
                 });
             }
         }
@@ -70,8 +58,7 @@ impl<R> Machine<R> {
 
     /// Replicas are compared more often while some are to be handed off, or to be confirmed.
     pub(super) fn comparison_every(&self) -> Duration {
-        let is_settled =
-            self.lacking.is_empty() && self.replicas.keys().all(|partition| self.is_replica(*partition));
+        let is_settled = self.lacking.is_empty() && self.replicas.values().all(Replica::is_in_set);
         if is_settled { COMPARISON_EVERY } else { COMPARISON_EVERY / 10 }
     }
 
@@ -80,7 +67,7 @@ impl<R> Machine<R> {
         self.next_comparison = self.next_comparison.min(self.now + COMPARISON_EVERY / 10);
     }
 
-    /// Another node has replicas of the same partitions.
+    /// Handles the summaries of a peer.
     pub(super) fn compared(&mut self, from: &NodeId, summaries: Vec<Summary>) {
         let (mut seen, mut taken) = (Vec::new(), Vec::new());
         let now_ms = self.now_ms();
@@ -102,32 +89,16 @@ impl<R> Machine<R> {
                     replica.and_then(|(replica, value)| replica.container.keeps_longer(&value, now_ms));
                 seen.push(Known { partition, id, life, latest, is_first, longer_ms });
             }
-            let Some(replica_set) =
-                self.replica_set(partition).filter(|replica_set| replica_set.includes(&self.me)).cloned()
+            let Some(replica) = self.replicas.get_mut(&partition).filter(|replica| replica.is_in_set())
             else {
                 continue;
             };
-            let Some(replica) = self.replicas.get_mut(&partition) else { continue };
-            if is_behind {
-                replica.also_behind.insert(from.clone(), id);
-            } else {
-                replica.also_behind.remove(from);
-            }
-            if !replica_set.includes(from)
-                && replica.container.is_behind()
-                && self.rules.keep(Rule::FormerHoldersCount)
-            {
-                // It is handing off, and may have writes that the new replica set lacks.
-                replica.miss([from.clone()]);
-            }
+            replica.note_summary(from, id, is_behind);
             if replica.container.hash() != hash {
-                replica.differs.insert(from.clone());
+                replica.pulls.differs.insert(from.clone());
                 self.lacking.insert(partition);
-            } else if replica_set.holding == holding {
-                self.synced_with(partition, from);
-                if !replica_set.includes(from) {
-                    taken.push((partition, holding));
-                }
+            } else if replica.set().holding == holding {
+                taken.extend(self.synced_with(partition, from));
             }
         }
         if !seen.is_empty() {
@@ -140,54 +111,40 @@ impl<R> Machine<R> {
 
     /// A peer has answered `Compare` for replicas that have just started or are syncing.
     pub(super) fn confirmed(&mut self, from: &NodeId, copies: &[Known]) {
-        for known @ Known { partition, id, life, latest, is_first, longer_ms } in copies {
-            if *partition == CLOCK {
+        for known in copies {
+            if known.partition == CLOCK {
                 self.clock_compared(known);
             }
-            let Some(replica) = self.replicas.get_mut(partition).filter(|replica| replica.life == *life)
-            else {
+            let replica =
+                self.replicas.get_mut(&known.partition).filter(|replica| replica.life == known.life);
+            self.clock.is_answered |= replica.is_some();
+            let Some(replica) = replica.filter(|replica| replica.container.id() == known.id) else {
                 continue;
             };
-            self.clock.is_answered = true;
-            if replica.container.id() != *id {
+            if known.latest > Some(replica.container.latest().saturating_add(self.limits.ahead_events)) {
+                self.restored(known.partition);
                 continue;
             }
-            let known = replica.container.seen().latest(id);
-            if latest.is_some_and(|latest| latest > known.saturating_add(self.limits.ahead_events)) {
-                self.restored(*partition);
-                continue;
+            replica.confirm(from, known);
+            if let Some(longer_ms) = known.longer_ms {
+                self.check_clock(longer_ms);
             }
-            let is_answer = replica.unconfirmed.remove(from);
-            replica.is_doubtful |= is_answer && latest.is_none_or(|latest| latest > known);
-            replica.is_intact |= is_first;
-            if let Some(longer_ms) = longer_ms {
-                self.check_clock(*longer_ms);
-            }
-            self.name(*partition);
+            self.rename_if_doubtful(known.partition);
         }
         self.end_clock_check();
     }
 
-    /// Others have seen later writes of a replica than it has itself: its disk was put back to an earlier state. Under its old name
-    /// it would write events that others take for known.
+    /// A replica's disk was restored to an older state. With its old id it would write events that peers have seen already.
     fn restored(&mut self, partition: u16) {
-        let Some(replica_set) = self.replica_set(partition).cloned() else { return };
-        let (me, now) = (self.me.clone(), self.now);
-        self.rename(partition);
-        let Some(replica) = self.replicas.get_mut(&partition) else { return };
-        (replica.is_intact, replica.is_doubtful) = (false, false);
-        replica.unconfirmed.clear();
-        replica.pull = None;
-        if replica_set.includes(&me) {
-            replica.fall_behind(&me, &replica_set, now);
-        }
+        let id = self.new_id();
+        self.replicas.entry(partition).and_modify(|replica| replica.recover(id, self.now));
         self.pulling.remove(&partition);
         self.lacking.insert(partition);
         self.waiting.push((partition, Step::Head));
         self.actions.push(Action::Notice(Notice::Restored { partition }));
     }
 
-    /// Begins to read other replicas where something is lacking, some at a time.
+    /// Begins the pulls that are due, some at a time.
     pub(super) fn pull(&mut self) {
         if self.lacking.is_empty() || self.pulling.len() >= PULLS_MAX {
             return;
@@ -196,50 +153,51 @@ impl<R> Machine<R> {
             self.lacking.range(self.next_lacking..).chain(self.lacking.range(..self.next_lacking));
         for partition in from_next.take(PULLS_MAX).copied().collect::<Vec<_>>() {
             self.next_lacking = partition + 1;
-            let Some(replica) = self.replicas.get_mut(&partition) else { continue };
-            // A silent node may answer again, but is not to keep others from being read.
-            let is_idle = self.pulling.is_empty();
+            // A silent node may answer again, but must not delay the pulls from others.
+            let (is_idle, has_room) = (self.pulling.is_empty(), self.pulling.len() < PULLS_MAX);
             let is_asked =
                 |node: &NodeId| !self.unreachable.contains(node) && (is_idle || !self.silent.contains(node));
-            let source = replica.next_source(self.now, is_asked).cloned();
-            let Some(source) = source.filter(|_| self.pulling.len() < PULLS_MAX) else { continue };
-            replica.last_source = Some(source.clone());
-            replica.pull = Some(Pull { from: source, after: None, asked: None, is_agreed: true });
-            self.pulling.insert(partition);
-            self.ask(partition);
+            if has_room
+                && self
+                    .replicas
+                    .get_mut(&partition)
+                    .is_some_and(|replica| replica.begin_pull(self.now, is_asked))
+            {
+                self.pulling.insert(partition);
+                self.ask(partition, None);
+            }
         }
     }
 
-    /// Asks for the next piece.
-    fn ask(&mut self, partition: u16) {
+    /// Requests the piece that begins after a key, if a pull is in progress.
+    fn ask(&mut self, partition: u16, after: Option<Key>) {
         let Some(replica) = self.replicas.get_mut(&partition) else { return };
-        let (life, seen) = (replica.life, Dots(replica.container.seen().clone()));
-        let Some(pull) = &mut replica.pull else { return };
-        pull.asked = Some(self.now);
-        let (to, after) = (pull.from.clone(), pull.after.clone());
+        let Some(pull) = &mut replica.pulls.current else { return };
+        (pull.asked, pull.after) = (Some(self.now), after.clone());
+        let (to, life, seen) = (pull.from.clone(), replica.life, Dots(replica.container.seen().clone()));
         self.send(&to, Message::Pull { partition, life, seen, after });
     }
 
-    /// Another node reads a replica.
+    /// Answers the pull of a peer. It waits for a batch in flight, whose writes may be acknowledged before the answer arrives.
     pub(super) fn pulled(&mut self, pull: Pulled) {
-        let Some(pull) = self.delay(pull) else { return };
+        if self.is_being_stored(pull.partition) {
+            return self.storing.as_mut().expect("a batch is in flight").pulls.push(pull);
+        }
         if !self.knows_ttls(pull.partition) {
             return self.clock.defer(pull);
         }
         let Pulled { from, partition, life, seen, after } = pull;
-        let Some(holding) = self.replica_set(partition).map(|replica_set| replica_set.holding) else {
-            return;
-        };
+        let Some(&ReplicaSet { holding, .. }) = self.replica_set(partition) else { return };
         let piece = self.replicas.get(&partition).map(|replica| Piece {
             now_ms: self.now_ms(),
-            former: replica.former.at(self.now).cloned().collect(),
+            former: replica.former(self.now).collect(),
             ..replica.container.piece(&seen.0, after.as_ref(), self.limits.piece_bytes)
         });
         self.send(&from, Message::Piece { partition, life, holding, after, piece });
     }
 
-    /// A piece of another replica has come.
-    pub(super) fn take(
+    /// Handles the answer to a pull.
+    pub(super) fn receive_piece(
         &mut self,
         from: NodeId,
         partition: u16,
@@ -247,162 +205,124 @@ impl<R> Machine<R> {
         after: Option<Key>,
         piece: Option<Piece>,
     ) {
-        let is_agreed =
-            self.replica_set(partition).is_some_and(|replica_set| self.agrees(replica_set, holding));
-        let now_ms = self.now_ms();
+        let (is_agreed, now_ms) = (self.agrees(partition, holding), self.now_ms());
         let Some(replica) = self.replicas.get_mut(&partition) else { return };
         let is_asked = |pull: &&mut Pull| pull.from == from && pull.after == after && pull.asked.is_some();
-        let Some(pull) = replica.pull.as_mut().filter(is_asked) else { return };
-        pull.asked = None;
-        pull.is_agreed &= is_agreed;
-        let Some(mut piece) = piece else { return self.have_read_whole(partition) };
-        let id = replica.container.id();
-        let known = replica.container.seen().latest(&id);
-        if piece.seen.0.latest(&id) > known.saturating_add(self.limits.ahead_events) {
+        let Some(pull) = replica.pulls.current.as_mut().filter(is_asked) else { return };
+        (pull.asked, pull.is_agreed) = (None, pull.is_agreed && is_agreed);
+        let Some(mut piece) = piece else { return self.finish_pull(partition) };
+        let latest = replica.container.latest().saturating_add(self.limits.ahead_events);
+        if piece.seen.0.latest(&replica.container.id()) > latest {
             return self.restored(partition);
         }
-        if replica.unheard.contains(&from) {
-            replica.miss([from.clone()]);
-        }
-        if replica.container.is_behind() {
-            replica.miss(piece.former.drain(..).filter(|_| self.rules.keep(Rule::FormerHoldersCount)));
-        }
-        if piece.is_behind {
-            replica.also_behind.insert(from.clone(), piece.copy);
-        }
-        let records = arrived(std::mem::take(&mut piece.records), piece.seen.0.clock(), piece.now_ms, now_ms);
+        replica.note_piece(&from, &mut piece);
         let goes_on = piece.until.is_none() || piece.until > after;
-        match records {
-            Ok(records) if !self.can_time(&records) => self.stop_reading(partition, RETRY_AFTER),
+        match arrived(std::mem::take(&mut piece.records), piece.seen.0.clock(), piece.now_ms, now_ms) {
+            Ok(records) if !self.can_time(&records) => self.stop_pull(partition, RETRY_AFTER),
             Ok(records) if goes_on && records.iter().all(|(key, _)| key.partition() == partition) => {
-                self.waiting.push((partition, Step::Take { after, piece, records }));
+                self.waiting.push((partition, Step::Sync { after, piece, records }));
             }
             _ => {
-                self.stop_reading(partition, RETRY_AFTER);
+                self.stop_pull(partition, RETRY_AFTER);
                 self.actions.push(Action::Notice(Notice::Malformed { from }));
             }
         }
     }
 
-    /// A piece is stored, or was refused by the disk.
-    pub(super) fn took(&mut self, partition: u16, is_stored: bool, is_whole: bool, until: Option<Key>) {
-        let Some(pull) = self.replicas.get_mut(&partition).and_then(|replica| replica.pull.as_mut()) else {
-            return;
-        };
+    /// A piece is stored, or the disk has rejected it.
+    pub(super) fn piece_stored(
+        &mut self,
+        partition: u16,
+        is_stored: bool,
+        is_whole: bool,
+        until: Option<Key>,
+    ) {
         match until {
-            // The disk is full, and may be for long: each piece travels for nothing.
-            _ if !is_stored => self.stop_reading(partition, COMPARISON_EVERY),
-            None if is_whole => self.have_read_whole(partition),
-            None => self.stop_reading(partition, Duration::ZERO),
-            Some(until) => {
-                pull.after = Some(until);
-                self.ask(partition);
-            }
+            _ if !self.pulling.contains(&partition) => {}
+            // The disk may stay full for long, and each piece would be sent in vain.
+            _ if !is_stored => self.stop_pull(partition, COMPARISON_EVERY),
+            None if is_whole => self.finish_pull(partition),
+            None => self.stop_pull(partition, Duration::ZERO),
+            until => self.ask(partition, until),
         }
     }
 
-    fn have_read_whole(&mut self, partition: u16) {
-        let Some(replica_set) = self.replica_set(partition).cloned() else { return };
-        let Some(replica) = self.replicas.get_mut(&partition) else { return };
-        let Some(Pull { from, is_agreed, .. }) = replica.pull.take() else { return };
+    fn finish_pull(&mut self, partition: u16) {
+        let Some(Replica { pulls, .. }) = self.replicas.get_mut(&partition) else { return };
+        let Pull { from, is_agreed, .. } = pulls.current.take().expect("only a pull in progress finishes");
         self.pulling.remove(&partition);
-        replica.differs.remove(&from);
+        pulls.differs.remove(&from);
         if !is_agreed {
-            // It may still acknowledge writes together with other replicas: what was read is not all.
-            replica.rests_until = self.now + RETRY_AFTER;
-            return;
-        }
-        self.synced_with(partition, &from);
-        if !replica_set.includes(&from) {
-            self.send(&from, Message::Taken { copies: vec![(partition, replica_set.holding)] });
+            // The source may still acknowledge writes in another replica set, so this is not all of its data.
+            self.stop_pull(partition, RETRY_AFTER);
+        } else if let Some(taken) = self.synced_with(partition, &from) {
+            self.send(&from, Message::Taken { copies: vec![taken] });
         }
     }
 
-    /// A replica has all records of a node with the same replica set.
-    fn synced_with(&mut self, partition: u16, with: &NodeId) {
-        let Some(replica_set) = self.replica_set(partition).cloned() else { return };
-        let Some(replica) = self.replicas.get_mut(&partition) else { return };
-        replica.mark_synced(with, &replica_set);
+    /// A replica has all records of a node with the same replica set. Returns the acknowledgement, if that node is handing off.
+    fn synced_with(&mut self, partition: u16, with: &NodeId) -> Option<(u16, Holding)> {
+        let replica = self.replicas.get_mut(&partition)?;
+        replica.mark_synced(with);
+        let taken = (!replica.set().includes(with)).then_some((partition, replica.set().holding));
         self.settle(partition);
+        taken
     }
 
     /// Checks whether a replica has finished syncing.
     fn settle(&mut self, partition: u16) {
-        let Some(replica_set) = self.replica_set(partition).cloned() else { return };
         let Some(replica) = self.replicas.get_mut(&partition) else { return };
         let is_silent = |node: &NodeId| {
             (self.unreachable.contains(node) || self.silent.contains(node))
                 && self.rules.keep(Rule::SilentAreLeftOut)
         };
-        let is_over = replica_set.includes(&self.me)
-            && replica.catch_up(&replica_set, (self.now, self.limits.silent_after), is_silent);
-        if replica.is_settled() {
-            self.lacking.remove(&partition);
-        }
-        if is_over {
+        if replica.catch_up(self.now, self.limits, is_silent) {
             self.waiting.push((partition, Step::Head));
         }
-    }
-
-    fn stop_reading(&mut self, partition: u16, rest: Duration) {
-        self.pulling.remove(&partition);
-        if let Some(replica) = self.replicas.get_mut(&partition) {
-            replica.pull = None;
-            replica.rests_until = self.now + rest;
+        if replica.is_settled() {
+            self.lacking.remove(&partition);
         }
     }
 
     /// A new replica acknowledges hand-offs.
-    pub(super) fn taken(&mut self, from: &NodeId, copies: &[(u16, Holding)]) {
+    pub(super) fn handed_off(&mut self, from: &NodeId, copies: &[(u16, Holding)]) {
         for (partition, holding) in copies {
-            let Some(replica_set) = self.replica_set(*partition).cloned() else { continue };
-            let Some(replica) = self.replicas.get_mut(partition) else { continue };
-            if replica_set.includes(&self.me) || replica_set.holding != *holding {
-                continue;
-            }
-            replica.takers.insert(from.clone());
-            if replica_set.nodes.iter().all(|node| replica.takers.contains(node)) {
+            let replica =
+                self.replicas.get_mut(partition).filter(|replica| replica.set().holding == *holding);
+            if replica.is_some_and(|replica| replica.hand_off_to(from)) {
                 self.waiting.push((*partition, Step::Drop));
             }
         }
     }
 
-    /// Goes on where others did not answer.
+    /// Times out pulls, confirmations and syncs.
     pub(super) fn end_pulls(&mut self) {
         let now = self.now;
-        let is_late = |pull: &Pull| pull.asked.is_some_and(|asked| asked + PULL_WITHIN <= now);
-        let pulls = self.pulling.iter().filter_map(|partition| self.replicas.get(partition)?.pull.as_ref());
-        let silent: Vec<NodeId> = pulls.filter(|pull| is_late(pull)).map(|pull| pull.from.clone()).collect();
-        silent.iter().for_each(|node| self.mark_silent(node));
-        self.stop_pulls(is_late);
-        for partition in self.lacking.iter().copied().collect::<Vec<_>>() {
-            let is_late =
-                |replica: &Replica| !replica.is_confirmed() && replica.since + RESTARTED_WITHIN <= self.now;
-            if self.replicas.get(&partition).is_some_and(is_late) {
-                // Whoever does not answer may have seen later writes under this name.
-                if let Some(replica) = self.replicas.get_mut(&partition) {
-                    replica.unconfirmed.clear();
-                    replica.is_doubtful = true;
-                }
-                self.name(partition);
+        for node in self.stop_pulls(|pull| pull.asked.is_some_and(|asked| asked + PULL_WITHIN <= now)) {
+            self.mark_silent(&node);
+        }
+        for partition in self.lacking.clone() {
+            if self.replicas.get_mut(&partition).is_some_and(|replica| replica.time_out_confirmation(now)) {
+                self.rename_if_doubtful(partition);
             }
             self.settle(partition);
         }
     }
 
-    /// A node answers nothing any more.
-    pub(super) fn lose_source(&mut self, node: &NodeId) {
-        self.stop_pulls(|pull| pull.from == *node);
+    /// Stops some pulls, and returns their sources.
+    pub(super) fn stop_pulls(&mut self, is_over: impl Fn(&Pull) -> bool) -> Vec<NodeId> {
+        let pull = |partition: &u16| self.replicas[partition].pulls.current.as_ref().expect("it is pulling");
+        let over = self.pulling.iter().filter(|partition| is_over(pull(partition)));
+        let (partitions, sources): (Vec<u16>, _) =
+            over.map(|partition| (*partition, pull(partition).from.clone())).unzip();
+        partitions.into_iter().for_each(|partition| self.stop_pull(partition, RETRY_AFTER));
+        sources
     }
 
-    fn stop_pulls(&mut self, is_over: impl Fn(&Pull) -> bool) {
-        let copies =
-            self.pulling.iter().filter_map(|partition| Some((*partition, self.replicas.get(partition)?)));
-        let over = copies
-            .filter(|(_, replica)| replica.pull.as_ref().is_some_and(&is_over))
-            .map(|(partition, _)| partition);
-        for partition in over.collect::<Vec<_>>() {
-            self.stop_reading(partition, RETRY_AFTER);
+    fn stop_pull(&mut self, partition: u16, pause: Duration) {
+        self.pulling.remove(&partition);
+        if let Some(Replica { pulls, .. }) = self.replicas.get_mut(&partition) {
+            (pulls.current, pulls.paused_until) = (None, self.now + pause);
         }
     }
 }

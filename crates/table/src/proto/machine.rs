@@ -13,7 +13,7 @@ use super::exchange::Pulled;
 use super::loading::{LoadError, Stored};
 use super::messages::{Life, Message};
 use super::placement::{Holding, Placement, ReplicaSet};
-use super::ports::{Action, Copies, Input, Notice, Request, Stage};
+use super::ports::{Action, Input, Notice, Request, Stage};
 use super::replica::Replica;
 use super::requests::Running;
 use super::rules::{Limits, Rule, Rules};
@@ -31,16 +31,16 @@ pub struct Machine<R> {
     pub(super) rules: Rules,
     pub(super) limits: Limits,
     pub(super) now: Duration,
-    /// Random numbers make the names of replicas, which no two may share.
+    /// Replica ids are derived from a random seed and a counter.
     seed: u64,
-    names: u64,
+    ids: u64,
     pub(super) placement: Option<Placement>,
     pub(super) replicas: BTreeMap<u16, Replica>,
-    /// Partitions that may have to read another node.
+    /// Partitions that may have to pull.
     pub(super) lacking: BTreeSet<u16>,
-    /// The one of them to look at next.
+    /// The next of them to check.
     pub(super) next_lacking: u16,
-    /// Partitions that read another node now.
+    /// Partitions with a pull in progress.
     pub(super) pulling: BTreeSet<u16>,
     pub(super) unreachable: BTreeSet<NodeId>,
     /// When each hand-off target was last heard.
@@ -53,7 +53,7 @@ pub struct Machine<R> {
     pub(super) next_request: u64,
     /// The first request that has not waited long enough to ask more replicas.
     pub(super) next_patient: u64,
-    /// What is collected for the next batch, and its size.
+    /// The steps of the next batch, and their size.
     pub(super) waiting: Vec<(u16, Step)>,
     pub(super) waiting_bytes: usize,
     /// The batch that is being stored.
@@ -89,16 +89,17 @@ impl<R> Machine<R> {
         let life = Life(seed >> 16);
         let replicas = containers
             .into_iter()
-            .map(|(partition, container)| (partition, Replica::new(container, life, true, Duration::ZERO)));
+            .map(|(partition, container)| (partition, Replica::new(me.clone(), container, life, true)));
+        let replicas = replicas.collect();
         Ok(Self {
             me,
             rules,
             limits,
             now: Duration::ZERO,
             seed,
-            names: 0,
+            ids: 0,
             placement: None,
-            replicas: replicas.collect(),
+            replicas,
             lacking: BTreeSet::new(),
             next_lacking: 0,
             pulling: BTreeSet::new(),
@@ -124,7 +125,7 @@ impl<R> Machine<R> {
         })
     }
 
-    /// Takes over from a machine of the same run that could not go on. What that one has sent may still be on its way.
+    /// Replaces a failed machine of the same run, whose messages may still be in flight.
     pub(crate) fn succeed(&mut self) {
         for replica in self.replicas.values_mut() {
             replica.container.set_holding(Holding::default());
@@ -179,46 +180,6 @@ impl<R> Machine<R> {
         }
     }
 
-    /// Statistics of this node's replicas.
-    #[must_use]
-    pub fn counts(&self) -> Counts {
-        let mut counts = Counts { copies: self.replicas.len(), ..Counts::default() };
-        for (partition, replica) in &self.replicas {
-            let is_replica = self.is_replica(*partition);
-            counts.keys += replica.container.len();
-            counts.behind += usize::from(is_replica && !replica.answers_reads());
-            counts.leaving += usize::from(!is_replica);
-            counts.owed += usize::from(is_replica || self.is_owed(*partition, replica));
-        }
-        counts
-    }
-
-    /// The size of all keys and records on this node.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.replicas.values().map(|replica| replica.container.bytes()).sum()
-    }
-
-    /// The partitions for which this node would answer a read with nothing.
-    pub(crate) fn empty_partitions(&self) -> Vec<u16> {
-        let is_empty = |(partition, replica): &(&u16, &Replica)| {
-            replica.container.is_empty() && replica.answers_reads() && self.is_replica(**partition)
-        };
-        self.replicas.iter().filter(is_empty).map(|(partition, _)| *partition).collect()
-    }
-
-    /// Whether a replica that is being handed off has yet to reach a quorum and every replica that answers.
-    fn is_owed(&self, partition: u16, replica: &Replica) -> bool {
-        self.replica_set(partition).is_none_or(|replica_set| {
-            let is_heard =
-                |node: &NodeId| self.heard.get(node).is_none_or(|heard| self.now < *heard + UNHEARD_AFTER);
-            let is_awaited = |node: &NodeId| {
-                !replica.takers.contains(node) && !self.unreachable.contains(node) && is_heard(node)
-            };
-            let lacks_quorum = replica.takers.len() < Copies::Majority.of(replica_set.nodes.len());
-            lacks_quorum || replica_set.nodes.iter().any(is_awaited)
-        })
-    }
-
     /// The fingerprint of each replica on this node. Equal replicas have equal fingerprints. It reads all values.
     pub fn fingerprints(&self) -> impl Iterator<Item = (u16, u64)> {
         self.replicas.iter().map(|(partition, replica)| (*partition, replica.container.fingerprint()))
@@ -231,13 +192,13 @@ impl<R> Machine<R> {
         }
         match message {
             Message::Read { request, holding, what, fence } => {
-                self.read_for(from, request, holding, &what, fence);
+                self.read_for(from, request, holding, &what, (fence > 0).then_some(fence));
             }
             Message::Found { request, page } => self.found(&from, request, page),
             Message::Store { request, holding, page } => self.store_for(from, request, holding, page),
             Message::Stored { request } => self.stored(&from, request),
             Message::Refused { request } => self.refused(&from, request),
-            Message::Fenced { request, token } => self.shut_out(&from, request, token),
+            Message::Fenced { request, token } => self.fenced_off(&from, request, token),
             Message::Compare { copies } => self.compared(&from, copies),
             Message::Seen { copies } => self.confirmed(&from, &copies),
             Message::Pull { partition, life, seen, after } => {
@@ -245,146 +206,66 @@ impl<R> Machine<R> {
             }
             Message::Piece { partition, life, holding, after, piece } => {
                 if self.replicas.get(&partition).is_some_and(|replica| replica.life == life) {
-                    self.take(from, partition, holding, after, piece);
+                    self.receive_piece(from, partition, holding, after, piece);
                 }
             }
-            Message::Taken { copies } => self.taken(&from, &copies),
+            Message::Taken { copies } => self.handed_off(&from, &copies),
         }
     }
 
-    /// Other nodes hold the partitions from now on.
+    /// Applies a new ring.
     fn place(&mut self, placement: &Placement) {
-        let before = self.placement.replace(placement.clone());
+        let earlier = self.placement.replace(placement.clone());
         for partition in 0..PARTITIONS {
-            let replica_set = placement.of(partition);
-            match before.as_ref().map(|before| before.of(partition)) {
-                Some(before) if before.holding == replica_set.holding => {}
-                Some(before) => self.replace(partition, before, replica_set),
-                None => self.begin_with(partition, replica_set),
+            let before = earlier.as_ref().map(|earlier| earlier.of(partition));
+            if before.is_none_or(|before| before.holding != placement.of(partition).holding) {
+                self.place_replica(partition, before);
             }
         }
         self.next_comparison = self.now;
         self.tick();
     }
 
-    /// Applies the first replica set of a partition that this run knows.
-    fn begin_with(&mut self, partition: u16, replica_set: &ReplicaSet) {
-        let (now, me) = (self.now, self.me.clone());
-        let Some(replica) = self.replicas.get_mut(&partition) else {
-            if replica_set.includes(&me) {
-                self.begin(partition, replica_set, Vec::new());
-            }
-            return;
-        };
-        if !replica_set.includes(&me) {
-            return;
+    /// Applies the replica set of one partition, and creates an empty replica if this node needs one.
+    pub(super) fn place_replica(&mut self, partition: u16, before: Option<&ReplicaSet>) {
+        let Some(ring) = self.placement.clone() else { return };
+        if ring.of(partition).includes(&self.me) && !self.replicas.contains_key(&partition) {
+            let id = self.new_id();
+            let replica = Replica::new(self.me.clone(), Container::new(id, self.rules), Life(id.0), false);
+            self.replicas.insert(partition, replica);
         }
-        let was_alone = replica.container.holding() == Holding::of(std::slice::from_ref(&me));
-        if was_alone && replica_set.nodes.len() > 1 && self.rules.keep(Rule::LoneCopiesCatchUp) {
-            replica.distrust();
-        }
-        if self.rules.keep(Rule::StartsAreConfirmed) || replica.container.is_behind() {
-            let is_behind = replica.container.is_behind();
-            replica.restart(&me, replica_set, now);
-            if is_behind {
-                self.ask_around(partition);
-            }
+        let Some(replica) = self.replicas.get_mut(&partition) else { return };
+        replica.place(partition, before, &ring, self.now);
+        if replica.is_in_set() || before.is_some() {
             self.lacking.insert(partition);
-            self.name(partition);
         }
-    }
-
-    fn replace(&mut self, partition: u16, before: &ReplicaSet, replica_set: &ReplicaSet) {
-        let (now, me) = (self.now, self.me.clone());
-        let gone = before.nodes.iter().filter(|node| !replica_set.includes(node)).cloned();
-        let Some(replica) = self.replicas.get_mut(&partition) else {
-            if replica_set.includes(&me) {
-                self.begin(partition, replica_set, gone.collect());
-                self.replicas.get_mut(&partition).expect("it is begun").welcome(before, replica_set);
-            }
-            return;
-        };
-        replica.welcome(before, replica_set);
-        replica.takers.clear();
-        replica.forget_unconfirmed(replica_set);
-        if self.rules.keep(Rule::FormerHoldersCount) {
-            replica.former.add(gone, now);
-        }
-        let is_safe = replica.outlasts(&me, before, replica_set);
-        let was_alone = *before.nodes == [me.clone()] && self.rules.keep(Rule::LoneCopiesCatchUp);
-        if replica_set.includes(&me) {
-            if was_alone {
-                replica.distrust();
-            }
-            if was_alone || !is_safe {
-                replica.fall_behind(&me, replica_set, now);
-            }
-            if was_alone {
-                self.ask_around(partition);
-            }
-        } else {
-            (replica.pull, replica.differs, replica.missing, replica.unheard) = Default::default();
+        if !replica.is_in_set() && before.is_some() {
             self.pulling.remove(&partition);
-            self.heard.extend(replica_set.nodes.iter().map(|node| (node.clone(), now)));
-            if !self.rules.keep(Rule::CopiesAreHandedOver) {
-                self.waiting.push((partition, Step::Drop));
-            }
+            self.heard.extend(replica.set().nodes.iter().map(|node| (node.clone(), self.now)));
+            self.waiting
+                .extend((!self.rules.keep(Rule::CopiesAreHandedOver)).then_some((partition, Step::Drop)));
         }
-        self.lacking.insert(partition);
-        self.name(partition);
+        self.rename_if_doubtful(partition);
     }
 
-    /// Creates an empty replica. `former` have just left the replica set.
-    pub(super) fn begin(&mut self, partition: u16, replica_set: &ReplicaSet, former: Vec<NodeId>) {
-        let container = Container::new(self.new_id(), false, self.rules);
-        let life = Life(container.id().0);
-        let mut replica = Replica::new(container, life, false, self.now);
-        replica.is_intact = !self.rules.keep(Rule::LostCopiesCount);
-        if self.rules.keep(Rule::FormerHoldersCount) {
-            replica.former.add(former, self.now);
-        }
-        if self.rules.keep(Rule::NewCopiesCatchUp) {
-            replica.fall_behind(&self.me, replica_set, self.now);
-        }
-        self.replicas.insert(partition, replica);
-        self.ask_around(partition);
-        self.lacking.insert(partition);
-    }
-
-    /// Lets a replica that has fallen behind ask all other members, too.
-    fn ask_around(&mut self, partition: u16) {
-        let is_kept = self.rules.keep(Rule::NewCopiesCatchUp) && self.rules.keep(Rule::FormerHoldersCount);
-        if let (true, Some(placement), Some(replica)) =
-            (is_kept, &self.placement, self.replicas.get_mut(&partition))
-        {
-            replica.ask_around(placement.others(partition).cloned());
-        }
-    }
-
-    /// A name that no replica has or had.
+    /// An id that no replica has or had.
     pub(super) fn new_id(&mut self) -> CopyId {
-        self.names += 1;
-        // 48 bits take seven bytes in each record, and no partition ever has so many replicas that two might share a name.
-        CopyId(xxh3_64_with_seed(&self.names.to_le_bytes(), self.seed) >> 16)
+        self.ids += 1;
+        // 48 bits take seven bytes in each record, and no partition ever has so many replicas that two might share an id.
+        CopyId(xxh3_64_with_seed(&self.ids.to_le_bytes(), self.seed) >> 16)
     }
 
-    /// Lets a replica write under a name that nobody knows.
+    /// Gives a replica a new id.
     pub(super) fn rename(&mut self, partition: u16) {
         let id = self.new_id();
-        if let Some(replica) = self.replicas.get_mut(&partition) {
-            replica.container.rename(id);
-        }
+        self.replicas.entry(partition).and_modify(|replica| replica.container.rename(id));
     }
 
-    /// Renames a replica that has started, if others may have events under its name that it does not know.
-    pub(super) fn name(&mut self, partition: u16) {
-        let is_replica = self.is_replica(partition);
-        let Some(replica) =
-            self.replicas.get_mut(&partition).filter(|replica| is_replica && replica.is_confirmed())
-        else {
-            return;
-        };
-        if std::mem::take(&mut replica.is_doubtful) && self.rules.keep(Rule::StartsAreConfirmed) {
+    /// Renames a restarted replica, if peers may have events with its id that it lacks.
+    pub(super) fn rename_if_doubtful(&mut self, partition: u16) {
+        if self.replicas.get_mut(&partition).is_some_and(Replica::take_doubt)
+            && self.rules.keep(Rule::StartsAreConfirmed)
+        {
             self.rename(partition);
         }
     }
@@ -405,35 +286,23 @@ impl<R> Machine<R> {
     /// The replica set of a partition, as far as this node knows.
     pub(super) fn replica_set(&self, partition: u16) -> Option<&ReplicaSet> {
         let placement = self.placement.as_ref()?;
-        // Another node may name a partition that is not there.
+        // A peer may name a partition that does not exist.
         (partition < PARTITIONS).then(|| placement.of(partition))
     }
 
-    /// Whether this node holds a partition.
-    pub(super) fn is_replica(&self, partition: u16) -> bool {
-        self.replica_set(partition).is_some_and(|replica_set| replica_set.includes(&self.me))
+    /// Whether this node is in a partition's replica set, and agrees with a peer on that set.
+    pub(super) fn agrees(&self, partition: u16, holding: Holding) -> bool {
+        let is_same = |set: &ReplicaSet| set.includes(&self.me) && set.holding == holding;
+        self.replica_set(partition).is_some_and(|set| is_same(set) || !self.rules.keep(Rule::HoldersMatch))
     }
 
+    /// Sends a message. A coordinator is also a replica, so the receiver may be this node.
     pub(super) fn send(&mut self, to: &NodeId, message: Message) {
+        if *to == self.me {
+            return self.receive(to.clone(), message);
+        }
         self.actions.push(Action::Send { to: to.clone(), message });
     }
-}
-
-/// Statistics of one node's replicas of a table.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Counts {
-    /// Replicas of partitions on this node.
-    pub copies: usize,
-    /// Keys in them that have values.
-    pub keys: usize,
-    /// Replicas that serve no reads yet, because they have just started or are syncing.
-    pub behind: usize,
-    /// Replicas that the ring places elsewhere, and that are not fully handed off.
-    pub leaving: usize,
-    /// Replicas that the ring places here, or whose hand-off has yet to reach a quorum and every reachable replica. A node
-    /// that leaves waits for zero.
-    pub owed: usize,
 }
 
 impl<R> fmt::Debug for Machine<R> {
@@ -443,7 +312,5 @@ impl<R> fmt::Debug for Machine<R> {
     }
 }
 
-/// A hand-off target that is pulling sends something every second.
-const UNHEARD_AFTER: Duration = Duration::from_secs(5);
-/// How long it takes to notice that something takes too long.
+/// The resolution of timeouts.
 const TICK: Duration = Duration::from_millis(10);

@@ -127,7 +127,7 @@ pub struct Summary {
     pub(super) id: CopyId,
     /// Equal in replicas that agree.
     pub(super) hash: u64,
-    /// Set if it wants to be told what is known of it.
+    /// Set if the sender asks for the receiver's view of this replica.
     pub(super) starting: Option<Life>,
     /// Whether it has not synced with all replicas.
     pub(super) is_behind: bool,
@@ -169,7 +169,7 @@ pub struct Piece {
     pub(super) copy: CopyId,
     /// Whether that replica has not synced with all replicas itself.
     pub(super) is_behind: bool,
-    /// Nodes that held the partition until lately, and may have what no replica has.
+    /// Recent former replicas, which may have writes that no current replica has.
     pub(super) former: Vec<NodeId>,
     /// The time at its node.
     pub(super) now_ms: u64,

@@ -32,7 +32,7 @@
 //!    restored to an older state. A slightly older state cannot be told from a crash.
 //! 8. **TTLs** count down by each replica's own clock. A restarted node verifies its clock with its peers before it expires anything.
 //!
-//! [`Machine`] owns a node's replicas. `container` is the data of one replica, and `siblings` the values of one key. `requests` is the
+//! [`Machine`] owns a node's replicas. `replica` has the states of one, `container` its data, and `siblings` the values of one key. `requests` is the
 //! coordinator, `claims` the fencing, `storing` the group commit, `exchange` the anti-entropy, and `clocks` the expiry. The simulator
 //! of the feature `sim` shows that each [`Rule`] is needed.
 
@@ -55,7 +55,7 @@ mod status;
 mod storing;
 
 pub use loading::{LoadError, Stored};
-pub use machine::{Counts, Machine};
+pub use machine::Machine;
 pub use messages::{Known, Life, Message, Page, Piece, Summary};
 pub use pages::change;
 pub use placement::{Holding, Placement};
@@ -66,7 +66,7 @@ pub use ports::{
 pub use record::{Dots, Record};
 pub use rules::Rule;
 pub use siblings::CopyId;
-pub use status::Status;
+pub use status::{Counts, Status};
 
 pub(crate) use pages::Change;
 pub(crate) use ports::Stage;

@@ -119,7 +119,7 @@ pub(super) fn merged(
         let mut records: BTreeMap<Key, Siblings> =
             arrived(records, &clock, theirs_ms, now_ms)?.into_iter().collect();
         for key in &keys {
-            // A key that a replica has not was removed, or never arrived: what the replica has seen tells.
+            // A key that a replica lacks was removed or has not arrived. Its seen events show which.
             let siblings = records
                 .remove(key)
                 .unwrap_or_else(|| Siblings { context: clock.clone(), ..Siblings::default() });
@@ -133,7 +133,7 @@ pub(super) fn merged(
     Ok((all, next))
 }
 
-/// What a client is told of these keys.
+/// The answer to a client's read of these keys.
 pub(super) fn found(
     siblings: BTreeMap<Key, Siblings>,
     next: Option<Key>,

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
@@ -15,12 +14,12 @@ use crate::key::PARTITIONS;
 #[derive(Clone, PartialEq, Eq)]
 pub struct Placement {
     partitions: Arc<[ReplicaSet]>,
-    /// All that hold any partition.
+    /// The nodes with a replica of any partition.
     members: Arc<BTreeSet<NodeId>>,
 }
 
-/// The nodes that hold one partition.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The replicas of one partition.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ReplicaSet {
     pub(super) nodes: Arc<[NodeId]>,
     pub(super) holding: Holding,
@@ -42,49 +41,21 @@ impl Placement {
         &self.partitions[usize::from(partition)]
     }
 
-    /// The nodes that hold other partitions, and not this one.
+    /// The members that are not replicas of this partition.
     pub(super) fn others(&self, partition: u16) -> impl Iterator<Item = &NodeId> {
         self.members.iter().filter(move |node| !self.of(partition).includes(node))
     }
 }
 
-impl Holding {
-    pub(super) fn of(nodes: &[NodeId]) -> Self {
+impl ReplicaSet {
+    pub(super) fn new(nodes: Vec<NodeId>) -> Self {
         let mut names: Vec<&str> = nodes.iter().map(NodeId::as_str).collect();
         names.sort_unstable();
-        Self(xxh3_64(names.join("\n").as_bytes()))
-    }
-}
-
-impl ReplicaSet {
-    fn new(nodes: Vec<NodeId>) -> Self {
-        Self { holding: Holding::of(&nodes), nodes: nodes.into() }
+        Self { holding: Holding(xxh3_64(names.join("\n").as_bytes())), nodes: nodes.into() }
     }
 
     pub(super) fn includes(&self, node: &NodeId) -> bool {
         self.nodes.contains(node)
-    }
-}
-
-/// Nodes that held a partition until lately: a replica that begins anew asks them, too.
-#[derive(Debug, Default)]
-pub(super) struct Former(Vec<(NodeId, Duration)>);
-
-impl Former {
-    /// `now` is the time at which they were replicas still.
-    pub(super) fn add(&mut self, nodes: impl IntoIterator<Item = NodeId>, now: Duration) {
-        for node in nodes {
-            self.0.retain(|(known, _)| *known != node);
-            self.0.push((node, now + FORMER_KEPT));
-        }
-    }
-
-    pub(super) fn remove(&mut self, node: &NodeId) {
-        self.0.retain(|(known, _)| known != node);
-    }
-
-    pub(super) fn at(&self, now: Duration) -> impl Iterator<Item = &NodeId> {
-        self.0.iter().filter(move |(_, until)| now < *until).map(|(node, _)| node)
     }
 }
 
@@ -93,6 +64,3 @@ impl fmt::Debug for Placement {
         formatter.debug_struct("Placement").finish_non_exhaustive()
     }
 }
-
-/// In this time nodes that lost a partition have handed it over, or are down.
-pub(super) const FORMER_KEPT: Duration = Duration::from_secs(60);

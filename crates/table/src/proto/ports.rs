@@ -41,7 +41,7 @@ pub enum Input<R> {
 #[derive(Debug)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "an action is carried out at once, and most are messages: a box would be one more allocation for each"
+    reason = "an action is executed at once, and most are messages: a box would be one more allocation for each"
 )]
 pub enum Action<R> {
     /// Send a message to this table's machine on another node. It may be lost, and must not be duplicated.

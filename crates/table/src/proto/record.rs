@@ -28,7 +28,7 @@ struct Written<'a> {
 }
 
 impl Record {
-    /// Writes down what `clock` does not say anyway.
+    /// Encodes the siblings, without the context that `clock` implies.
     pub(super) fn new(siblings: &Siblings, clock: &Clock) -> Self {
         let beyond = siblings.beyond(clock);
         if siblings.is_bare() && beyond.is_empty() {
@@ -86,7 +86,7 @@ impl Record {
         Self(bytes)
     }
 
-    /// Tells records of a store apart from what a disk makes of them.
+    /// Detects a record that the disk has damaged.
     pub(super) fn checksum(&self, key: &Key) -> u64 {
         if self.is_empty() { 0 } else { xxh3_64_with_seed(&self.0, xxh3_64(key.as_bytes())) }
     }

@@ -37,9 +37,9 @@ pub(super) struct Running<R> {
 
 #[derive(Debug)]
 enum Phase {
-    /// Replicas say what they have.
+    /// It collects the pages of a quorum.
     Reading { pages: Vec<Page>, is_hurried: bool },
-    /// This node stores it, and then the other replicas.
+    /// It collects the acknowledgements of a quorum.
     Writing { stored: usize, answer: Answer },
 }
 
@@ -50,10 +50,9 @@ impl<R> Machine<R> {
             Err(failure) => return self.actions.push(Action::Reply(reply, Err(failure))),
         };
         let phase = Phase::Reading { pages: Vec::new(), is_hurried: false };
-        let (asked, open) = (Vec::new(), Vec::new());
+        let (asked, open, began) = (Vec::new(), Vec::new(), self.now);
         let partition = request.partition();
-        let mut running =
-            Running { request, reply, stage, replica_set, wanted, began: self.now, asked, open, phase };
+        let mut running = Running { request, reply, stage, replica_set, wanted, began, asked, open, phase };
         let Stage::Remove(found) = &mut running.stage else { return self.begin_request(running) };
         let Found { entries, next } = std::mem::take(found);
         let entries = entries.into_iter().filter(|entry| entry.key.partition() == partition);
@@ -64,11 +63,8 @@ impl<R> Machine<R> {
     fn check(&self, request: &Request) -> Result<(ReplicaSet, usize), Failure> {
         let partition = request.partition();
         let replica_set = self.replica_set(partition).ok_or(Failure::Starting)?;
-        let replica = self
-            .replicas
-            .get(&partition)
-            .filter(|_| replica_set.includes(&self.me))
-            .ok_or(Failure::NotHolder)?;
+        let replica =
+            self.replicas.get(&partition).filter(|replica| replica.is_in_set()).ok_or(Failure::NotHolder)?;
         let is_timed = replica.container.next_expiry_ms().is_some()
             || matches!(request, Request::Set { expires_in: Some(_), .. });
         let is_checking = !self.clock.is_checked && self.now < replica.since + RESTARTED_WITHIN;
@@ -109,7 +105,7 @@ impl<R> Machine<R> {
             let holding = running.replica_set.holding;
             running.open.push(self.me.clone());
             let number = self.insert(running);
-            self.fence(self.me.clone(), number, holding, key, token);
+            self.read_for(self.me.clone(), number, holding, &Select::Key(key), Some(token));
             return self.read(number);
         }
         let replica =
@@ -131,7 +127,7 @@ impl<R> Machine<R> {
         self.next_request
     }
 
-    /// Asks as many replicas as are still needed, or goes on with what they have answered.
+    /// Asks as many replicas as are still needed, or continues with their answers.
     fn read(&mut self, number: u64) {
         let Some(running) = self.requests.get_mut(&number) else { return };
         let Phase::Reading { pages, is_hurried } = &running.phase else { return };
@@ -170,14 +166,13 @@ impl<R> Machine<R> {
         request: u64,
         holding: Holding,
         what: &Select,
-        fence: u64,
+        fence: Option<u64>,
     ) {
-        if let (Select::Key(key), 1..) = (what, fence) {
-            return self.fence(from, request, holding, key.clone(), fence);
+        if let (Select::Key(key), Some(token)) = (what, fence) {
+            let step = Step::Fence { from, request, holding, key: key.clone(), token };
+            return self.waiting.push((key.partition(), step));
         }
-        let agrees =
-            self.replica_set(what.partition()).is_some_and(|replica_set| self.agrees(replica_set, holding));
-        let is_usable = agrees && self.knows_ttls(what.partition());
+        let is_usable = self.agrees(what.partition(), holding) && self.knows_ttls(what.partition());
         let replica =
             self.replicas.get(&what.partition()).filter(|replica| is_usable && replica.answers_reads());
         let message = match replica {
@@ -197,7 +192,7 @@ impl<R> Machine<R> {
         }
     }
 
-    /// Enough replicas have said what they have.
+    /// Enough replicas have answered the read.
     fn have_read(&mut self, number: u64) {
         let Some(mut running) = self.requests.remove(&number) else { return };
         let Phase::Reading { pages, .. } = &mut running.phase else { return };
@@ -275,7 +270,7 @@ impl<R> Machine<R> {
         let holding = running.replica_set.holding;
         running.phase = Phase::Writing { stored: 0, answer };
         (running.asked, running.open) = (Vec::new(), vec![self.me.clone()]);
-        // Another number: late answers to what was asked before count no more.
+        // A new number, so that late answers to the read are ignored.
         let request = self.insert(running);
         let writes = read.into_iter().map(|(key, read)| (key, read, value.cloned())).collect();
         self.waiting.push((partition, Step::Write { request, holding, writes }));
@@ -316,9 +311,7 @@ impl<R> Machine<R> {
             return self.send(&from, Message::Refused { request });
         }
         match arrived(records, &clock, now_ms, self.now_ms()) {
-            Ok(records) if !self.can_time(&records) => {
-                self.send(&from, Message::Refused { request });
-            }
+            Ok(records) if !self.can_time(&records) => self.send(&from, Message::Refused { request }),
             Ok(records) if records.iter().all(|(key, _)| key.partition() == partition) => {
                 self.waiting_bytes += bytes;
                 self.waiting.push((partition, Step::Merge { from, request, holding, records }));
@@ -334,7 +327,7 @@ impl<R> Machine<R> {
         }
     }
 
-    /// A replica does not take part.
+    /// A replica has rejected a request.
     pub(super) fn refused(&mut self, from: &NodeId, number: u64) {
         let Some(running) = self.requests.get_mut(&number) else { return };
         match (running.answered(from), &running.phase) {
@@ -344,8 +337,8 @@ impl<R> Machine<R> {
         }
     }
 
-    /// A replica knows of a later token.
-    pub(super) fn shut_out(&mut self, from: &NodeId, number: u64, token: u64) {
+    /// A replica has a higher token.
+    pub(super) fn fenced_off(&mut self, from: &NodeId, number: u64, token: u64) {
         match self.requests.get(&number).map(|running| &running.phase) {
             Some(Phase::Reading { .. }) => self.fail(number, Failure::Fenced { token }),
             _ => self.refused(from, number),
@@ -379,13 +372,13 @@ impl<R> Machine<R> {
         self.actions.push(Action::Reply(running.reply, outcome));
     }
 
-    /// A node has no session any more: it answers nothing that it was asked.
+    /// The session with a node has ended, so it will answer no pending request.
     pub(super) fn lose(&mut self, node: &NodeId) {
         self.unreachable.insert(node.clone());
         for number in self.waiting_for(node) {
             self.refused(node, number);
         }
-        self.lose_source(node);
+        self.stop_pulls(|pull| pull.from == *node);
     }
 
     /// A node has a session, and has not answered a pull. Reads that wait only for such nodes fail.
@@ -403,7 +396,7 @@ impl<R> Machine<R> {
             .collect()
     }
 
-    /// Asks more replicas where some are slow, and ends what takes too long.
+    /// Asks more replicas where some are slow, and times out requests.
     pub(super) fn end_requests(&mut self) {
         let slow = self.requests.range(self.next_patient..).map(|(number, running)| (*number, running.began));
         let slow: Vec<u64> =
@@ -432,7 +425,7 @@ impl<R> Machine<R> {
 }
 
 impl<R> Running<R> {
-    /// What it stores under its key.
+    /// The value that it writes.
     fn value(&mut self, time_ms: impl Fn(Duration) -> u64) -> Option<Value> {
         let Request::Set { value, expires_in, .. } = &mut self.request else { return None };
         let expires_ms = expires_in.map_or(0, |left| time_ms(self.began.saturating_add(left)));

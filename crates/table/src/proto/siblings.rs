@@ -114,7 +114,7 @@ impl Siblings {
         self.values.is_empty() && self.fence == 0
     }
 
-    /// What it says beyond a replica's clock, and beyond the events of its values: it replaced what has not arrived there yet.
+    /// The part of its context that neither a replica's clock nor its values imply: replaced events that have not arrived there.
     pub(super) fn beyond(&self, clock: &Clock) -> Clock {
         let wrote = |id: &CopyId, count: u64| {
             self.values.iter().any(|sibling| sibling.dot.actor == *id && sibling.dot.counter() == count)
@@ -123,7 +123,7 @@ impl Siblings {
         beyond.map(|(id, count)| (*id, count)).collect()
     }
 
-    /// Whether it has shut out tokens that its value does not tell of.
+    /// Whether its fence is higher than the token of its value.
     pub(super) fn is_fenced(&self) -> bool {
         self.fence > self.order().map_or(0, |order| order.token)
     }

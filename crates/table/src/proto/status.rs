@@ -1,10 +1,12 @@
 //! The state of one node's replicas, for readiness checks and for operators.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use netkernel::NodeId;
 
 use super::machine::Machine;
+use super::ports::Copies;
 use super::replica::Replica;
 
 /// The state of one node's replicas of a table, at one moment.
@@ -27,41 +29,85 @@ pub struct Status {
     pub fence: u64,
 }
 
-impl<R> Machine<R> {
-    /// How many replicas have yet to sync with all of their replica set, or to hand off.
-    pub(crate) fn unsynced(&self) -> u16 {
-        let is_synced = |partition: u16, replica: &Replica| {
-            let nodes =
-                self.replica_set(partition).filter(|_| self.is_replica(partition)).map(|set| &set.nodes);
-            replica.answers_reads()
-                && nodes.is_some_and(|nodes| nodes.iter().all(|node| replica.synced.contains(node)))
-        };
-        self.replicas.iter().map(|(partition, replica)| u16::from(!is_synced(*partition, replica))).sum()
-    }
+/// Statistics of one node's replicas of a table.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Counts {
+    /// Replicas of partitions on this node.
+    pub copies: usize,
+    /// Keys in them that have values.
+    pub keys: usize,
+    /// Replicas that serve no reads yet, because they have just started or are syncing.
+    pub behind: usize,
+    /// Replicas that the ring places elsewhere, and that are not fully handed off.
+    pub leaving: usize,
+    /// Replicas that the ring places here, or whose hand-off has yet to reach a quorum and every reachable replica. A node
+    /// that leaves waits for zero.
+    pub owed: usize,
 }
 
-impl Status {
-    pub(crate) fn of<R>(machine: &Machine<R>) -> Self {
-        let mut status = Self { is_serving: machine.placement.is_some(), ..Self::default() };
-        for (partition, replica) in &machine.replicas {
+impl<R> Machine<R> {
+    /// Statistics of this node's replicas.
+    #[must_use]
+    pub fn counts(&self) -> Counts {
+        let mut counts = Counts { copies: self.replicas.len(), ..Counts::default() };
+        for replica in self.replicas.values() {
+            counts.keys += replica.container.len();
+            counts.behind += usize::from(replica.is_in_set() && !replica.answers_reads());
+            counts.leaving += usize::from(!replica.is_in_set());
+            counts.owed += usize::from(replica.is_in_set() || self.is_owed(replica));
+        }
+        counts
+    }
+
+    /// Whether a replica that is being handed off has yet to reach a quorum and every replica that answers.
+    fn is_owed(&self, replica: &Replica) -> bool {
+        let is_heard =
+            |node: &NodeId| self.heard.get(node).is_none_or(|heard| self.now < *heard + UNHEARD_AFTER);
+        let replicas = replica.set().nodes.len();
+        replicas - replica.awaited().count() < Copies::Majority.of(replicas)
+            || replica.awaited().any(|node| !self.unreachable.contains(node) && is_heard(node))
+    }
+
+    /// The size of all keys and records on this node.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.replicas.values().map(|replica| replica.container.bytes()).sum()
+    }
+
+    /// The partitions for which this node would answer a read with nothing.
+    pub(crate) fn empty_partitions(&self) -> Vec<u16> {
+        let empty = self
+            .replicas
+            .iter()
+            .filter(|(_, replica)| replica.container.is_empty() && replica.answers_reads());
+        empty.map(|(partition, _)| *partition).collect()
+    }
+
+    /// How many replicas have yet to sync with all of their replica set, or to hand off.
+    pub(crate) fn unsynced(&self) -> u16 {
+        let is_unsynced = |replica: &Replica| !replica.answers_reads() || replica.unsynced().next().is_some();
+        self.replicas.values().map(|replica| u16::from(is_unsynced(replica))).sum()
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        let mut status = Status { is_serving: self.placement.is_some(), ..Status::default() };
+        for replica in self.replicas.values() {
             let keys = replica.container.len() as u64;
             status.keys += keys;
             status.bytes += replica.container.bytes();
             status.fence = status.fence.max(replica.container.fence());
-            let Some(replica_set) =
-                machine.replica_set(*partition).filter(|replica_set| replica_set.includes(&machine.me))
-            else {
+            if replica.is_in_set() {
+                status.is_serving &= replica.answers_reads();
+                *status.replica_sets.entry(replica.set().nodes.iter().cloned().collect()).or_default() +=
+                    keys;
+                status.unsynced.extend(replica.unsynced().cloned());
+            } else {
                 status.keys_to_hand_off += keys;
-                continue;
-            };
-            status.is_serving &= replica.answers_reads();
-            *status.replica_sets.entry(replica_set.nodes.iter().cloned().collect()).or_default() += keys;
-            let peers = replica_set
-                .nodes
-                .iter()
-                .filter(|node| **node != machine.me && !replica.synced.contains(*node));
-            status.unsynced.extend(peers.chain(&replica.missing).chain(&replica.unheard).cloned());
+            }
         }
         status
     }
 }
+
+/// A hand-off target that is pulling sends something every second.
+const UNHEARD_AFTER: Duration = Duration::from_secs(5);

@@ -8,14 +8,14 @@ use super::exchange::Pulled;
 use super::machine::Machine;
 use super::messages::{Message, Page, Piece};
 use super::pages::Change;
-use super::placement::{Holding, ReplicaSet};
+use super::placement::Holding;
 use super::ports::{Action, Batch, Failure};
 use super::replica::Replica;
 use super::rules::Rule;
 use super::siblings::{Clock, CopyId, Siblings, Value};
 use crate::key::Key;
 
-/// Something to be stored of one partition.
+/// One change of a partition, for the next batch.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "few wait, and not for long")]
 pub(super) enum Step {
@@ -32,53 +32,35 @@ pub(super) enum Step {
         /// Key, what is replaced, and the new value. Without one the key is removed.
         writes: Vec<(Key, Clock, Option<Value>)>,
     },
-    /// A claim shows its token for a key.
+    /// A claim raises the token of a key.
     Fence { from: NodeId, request: u64, holding: Holding, key: Key, token: u64 },
-    /// Another replica has stored this.
+    /// A coordinator replicates a write.
     Merge { from: NodeId, request: u64, holding: Holding, records: Vec<(Key, Siblings)> },
-    /// Another replica had what this one lacks.
-    Take { after: Option<Key>, piece: Piece, records: Vec<(Key, Siblings)> },
+    /// A piece of a pull.
+    Sync { after: Option<Key>, piece: Piece, records: Vec<(Key, Siblings)> },
 }
 
-/// What follows from a step once it is stored, or is not.
+/// What a step does after its batch is stored or rejected.
 #[derive(Debug)]
 enum Follow {
+    /// A request of this node has written.
     Written {
         request: u64,
-        /// What the replicas are to have.
+        /// The records to replicate.
         page: Page,
-        /// Whether the others have been told already.
+        /// Whether it was sent to the other replicas already.
         is_replicated: bool,
-        /// Whether this replica is one of those that are to have it.
+        /// Whether this replica counts towards the quorum.
         is_counted: bool,
     },
     /// The request cannot be executed here.
-    NotWritten {
-        request: u64,
-        failure: Failure,
-    },
-    Merged {
-        from: NodeId,
-        request: u64,
-        is_done: bool,
-    },
-    /// The latest token, if it is a later one.
-    Fenced {
-        from: NodeId,
-        request: u64,
-        key: Key,
-        later: Option<u64>,
-    },
-    /// A claim is not executed here.
-    NotFenced {
-        from: NodeId,
-        request: u64,
-    },
-    /// Whether the replica has the whole of the other now, and up to which key otherwise.
-    Taken {
-        is_whole: bool,
-        until: Option<Key>,
-    },
+    NotWritten { request: u64, failure: Failure },
+    /// The coordinator gets an acknowledgement, or a rejection.
+    Answered { to: NodeId, request: u64, is_done: bool },
+    /// `later` is the key's token, if that is higher.
+    Fenced { to: NodeId, request: u64, key: Key, later: Option<u64> },
+    /// Whether the pull is complete, and otherwise its last key.
+    Synced { is_whole: bool, until: Option<Key> },
 }
 
 /// The batch that is being stored.
@@ -87,8 +69,8 @@ pub(super) struct Storing {
     changes: Vec<(u16, Changes)>,
     dropped: Vec<u16>,
     follows: Vec<(u16, Follow)>,
-    /// Nodes that want to read replicas which this batch changes.
-    pulls: Vec<Pulled>,
+    /// The pulls that wait for this batch.
+    pub(super) pulls: Vec<Pulled>,
     /// Whether any of its steps adds a value.
     adds_values: bool,
 }
@@ -152,39 +134,32 @@ impl<R> Machine<R> {
         changes.flat_map(move |(partition, changes)| changes.events(now_ms).map(|event| (*partition, event)))
     }
 
-    /// Executes the steps of one partition, and adds what they change to the batch.
+    /// Executes the steps of one partition, and adds their changes to the batch.
     fn change(&self, partition: u16, steps: Vec<Step>, storing: &mut Storing, batch: &mut Batch) {
-        let Some((replica, replica_set)) = self.replicas.get(&partition).zip(self.replica_set(partition))
-        else {
-            let refused = steps.into_iter().filter_map(Step::refuse);
-            return storing.follows.extend(refused.map(|follow| (partition, follow)));
+        let replica = self.replicas.get(&partition).filter(|_| self.placement.is_some());
+        let is_dropped = replica.is_some_and(|replica| !replica.is_in_set())
+            && steps.iter().any(|step| matches!(step, Step::Drop));
+        let Some(replica) = replica.filter(|_| !is_dropped) else {
+            batch.dropped.extend(is_dropped.then_some(partition));
+            storing.dropped.extend(is_dropped.then_some(partition));
+            return storing
+                .follows
+                .extend(steps.into_iter().filter_map(Step::refuse).map(|follow| (partition, follow)));
         };
-        let is_replica = replica_set.includes(&self.me);
-        if !is_replica && steps.iter().any(|step| matches!(step, Step::Drop)) {
-            batch.dropped.push(partition);
-            storing.dropped.push(partition);
-            let refused = steps.into_iter().filter_map(Step::refuse);
-            return storing.follows.extend(refused.map(|follow| (partition, follow)));
-        }
         let mut draft = Draft::new(&replica.container);
-        if is_replica {
-            draft.name_holders(replica_set.holding);
+        if replica.is_in_set() {
+            draft.set_holding(replica.set().holding);
         }
-        let mut follows = Vec::with_capacity(steps.len());
-        for step in steps {
-            follows.extend(step.execute(
-                &mut draft,
-                |holding| self.agrees(replica_set, holding),
-                self.now_ms(),
-            ));
-        }
+        let execute =
+            |step: Step| step.execute(&mut draft, |holding| self.agrees(partition, holding), self.now_ms());
+        let mut follows: Vec<Follow> = steps.into_iter().filter_map(execute).collect();
         for follow in &mut follows {
             if let Follow::Written { page, .. } = follow {
                 draft.fill(page);
             }
         }
         let changes = draft.finish();
-        let is_ahead = self.may_replicate_early(replica, replica_set, &changes);
+        let is_ahead = self.may_replicate_early(replica, &changes);
         for follow in &mut follows {
             if let Follow::Written { request, is_replicated, .. } = follow {
                 *is_replicated = is_ahead && self.is_shared(*request);
@@ -209,10 +184,10 @@ impl<R> Machine<R> {
     ///
     /// If this node crashes in between, it asks the replica set on its disk for such events. So that set must be current.
     /// And the events must be few, or the crash would look like a restored disk.
-    fn may_replicate_early(&self, replica: &Replica, replica_set: &ReplicaSet, changes: &Changes) -> bool {
-        let id = replica.container.id();
-        let events = changes.head.seen.latest(&id).saturating_sub(replica.container.seen().latest(&id));
-        let are_named = replica.container.holding() == replica_set.holding;
+    fn may_replicate_early(&self, replica: &Replica, changes: &Changes) -> bool {
+        let events =
+            changes.head.seen.latest(&replica.container.id()).saturating_sub(replica.container.latest());
+        let are_named = replica.container.holding() == replica.set().holding;
         changes.is_needed && are_named && !self.is_refused && events <= self.limits.ahead_events
     }
 
@@ -228,19 +203,13 @@ impl<R> Machine<R> {
             Step::Merge { records, .. } => {
                 records.iter().map(|(_, siblings)| siblings.context.get(&id)).max().unwrap_or_default()
             }
-            Step::Take { piece, .. } => piece.seen.0.latest(&id),
+            Step::Sync { piece, .. } => piece.seen.0.latest(&id),
             _ => 0,
         });
         storing.chain(waiting).chain([replica.container.seen().latest(&id)]).max()
     }
 
-    /// Whether this node holds a partition together with the same nodes.
-    pub(super) fn agrees(&self, replica_set: &ReplicaSet, holding: Holding) -> bool {
-        (replica_set.includes(&self.me) && replica_set.holding == holding)
-            || !self.rules.keep(Rule::HoldersMatch)
-    }
-
-    /// A batch is on disk, or was refused. Only now is anything said of it.
+    /// A batch is on disk, or was rejected. Only now are its steps answered.
     fn committed(&mut self, is_stored: bool) {
         let Some(storing) = self.storing.take() else { return };
         for (partition, changes) in storing.changes.into_iter().filter(|_| is_stored) {
@@ -256,12 +225,10 @@ impl<R> Machine<R> {
         for partition in storing.dropped.into_iter().filter(|_| is_stored) {
             self.replicas.remove(&partition);
             self.lacking.remove(&partition);
-            // This node may have become a replica again meanwhile.
-            if let Some(replica_set) =
-                self.replica_set(partition).filter(|replica_set| replica_set.includes(&self.me)).cloned()
-            {
-                self.begin(partition, &replica_set, Vec::new());
-            }
+            // This node may have become a replica again meanwhile. A piece that it has pulled since omits the dropped records.
+            self.pulling.remove(&partition);
+            self.waiting.retain(|(of, step)| *of != partition || !matches!(step, Step::Sync { .. }));
+            self.place_replica(partition, None);
         }
         for (partition, follow) in storing.follows {
             self.follow(partition, follow, is_stored);
@@ -287,20 +254,14 @@ impl<R> Machine<R> {
             }
             Follow::Written { request, .. } => self.fail(request, Failure::NotStored),
             Follow::NotWritten { request, failure } => self.fail(request, failure),
-            Follow::Merged { from, request, is_done } if is_done && is_stored => {
-                self.send(&from, Message::Stored { request });
+            Follow::Answered { to, request, is_done: true } if is_stored => {
+                self.send(&to, Message::Stored { request });
             }
-            Follow::Merged { from, request, .. } => self.send(&from, Message::Refused { request }),
-            Follow::Fenced { from, request, key, later } if is_stored => {
-                self.fenced(&from, request, key, later);
+            Follow::Fenced { to, request, key, later } if is_stored => self.fenced(&to, request, key, later),
+            Follow::Answered { to, request, .. } | Follow::Fenced { to, request, .. } => {
+                self.send(&to, Message::Refused { request });
             }
-            Follow::Fenced { from, request, .. } | Follow::NotFenced { from, request } if from == self.me => {
-                self.refused(&from, request);
-            }
-            Follow::Fenced { from, request, .. } | Follow::NotFenced { from, request } => {
-                self.send(&from, Message::Refused { request });
-            }
-            Follow::Taken { is_whole, until } => self.took(partition, is_stored, is_whole, until),
+            Follow::Synced { is_whole, until } => self.piece_stored(partition, is_stored, is_whole, until),
         }
     }
 
@@ -309,23 +270,13 @@ impl<R> Machine<R> {
         let mut changes = self.storing.iter().flat_map(|storing| &storing.changes);
         changes.any(|(changed, changes)| *changed == partition && changes.is_needed)
     }
-
-    /// Lets a node wait that wants to read a replica which is being stored. What is acknowledged with that batch must not be missing
-    /// from what the node reads.
-    pub(super) fn delay(&mut self, pull: Pulled) -> Option<Pulled> {
-        if !self.is_being_stored(pull.partition) {
-            return Some(pull);
-        }
-        self.storing.as_mut()?.pulls.push(pull);
-        None
-    }
 }
 
 impl Step {
     fn adds_values(&self) -> bool {
         match self {
             Self::Write { writes, .. } => writes.iter().any(|(_, _, value)| value.is_some()),
-            Self::Merge { records, .. } | Self::Take { records, .. } => {
+            Self::Merge { records, .. } | Self::Sync { records, .. } => {
                 records.iter().any(|(_, siblings)| !siblings.values.is_empty())
             }
             Self::Head | Self::Expire | Self::Drop | Self::Fence { .. } => false,
@@ -345,7 +296,7 @@ impl Step {
             }
             Self::Fence { from, request, key, token, .. } => {
                 let later = draft.fence(&key, token).err();
-                return Some(Follow::Fenced { from, request, key, later });
+                return Some(Follow::Fenced { to: from, request, key, later });
             }
             Self::Write { request, writes, .. } => {
                 let mut keys = Vec::with_capacity(writes.len());
@@ -369,34 +320,35 @@ impl Step {
                 });
             }
             Self::Merge { from, request, records, .. } => {
-                let is_shut_out = |(key, siblings): &(Key, Siblings)| {
+                let is_fenced_off = |(key, siblings): &(Key, Siblings)| {
                     draft.admit(key, siblings.order().map_or(0, |order| order.token)).is_err()
                 };
-                if records.iter().any(is_shut_out) {
-                    return Some(Follow::Merged { from, request, is_done: false });
+                if records.iter().any(is_fenced_off) {
+                    return Some(Follow::Answered { to: from, request, is_done: false });
                 }
                 let is_guarded = records.iter().any(|(_, siblings)| siblings.order().is_some());
                 for (key, siblings) in records {
                     draft.merge(&key, siblings);
                 }
                 let is_done = !is_guarded || draft.knows_tokens();
-                return Some(Follow::Merged { from, request, is_done });
+                return Some(Follow::Answered { to: from, request, is_done });
             }
-            Self::Take { after, piece, records } => {
-                let is_whole = draft.take(after.as_ref(), &piece, records);
-                return Some(Follow::Taken { is_whole, until: piece.until });
+            Self::Sync { after, piece, records } => {
+                let is_whole = draft.sync(after.as_ref(), &piece, records);
+                return Some(Follow::Synced { is_whole, until: piece.until });
             }
         }
         None
     }
 
-    /// What follows where this node does not hold the partition, or not together with the same nodes.
+    /// The rejection of a step, if this node has no replica or another replica set.
     fn refuse(self) -> Option<Follow> {
         match self {
             Self::Write { request, .. } => Some(Follow::NotWritten { request, failure: Failure::NotHolder }),
-            Self::Merge { from, request, .. } => Some(Follow::Merged { from, request, is_done: false }),
-            Self::Fence { from, request, .. } => Some(Follow::NotFenced { from, request }),
-            Self::Head | Self::Expire | Self::Drop | Self::Take { .. } => None,
+            Self::Merge { from, request, .. } | Self::Fence { from, request, .. } => {
+                Some(Follow::Answered { to: from, request, is_done: false })
+            }
+            Self::Head | Self::Expire | Self::Drop | Self::Sync { .. } => None,
         }
     }
 }

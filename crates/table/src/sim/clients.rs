@@ -240,5 +240,5 @@ const CLIENTS: usize = 4;
 pub(super) const ROWS: [&str; 2] = ["ash", "birch"];
 pub(super) const FIELDS: [&str; 3] = ["1", "2", "3"];
 
-/// Nodes count time in whole milliseconds, and a value loses up to one at each node on its way.
+/// Nodes count time in whole milliseconds, and a value loses up to one at each node in transit.
 const ROUNDED_US: u64 = 5_000;

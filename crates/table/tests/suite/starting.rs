@@ -237,6 +237,27 @@ fn a_piece_for_a_copy_that_was_lost_since_is_not_taken() {
 }
 
 #[test]
+fn a_piece_for_a_replica_that_is_being_dropped_removes_nothing() {
+    const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
+    let mut nodes = Nodes::start(&NAMES);
+    nodes.place(&NAMES, &NAMES);
+    nodes.run(5);
+    nodes.ask("ash", set("first", "kept")).expect("all are there");
+    nodes.place(&NAMES, &NAMES[..2]);
+    while nodes.node("cedar").storing.as_ref().is_none_or(|batch| batch.dropped.is_empty()) {
+        assert!(nodes.deliver() || nodes.store(), "cedar does not hand off");
+    }
+    // The disk is slow. Meanwhile cedar is a replica again, and pulls only the second key.
+    let dropping = nodes.node("cedar").storing.take();
+    nodes.ask("ash", set("second", "kept")).expect("both are there");
+    nodes.place(&NAMES, &NAMES);
+    nodes.run(1);
+    nodes.node("cedar").storing = dropping;
+    nodes.run(20);
+    NAMES.iter().for_each(|node| assert_eq!(nodes.values(node, "first"), ["kept"], "at {node}"));
+}
+
+#[test]
 fn a_start_is_not_confirmed_by_an_answer_to_the_start_before() {
     const NAMES: [&str; 2] = ["ash", "birch"];
     let mut nodes = Nodes::start(&NAMES);

@@ -36,7 +36,7 @@ struct Edit {
 pub(in crate::proto) enum Unrecorded {
     /// The key had these values during the batch.
     State(Key, Siblings),
-    /// A value was replaced before it reached this replica. Anti-entropy does not tell its key.
+    /// A value was replaced before it reached this replica. Anti-entropy does not report its key.
     Skipped(Option<Key>),
 }
 
@@ -109,8 +109,8 @@ impl<'a> Draft<'a> {
         self.siblings(key).admit(token).or_else(|later| if holds { Err(later) } else { Ok(()) })
     }
 
-    /// Whether a write of a guarded key counts as stored here. A replica that began anew may not know the latest token yet, so it cannot
-    /// tell whose write it is.
+    /// Whether a write of a claimed key counts towards the quorum. A new replica may not know the latest token yet, so it could
+    /// accept the write of an earlier holder.
     pub(in crate::proto) fn knows_tokens(&self) -> bool {
         !self.of.is_behind() || !self.of.rules.keep(Rule::LostCopiesCount)
     }
@@ -128,7 +128,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Removes the values that have expired. The other replicas do the same in their time, and need not be told.
+    /// Removes the values that have expired. The other replicas do the same in their time, and need no message.
     pub(in crate::proto) fn expire(&mut self, now_ms: u64) {
         let is_over = |(at_ms, _): &&(u64, Key)| *at_ms <= now_ms;
         for (_, key) in self.of.expiring.iter().take_while(is_over) {
@@ -137,7 +137,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Records the replica set that may get later events before they are stored here.
-    pub(in crate::proto) fn name_holders(&mut self, holding: Holding) {
+    pub(in crate::proto) fn set_holding(&mut self, holding: Holding) {
         self.head.holding = holding;
     }
 
@@ -161,7 +161,7 @@ impl<'a> Draft<'a> {
     ///
     /// Returns whether this replica has synced with the other. If `after` is not where the last piece ended, it has to begin
     /// again.
-    pub(in crate::proto) fn take(
+    pub(in crate::proto) fn sync(
         &mut self,
         after: Option<&Key>,
         piece: &Piece,
@@ -209,7 +209,7 @@ impl<'a> Draft<'a> {
 
     /// The changes, to be stored.
     pub(in crate::proto) fn finish(mut self) -> Changes {
-        // What replaced an event that was missing is said by the head once the event, or what followed it, has arrived.
+        // Once a replaced event has arrived, the head covers it, and its record can go.
         for key in &self.of.bare {
             self.edit(key);
         }
@@ -257,7 +257,7 @@ impl<'a> Draft<'a> {
         self.of
     }
 
-    /// What is to be stored of a key, or said of it to other replicas, besides `clock`.
+    /// The record of a key for the disk or for a peer, without what `clock` implies.
     pub(in crate::proto) fn record(&self, siblings: &Siblings, clock: &Clock) -> Record {
         let is_whole = !self.of.rules.keep(Rule::SeenFillsRecords) && !siblings.values.is_empty();
         Record::new(siblings, if is_whole { const { &Clock::new() } } else { clock })
