@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::key::Key;
 use crate::wire::{What, prefix, server_name};
 
-/// Finds the [`Callers`] that an address belongs to which is read from a message. Whoever makes a system gives it one, by
+/// Finds the [`Callers`] that an address belongs to which is read from a message. The creator of a system gives it one, by
 /// [`System::set_host`]: without it, messages with a [`KeyAddr`] cannot be read there.
 #[derive(Clone)]
 pub struct FindCallers(Arc<dyn Fn() -> Option<Arc<Callers>> + Send + Sync>);
@@ -29,7 +29,7 @@ impl FindCallers {
     }
 }
 
-/// Finds the member that serves a key, as far as is known here. Every member knows better than a caller, and says so.
+/// Finds the member that serves a key, by this node's view. A member with a newer view redirects the caller.
 pub trait Owners: Send + Sync + 'static {
     /// The key's owner. A later `nth` asks for another member that may know, because those before did not answer.
     fn owner(&self, name: &str, nth: usize) -> Option<NodeId>;
@@ -94,8 +94,8 @@ impl Callers {
         away.insert(node, Instant::now() + PASSED_OVER);
     }
 
-    /// Sends a message to one member after another until a server has taken it or the deadline has passed. It is sent again only
-    /// after errors that say that it was not carried out.
+    /// Sends a message to one member after another until a server accepts it or the deadline passes. It is retried only
+    /// after errors that guarantee that it was not executed.
     async fn send<R: DeserializeOwned>(&self, key: &Key, message: &Prepared<R>) -> Result<R, CallError> {
         let (mut told, mut tries) = (None, 0_u32);
         loop {
@@ -136,7 +136,7 @@ impl Callers {
 }
 
 /// Whether another try may succeed: a node is about to stop or to start, or the server ended as intended with the message in
-/// its mailbox. None of these messages was carried out.
+/// its mailbox. None of these messages was executed.
 fn may_pass(error: &CallError) -> bool {
     match error {
         CallError::NotConnected { .. }
@@ -260,17 +260,17 @@ impl<M> Sending<M> {
 
 /// A call to the server of a key, from [`KeyAddr::call`]. Await it for the reply.
 ///
-/// It ends exactly once, as any [`Call`](genserver::Call) does. On its way it may be sent to several nodes, because the key
+/// It ends exactly once, as any [`Call`](genserver::Call) does. It may be sent to several nodes, because the key
 /// moves or a node stops, but only one server ever handles it.
 ///
 /// # Cancel safety
 ///
-/// Dropped before it completes, the server learns that nobody waits; whether it does what was asked is then not known.
+/// If it is dropped before it completes, the call is cancelled, and may or may not be executed.
 #[must_use = "a call is not sent unless it is awaited"]
 pub struct KeyCall<M>(Sending<M>);
 
 impl<M> KeyCall<M> {
-    /// How long to wait for the reply, instead of what the system's configuration says.
+    /// How long to wait for the reply. It overrides the system's configuration.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.0.timeout = Some(timeout);
         self
@@ -299,7 +299,7 @@ where
 pub struct KeyCast<M>(Sending<M>);
 
 impl<M> KeyCast<M> {
-    /// How long to wait for a server to accept it, instead of what the system's configuration says.
+    /// How long to wait for a server to accept it. It overrides the system's configuration.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.0.timeout = Some(timeout);
         self
@@ -418,9 +418,9 @@ const LINES_A_SECOND: u32 = 10;
 const TRIES_EACH: u32 = 4;
 /// Nodes that may be away at the same time before callers wait for one of them.
 const OTHERS_MAX: usize = 8;
-/// A node that stops is gone by then, or has started again.
+/// A node that stops is gone by then, or has restarted.
 const PASSED_OVER: Duration = Duration::from_secs(1);
-/// How often a caller follows `NotOwner` without a pause: to the key's holder, and once more if the key has just moved on.
+/// How often a caller follows `NotOwner` without a pause: to the key's server, and once more if the key has just moved.
 const HOPS_AT_ONCE: u32 = 3;
 /// The first wait between two tries, which doubles with each.
 const WAIT_MIN: Duration = Duration::from_millis(1);

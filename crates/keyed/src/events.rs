@@ -7,37 +7,37 @@ use tokio::sync::broadcast;
 
 use crate::key::Key;
 
-/// Something that the application may have to know of a key. All of it is rare.
+/// A rare event that an application may need to handle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
-    /// The key's server failed, could not give its state, or went with its node while the key was to move: the next one begins
-    /// afresh.
+    /// The key's server failed, could not save its state, or died with its node during a move. The key restarts
+    /// empty.
     Lost {
         /// The key.
         key: Key,
         /// How the server ended.
         exit: Exit,
     },
-    /// A member that owned keys has died, or is out of reach. All keys that it served begin afresh at others with their next
-    /// messages. Nobody else knows which they are.
+    /// A member that owned keys has died, or is unreachable. Its keys restart empty on other members with their next
+    /// messages. No other member knows which keys it had.
     NodeLost {
         /// The member.
         node: NodeId,
     },
-    /// The key had a server on two nodes, after a partition say, and their states were made one.
+    /// The key had a server on two nodes, for example in a partition, and their states were merged.
     Merged {
         /// The key.
         key: Key,
     },
-    /// The key's server started although a member has not said that it holds none: it may run twice.
+    /// The key's server started before all members had answered, so it may run twice.
     Unagreed {
         /// The key.
         key: Key,
     },
 }
 
-/// A stream of [`Event`]s of one node. A reader that falls more than 1,024 behind is told how many it missed.
+/// The [`Event`]s of one node. A reader that falls more than 1,024 behind gets the number that it has missed.
 #[derive(Debug)]
 pub struct Events(broadcast::Receiver<Event>);
 

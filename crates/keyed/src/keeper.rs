@@ -1,6 +1,6 @@
-//! Keeps a node's keys: runs the machine, and does what that says.
+//! The driver of a node's keys: it feeds the machine, and executes its actions.
 //!
-//! The keeper stands behind a lock, and whoever brings something runs it: a new key's first message starts its server on the
+//! The keeper is behind a lock, and the task with an input runs it. So a new key's first message starts its server on the
 //! task that received it.
 
 use std::cell::Cell;
@@ -30,9 +30,9 @@ pub(crate) struct Keeper {
     pub(crate) incoming: Incoming,
     outgoing: Outgoing,
     begun: Instant,
-    /// It wants to be told that time passes, and has said so.
+    /// Whether it has asked for frequent ticks.
     is_ticking: bool,
-    /// When to look for idle servers.
+    /// When to check for idle servers and expired keys.
     look_at: Instant,
 }
 
@@ -87,7 +87,7 @@ impl Keeper {
         })
     }
 
-    /// Gives the machine what happened, and carries out its actions. What these lead to at once is its next input.
+    /// Passes inputs to the machine, and executes its actions. Their immediate results are its next inputs.
     pub(crate) fn input(&mut self, inputs: impl IntoIterator<Item = Input>) {
         let mut following = VecDeque::new();
         for first in inputs {
@@ -125,10 +125,10 @@ impl Keeper {
             Action::Refuse(message) => message.message.refuse(Refusal::Overloaded),
             Action::Unagreed(key) => {
                 tracing::warn!(%key, "a keyed server starts though members do not agree on its place");
-                self.shared.tell(Event::Unagreed { key });
+                self.shared.report(Event::Unagreed { key });
             }
-            Action::Lost(key) => self.shared.tell(Event::Lost { key, exit: Exit::Killed }),
-            Action::NodeLost(node) => self.shared.tell(Event::NodeLost { node }),
+            Action::Lost(key) => self.shared.report(Event::Lost { key, exit: Exit::Killed }),
+            Action::NodeLost(node) => self.shared.report(Event::NodeLost { node }),
         }
         None
     }
@@ -139,13 +139,15 @@ impl Keeper {
         self.input(ended);
     }
 
-    /// Time has passed. Says when to come again.
+    /// Handles a tick, and returns the time until the next.
     pub(crate) fn tick(&mut self) -> Duration {
         self.input([Input::Tick]);
         let now = Instant::now();
         self.incoming.expire(now);
         if self.look_at <= now {
-            self.look_at = now + self.slots.sleep_idle(now);
+            let (expired, interval) = self.slots.sweep(now);
+            self.look_at = now + interval;
+            self.input(expired);
         }
         self.is_ticking = !self.machine.is_settled();
         if self.is_ticking { TICK } else { self.look_at - now }

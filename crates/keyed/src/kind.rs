@@ -1,5 +1,6 @@
 //! Kinds of keyed servers: how their servers begin, sleep, move and merge.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -7,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use genserver::{CallError, Exit, GenServer, LocalAddr, ServerInfo, System, Undecoded, Wire};
+use genserver::{CallError, Exit, GenServer, LocalAddr, Resources, ServerInfo, System, Undecoded, Wire};
 
 use crate::keeper::under_lock;
 use crate::key::Key;
@@ -45,7 +46,9 @@ pub struct Kind<S: GenServer> {
     /// How states are read, by tag and version.
     readers: BTreeMap<(&'static str, u16), Reader<S>>,
     idle: Duration,
+    delete_after: Duration,
     mailbox: Option<usize>,
+    resources: Resources,
     /// Whether the state of any server was seen to come back as it was written.
     is_sound: AtomicBool,
 }
@@ -62,7 +65,9 @@ impl<S: GenServer + Wire> Kind<S> {
             merge: None,
             readers: BTreeMap::from([((S::TAG, S::VERSION), read)]),
             idle: IDLE,
+            delete_after: Duration::MAX,
             mailbox: None,
+            resources: Resources::default(),
             is_sound: AtomicBool::new(false),
         }
     }
@@ -75,7 +80,7 @@ impl<S: GenServer + Wire> Kind<S> {
         self
     }
 
-    /// How long a server that handles nothing goes on running. After that only its state is kept, until the next message.
+    /// How long an idle server keeps running. After that only its state is kept, until the next message.
     /// Default 5 minutes.
     #[must_use]
     pub fn idle(mut self, idle: Duration) -> Self {
@@ -83,7 +88,25 @@ impl<S: GenServer + Wire> Kind<S> {
         self
     }
 
-    /// How many messages a server's mailbox holds, instead of what the system's configuration says.
+    /// Deletes the state of a key that has had no message for this long. By default it is kept for ever.
+    ///
+    /// The next message starts a new server. Messages of the server's own timers count, too. The time starts again when the key
+    /// moves to another node. Keys are checked at intervals, so a key may be deleted late, typically by less than 30 s, but never early.
+    #[must_use]
+    pub fn delete_after(mut self, idle: Duration) -> Self {
+        self.delete_after = idle;
+        self
+    }
+
+    /// Returns the servers on this node a value that is not part of their state, such as a connection pool. They get it by its
+    /// type, from [`Cx::resource`](genserver::Cx::resource). A server that has moved gets the value of its new node.
+    #[must_use]
+    pub fn resource<T: Any + Send + Sync>(mut self, resource: T) -> Self {
+        self.resources = self.resources.with(resource);
+        self
+    }
+
+    /// The capacity of a server's mailbox. It overrides the system's configuration.
     #[must_use]
     pub fn mailbox(mut self, messages: usize) -> Self {
         self.mailbox = Some(messages);
@@ -145,7 +168,9 @@ impl<S: GenServer> fmt::Debug for Kind<S> {
 pub(crate) trait AnyKind: Send + Sync {
     fn idle(&self) -> Duration;
 
-    /// Starts the server of a key, from its state if it has one. `watch` is told of its end.
+    fn delete_after(&self) -> Duration;
+
+    /// Starts the server of a key, from its state if it has one. `watch` is notified of its end.
     fn start(&self, system: &System, watch: Watch, state: Option<&State>)
     -> Result<Arc<dyn AnyServer>, Exit>;
 
@@ -155,7 +180,11 @@ pub(crate) trait AnyKind: Send + Sync {
 
 impl<S: GenServer + Wire> AnyKind for Kind<S> {
     fn idle(&self) -> Duration {
-        self.idle
+        self.idle.min(self.delete_after)
+    }
+
+    fn delete_after(&self) -> Duration {
+        self.delete_after
     }
 
     fn start(
@@ -180,6 +209,7 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
                 let state = ended.state.and_then(|server| save(&saving, &server, before + ended.handled));
                 watch.ended(state, ended.handled);
             });
+        let spawn = spawn.resources(self.resources.clone());
         let spawn = match self.mailbox {
             Some(messages) => spawn.mailbox(messages),
             None => spawn,
@@ -213,10 +243,10 @@ fn handled(system: &System, state: &State) -> Option<u64> {
 
 /// The running server of a key, of any type.
 pub(crate) trait AnyServer: Send + Sync {
-    /// Gives the message back if the server has ended or is about to.
+    /// Returns the message back if the server has ended or is about to.
     fn deliver(&self, message: Undecoded) -> Result<(), Undecoded>;
     fn info(&self) -> ServerInfo;
-    /// Lets the server handle what it has accepted, and end. Whoever watches it is given its state.
+    /// Lets the server finish its mailbox and end. Its `Watch` gets the state.
     fn reclaim(&self);
 }
 
@@ -255,5 +285,5 @@ fn contain<T>(body: impl FnOnce() -> T) -> Result<T, Exit> {
 
 /// Longer than a user stays away from a page that is open, short enough that memory is not full of those who left.
 const IDLE: Duration = Duration::from_secs(5 * 60);
-/// Six times as long as a caller waits. Whatever a server does longer than that would hold up its node's departure.
+/// Six times a caller's timeout. A server that takes longer would delay its node's departure.
 const RECLAIM_WITHIN: Duration = Duration::from_secs(30);

@@ -68,10 +68,10 @@
 //! | a move | the new server starts from exactly what the old one yielded, after that one handled all it had accepted. It starts with the next message |
 //! | a node's death | its keys restart empty, or from the state that had just moved there, and no others are touched. Calls that it had received end as `Maybe` |
 //! | a node that stops | [hands over](Servers::hand_over) all keys first, and no call fails |
-//! | a message | is handled at most once. It is sent again only after errors that say that it was not executed, all within one deadline |
+//! | a message | is handled at most once. It is retried only after errors that say that it was not executed, all within one deadline |
 //! | order | as sent, for a caller that awaits each message, also across a move |
 //! | an idle key | keeps its state, and its server ends: timers and tasks with it |
-//! | a server that [stops](genserver::Outcome::Stop) | ends its key for good: the next message begins afresh |
+//! | a server that [stops](genserver::Outcome::Stop) | ends its key for good: the next message restarts empty |
 //! | never | a lock, a singleton, a database |
 //!
 //! # Limits
@@ -81,7 +81,7 @@
 //! | a key | 1 to 255 bytes, its kind's name 1 to 64 |
 //! | keys of a node | 1,000,000; callers of another one get `Overloaded` |
 //! | messages that wait for a server to start or to arrive | 1,024 of a kind, and 16 MiB |
-//! | states on their way to a node | 512, besides those that are called for; 16 MiB in all |
+//! | states in transit to a node | 512, besides those with waiting callers; 16 MiB in all |
 //! | a server that moves or falls asleep | has 30 s for what it has accepted. After that it is killed, and its state is [lost](Event::Lost) |
 //! | a state | has no limit of its own: a large one moves in parts |
 //!

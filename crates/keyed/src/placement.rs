@@ -7,7 +7,7 @@ use std::sync::Arc;
 use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// Says which member owns a key. It never changes: another placement is another value.
+/// Maps each key to its owner. It is immutable: a new ring is a new placement.
 ///
 /// Members that are down or about to leave own nothing, so that their keys move.
 pub trait Placement: Send + Sync + 'static {
@@ -36,7 +36,7 @@ pub struct Members {
 }
 
 impl Members {
-    /// Nobody, as seen by a node that has heard of no cluster.
+    /// No members, as seen by a node that has not joined a cluster.
     #[must_use]
     pub fn none() -> Self {
         Self { placement: Arc::new(Nowhere), present: BTreeSet::new() }
@@ -52,7 +52,7 @@ impl PartialEq for Members {
 
 impl Eq for Members {}
 
-/// The placement of a cluster in which nobody owns anything.
+/// A placement without owners.
 struct Nowhere;
 
 impl Placement for Nowhere {

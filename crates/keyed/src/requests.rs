@@ -1,4 +1,4 @@
-//! What members ask each other, as it travels: many requests in one message, and large states in parts.
+//! The transport of requests between members: many share a message, and large states go in parts.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, Weak};
@@ -49,7 +49,7 @@ impl Incoming {
     pub(crate) fn open(&mut self, ask: Ask, reply: ReplyTo<Vec<Option<Reply>>>) -> Vec<Input> {
         let Ask { from, requests } = ask;
         self.next += 1;
-        // Whoever asks for a list is answered when both have the same placement. No other request waits for longer than a
+        // A request for a list is answered when both have the same placement. No other request waits for longer than a
         // tick: the answers that are there would wait with it.
         let is_patient = requests.iter().any(|request| matches!(request, Request::ListKeys { .. }));
         let until = Instant::now() + if is_patient { LISTS_WITHIN } else { TICK };
@@ -63,7 +63,7 @@ impl Incoming {
     }
 
     pub(crate) fn answer(&mut self, ReplyAt { ask, nth }: ReplyAt, answer: Answer) {
-        // Whoever has had no answer in time asks again.
+        // A member whose request has timed out retries it.
         let Some(open) = self.asks.get_mut(&ask) else { return };
         open.answers[nth] = Some(match answer {
             Answer::State(state) if open.bytes + state.len() > (STATES_KIB as usize) << 10 => {
@@ -89,7 +89,7 @@ impl Incoming {
         }
     }
 
-    /// Answers what has waited for long, as far as there are answers, and forgets states that nobody fetches.
+    /// Sends the available answers to requests that have timed out, and drops states that are not fetched.
     pub(crate) fn expire(&mut self, now: Instant) {
         let late: Vec<u64> =
             self.asks.iter().filter(|(_, open)| open.until <= now).map(|(ask, _)| *ask).collect();
@@ -113,9 +113,9 @@ pub(crate) struct Outgoing {
     keeper: Weak<Mutex<Keeper>>,
     runtime: Handle,
     new: BTreeMap<NodeId, Vec<Request>>,
-    /// Those that are under way.
+    /// The requests in flight.
     tasks: JoinSet<()>,
-    /// For states on their way here, in KiB.
+    /// The budget for incoming states, in KiB.
     room: Arc<Semaphore>,
 }
 
@@ -195,16 +195,16 @@ impl Asking {
                 None => answers.push((request, None)),
             }
         }
-        self.tell(answers);
+        self.deliver(answers);
         drop(room);
         for (request, parcel, bytes) in large {
             let state = self.fetch(parcel, bytes).await;
-            self.tell(vec![(request, state.map(Answer::State))]);
+            self.deliver(vec![(request, state.map(Answer::State))]);
         }
     }
 
-    /// Tells the keeper what came of requests.
-    fn tell(&self, answers: Vec<(Request, Option<Answer>)>) {
+    /// Passes the outcomes of requests to the keeper.
+    fn deliver(&self, answers: Vec<(Request, Option<Answer>)>) {
         let Some(keeper) = self.keeper.upgrade() else { return };
         let input = |(request, answer)| Input::Answer { from: self.to.clone(), request, answer };
         let answers: Vec<Input> = answers.into_iter().map(input).collect();
@@ -248,9 +248,9 @@ const TOGETHER_MAX: usize = 1_024;
 const STATES_KIB: u32 = 256;
 /// A quarter of the largest message, so that others have their turn between two parts.
 const PART_BYTES: usize = 1 << 20;
-/// 16 MiB. A larger state is fetched while no other is on its way.
+/// 16 MiB. A larger state is fetched while no other is in transit.
 const ROOM_KIB: u32 = 16 << 10;
-/// Whoever fetches a state asks for its next part within the time of a call, or waits for room.
+/// A member that fetches a state requests its next part within a call's timeout, or waits for its budget.
 const PARCEL_KEPT: Duration = Duration::from_secs(60);
 /// Longer than any member waits for an answer.
 const LISTS_WITHIN: Duration = Duration::from_secs(60);

@@ -29,7 +29,7 @@ pub(crate) struct Shared {
     pub(crate) status: watch::Sender<Status>,
     /// Since the node stops: how many messages were refused for that.
     pub(crate) refused: OnceLock<AtomicU64>,
-    /// The keeper wants to be told that time passes.
+    /// The keeper needs frequent ticks.
     pub(crate) unsettled: Notify,
     /// `None` once the node has stopped.
     events: Mutex<Option<broadcast::Sender<Event>>>,
@@ -83,8 +83,8 @@ impl Shared {
         self.kinds().get(name).map(|kept| Arc::clone(&kept.kind))
     }
 
-    pub(crate) fn shortest_idle(&self) -> Duration {
-        self.kinds().values().map(|kept| kept.kind.idle()).min().unwrap_or(Duration::MAX)
+    pub(crate) fn shortest(&self, time: impl Fn(&dyn AnyKind) -> Duration) -> Duration {
+        self.kinds().values().map(|kept| time(&*kept.kind)).min().unwrap_or(Duration::MAX)
     }
 
     pub(crate) fn running_of(&self, kind: &str) -> Vec<Arc<dyn AnyServer>> {
@@ -110,7 +110,7 @@ impl Shared {
         drop(server);
     }
 
-    pub(crate) fn tell(&self, event: Event) {
+    pub(crate) fn report(&self, event: Event) {
         // An error means that nobody listens.
         let _nobody = self.events().as_ref().map(|events| events.send(event));
     }
@@ -149,7 +149,7 @@ impl Owners for Shared {
 }
 
 impl Waiting {
-    /// Gives the message back if the server has ended or is about to.
+    /// Returns the message back if the server has ended or is about to.
     pub(crate) fn deliver(self, server: &dyn AnyServer) -> Result<(), Self> {
         let Self { message, room } = self;
         server.deliver(message).map_err(|message| Self { message, room })

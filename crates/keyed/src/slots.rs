@@ -1,4 +1,4 @@
-//! The servers of the keys that a node holds: running, on their way out, or asleep.
+//! The servers of a node's keys: running, stopping, or asleep.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -15,18 +15,18 @@ use crate::kind::{AnyServer, busier};
 use crate::proto::{State, TICK};
 use crate::shared::{Shared, Waiting};
 
-/// What a node has of its keys. Every method that ends a server's time here gives what the machine has to be told.
+/// The servers and states of a node's keys. A method that ends a key returns the input for the machine.
 pub(crate) struct Slots {
     shared: Arc<Shared>,
     keeper: Weak<Mutex<Keeper>>,
     keys: BTreeMap<Key, Slot>,
-    /// How far the present look for idle servers has come.
+    /// The last key that the current sweep has checked.
     looked: Option<Key>,
-    /// It was said that servers end because their node stops.
-    told_of_stop: bool,
+    /// Whether the log already says that servers end because their node stops.
+    has_logged_stop: bool,
 }
 
-/// Tells the keeper of the end of a key's server.
+/// Notifies the keeper when a key's server ends.
 pub(crate) struct Watch {
     keeper: Weak<Mutex<Keeper>>,
     key: Key,
@@ -47,14 +47,14 @@ impl Watch {
 enum Slot {
     Running(Box<Running>),
     Stopping(Box<Stopping>),
-    /// Only its state is here.
-    Asleep(State),
+    /// Only its state is here. It has had no message since that time.
+    Asleep(Box<[u8]>, Instant),
 }
 
 impl Slot {
-    /// Keeps a copy, which takes no more memory than it needs: most states lie here for long.
+    /// Keeps a copy without spare capacity, because most states stay here for long.
     fn asleep(state: &State) -> Self {
-        Self::Asleep(State::copy_from_slice(state))
+        Self::Asleep(state[..].into(), Instant::now())
     }
 }
 
@@ -76,13 +76,15 @@ struct Stopping {
     waiting: Vec<Waiting>,
     /// States of other servers of the key, to be merged with this one's.
     others: Vec<State>,
-    /// Whether it goes on at another member.
+    /// Whether it moves to another member.
     is_moving: bool,
+    /// For an idle server: how many messages it had handled, and since when.
+    idle: Option<(u64, Instant)>,
 }
 
 impl Slots {
     pub(crate) fn new(shared: Arc<Shared>, keeper: Weak<Mutex<Keeper>>) -> Self {
-        Self { shared, keeper, keys: BTreeMap::new(), looked: None, told_of_stop: false }
+        Self { shared, keeper, keys: BTreeMap::new(), looked: None, has_logged_stop: false }
     }
 
     /// A key has come with its state. Its server starts with the next message.
@@ -101,7 +103,10 @@ impl Slots {
                 stopping.waiting.push(message);
                 return None;
             }
-            Some(Slot::Asleep(state)) => Some(state.clone()),
+            Some(Slot::Asleep(state, since)) => {
+                *since = Instant::now();
+                Some(State::copy_from_slice(state))
+            }
             None => None,
         };
         self.wake(key, state, [message])
@@ -141,16 +146,16 @@ impl Slots {
         messages.into_iter().for_each(|message| message.failed(exit));
     }
 
-    /// The key goes on at another member: its server ends, and what it yields is told to the machine.
+    /// Stops the server of a key that moves to another member. Its state is an input for the machine.
     pub(crate) fn drain(&mut self, key: Key) -> Option<Input> {
         match self.keys.get_mut(&key) {
             Some(Slot::Running(_)) => {
                 self.stop(&key, Stopping { is_moving: true, ..Stopping::default() });
             }
             Some(Slot::Stopping(stopping)) => stopping.is_moving = true,
-            Some(Slot::Asleep(_)) | None => {
+            Some(Slot::Asleep(..)) | None => {
                 let state = match self.keys.remove(&key) {
-                    Some(Slot::Asleep(state)) => state,
+                    Some(Slot::Asleep(state, _)) => state.into(),
                     _ => State::new(),
                 };
                 return Some(Input::Ended(key, state));
@@ -161,14 +166,14 @@ impl Slots {
 
     /// Another server of the key has run elsewhere, and yielded this state.
     pub(crate) fn merge(&mut self, key: Key, other: State) {
-        self.shared.tell(Event::Merged { key: key.clone() });
+        self.shared.report(Event::Merged { key: key.clone() });
         match self.keys.get_mut(&key) {
             Some(Slot::Running(_)) => {
                 self.stop(&key, Stopping { others: vec![other], ..Stopping::default() });
             }
             Some(Slot::Stopping(stopping)) => stopping.others.push(other),
-            Some(Slot::Asleep(state)) => {
-                let state = std::mem::take(state);
+            Some(Slot::Asleep(state, _)) => {
+                let state = std::mem::take(state).into();
                 let merged = self.merged(&key, state, other);
                 self.keys.insert(key, Slot::asleep(&merged));
             }
@@ -187,7 +192,7 @@ impl Slots {
     /// Lets a running server end.
     fn stop(&mut self, key: &Key, mut then: Stopping) {
         let Some(Slot::Running(running)) = self.keys.remove(key) else { return };
-        // From now on messages come by way of the keeper, and wait or are sent on.
+        // From now on messages go through the keeper, and wait or are redirected.
         self.shared.rest(key);
         then.waiting.extend(running.late);
         then.before = running.before;
@@ -218,7 +223,8 @@ impl Slots {
         handled: u64,
         stopping: Stopping,
     ) -> Vec<Input> {
-        let Stopping { before, waiting, others, is_moving } = stopping;
+        let Stopping { before, waiting, others, is_moving, idle } = stopping;
+        let idle = idle.filter(|(before, _)| *before == handled && others.is_empty() && waiting.is_empty());
         let state = state.unwrap_or_else(|exit| match before.filter(|_| handled == 0 && exit.is_failure()) {
             Some(before) => {
                 tracing::error!(%key, %exit, "a keyed server cannot start");
@@ -233,7 +239,8 @@ impl Slots {
         if is_moving || state.is_empty() {
             return ended(&key, state, waiting);
         }
-        self.keys.insert(key.clone(), Slot::asleep(&state));
+        let since = idle.map_or_else(Instant::now, |(_, since)| since);
+        self.keys.insert(key.clone(), Slot::Asleep(state[..].into(), since));
         if waiting.is_empty() {
             return Vec::new();
         }
@@ -257,31 +264,41 @@ impl Slots {
         ended(&key, State::new(), late)
     }
 
-    /// Whether a server ends because its node stops. All of them are told of once.
+    /// Whether a server ends because its node stops. That is logged once for all servers.
     fn ends_with_its_node(&mut self) -> bool {
         let is_stopping = self.shared.system.is_stopping();
-        if is_stopping && !std::mem::replace(&mut self.told_of_stop, true) {
+        if is_stopping && !std::mem::replace(&mut self.has_logged_stop, true) {
             let keys = self.keys.len() + 1;
             tracing::warn!(keys, "the node stops with keyed servers that no other member has taken over");
         }
         is_stopping
     }
 
-    /// Tells of a key whose state is gone, unless its server ended as intended.
+    /// Reports a key whose state is lost, unless its server ended as intended.
     fn lose(&mut self, key: &Key, exit: Exit) {
         if exit.is_failure() && !self.ends_with_its_node() {
-            tracing::error!(%key, %exit, "a keyed server failed, and the key begins afresh");
-            self.shared.tell(Event::Lost { key: key.clone(), exit });
+            tracing::error!(%key, %exit, "a keyed server failed, and the key restarts empty");
+            self.shared.report(Event::Lost { key: key.clone(), exit });
         }
     }
 
-    /// Lets servers sleep that have handled nothing for as long as their kind says. It looks at some of them each time, and
-    /// says when to look on.
-    pub(crate) fn sleep_idle(&mut self, now: Instant) -> Duration {
+    /// Deactivates idle servers, and deletes expired keys. Each call checks some of the keys. Returns the inputs for the machine,
+    /// and the time until the next call.
+    pub(crate) fn sweep(&mut self, now: Instant) -> (Vec<Input>, Duration) {
         let from = self.looked.take().map_or(Bound::Unbounded, Bound::Excluded);
-        let (mut idle, mut last) = (Vec::new(), None);
+        let (mut idle, mut expired, mut last) = (Vec::new(), Vec::new(), None);
+        let shortest_life = self.shared.shortest(|kind| kind.delete_after());
         for (key, slot) in self.keys.range_mut((from, Bound::Unbounded)).take(LOOKS_MAX) {
             last = Some(key);
+            if let Slot::Asleep(_, since) = slot
+                && now.duration_since(*since) >= shortest_life
+                && self
+                    .shared
+                    .kind(key.kind())
+                    .is_some_and(|kind| now.duration_since(*since) >= kind.delete_after())
+            {
+                expired.push(key.clone());
+            }
             let Slot::Running(running) = slot else { continue };
             let Some(kind) = self.shared.kind(key.kind()) else { continue };
             let info = running.server.info();
@@ -290,15 +307,20 @@ impl Slots {
                 // A server that has handled nothing may be in its `init`, and fail.
                 running.before.take_if(|_| info.handled > 0);
             } else if now.duration_since(running.idle_since) >= kind.idle() {
-                idle.push(key.clone());
+                idle.push((key.clone(), (running.handled, running.idle_since)));
             }
         }
         let last = last.cloned();
         self.looked = last.filter(|last| self.keys.last_key_value().is_some_and(|(key, _)| key != last));
-        for key in idle {
-            self.stop(&key, Stopping::default());
+        for (key, idle) in idle {
+            self.stop(&key, Stopping { idle: Some(idle), ..Stopping::default() });
         }
-        if self.looked.is_some() { TICK } else { (self.shared.shortest_idle() / 4).clamp(LOOK_MIN, LOOK_MAX) }
+        for key in &expired {
+            self.keys.remove(key);
+        }
+        let interval = (self.shared.shortest(|kind| kind.idle()) / 4).clamp(LOOK_MIN, LOOK_MAX);
+        let ended = expired.into_iter().map(|key| Input::Ended(key, State::new())).collect();
+        (ended, if self.looked.is_some() { TICK } else { interval })
     }
 
     /// Whether the key has a server or a state here.
@@ -312,13 +334,13 @@ impl Slots {
     }
 }
 
-/// What the machine has to be told of a key's end, and of messages that came too late for it.
+/// The inputs for the end of a key, and for the messages that arrived too late for its server.
 fn ended(key: &Key, state: State, messages: Vec<Waiting>) -> Vec<Input> {
     let late = messages.into_iter().map(|message| Input::Message(key.clone(), message));
     std::iter::once(Input::Ended(key.clone(), state)).chain(late).collect()
 }
 
-/// Servers looked at in one go: whoever needs the keeper meanwhile waits for a millisecond at most.
+/// Keys checked in one step of a sweep. It holds the keeper's lock for a millisecond at most.
 const LOOKS_MAX: usize = 4_096;
 /// Where servers may be idle for a very short time, as in tests.
 const LOOK_MIN: Duration = Duration::from_millis(10);

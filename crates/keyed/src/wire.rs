@@ -3,7 +3,7 @@
 //! Every message is the body of a call to the system server `$keyed`:
 //!
 //! ```text
-//! what    u8       0 a call, 1 a cast, 2 a call to the other node's keeper, by way of its service
+//! what    u8       0 a call, 1 a cast, 2 a call to the other node's keeper, through its service
 //! length  u16      little endian; 0 before a call to the keeper
 //! key     UTF-8    as `carts/user:42`
 //! body             the message, as genserver encodes it for a server
@@ -75,7 +75,7 @@ impl Wire for Ask {
 }
 
 impl Call for Ask {
-    /// In the order of the requests. `None`: ask again.
+    /// In the order of the requests. `None` asks for a retry.
     type Reply = Vec<Option<Reply>>;
 }
 
@@ -117,7 +117,7 @@ impl Call for Fetch {
     type Reply = Bytes;
 }
 
-/// A server's state while no server has it: asleep, or on its way.
+/// The state of a server that is asleep or in transit.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Saved {
     /// The tag and version of the state's type.

@@ -1,4 +1,4 @@
-//! Which members have said, under the present placement, what they hold.
+//! Which members have listed their keys under the current placement.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::placement::{Members, Placement, PlacementId};
 /// What this node knows of the others' placements.
 ///
 /// All agree when every present member has answered [`ListKeys`](Request::ListKeys) under this node's placement. From then on no
-/// member can start a key of this node: it would have to see another placement first, and would tell of a later epoch.
+/// member can start a key of this node: it would have to see another placement first, and would report a later epoch.
 pub(super) struct Agreement {
     me: NodeId,
     rules: Rules,
@@ -24,7 +24,7 @@ pub(super) struct Agreement {
     answered: BTreeMap<NodeId, Epoch>,
     /// The members that are being asked.
     asked: BTreeSet<NodeId>,
-    /// The latest epoch of each member that anyone told of, and when.
+    /// The latest reported epoch of each member, and when it was reported.
     epochs: BTreeMap<NodeId, (Epoch, Duration)>,
     /// The placements since all agreed last, that one first. Empty if there were too many.
     history: Vec<Arc<dyn Placement>>,
@@ -123,18 +123,18 @@ impl Agreement {
         Request::ListKeys { placement: self.placement(), epoch: self.epoch, after }
     }
 
-    /// Whether a question was asked in this epoch. What is answered to an earlier one says nothing of this placement.
+    /// Whether a request was sent in this epoch. An answer to an earlier one does not apply to this placement.
     pub(super) fn is_current(&self, question: &Request) -> bool {
         let Request::ListKeys { epoch, .. } = question else { return false };
         *epoch == self.epoch || !self.rules.keep(Rule::LateAnswersAreVoid)
     }
 
-    /// A member did not answer: it is asked again with the next questions.
+    /// A member did not answer. The next round retries it.
     pub(super) fn unanswered(&mut self, node: &NodeId) {
         self.asked.remove(node);
     }
 
-    /// A member has answered. Gives the question for the rest of its list, if there is more.
+    /// A member has answered. Returns the question for the rest of its list, if there is more.
     pub(super) fn answered(&mut self, node: &NodeId, keys: &Keys, now: Duration) -> Option<Request> {
         if keys.next.is_some() {
             return Some(self.question(keys.next.clone()));
@@ -151,7 +151,7 @@ impl Agreement {
         None
     }
 
-    /// A member that has seen another placement since it answered may have taken a key meanwhile: it is asked again.
+    /// A member that has seen another placement since it answered may have taken a key meanwhile: the request is repeated.
     pub(super) fn hear(&mut self, node: &NodeId, epoch: Epoch, now: Duration) {
         if *node == self.me || !self.rules.keep(Rule::LaterEpochsVoid) {
             return;
@@ -164,7 +164,7 @@ impl Agreement {
         }
     }
 
-    /// If all agree now, the history begins anew.
+    /// Restarts the history if all members agree.
     fn conclude(&mut self) {
         if self.is_complete() {
             self.history = vec![Arc::clone(&self.members.placement)];
@@ -203,5 +203,5 @@ impl Agreement {
 
 /// Enough for the changes of a rolling restart of many nodes that come faster than all can agree.
 const HISTORY_MAX: usize = 8;
-/// Longer than any message may be under way.
+/// Longer than any message can be in flight.
 const EPOCHS_KEPT: Duration = Duration::from_secs(3_600);

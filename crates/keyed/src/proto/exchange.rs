@@ -1,10 +1,11 @@
-//! What members ask each other about keys, and what follows from the answers.
+//! The requests between members, and the handling of their answers.
 
 use std::collections::BTreeMap;
 
 use netkernel::NodeId;
 
-use super::machine::{Copy, Draining, Machine};
+use super::keys::{Backup, KeyState, Phase};
+use super::machine::Machine;
 use super::ports::{Action, Answer, Keys, Mark, Request, State};
 use super::rules::Rule;
 use crate::key::Key;
@@ -25,51 +26,57 @@ impl<M, R> Machine<M, R> {
                 Some(answer) => answer,
                 None => return,
             },
-            Request::TakeCopy(key) => {
-                (self.copy(&key).cloned().map_or(Answer::Nothing, Answer::State), reply)
-            }
+            Request::TakeCopy(key) => (
+                self.keys
+                    .get(&key)
+                    .backup()
+                    .map_or(Answer::Nothing, |backup| Answer::State(backup.state.clone())),
+                reply,
+            ),
             Request::Received(key) => {
-                self.copies.remove(&key);
+                self.keys.update(&key, KeyState::without_backup);
                 (Answer::Nothing, reply)
             }
         };
         self.actions.push(Action::Answer(reply, answer));
     }
 
-    /// Begins to hand a key over, or answers why not.
+    /// Begins to hand off a key, or returns the answer at once.
     fn give(&mut self, to: NodeId, key: Key, reply: R) -> Option<(Answer, R)> {
-        if let Some(draining) = self.draining.get_mut(&key).filter(|draining| draining.to == to) {
-            // It has lost its first question.
-            draining.reply = reply;
-            return None;
-        }
-        // With a copy left somewhere, the next owner could not tell which of the two is the later.
-        let is_free = !self.merging.contains(&key) && !self.receipts.contains(&key);
-        if is_free && self.active.contains(&key) {
-            self.active.remove(&key);
-            self.ended.remove(&key);
-            self.draining.insert(key.clone(), Draining { to, reply });
-            self.actions.push(Action::Drain(key));
-            return None;
-        }
-        let is_moving = self.waiting.get(&key).is_some_and(|waiting| waiting.is_moving);
-        let answer = match self.copies.get(&key) {
-            _ if is_moving || self.active.contains(&key) || self.draining.contains_key(&key) => Answer::Busy,
-            Some(copy) if copy.to == to => Answer::State(copy.state.clone()),
-            Some(copy) => Answer::MovedTo(copy.to.clone()),
-            None => Answer::Nothing,
+        let state = self.keys.get(&key);
+        let answer = match (state, state.backup()) {
+            // The member has retried its request.
+            (KeyState::Draining { to: receiver, .. }, _) if *receiver == to => {
+                self.keys.update(&key, |_| KeyState::Draining { to, reply });
+                return None;
+            }
+            // With an older backup left somewhere, the next owner could not tell which state is the later one.
+            (KeyState::Active | KeyState::Ended, _) if !self.receipts.pending.contains(&key) => {
+                self.keys.update(&key, |_| KeyState::Draining { to, reply });
+                self.actions.push(Action::Drain(key));
+                return None;
+            }
+            (state, _) if state.phase().is_served() || state.phase().is_moving() => Answer::Busy,
+            (_, Some(backup)) if backup.to == to => Answer::State(backup.state.clone()),
+            (_, Some(backup)) => Answer::MovedTo(backup.to.clone()),
+            (_, None) => Answer::Nothing,
         };
         Some((answer, reply))
     }
 
-    pub(super) fn end(&mut self, key: Key, state: State) {
-        if let Some(Draining { to, reply }) = self.draining.remove(&key) {
-            if self.rules.keep(Rule::CopiesAreKept) {
-                self.copies.insert(key, Copy { to, state: state.clone(), since: self.now });
+    /// The server of a key has ended.
+    pub(super) fn end(&mut self, key: &Key, state: State) {
+        let is_served = self.keys.phase(key).is_served();
+        self.keys.update(key, |known| match known {
+            KeyState::Draining { to, reply } => {
+                self.actions.push(Action::Answer(reply, Answer::State(state.clone())));
+                let backup = KeyState::HandedOff(Backup { to, state, since: self.now });
+                if self.rules.keep(Rule::CopiesAreKept) { backup } else { KeyState::Absent }
             }
-            self.actions.push(Action::Answer(reply, Answer::State(state)));
-        } else if self.active.contains(&key) {
-            self.ended.insert(key);
+            served if is_served => served.with_ended(true),
+            other => other,
+        });
+        if is_served {
             self.forget_ended();
         }
     }
@@ -81,22 +88,17 @@ impl<M, R> Machine<M, R> {
         }
         let epoch = self.agreement.epoch();
         let (page, next) = self.lists.page(to, after, epoch, self.limits.list);
-        let held = page.iter().filter(|key| self.is_held(key)).cloned().collect();
-        let copies = page.iter().filter(|key| self.copies.contains_key(*key)).cloned().collect();
+        let is_held = |phase: Phase| phase.is_served() || phase.is_moving();
+        let held = page.iter().filter(|key| is_held(self.keys.phase(key))).cloned().collect();
+        let copies = page.iter().filter(|key| self.keys.get(key).backup().is_some()).cloned().collect();
         let keys = Keys { active: held, copies, epoch, epochs: self.agreement.epochs(), next };
         self.actions.push(Action::Answer(reply, Answer::Keys(keys)));
-    }
-
-    /// Whether a key is served here, or its state is on its way to or from here.
-    fn is_held(&self, key: &Key) -> bool {
-        let is_coming = || self.waiting.get(key).is_some_and(|waiting| waiting.is_moving);
-        self.active.contains(key) || self.draining.contains_key(key) || is_coming()
     }
 
     /// The keys here that belong to others, by owner.
     fn foreign(&self) -> BTreeMap<NodeId, Vec<Key>> {
         let mut foreign: BTreeMap<NodeId, Vec<Key>> = BTreeMap::new();
-        for key in self.keys() {
+        for key in self.keys.all() {
             if let Some(owner) = self.agreement.owner(key).filter(|owner| *owner != self.agreement.me()) {
                 foreign.entry(owner.clone()).or_default().push(key.clone());
             }
@@ -104,7 +106,7 @@ impl<M, R> Machine<M, R> {
         foreign
     }
 
-    /// A member has said which keys of this node it holds.
+    /// A member has listed the keys of this node that it has.
     fn listed(&mut self, from: &NodeId, question: &Request, answer: Option<Answer>) {
         if !self.agreement.is_current(question) {
             return;
@@ -114,10 +116,10 @@ impl<M, R> Machine<M, R> {
             self.found(key, from);
         }
         for key in &keys.copies {
-            if self.active.contains(key) {
-                self.receive(key, from.clone());
+            if self.keys.phase(key).is_served() {
+                self.acknowledge(key, from.clone());
             } else {
-                self.found_copy(key, from);
+                self.found_backup(key, from);
             }
         }
         if let Some(request) = self.agreement.answered(from, &keys, self.now) {
@@ -130,34 +132,36 @@ impl<M, R> Machine<M, R> {
         match request {
             Request::ListKeys { .. } => self.listed(from, &request, answer),
             Request::Take(key) | Request::TakeCopy(key) => {
-                self.moves -= 1;
-                if self.merging.remove(&key) {
+                self.keys.update(&key, |state| match state {
+                    KeyState::Fetching { messages, backup } => KeyState::Waiting { messages, backup },
+                    KeyState::Merging { has_ended } => KeyState::Active.with_ended(has_ended),
+                    other => unreachable!("a key that is {:?} has requested no state", other.phase()),
+                });
+                if self.keys.phase(&key).is_served() {
                     self.merge(from, key, answer);
                 } else {
                     self.taken(from, key, answer);
                 }
             }
             Request::Received(key) if answer.is_none() && self.agreement.is_present(from) => {
-                self.unread.insert((from.clone(), key));
+                self.receipts.failed.insert((from.clone(), key));
             }
             Request::Received(key) => {
-                self.receipts.remove(&key, from);
+                self.receipts.pending.remove(&key, from);
                 self.forget_ended();
             }
         }
     }
 
-    /// The state of a key that waits has come, or has not.
+    /// Handles the answer to a request for the state of a waiting key.
     fn taken(&mut self, from: &NodeId, key: Key, answer: Option<Answer>) {
-        let Some(waiting) = self.waiting.get_mut(&key) else { return };
-        waiting.is_moving = false;
         match answer {
             Some(Answer::State(state)) => {
-                self.receive(&key, from.clone());
+                self.acknowledge(&key, from.clone());
                 return self.start(&key, state);
             }
             Some(Answer::MovedTo(node)) => {
-                self.found_copy(&key, from);
+                self.found_backup(&key, from);
                 self.found(&key, &node);
             }
             Some(Answer::Nothing | Answer::Keys(_)) => {}
@@ -166,13 +170,13 @@ impl<M, R> Machine<M, R> {
         self.advance(&key);
     }
 
-    /// The state of another server of an active key has come, or has not.
+    /// Handles the answer to a request for the state of a key's second server.
     fn merge(&mut self, from: &NodeId, key: Key, answer: Option<Answer>) {
         match answer {
             Some(Answer::State(state)) => {
-                self.receive(&key, from.clone());
+                self.acknowledge(&key, from.clone());
                 if !state.is_empty() {
-                    self.ended.remove(&key);
+                    self.keys.update(&key, |known| known.with_ended(false));
                     self.actions.push(Action::Merge(key, state));
                 }
             }
@@ -182,27 +186,27 @@ impl<M, R> Machine<M, R> {
         }
     }
 
-    /// Asks the same member again with the next tick, unless it is gone.
+    /// Retries the same member at the next tick, unless it is gone.
     fn retry(&mut self, from: &NodeId, key: Key) {
         self.found(&key, from);
         if !self.agreement.is_present(from) {
-            self.orphans.insert(key.clone());
+            self.directory.orphans.insert(key.clone());
         }
-        self.again.insert(key);
+        self.directory.postponed.insert(key);
     }
 
-    /// A member holds a key of this node.
+    /// A member serves a key of this node.
     fn found(&mut self, key: &Key, node: &NodeId) {
         let is_other = node != self.agreement.me() && self.agreement.is_present(node);
         if is_other && self.agreement.is_mine(key) {
-            self.holders.add(key.clone(), node);
+            self.directory.servers.add(key.clone(), node);
         }
     }
 
-    /// A member has a copy of a key of this node.
-    fn found_copy(&mut self, key: &Key, node: &NodeId) {
+    /// A member has a backup of a key of this node.
+    fn found_backup(&mut self, key: &Key, node: &NodeId) {
         if self.agreement.is_mine(key) {
-            self.copyists.add(key.clone(), node);
+            self.directory.backups.add(key.clone(), node);
         }
     }
 }

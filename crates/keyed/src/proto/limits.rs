@@ -1,4 +1,4 @@
-//! What a machine may have, and what it has.
+//! The limits and the statistics of a machine.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ pub struct Limits {
     pub patience: Duration,
     /// How many keys a node serves; callers of another one are refused. Default 1,000,000.
     pub keys: usize,
-    /// How many states are on their way to a node at once, besides those that are called for. Default 512: enough for large
+    /// How many states are in transit to a node at once, besides those with waiting callers. Default 512: enough for large
     /// messages from several nodes, few enough that a call soon has its turn.
     pub moves: usize,
     /// How many keys are listed in one answer. Default 8,192: the longest fill half a message.
@@ -31,7 +31,7 @@ pub struct Counts {
     pub active: usize,
     /// Keys that are to be served here, once all agree or their state has come.
     pub waiting: usize,
-    /// Keys whose state is on its way to or from here.
+    /// Keys whose state is in transit to or from this node.
     pub moving: usize,
     /// States that were given away and are kept until they have been received.
     pub copies: usize,

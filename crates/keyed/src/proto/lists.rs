@@ -10,7 +10,7 @@ use crate::placement::PlacementId;
 
 /// Lists of keys by owner, under one placement. `R` answers a member.
 pub(super) struct Lists<R> {
-    /// Made when the first member asks, for that takes a look at every key. No key comes to belong to another member while
+    /// Made when the first member asks, because that visits every key. No key comes to belong to another member while
     /// the placement stays.
     by_owner: Option<BTreeMap<NodeId, Vec<Key>>>,
     /// Members that have a placement which this node has not seen yet, each with its last question.
@@ -28,7 +28,7 @@ impl<R> Lists<R> {
         Self { by_owner: None, early: BTreeMap::new() }
     }
 
-    /// Keys belong elsewhere from now on. Gives the questions that waited for this placement.
+    /// Keys belong elsewhere from now on. Returns the questions that waited for this placement.
     pub(super) fn place(&mut self, placement: PlacementId) -> Vec<(NodeId, Option<Mark>, R)> {
         self.by_owner = None;
         let (ready, early): (BTreeMap<_, _>, _) =
@@ -51,7 +51,7 @@ impl<R> Lists<R> {
         self.by_owner = Some(by_owner);
     }
 
-    /// The next keys of a member, and where its list goes on after them.
+    /// The next page of a member's keys, and where the list continues.
     pub(super) fn page(
         &self,
         owner: &NodeId,

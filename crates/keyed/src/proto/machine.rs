@@ -1,87 +1,47 @@
-//! Which keys one node serves, and how they come and go.
+//! The keys that one node serves, and how they start, move and end.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
 use netkernel::NodeId;
 
 use super::agreement::Agreement;
+use super::directory::{Directory, Receipts};
+use super::keys::{KeyState, KeyStates, Phase};
 use super::limits::{Counts, Limits};
-use super::directory::Holders;
 use super::lists::Lists;
 use super::ports::{Action, Input, Request, State};
 use super::rules::{Rule, Rules};
 use crate::key::Key;
 use crate::placement::Members;
 
-/// The keys of one node. `M` is a message for a key, `R` what answers another member's request: the machine keeps both
-/// until their time comes, and looks into neither.
+/// The keys of one node. `M` is a message for a key, and `R` answers another member's request. The machine only stores and
+/// returns them.
 ///
-/// It has no clock, no network and no servers. Its driver gives it each [`Input`] with the time since some start, and carries
-/// out the [`Action`]s in order.
+/// It has no clock, network or servers. Its driver passes each [`Input`] with the time since some start, and executes the
+/// [`Action`]s in order.
 pub struct Machine<M, R> {
     pub(super) rules: Rules,
     pub(super) limits: Limits,
     pub(super) now: Duration,
     pub(super) agreement: Agreement,
-    /// When all agreed last.
+    /// When all members last agreed.
     agreed: Duration,
-    /// Keys that are served here. A key is in one of the first three at most.
-    pub(super) active: BTreeSet<Key>,
-    /// Keys whose servers end, to go on at another member.
-    pub(super) draining: BTreeMap<Key, Draining<R>>,
-    /// Keys that are to be served here.
-    pub(super) waiting: BTreeMap<Key, Waiting<M>>,
-    /// Active keys without a server, while a copy of their last state is left somewhere.
-    pub(super) ended: BTreeSet<Key>,
-    /// Active keys of which another server ran elsewhere, whose state is on its way.
-    pub(super) merging: BTreeSet<Key>,
-    /// States that were given away, until they have been received.
-    pub(super) copies: BTreeMap<Key, Copy>,
-    /// Who holds keys of this node, as far as has been answered under this placement.
-    pub(super) holders: Holders,
-    /// Who has copies of them.
-    pub(super) copyists: Holders,
-    /// To whom it was said that a key has been received, until that is answered.
-    pub(super) receipts: Holders,
-    /// Receipts that were not answered, to be said again.
-    pub(super) unread: BTreeSet<(NodeId, Key)>,
-    /// Keys whose holder was busy or did not answer, to be asked for again.
-    pub(super) again: BTreeSet<Key>,
-    /// Keys of this node whose holder is gone, until they start.
-    pub(super) orphans: BTreeSet<Key>,
-    /// States on their way to this node.
-    pub(super) moves: usize,
+    pub(super) keys: KeyStates<M, R>,
+    pub(super) directory: Directory,
+    pub(super) receipts: Receipts,
     pub(super) lists: Lists<R>,
     pub(super) actions: Vec<Action<M, R>>,
 }
 
-pub(super) struct Draining<R> {
-    pub(super) to: NodeId,
-    pub(super) reply: R,
-}
-
-pub(super) struct Waiting<M> {
-    pub(super) messages: Vec<M>,
-    /// Its state is on its way.
-    pub(super) is_moving: bool,
-}
-
-pub(super) struct Copy {
-    pub(super) to: NodeId,
-    pub(super) state: State,
-    pub(super) since: Duration,
-}
-
 impl<M, R> Machine<M, R> {
-    /// The machine of a node that holds nothing yet. `run` is higher than that of any earlier run of the node.
+    /// The machine of a node that has no keys yet. `run` is higher than that of any earlier run of the node.
     #[must_use]
     pub fn new(me: NodeId, run: u64, limits: Limits) -> Self {
         Self::with_rules(me, run, limits, Rules::default())
     }
 
-    /// A machine that does not keep one rule of the protocol, to show what the rule is for.
+    /// A machine with one rule of the protocol disabled, to show that the rule is needed.
     #[cfg(feature = "sim")]
     #[must_use]
     pub fn without(me: NodeId, run: u64, limits: Limits, rule: Rule) -> Self {
@@ -95,25 +55,19 @@ impl<M, R> Machine<M, R> {
             now: Duration::ZERO,
             agreement: Agreement::new(me, run, rules),
             agreed: Duration::ZERO,
-            active: BTreeSet::new(),
-            draining: BTreeMap::new(),
-            waiting: BTreeMap::new(),
-            ended: BTreeSet::new(),
-            merging: BTreeSet::new(),
-            copies: BTreeMap::new(),
-            holders: Holders::default(),
-            copyists: Holders::default(),
-            receipts: Holders::default(),
-            unread: BTreeSet::new(),
-            again: BTreeSet::new(),
-            orphans: BTreeSet::new(),
-            moves: 0,
+            keys: KeyStates::new(),
+            directory: Directory::default(),
+            receipts: Receipts::default(),
             lists: Lists::new(),
             actions: Vec::new(),
         }
     }
 
-    /// Takes in what happened, `now` after some start, and gives what to do.
+    /// Handles an input, and returns the actions to execute. `now` is the time since some start.
+    ///
+    /// # Panics
+    ///
+    /// If an [`Input::Answer`] for a key's state is not the first one to its request.
     pub fn handle(&mut self, now: Duration, input: Input<M, R>) -> Vec<Action<M, R>> {
         self.now = now;
         if self.agreement.is_complete() {
@@ -124,76 +78,54 @@ impl<M, R> Machine<M, R> {
             Input::Message(key, message) => self.message(key, message),
             Input::Request { from, request, reply } => self.requested(from, request, reply),
             Input::Answer { from, request, answer } => self.answered(&from, request, answer),
-            Input::Ended(key, state) => self.end(key, state),
+            Input::Ended(key, state) => self.end(&key, state),
             Input::Tick => self.tick(),
         }
         self.fetch();
         std::mem::take(&mut self.actions)
     }
 
-    /// Whether nothing is left to be done until something happens.
+    /// Whether it needs no more ticks until the next input.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        self.agreement.is_complete()
-            && self.waiting.is_empty()
-            && self.draining.is_empty()
-            && self.receipts.is_empty()
-            && self.ended.is_empty()
-            && self.merging.is_empty()
+        self.agreement.is_complete() && self.keys.is_settled() && self.receipts.pending.is_empty()
     }
 
-    /// Whether this node can leave and lose nothing: it holds no key, and all agree that it owns none. Before it knows any member
-    /// it cannot tell: the first news may say that it owns keys.
+    /// Whether this node can leave without losing state: it has no key, and all members agree that it owns none. It is `false`
+    /// before any member is known, because the first placement may assign keys to it.
     #[must_use]
     pub fn may_leave(&self) -> bool {
-        let is_empty = self.active.is_empty() && self.copies.is_empty() && self.is_settled();
         let members = self.agreement.members();
         let owns_none = || !members.present.is_empty() && !members.placement.includes(self.agreement.me());
-        (is_empty && owns_none()) || !self.rules.keep(Rule::LeaversAreEmpty)
+        (self.keys.is_empty() && self.is_settled() && owns_none()) || !self.rules.keep(Rule::LeaversAreEmpty)
     }
 
-    /// What is here.
+    /// Statistics of this node's keys.
     #[must_use]
     pub fn counts(&self) -> Counts {
-        Counts {
-            active: self.active.len(),
-            waiting: self.waiting.len(),
-            moving: self.draining.len() + self.moves,
-            copies: self.copies.len(),
-        }
+        self.keys.counts()
     }
 
-    /// What is here of one kind.
+    /// Statistics of this node's keys of one kind.
     #[must_use]
     pub fn counts_of(&self, kind: &str) -> Counts {
-        let count = |keys: &mut dyn Iterator<Item = &Key>| keys.filter(|key| key.kind() == kind).count();
-        let coming = self.waiting.iter().filter(|(_, waiting)| waiting.is_moving).map(|(key, _)| key);
-        Counts {
-            active: count(&mut self.active.iter()),
-            waiting: count(&mut self.waiting.keys()),
-            moving: count(&mut self.draining.keys().chain(&self.merging).chain(coming)),
-            copies: count(&mut self.copies.keys()),
-        }
+        self.keys.counts_of(kind)
     }
 
-    /// The member that serves a key, if this one does or knows who does.
+    /// The member that serves a key, if this node knows it.
     #[must_use]
     pub fn holder(&self, key: &Key) -> Option<&NodeId> {
-        if self.active.contains(key) && !self.ended.contains(key) {
-            return Some(self.agreement.me());
+        match self.keys.get(key) {
+            KeyState::Active | KeyState::Merging { has_ended: false } => Some(self.agreement.me()),
+            KeyState::Draining { to, .. } => Some(to),
+            _ => self.directory.servers.first(key),
         }
-        self.draining.get(key).map(|draining| &draining.to).or_else(|| self.holders.first(key))
     }
 
     /// The members as this machine knows them.
     #[must_use]
     pub fn members(&self) -> &Members {
         self.agreement.members()
-    }
-
-    /// The copy of a key that was given away.
-    pub(super) fn copy(&self, key: &Key) -> Option<&State> {
-        self.copies.get(key).map(|copy| &copy.state)
     }
 
     fn place(&mut self, members: Members) {
@@ -203,214 +135,227 @@ impl<M, R> Machine<M, R> {
         let known = self.agreement.members();
         let owners = known.present.difference(&members.present).filter(|node| known.placement.includes(node));
         self.actions.extend(owners.cloned().map(Action::NodeLost));
-        self.orphans.extend(self.holders.without(&members.present).cloned());
-        let held = self.holders.keys().chain(self.copyists.keys()).cloned();
-        self.agreement.place(members, held);
-        self.orphans.retain(|key| self.agreement.is_mine(key));
-        self.holders.clear();
-        self.copyists.clear();
+        self.agreement.place(members, self.directory.keys().cloned());
+        self.directory.reset(&self.agreement.members().present, |key| self.agreement.is_mine(key));
         for (to, after, reply) in self.lists.place(self.agreement.placement()) {
             self.list(&to, after.as_ref(), reply);
         }
         self.proceed();
     }
 
-    /// Asks whoever has not answered, and goes on with the keys that wait.
+    /// Asks the members that have not answered, and advances the pending keys.
     pub(super) fn proceed(&mut self) {
         for (to, request) in self.agreement.questions() {
             self.actions.push(Action::Request { to, request });
         }
         if self.agreement.is_complete() {
-            // Given to a member that is gone, and this node's own by now.
-            let mine = self.copies.keys().filter(|key| self.agreement.is_mine(key) && !self.is_here(key));
-            for key in mine.cloned().collect::<Vec<_>>() {
-                self.wait(key);
+            // They were handed off to a member that is gone, and belong to this node again.
+            for key in self
+                .keys
+                .select(|key, state| state.phase() == Phase::HandedOff && self.agreement.is_mine(key))
+            {
+                self.wait(&key, Vec::new());
             }
         }
-        for key in self.waiting.keys().cloned().collect::<Vec<_>>() {
+        for key in self.keys.select(|_, state| state.phase().is_pending()) {
             self.advance(&key);
         }
     }
 
     fn message(&mut self, key: Key, message: M) {
-        if self.active.contains(&key) {
-            // Also where the key is another's by now: it is served here until that one takes it.
-            self.ended.remove(&key);
-            self.actions.push(Action::Deliver(key, message));
-        } else if let Some(draining) = self.draining.get(&key) {
-            let to = Some(draining.to.clone());
-            self.actions.push(Action::Redirect(message, to));
-        } else if !self.agreement.is_mine(&key) {
-            let owner = self.agreement.owner(&key).cloned();
-            self.actions.push(Action::Redirect(message, owner));
-        } else if let Some(waiting) = self.waiting.get_mut(&key) {
-            waiting.messages.push(message);
-        } else if self.active.len() + self.waiting.len() >= self.limits.keys {
-            self.actions.push(Action::Refuse(message));
-        } else {
-            self.wait(key.clone()).messages.push(message);
-            self.advance(&key);
-        }
+        let action = match self.keys.get(&key) {
+            // That includes a key with another owner: it is served here until the owner takes it.
+            KeyState::Active => Action::Deliver(key, message),
+            KeyState::Merging { .. } | KeyState::Ended => {
+                self.keys.update(&key, |state| state.with_ended(false));
+                Action::Deliver(key, message)
+            }
+            KeyState::Draining { to, .. } => Action::Redirect(message, Some(to.clone())),
+            _ if !self.agreement.is_mine(&key) => {
+                Action::Redirect(message, self.agreement.owner(&key).cloned())
+            }
+            KeyState::Waiting { .. } | KeyState::Fetching { .. } => {
+                return self.keys.messages(&key).expect("it is pending").push(message);
+            }
+            _ if self.counts().active + self.counts().waiting >= self.limits.keys => Action::Refuse(message),
+            KeyState::Absent | KeyState::HandedOff(_) => {
+                self.wait(&key, vec![message]);
+                return self.advance(&key);
+            }
+        };
+        self.actions.push(action);
     }
 
-    fn wait(&mut self, key: Key) -> &mut Waiting<M> {
-        self.waiting.entry(key).or_insert_with(|| Waiting { messages: Vec::new(), is_moving: false })
+    fn wait(&mut self, key: &Key, messages: Vec<M>) {
+        self.keys.update(key, |state| match state {
+            KeyState::Absent => KeyState::Waiting { messages, backup: None },
+            KeyState::HandedOff(backup) => KeyState::Waiting { messages, backup: Some(backup) },
+            other => unreachable!("a key that is {:?} is here already", other.phase()),
+        });
     }
 
-    /// Whether the members that do not agree have had time enough. How long a key has waited does not matter: its state may be
-    /// on its way all the time.
+    /// Forgets a key that is not to be served here after all. A backup of it stays.
+    fn stop_waiting(&mut self, key: &Key) {
+        self.keys.update(key, |state| match state {
+            KeyState::Waiting { messages, backup } => {
+                assert!(messages.is_empty(), "every message is delivered or redirected");
+                backup.map_or(KeyState::Absent, KeyState::HandedOff)
+            }
+            fetching => fetching,
+        });
+    }
+
+    /// Whether the members that do not agree have timed out. How long a key has waited does not matter: its state may be in
+    /// transit all that time.
     fn is_overdue(&self) -> bool {
         !self.agreement.is_complete() && self.now >= self.agreed.saturating_add(self.limits.patience)
     }
 
-    /// The members whose answers it no longer waits for.
+    /// The members whose answers have timed out.
     #[cfg(feature = "sim")]
     pub(crate) fn given_up_on(&self) -> impl Iterator<Item = &NodeId> {
         self.is_overdue().then(|| self.agreement.silent()).into_iter().flatten()
     }
 
-    fn is_here(&self, key: &Key) -> bool {
-        self.active.contains(key) || self.draining.contains_key(key) || self.waiting.contains_key(key)
-    }
-
-    /// Goes on with a key that waits: starts it, asks for its state, or sends its callers where it is.
+    /// Advances a pending key: starts it, requests its state, or redirects its callers.
     pub(super) fn advance(&mut self, key: &Key) {
-        let is_overdue = self.is_overdue();
-        let Some(waiting) = self.waiting.get_mut(key) else { return };
         let is_mine = self.agreement.is_mine(key);
-        if is_mine && waiting.is_moving {
-            return;
-        }
+        let (has_callers, backup) = match self.keys.get(key) {
+            KeyState::Waiting { messages, backup } => (!messages.is_empty(), backup.as_ref()),
+            KeyState::Fetching { .. } if is_mine => return,
+            _ => (false, None),
+        };
         let is_agreed = self.agreement.is_complete() || self.agreement.is_mine_since(key);
-        let holder = self.holders.first(key);
-        if !is_mine || (holder.is_some() && !is_agreed && !is_overdue) {
-            let to = if is_mine { holder } else { self.agreement.owner(key) }.cloned();
-            for message in std::mem::take(&mut waiting.messages) {
-                self.actions.push(Action::Redirect(message, to.clone()));
-            }
-            if !waiting.is_moving {
-                self.waiting.remove(key);
-            }
+        let may_start = is_agreed || self.is_overdue();
+        let server = self.directory.servers.first(key);
+        if !is_mine || (server.is_some() && !may_start) {
+            let to = if is_mine { server } else { self.agreement.owner(key) };
+            let messages = self.keys.messages(key).expect("only a pending key advances").drain(..);
+            self.actions.extend(messages.map(|message| Action::Redirect(message, to.cloned())));
+            return self.stop_waiting(key);
+        }
+        if !may_start {
             return;
         }
-        if !(is_agreed || is_overdue) {
-            return;
-        }
-        let has_callers = !waiting.messages.is_empty();
-        if let Some(holder) = self.holders.pop(key) {
-            self.ask(holder, Request::Take(key.clone()), key);
-        } else if let Some(copy) = self.copies.remove(key) {
-            self.start(key, copy.state);
-        } else if let Some(copyist) = self.copyists.pop(key) {
-            self.ask(copyist, Request::TakeCopy(key.clone()), key);
+        if let Some(server) = self.directory.servers.pop(key) {
+            self.ask(server, Request::Take(key.clone()), key);
+        } else if let Some(backup) = backup {
+            self.start(key, backup.state.clone());
+        } else if let Some(node) = self.directory.backups.pop(key) {
+            self.ask(node, Request::TakeCopy(key.clone()), key);
         } else if has_callers {
             if !is_agreed {
                 self.actions.push(Action::Unagreed(key.clone()));
             }
             self.start(key, State::new());
         } else {
-            self.waiting.remove(key);
+            self.stop_waiting(key);
         }
     }
 
-    /// Asks for the state of a key.
+    /// Requests the state of a key.
     fn ask(&mut self, to: NodeId, request: Request, key: &Key) {
-        if let Some(waiting) = self.waiting.get_mut(key) {
-            waiting.is_moving = true;
-        }
-        self.moves += 1;
+        self.keys.update(key, |state| match state {
+            KeyState::Waiting { messages, backup } => KeyState::Fetching { messages, backup },
+            // Two members have served it: in a partition, or while they considered each other down.
+            KeyState::Active => KeyState::Merging { has_ended: false },
+            KeyState::Ended => KeyState::Merging { has_ended: true },
+            other => unreachable!("a key that is {:?} requests no state", other.phase()),
+        });
         self.agreement.claim(key.clone());
         self.actions.push(Action::Request { to, request });
     }
 
-    /// Fetches keys of this node that others hold, some at a time, and half of them at once: many go in one message. Those that
-    /// are called for do not wait for their turn.
+    /// Fetches the keys of this node that other members have. It waits until half of the limit is free, so that many requests
+    /// share a message. Keys with callers do not wait for their turn.
     fn fetch(&mut self) {
-        if self.moves + self.again.len() > self.limits.moves / 2 {
+        let busy = |machine: &Self| {
+            machine.keys.count(&[Phase::Fetching, Phase::Merging]) + machine.directory.postponed.len()
+        };
+        if busy(self) > self.limits.moves / 2 {
             return;
         }
         let may_fetch = self.agreement.is_complete() || self.is_overdue();
-        while may_fetch && self.moves + self.again.len() < self.limits.moves {
-            let is_under_way = |key: &Key| {
-                self.waiting.contains_key(key)
-                    || self.draining.contains_key(key)
-                    || self.merging.contains(key)
+        while may_fetch && busy(self) < self.limits.moves {
+            let is_next = |key: &&Key| {
+                let phase = self.keys.phase(key);
+                !phase.is_pending() && !phase.is_moving() && !self.directory.postponed.contains(*key)
             };
-            let is_next = |key: &&Key| !is_under_way(key) && !self.again.contains(*key);
-            let next = self.holders.keys().chain(self.copyists.keys()).find(is_next);
-            let Some(key) = next.cloned() else { return };
-            if !self.active.contains(&key) {
-                self.wait(key.clone());
+            let Some(key) = self.directory.keys().find(is_next).cloned() else { return };
+            if !self.keys.phase(&key).is_served() {
+                self.wait(&key, Vec::new());
                 self.advance(&key);
-            } else if let Some(holder) = self.holders.pop(&key) {
-                // Two members had it: after a partition, or after they took each other for down.
-                self.merging.insert(key.clone());
-                self.ask(holder, Request::Take(key.clone()), &key);
+            } else if let Some(server) = self.directory.servers.pop(&key) {
+                self.ask(server, Request::Take(key.clone()), &key);
             } else {
-                self.drop_copies(&key);
+                self.drop_backups(&key);
             }
         }
     }
 
-    /// Serves a key from now on.
+    /// Serves a waiting key from now on.
     pub(super) fn start(&mut self, key: &Key, state: State) {
-        let messages = self.waiting.remove(key).map(|waiting| waiting.messages).unwrap_or_default();
+        let messages = std::mem::take(self.keys.messages(key).expect("only a waiting key starts"));
+        let has_ended = state.is_empty() && messages.is_empty();
+        self.keys.update(key, |_| if has_ended { KeyState::Ended } else { KeyState::Active });
         self.agreement.settle(key);
-        self.copies.remove(key);
-        self.drop_copies(key);
-        self.active.insert(key.clone());
-        if self.orphans.remove(key) && state.is_empty() {
+        self.drop_backups(key);
+        if self.directory.orphans.remove(key) && state.is_empty() {
             self.actions.push(Action::Lost(key.clone()));
         }
         if !state.is_empty() {
             self.actions.push(Action::Start(key.clone(), state));
-        } else if messages.is_empty() {
-            self.ended.insert(key.clone());
         }
         self.actions.extend(messages.into_iter().map(|message| Action::Deliver(key.clone(), message)));
     }
 
-    /// Lets all members drop their copies of a key that is here.
-    fn drop_copies(&mut self, key: &Key) {
-        for copyist in self.copyists.take(key) {
-            self.receive(key, copyist);
+    /// Asks all members to drop their backups of a key that is served here.
+    fn drop_backups(&mut self, key: &Key) {
+        for node in self.directory.backups.take(key) {
+            self.acknowledge(key, node);
         }
     }
 
-    /// Lets a member drop its copy of a key.
-    pub(super) fn receive(&mut self, key: &Key, node: NodeId) {
-        self.receipts.add(key.clone(), &node);
+    /// Asks a member to drop its backup of a key.
+    pub(super) fn acknowledge(&mut self, key: &Key, node: NodeId) {
+        self.receipts.pending.add(key.clone(), &node);
         self.actions.push(Action::Request { to: node, request: Request::Received(key.clone()) });
     }
 
-    /// Forgets keys that ended, once no copy is left that their next owner might take for their state.
+    /// Forgets the keys that have ended, once no backup is left that their next owner would restore.
     pub(super) fn forget_ended(&mut self) {
-        let is_over = |key: &&Key| {
-            let has_copies = self.receipts.contains(key) || self.merging.contains(*key);
-            (self.agreement.is_mine(key) && !has_copies) || !self.rules.keep(Rule::EndedIsKnown)
+        if self.keys.count(&[Phase::Ended]) == 0 {
+            return;
+        }
+        let is_over = |key: &Key| {
+            (self.agreement.is_mine(key) && !self.receipts.pending.contains(key))
+                || !self.rules.keep(Rule::EndedIsKnown)
         };
-        for key in self.ended.iter().filter(is_over).cloned().collect::<Vec<_>>() {
-            self.ended.remove(&key);
-            self.active.remove(&key);
+        for key in self.keys.select(|key, state| state.phase() == Phase::Ended && is_over(key)) {
+            self.keys.update(&key, |_| KeyState::Absent);
         }
     }
 
     fn tick(&mut self) {
-        for (to, key) in std::mem::take(&mut self.unread) {
+        for (to, key) in std::mem::take(&mut self.receipts.failed) {
             self.actions.push(Action::Request { to, request: Request::Received(key) });
         }
-        self.again.clear();
+        self.directory.postponed.clear();
         self.forget_ended();
         self.agreement.forget(self.now);
-        let now = self.now;
-        self.copies.retain(|_, copy| now < copy.since + COPIES_KEPT);
+        for key in self
+            .keys
+            .select(|_, state| state.backup().is_some_and(|backup| self.now >= backup.since + BACKUPS_KEPT))
+        {
+            self.keys.update(&key, KeyState::without_backup);
+        }
         self.proceed();
     }
 
-    /// The keys of which anything is here.
-    pub(crate) fn keys(&self) -> BTreeSet<&Key> {
-        let here = self.active.iter().chain(self.draining.keys()).chain(self.waiting.keys());
-        here.chain(self.copies.keys()).collect()
+    /// The keys of which this node has anything.
+    #[cfg(feature = "sim")]
+    pub(crate) fn key_count(&self) -> usize {
+        self.keys.all().len()
     }
 }
 
@@ -421,5 +366,5 @@ impl<M, R> fmt::Debug for Machine<M, R> {
     }
 }
 
-/// Whoever wanted the state has asked again by then, or never will.
-const COPIES_KEPT: Duration = Duration::from_secs(3_600);
+/// A member that wants the state has retried by then, or never will.
+const BACKUPS_KEPT: Duration = Duration::from_secs(3_600);

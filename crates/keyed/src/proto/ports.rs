@@ -1,4 +1,4 @@
-//! What goes into the machine and what comes out of it.
+//! The inputs and outputs of the machine.
 
 use bytes::Bytes;
 use netkernel::NodeId;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::key::Key;
 use crate::placement::{Members, PlacementId};
 
-/// What a server yields when it moves. Empty if it has ended: the key's next server begins afresh.
+/// The saved state of a server. It is empty if the server has ended, and the key then restarts empty.
 pub type State = Bytes;
 
 /// Numbers the placements that a node has seen, over its runs.
@@ -32,7 +32,7 @@ pub enum Input<M, R> {
         from: NodeId,
         /// What.
         request: Request,
-        /// Takes the answer. Dropped, it tells the member to ask again.
+        /// Receives the answer. If it is dropped, the member retries.
         reply: R,
     },
     /// What came of an [`Action::Request`]. Each ends once.
@@ -63,7 +63,7 @@ pub enum Action<M, R> {
     },
     /// Answer a member.
     Answer(R, Answer),
-    /// The key has come here: its server goes on from this state.
+    /// The key has arrived: its server resumes from this state.
     Start(Key, State),
     /// Hand a message to the key's server. If there is none, the key is new.
     Deliver(Key, M),
@@ -71,22 +71,22 @@ pub enum Action<M, R> {
     Drain(Key),
     /// Another server of the key, which ran beside the one here, has yielded this state: merge the two.
     Merge(Key, State),
-    /// Tell a message's sender which member to ask; `None` if nobody may own keys.
+    /// Redirect a message's sender to this member. `None` if no member may own keys.
     Redirect(M, Option<NodeId>),
-    /// Tell a message's sender that there is no room for another key.
+    /// Reject a message, because there is no room for another key.
     Refuse(M),
-    /// The key starts here although not all members have said that they do not hold it.
+    /// The key starts here before all members have answered.
     Unagreed(Key),
-    /// The key begins afresh: the member that held it is gone.
+    /// The key restarts empty, because the member that served it is gone.
     Lost(Key),
-    /// A member that owned keys is gone, with all that it held.
+    /// A member that owned keys is gone, and their states with it.
     NodeLost(NodeId),
 }
 
 /// What one member asks another. Every request may be repeated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
-    /// Which keys do you hold that are mine by this placement? Answered once the other has the same placement.
+    /// List your keys that this placement assigns to me. It is answered once the receiver has the same placement.
     ListKeys {
         /// The placement of the member that asks.
         placement: PlacementId,
@@ -97,24 +97,24 @@ pub enum Request {
     },
     /// Let the key's server end, and give me its state.
     Take(Key),
-    /// Nobody holds this key: give me the copy that you kept when its server moved.
+    /// No member serves this key: send me the backup that you kept when it moved.
     TakeCopy(Key),
-    /// I hold this key: drop your copy.
+    /// I serve this key: drop your backup.
     Received(Key),
 }
 
-/// What the other member says.
+/// The answer to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
     /// Keys that belong to the member that asked, in order.
     Keys(Keys),
-    /// The key's state. A copy of it is kept until the other has [received](Request::Received) it.
+    /// The key's state. A backup is kept until the receiver [acknowledges](Request::Received) it.
     State(State),
     /// The key was given to this member.
     MovedTo(NodeId),
-    /// The key is on its way: ask again.
+    /// The key is in transit: retry.
     Busy,
-    /// It holds nothing of the key, or has dropped its copy.
+    /// The member has nothing of the key, or has dropped its backup.
     Nothing,
 }
 
@@ -123,17 +123,17 @@ pub enum Answer {
 pub struct Keys {
     /// Those that it serves.
     pub active: Vec<Key>,
-    /// Those of which it has a copy.
+    /// The keys of which it has a backup.
     pub copies: Vec<Key>,
     /// Its epoch.
     pub epoch: Epoch,
     /// The latest epoch of each other member that it has heard of.
     pub epochs: Vec<(NodeId, Epoch)>,
-    /// Where the list goes on, if this is not all of it.
+    /// Where the list continues, if there is more.
     pub next: Option<Mark>,
 }
 
-/// How far a list has been read. It goes on there while the other is in the same epoch, and begins again otherwise.
+/// A position in a list. If the list's member is in another epoch, the list starts again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     /// The last key that was read.

@@ -14,13 +14,13 @@ pub enum Rule {
     LateAnswersAreVoid,
     /// What a member answered is void once a later epoch of it was heard of.
     LaterEpochsVoid,
-    /// Members tell each other the epochs of all.
+    /// Members forward the epochs that they know of.
     EpochsSpread,
-    /// Whoever gives a key away keeps a copy until the other has received it.
+    /// A member that hands off a key keeps a backup until the receiver acknowledges it.
     CopiesAreKept,
-    /// A key that ended stays known while a copy of it is left somewhere.
+    /// A key that has ended stays known while any member has a backup of it.
     EndedIsKnown,
-    /// A node leaves when it holds nothing and all agree that it owns nothing.
+    /// A node leaves when it has no key, and all members agree that it owns none.
     LeaversAreEmpty,
     /// A key that was this node's in every placement since all agreed starts without waiting.
     OwnersStartAtOnce,

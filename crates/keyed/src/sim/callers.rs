@@ -75,7 +75,7 @@ impl World {
         }
     }
 
-    /// A call was not carried out: it is tried again.
+    /// A call was not executed: it is tried again.
     pub(super) fn retry(&mut self, number: CallId, to: Option<Ix>) {
         self.report.redirects += u64::from(to.is_some());
         let call = self.call(number);
@@ -103,7 +103,7 @@ impl World {
         }
     }
 
-    /// Calls under way are lost with a session or a node.
+    /// Calls in flight are lost with a session or a node.
     pub(super) fn lose_calls(&mut self, is_lost: impl Fn(&Call) -> bool) {
         let now_us = self.now_us;
         for call in &mut self.calls {

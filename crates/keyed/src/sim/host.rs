@@ -18,7 +18,7 @@ pub(super) struct Host {
     /// Of the latest news it has had.
     pub(super) version: u64,
     servers: BTreeMap<Key, Server>,
-    /// Requests under way, and to whom.
+    /// Requests in flight, and to whom.
     pub(super) requests: BTreeMap<u64, (Ix, Request)>,
 }
 
@@ -60,7 +60,7 @@ impl Host {
     /// Whether it holds nothing but servers of such keys.
     pub(super) fn has_only(&self, is_right: impl Fn(&Key) -> bool) -> bool {
         self.machine.is_settled()
-            && self.machine.keys().len() == self.servers.len()
+            && self.machine.key_count() == self.servers.len()
             && self.servers.keys().all(is_right)
     }
 }

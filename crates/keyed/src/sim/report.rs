@@ -13,7 +13,7 @@ pub struct Report {
     pub runs: u64,
     /// Calls that were answered.
     pub answered: u64,
-    /// Calls that may have been carried out: a node or link was lost with them under way.
+    /// Calls that may have been executed: a node or link was lost with them in flight.
     pub maybe: u64,
     /// Calls that got no answer within five seconds.
     pub late: u64,

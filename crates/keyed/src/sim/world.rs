@@ -258,7 +258,7 @@ impl World {
         true
     }
 
-    /// Ends the session between two nodes, and with it what is under way. They have another at once.
+    /// Ends the session between two nodes, and with it what is in flight. They have another at once.
     fn cut(&mut self, one: Ix, other: Ix) {
         if one == other {
             return;
