@@ -29,7 +29,7 @@ struct Shared {
     names: Keyed<Name>,
     /// The names of this node's servers.
     held: Mutex<BTreeMap<String, Held>>,
-    /// How many of them had a server that ran, when that was last looked at.
+    /// How many of them had a running server at the last check.
     open: AtomicUsize,
 }
 
@@ -38,6 +38,20 @@ struct Shared {
 struct Held {
     pid: Pid,
     is_open: Arc<dyn Fn() -> bool + Send + Sync>,
+    notify: Option<Notify>,
+}
+
+/// Casts to the server. Returns `false` if its mailbox is full or closed.
+type Notify = Arc<dyn Fn(NameLost) -> bool + Send + Sync>;
+
+/// The cast to a server that has lost its name, if it was registered with [`Names::register_and_notify`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NameLost {
+    /// The name.
+    pub name: String,
+    /// The server that has it now.
+    pub by: Pid,
 }
 
 /// Why a server does not have a name.
@@ -53,13 +67,13 @@ pub enum RegisterError {
         /// That server.
         by: Pid,
     },
-    /// The member that looks after the name did not answer. The server may have the name.
+    /// The name's owner on the ring did not answer. The server may have the name.
     #[error("the name's owner did not answer")]
     Owner(#[from] CallError),
 }
 
 impl Cluster {
-    /// Names that one gen_server of the cluster has at a time. Every member that may own keys says this once, right after it
+    /// Names that one gen_server of the cluster has at a time. Every member that may own keys calls this once, right after it
     /// has started, as with [`spawn_keyed`](Self::spawn_keyed).
     ///
     /// ```
@@ -79,7 +93,7 @@ impl Cluster {
     /// ```
     ///
     /// A name is **no lock**: while the network is split, each side may have a server of that name. After it one of them keeps
-    /// the name, and the log of the other's node says so.
+    /// the name, and the other is [notified](Names::register_and_notify).
     ///
     /// # Errors
     ///
@@ -135,9 +149,33 @@ impl Names {
         name: &str,
         server: &LocalAddr<S>,
     ) -> Result<(), RegisterError> {
+        self.register_with(name, server, None).await
+    }
+
+    /// Like [`register`](Self::register), and casts [`NameLost`] to the server once if another server gets the name. That happens
+    /// after a partition in which both sides have registered it. The server keeps running; its handler may stop it.
+    ///
+    /// # Errors
+    ///
+    /// [`RegisterError`]
+    pub async fn register_and_notify<S: HandleCast<NameLost>>(
+        &self,
+        name: &str,
+        server: &LocalAddr<S>,
+    ) -> Result<(), RegisterError> {
+        let notified = server.clone();
+        self.register_with(name, server, Some(Arc::new(move |lost| notified.try_cast(lost).is_ok()))).await
+    }
+
+    async fn register_with<S: GenServer>(
+        &self,
+        name: &str,
+        server: &LocalAddr<S>,
+        notify: Option<Notify>,
+    ) -> Result<(), RegisterError> {
         Key::new(KIND, name)?;
         let (pid, server) = (server.pid().clone(), server.clone());
-        let held = Held { pid: pid.clone(), is_open: Arc::new(move || server.is_open()) };
+        let held = Held { pid: pid.clone(), is_open: Arc::new(move || server.is_open()), notify };
         let before = self.held().get(name).cloned();
         if let Some(other) = before.filter(|other| other.pid != pid && (other.is_open)()) {
             return Err(RegisterError::Taken { by: other.pid });
@@ -159,7 +197,7 @@ impl Names {
     ///
     /// # Errors
     ///
-    /// [`CallError`] of the member that looks after the name.
+    /// [`CallError`] of the name's owner on the ring.
     pub async fn unregister<S: GenServer>(
         &self,
         name: &str,
@@ -173,7 +211,7 @@ impl Names {
     ///
     /// # Errors
     ///
-    /// [`CallError`] of the member that looks after the name.
+    /// [`CallError`] of the name's owner on the ring.
     pub async fn whereis<S: GenServer>(&self, name: &str) -> Result<Option<Addr<S>>, CallError> {
         let pid = self.0.names.key(name).call(Find).await?;
         Ok(pid.map(|pid| self.0.system.addr_of_instance(pid.node(), pid.incarnation(), pid.number())))
@@ -195,14 +233,19 @@ impl Names {
     async fn claim_again(self, mut events: Events) {
         let mut all_claimed = true;
         loop {
-            let within = if all_claimed { Duration::MAX } else { SETTLED };
+            let within = if all_claimed { VERIFIED_EVERY } else { SETTLED };
             match tokio::time::timeout(within, changed(&mut events)).await {
                 Ok(false) => return,
                 // Changes come many at a time.
                 Ok(true) => tokio::time::sleep(SETTLED).await,
+                // A claim may have been answered just before the two sides' names were merged.
+                Err(_elapsed) if all_claimed => {
+                    all_claimed = self.claim_all(|held| held.notify.is_some()).await;
+                    continue;
+                }
                 Err(_elapsed) => {}
             }
-            all_claimed = self.claim_all().await;
+            all_claimed = self.claim_all(|_| true).await;
             self.wake_all().await;
         }
     }
@@ -217,14 +260,19 @@ impl Names {
         }
     }
 
-    /// False if a claim has to be made again.
-    async fn claim_all(&self) -> bool {
+    /// Claims the selected names. Returns `false` if a claim or a notification must be retried.
+    async fn claim_all(&self, select: fn(&Held) -> bool) -> bool {
         self.forget_ended();
-        let all = self.held().clone();
+        let all: Vec<(String, Held)> = self
+            .held()
+            .iter()
+            .filter(|(_, held)| select(held))
+            .map(|(name, held)| (name.clone(), held.clone()))
+            .collect();
         // One wait for all: names that are lost must not hold up the others.
         let until = Instant::now() + PATIENCE;
         let mut all_claimed = true;
-        for (name, Held { pid, .. }) in all {
+        for (name, Held { pid, notify, .. }) in all {
             // Its server may have given it up since, or does so while it is claimed.
             let is_held = || self.held().get(&name).is_some_and(|held| held.pid == pid);
             if !is_held() {
@@ -233,10 +281,15 @@ impl Names {
             match self.claim(&name, &pid, until).await {
                 Ok(()) if !is_held() => {
                     let freed = self.0.names.key(&name).call(Free(pid.clone())).await;
-                    tracing::debug!(name, server = %pid, ?freed, "a name was given up while it was claimed again");
+                    tracing::debug!(name, server = %pid, ?freed, "a name was unregistered while it was claimed again");
                 }
                 Ok(()) => {}
                 Err(RegisterError::Taken { by }) => {
+                    let lost = NameLost { name: name.clone(), by: by.clone() };
+                    if is_held() && notify.is_some_and(|notify| !notify(lost)) {
+                        all_claimed = false;
+                        continue;
+                    }
                     tracing::warn!(name, server = %pid, %by, "a server has lost its name to another");
                     self.forget(&name, &pid);
                 }
@@ -409,5 +462,7 @@ pub(crate) const KIND: &str = "$names";
 /// A supervisor may start a server again before the end of the one before is known where the name is.
 const PATIENCE: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
+/// The longest delay of a notification while the members do not change.
+const VERIFIED_EVERY: Duration = Duration::from_secs(10);
 /// Within this the changes that belong together have come.
 const SETTLED: Duration = Duration::from_millis(100);

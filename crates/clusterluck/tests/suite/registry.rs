@@ -1,9 +1,10 @@
 //! Names that one gen_server of the cluster has.
 
-use clusterluck::genserver::{Addr, LocalAddr, Stop};
+use clusterluck::genserver::{Addr, Cx, GenServer, HandleCast, LocalAddr, Outcome, Stop};
 use clusterluck::gossip::{Member, View};
 use clusterluck::netkernel::MemoryNetwork;
-use clusterluck::{Cluster, Names, RegisterError};
+use clusterluck::{Cluster, NameLost, Names, RegisterError};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::common::{Echo, SECOND, agree, builder, ring_of};
@@ -95,6 +96,40 @@ async fn in_a_partition_both_sides_may_have_the_name_and_after_it_one_server_kee
     let found: Option<Addr<Echo>> = names[0].whereis(NAME).await.unwrap();
     assert_eq!(names[1].whereis(NAME).await, Ok(found.clone()));
     assert!(found == Some(one.addr()) || found == Some(two.addr()), "{found:?}");
+}
+
+/// Reports on which node it has lost a name.
+struct Loser(usize, mpsc::Sender<(usize, NameLost)>);
+
+impl GenServer for Loser {}
+
+impl HandleCast<NameLost> for Loser {
+    async fn cast(&mut self, lost: NameLost, _cx: &mut Cx<Self>) -> Outcome {
+        self.1.try_send((self.0, lost)).unwrap();
+        Outcome::Continue
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_server_that_loses_a_name_after_a_partition_is_notified_once() {
+    let network = MemoryNetwork::new();
+    let (nodes, names) = members(&network, 2).await;
+    let ((sender, mut losses), mut servers) = (mpsc::channel(4), Vec::new());
+    network.cut("n0", "n1");
+    for (index, node) in nodes.iter().enumerate() {
+        let server = node.servers().spawn_unnamed(Loser(index, sender.clone())).await.unwrap();
+        while names[index].register_and_notify(NAME, &server).await.is_err() {}
+        servers.push(server);
+    }
+    tokio::time::sleep(30 * SECOND).await;
+    assert!(losses.is_empty(), "each side has the name");
+    network.heal("n0", "n1");
+    let (loser, lost) = tokio::time::timeout(120 * SECOND, losses.recv()).await.unwrap().unwrap();
+    let winner = &servers[1 - loser];
+    assert_eq!((lost.name.as_str(), &lost.by), (NAME, winner.pid()));
+    assert_eq!(names[loser].whereis(NAME).await, Ok(Some(winner.addr())));
+    tokio::time::sleep(60 * SECOND).await;
+    assert!(losses.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
