@@ -104,11 +104,29 @@ pub(crate) fn unmade(error: &UserCookieError) -> anyhow::Error {
 pub(crate) fn write_new(path: &Path, passphrase_file: Option<&Path>) -> Result<()> {
     let cookie = match passphrase_file {
         None => Cookie::generate()?,
-        Some(file) => Cookie::from_passphrase_file(file)
-            .with_context(|| format!("the passphrase in {} makes no cookie", file.display()))?,
+        Some(file) => {
+            let cookie = Cookie::from_passphrase_file(file)
+                .with_context(|| format!("the passphrase in {} makes no cookie", file.display()))?;
+            // The file is small, or it would have been rejected.
+            if let Some(format) = fs::read(file).ok().and_then(|text| format_of(&Zeroizing::new(text))) {
+                output::warn(&format!(
+                    "{} looks like {format}, and all of its text is used as the passphrase: the cookie is only as secret as that file",
+                    file.display()
+                ));
+            }
+            cookie
+        }
     };
     make_folder_of(path)?;
     cookie.write_new_file(path).map_err(|error| explained(path, &error))
+}
+
+/// The format of a file that is probably not meant as a passphrase.
+fn format_of(text: &[u8]) -> Option<&'static str> {
+    let is_json = text.trim_ascii_start().first().is_some_and(|first| b"{[\"".contains(first));
+    let is_pem =
+        text.split(|byte| *byte == b'\n').any(|line| line.trim_ascii_start().starts_with(b"-----BEGIN "));
+    is_pem.then_some("PEM").or(is_json.then_some("JSON"))
 }
 
 fn given(options: &Options) -> Result<Option<Found>> {
@@ -188,6 +206,13 @@ static WARNED: Once = Once::new();
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_certificate_or_a_document_is_not_taken_for_a_passphrase_unnoticed() {
+        assert_eq!(format_of(b"subject=ash\n-----BEGIN CERTIFICATE-----\nMIIB"), Some("PEM"));
+        assert_eq!(format_of(b" {\"passphrase\": \"correct horse battery staple\"}"), Some("JSON"));
+        assert_eq!(format_of(b"correct horse battery staple"), None);
+    }
 
     #[test]
     fn a_cookie_is_never_overwritten() {

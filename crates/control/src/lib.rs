@@ -55,6 +55,7 @@ mod risk;
 mod rotation;
 pub mod server;
 mod status;
+mod table_admin;
 mod table_bulk;
 mod tabling;
 mod waiting;
@@ -90,6 +91,7 @@ pub use rotation::{AddKey, KeyInfo, KeysInfo, ListKeys, RetireKey, UseKey};
 pub use status::{
     Dataset, Finding, NodeStatus, Remaining, ReplicaSet, ReplicaState, Replication, Severity, Status,
 };
+pub use table_admin::{AlterTable, TableAltered, TableChange};
 pub use table_bulk::{
     ClearTable, DumpTable, LoadTable, TableLoaded, TablePage, TableRecord, TableValue, UploadValue,
 };

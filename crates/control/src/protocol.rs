@@ -31,6 +31,7 @@ use crate::passing::Pass;
 use crate::risk::{Risk, Risks};
 use crate::rotation::{AddKey, KeysInfo, ListKeys, RetireKey, UseKey};
 use crate::status::{NodeStatus, Status};
+use crate::table_admin::{AlterTable, TableAltered};
 use crate::table_bulk::{ClearTable, DumpTable, LoadTable, TableLoaded, TablePage, UploadValue};
 use crate::tabling::{Table, TableAnswer, TableInfo, Tables};
 
@@ -455,6 +456,7 @@ commands! {
     "load-table" LoadTable => TableLoaded,
     "upload-value" UploadValue => (),
     "clear-table" ClearTable => bool,
+    "alter-table" AlterTable => TableAltered,
     "groups" ListGroups => Vec<GroupInfo>,
     "locks" Locks => LocksInfo,
     "release" ReleaseLock => (),

@@ -262,6 +262,7 @@ impl Commands {
         commands.lacks::<crate::LoadTable>("table");
         commands.lacks::<crate::UploadValue>("table");
         commands.lacks::<crate::ClearTable>("table");
+        commands.lacks::<crate::AlterTable>("table");
         commands.lacks::<crate::Locks>("locks");
         commands.lacks::<crate::ReleaseLock>("locks");
         commands.lacks::<crate::ReplaceVoter>("locks");

@@ -18,15 +18,15 @@ pub struct TableInfo {
     pub name: String,
     /// The tag of its values' type.
     pub tag: String,
-    /// How many members hold each key.
+    /// The replication factor.
     pub copies: u32,
-    /// Keys that the node holds.
+    /// Keys on the node.
     pub keys: u64,
-    /// Parts of the table that it has copies of, of 1,024.
+    /// The partitions that it has replicas of, out of 1,024.
     pub partitions: u64,
-    /// Copies among them that answer no reads yet.
+    /// Those replicas that serve no reads yet.
     pub behind: u64,
-    /// Copies among them that other members are yet to take.
+    /// Those replicas that it has yet to hand off.
     pub leaving: u64,
     /// Messages and requests that wait for the table.
     pub mailbox: u64,
@@ -44,7 +44,7 @@ pub struct Table {
     pub name: String,
     /// What to do.
     pub request: TableRequest,
-    /// How long to wait for the holders, or for the next change, in milliseconds.
+    /// How long to wait for the replicas, or for the next change, in milliseconds.
     pub wait_ms: u64,
 }
 
@@ -77,7 +77,7 @@ pub enum TableRequest {
         /// How many at most.
         max: u64,
     },
-    /// Tell the changes since the last such request with this id. A node that does not know the id answers at once, and says
+    /// Report the changes since the last such request with this id. A node that does not know the id answers at once, and says
     /// that some are missed: so it is with the first request, and with one that comes more than a minute after the last
     /// answer.
     Watch {
@@ -86,7 +86,7 @@ pub enum TableRequest {
         /// What the rows begin with.
         prefix: Vec<u8>,
     },
-    /// Compare all copies.
+    /// Compare all replicas.
     Compare,
 }
 
@@ -110,15 +110,15 @@ pub enum TableAnswer {
         /// There are more, or a watch has missed some.
         more: bool,
     },
-    /// A majority of the holders has it on disk.
+    /// A quorum of the replicas has it on disk.
     Done,
-    /// What each holder has.
+    /// The result of a comparison.
     Copies {
         /// By node.
         copies: Vec<TableCopy>,
-        /// Parts of the table whose copies are not equal, of 1,024.
+        /// The partitions whose replicas differ, out of 1,024.
         differing: u64,
-        /// Whether all have answered, and all copies are equal.
+        /// Whether all nodes have answered, and all replicas are equal.
         is_equal: bool,
     },
 }
@@ -141,7 +141,7 @@ pub struct TableEntry {
 pub struct TableCopy {
     /// Its id.
     pub node: String,
-    /// Parts of the table that it has.
+    /// The partitions that it has replicas of.
     pub partitions: u64,
     /// Of all keys and values in them, as 16 hexadecimal digits; `None` if it did not answer.
     pub fingerprint: Option<String>,

@@ -15,13 +15,15 @@ use crate::node::{Operated, info};
 use crate::passing::Pass;
 use crate::protocol::Command;
 use crate::server::Run;
+use crate::table_admin::AlterTable;
 use crate::table_bulk::{ClearTable, DumpTable, LoadTable};
 use crate::tabling::Table;
 
 /// Whether a command waits for something to happen, or for others, which may take for ever.
 pub(crate) fn waits(command: &str) -> bool {
     [Follow::NAME, Watch::NAME, Call::NAME, Pass::NAME, Bench::NAME, Depart::NAME].contains(&command)
-        || [Table::NAME, DumpTable::NAME, LoadTable::NAME, ClearTable::NAME].contains(&command)
+        || [Table::NAME, DumpTable::NAME, LoadTable::NAME, ClearTable::NAME, AlterTable::NAME]
+            .contains(&command)
 }
 
 impl Run for Follow {

@@ -1,26 +1,29 @@
 //! `table`: reads and changes a table, and compares its replicas.
 
+mod admin;
 mod bulk;
 mod lines;
+mod watch;
 
 use std::ffi::OsString;
-use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use clusterluck::control::process::Signals;
-use clusterluck::control::{self, TableAnswer, TableCopy, TableEntry, TableKey, TableRequest};
+use clusterluck::control::{
+    self, LoadTable, TableAnswer, TableCopy, TableEntry, TableKey, TableRecord, TableRequest, TableValue,
+};
 use serde_json::{Value, json};
 
 use self::lines::Encoding;
 use super::call::{check, input};
 use crate::args::{Options, duration};
 use crate::client::Session;
-use crate::output::{self, Answer, Format, UNPRINTED, print_text};
+use crate::output::{self, Answer, Format};
 use crate::render::table::{Cell, Table as Rows};
-use crate::render::text::{BAD, GOOD, STRONG, count, printable};
+use crate::render::text::{BAD, GOOD, count, printable};
 use crate::values::Meant;
 
 #[derive(Debug, Args)]
@@ -28,13 +31,13 @@ pub(crate) struct Table {
     /// The table's name
     name: String,
     #[command(subcommand)]
-    what: What,
+    operation: Operation,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum Operation {
     /// Show a row with its fields, or one field
-    Get(Of),
+    Get(KeyArgs),
     /// Set a row or a field to a value, on the disks of a quorum
     Set {
         /// The row
@@ -50,7 +53,7 @@ enum What {
         expires_in: Option<Duration>,
     },
     /// Remove a row with its fields, or one field
-    Del(Of),
+    Del(KeyArgs),
     /// List the keys with their values
     Scan {
         /// Only rows with this prefix
@@ -60,7 +63,7 @@ enum What {
         #[arg(short = 'n', long, default_value_t = 1_000)]
         max: u64,
     },
-    /// Print each change until interrupted
+    /// Print each change until interrupted; it reconnects if the node restarts
     Watch {
         /// Only rows with this prefix
         #[arg(default_value = "")]
@@ -97,11 +100,36 @@ enum What {
         #[arg(long, required = true)]
         yes: bool,
     },
+    /// Delete the table with all its keys, on all members
+    Drop {
+        /// Confirm the deletion
+        #[arg(long, required = true)]
+        yes: bool,
+    },
+    /// Create a dropped table again, empty, on the members that have it open
+    Recreate,
+    /// Change the replication factor while the table stays in use; all members must be up
+    Replicas {
+        /// The new replication factor
+        #[arg(value_parser = clap::value_parser!(u8).range(1..))]
+        factor: u8,
+    },
+    /// Set a claimed key without its lock; the current holder's writes are rejected afterwards
+    Repair {
+        #[command(flatten)]
+        key: KeyArgs,
+        /// The value, as for `set`
+        #[arg(allow_negative_numbers = true, required_unless_present = "remove")]
+        value: Option<String>,
+        /// Remove the value instead
+        #[arg(long, conflicts_with = "value")]
+        remove: bool,
+    },
 }
 
-/// A key that is there.
-#[derive(Debug, Args)]
-struct Of {
+/// A row, or one of its fields.
+#[derive(Debug, Clone, Args)]
+struct KeyArgs {
     /// The row
     row: OsString,
     /// One of its fields
@@ -109,7 +137,7 @@ struct Of {
     field: Option<OsString>,
 }
 
-impl Of {
+impl KeyArgs {
     fn key(self) -> TableKey {
         key(self.row, self.field)
     }
@@ -122,29 +150,31 @@ fn key(row: OsString, field: Option<OsString>) -> TableKey {
 impl Table {
     /// Whether only an interrupt ends it.
     pub(super) fn is_endless(&self) -> bool {
-        matches!(self.what, What::Watch { .. })
+        matches!(self.operation, Operation::Watch { .. })
     }
 
     /// Whether it reads standard input.
     pub(super) fn is_piped(&self) -> bool {
-        match &self.what {
-            What::Set { value, .. } => value == "-",
-            What::Restore { file, .. } | What::Import { file } => bulk::is_dash(file),
+        match &self.operation {
+            Operation::Set { value, .. } | Operation::Repair { value: Some(value), .. } => value == "-",
+            Operation::Restore { file, .. } | Operation::Import { file } => bulk::is_dash(file),
             _ => false,
         }
     }
 
     pub(super) async fn run(mut self, options: &Options, format: Format) -> Result<()> {
-        if let What::Set { value, .. } = &mut self.what {
+        if let Operation::Set { value, .. } | Operation::Repair { value: Some(value), .. } =
+            &mut self.operation
+        {
             *value = value_to_set(std::mem::take(value)).await?;
         }
         let session = Session::open(options, format).await?;
-        if let What::Watch { prefix } = self.what {
+        if let Operation::Watch { prefix } = self.operation {
             let mut interrupts = Signals::interrupts()?;
             return tokio::select! {
                 () = interrupts.next() => Ok(()),
                 () = output::unread() => Ok(()),
-                watched = watch(&session, &self.name, prefix.into_encoded_bytes()) => watched,
+                watched = watch::watch(session, options, &self.name, prefix.into_encoded_bytes()) => watched,
             };
         }
         let answered = self.ask(&session).await;
@@ -155,37 +185,48 @@ impl Table {
     /// There is no answer if the command has printed its data itself.
     async fn ask(self, session: &Session) -> Result<Option<Answer>> {
         let name = &self.name;
-        Ok(Some(match &self.what {
-            What::Backup { file } => bulk::save(session, name, file, Encoding::Stored).await?,
-            What::Export { file: Some(file) } if !bulk::is_dash(file) => {
+        if let Operation::Set { value, .. } | Operation::Repair { value: Some(value), .. } = &self.operation {
+            warn_if_text(session, name, value).await;
+        }
+        Ok(Some(match &self.operation {
+            Operation::Backup { file } => bulk::save(session, name, file, Encoding::Stored).await?,
+            Operation::Export { file: Some(file) } if !bulk::is_dash(file) => {
                 bulk::save(session, name, file, Encoding::Json).await?
             }
-            What::Export { .. } => return bulk::print(session, name).await.map(|()| None),
-            What::Restore { file, overwrite } => {
+            Operation::Export { .. } => return bulk::print(session, name).await.map(|()| None),
+            Operation::Restore { file, overwrite } => {
                 bulk::load(session, name, file, Encoding::Stored, *overwrite).await?
             }
-            What::Import { file } => bulk::load(session, name, file, Encoding::Json, true).await?,
-            What::Clear { .. } => bulk::clear(session, name).await?,
+            Operation::Import { file } => bulk::load(session, name, file, Encoding::Json, true).await?,
+            Operation::Clear { .. } => bulk::clear(session, name).await?,
+            Operation::Drop { .. } => admin::drop_table(session, name).await?,
+            Operation::Recreate => admin::recreate(session, name).await?,
+            Operation::Replicas { factor } => admin::set_replicas(session, name, *factor).await?,
+            Operation::Repair { key, value, .. } => {
+                admin::repair(session, name, key.clone().key(), value.clone()).await?
+            }
             _ => self.ask_once(session).await?,
         }))
     }
 
     async fn ask_once(self, session: &Session) -> Result<Answer> {
         let name = printable(&self.name);
-        let said = match &self.what {
-            What::Del(_) => format!("removed from a quorum of the replicas of `{name}`"),
+        let done = match &self.operation {
+            Operation::Del(_) => format!("removed from a quorum of the replicas of `{name}`"),
             _ => format!("stored on a quorum of the replicas of `{name}`"),
         };
-        let request = match self.what {
-            What::Get(of) => TableRequest::Get { key: of.key() },
-            What::Set { row, value, field, expires_in } => {
+        let request = match self.operation {
+            Operation::Get(args) => TableRequest::Get { key: args.key() },
+            Operation::Set { row, value, field, expires_in } => {
                 let expires_ms = expires_in.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
                 TableRequest::Set { key: key(row, field), value, expires_ms }
             }
-            What::Del(of) => TableRequest::Remove { key: of.key() },
-            What::Scan { prefix, max } => TableRequest::Scan { prefix: prefix.into_encoded_bytes(), max },
-            What::Compare => TableRequest::Compare,
-            what => bail!("{what:?} takes more than one request"),
+            Operation::Del(args) => TableRequest::Remove { key: args.key() },
+            Operation::Scan { prefix, max } => {
+                TableRequest::Scan { prefix: prefix.into_encoded_bytes(), max }
+            }
+            Operation::Compare => TableRequest::Compare,
+            other => bail!("{other:?} takes more than one request"),
         };
         let is_get = matches!(request, TableRequest::Get { .. });
         let asked = control::Table { name: self.name, request, wait_ms: session.timeout_ms() };
@@ -198,7 +239,7 @@ impl Table {
                 Ok(Answer::in_json(documents(&entries)?).with_text(listed(&entries)).failing(fails))
             }
             TableAnswer::Copies { copies, differing, is_equal } => Ok(compared(&copies, differing, is_equal)),
-            _ => Ok(Answer::done(said)),
+            _ => Ok(Answer::done(done)),
         }
     }
 }
@@ -211,43 +252,24 @@ async fn value_to_set(argument: String) -> Result<String> {
         return Ok(text.trim().to_owned());
     }
     if let (true, Err(error)) = (argument.trim_start().starts_with(['{', '[', '"']), check(&argument)) {
-        output::warn(&format!("the value looks like JSON and is not ({error}): it is taken as a text"));
+        output::warn(&format!("the value looks like JSON and is not ({error}): it is stored as a string"));
     }
     Ok(argument)
 }
 
-/// Prints changes for ever.
-async fn watch(session: &Session, name: &str, prefix: Vec<u8>) -> Result<()> {
-    if session.format == Format::Text {
-        output::note(&format!("watching `{}`; ctrl-c ends", printable(name)));
+/// Warns if a value that is an object or an array would be stored as a string, because that is the table's type.
+async fn warn_if_text(session: &Session, table: &str, value: &str) {
+    if !value.trim_start().starts_with(['{', '[']) || check(value).is_err() {
+        return;
     }
-    // Each of these hashes in a way of its own.
-    let id = RandomState::new().hash_one(&prefix);
-    let mut is_first = true;
-    loop {
-        let request = TableRequest::Watch { id, prefix: prefix.clone() };
-        let asked = control::Table { name: name.to_owned(), request, wait_ms: POLL_MS };
-        let answer = session.ask_within(&asked, Duration::from_millis(POLL_MS)).await?;
-        let TableAnswer::Entries { entries, more } = answer else {
-            bail!("the node answered something else")
-        };
-        // The first answer tells nothing of what was before.
-        if !std::mem::take(&mut is_first) && more {
-            match session.format {
-                Format::Json => print_text(&json!({"ok": true, "data": {"missed": true}}).to_string()),
-                Format::Text => {
-                    print_text(&format!("{BAD}some changes were missed{BAD:#}: scan the table again"))
-                }
-            }
-            .context(UNPRINTED)?;
-        }
-        for entry in &entries {
-            let line = match session.format {
-                Format::Json => format!(r#"{{"ok":true,"data":{}}}"#, document(entry)?),
-                Format::Text => format!("{STRONG}{}{STRONG:#}  {}", name_of(&entry.key), values(entry)),
-            };
-            print_text(&line).context(UNPRINTED)?;
-        }
+    let fits = async |json: String| {
+        let record =
+            TableRecord::new(key("row".into(), None), vec![TableValue::new(json.into_bytes(), None)]);
+        let checked = session.ask(&LoadTable::new(table, true, true, vec![record])).await;
+        checked.ok().map(|checked| checked.invalid.is_none())
+    };
+    if fits(value.to_owned()).await == Some(false) && fits(json!(value).to_string()).await == Some(true) {
+        output::warn("the value is JSON, and the table's values are strings: it is stored as a string");
     }
 }
 
@@ -278,10 +300,10 @@ fn documents(entries: &[TableEntry]) -> Result<String> {
     Ok(format!("[{}]", documents.join(",")))
 }
 
-/// The values stand in it digit for digit.
+/// The values are copied verbatim, so numbers keep all their digits.
 fn document(entry: &TableEntry) -> Result<String> {
     let checked = entry.values.iter().try_for_each(|value| check(value));
-    checked.context("a value is no JSON; the command line and the node differ in version")?;
+    checked.context("a value is not valid JSON; the command line and the node differ in version")?;
     let row = json!(String::from_utf8_lossy(&entry.key.row));
     let field = json!(entry.key.field.as_deref().map(String::from_utf8_lossy));
     Ok(format!(r#"{{"row":{row},"field":{field},"values":[{}]}}"#, entry.values.join(",")))
@@ -322,9 +344,6 @@ fn compared(copies: &[TableCopy], differing: u64, is_equal: bool) -> Answer {
     let document = json!({"equal": is_equal, "differing": differing, "copies": copies});
     Answer::new(document, text).failing(!is_equal)
 }
-
-/// How long one question for changes stays open.
-const POLL_MS: u64 = 20_000;
 
 #[cfg(test)]
 mod tests {

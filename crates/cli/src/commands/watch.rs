@@ -62,7 +62,7 @@ async fn watch(options: &Options, format: Format) -> Result<()> {
                 let reason = error.source().map_or_else(|| error.to_string(), ToString::to_string);
                 print(&own("connection_lost", &node.id, [("reason", reason)]), format)?;
                 session.close().await;
-                session = again(&options, format).await;
+                session = reconnect(&options, format).await;
                 print(&own("connection_back", &node.id, []), format)?;
             }
         }
@@ -75,7 +75,7 @@ async fn news(session: &Session, place: Option<Place>) -> Result<control::Watche
 }
 
 /// A session with the node, however long it takes.
-async fn again(options: &Options, format: Format) -> Session {
+pub(super) async fn reconnect(options: &Options, format: Format) -> Session {
     let mut wait = FIRST_WAIT;
     loop {
         match Session::open(options, format).await {

@@ -41,6 +41,7 @@ mod service;
 mod session;
 mod starting;
 mod support;
+mod table_admin;
 mod table_backups;
 mod table_faults;
 mod tables;

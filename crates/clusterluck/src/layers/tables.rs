@@ -177,6 +177,9 @@ impl Layer for TableLayer {
         commands.add(&self, |layer, asked: control::ClearTable| async move {
             bulk::clear(&layer.operator.table(&asked.name)?).await
         });
+        commands.add(&self, |layer, asked: control::AlterTable| async move {
+            commands::alter(&layer.operator.table(&asked.name)?, asked.change).await
+        });
     }
 }
 
@@ -215,14 +218,14 @@ fn finding(name: &str, health: &Health) -> Option<Finding> {
             "unused-file",
             Severity::Warning,
             "has a file in the data directory, and is not open".to_owned(),
-            format!("open it, or delete {FOLDER}/{name}.table if the table is retired"),
+            format!("open it, or delete {FOLDER}/{name}.table if the table is retired or was dropped"),
         ),
         _ => return None,
     };
     Some(Finding::new(code, severity, &subject(name), problem, &advice))
 }
 
-/// Places tables by the ring at one moment. Copies lie in as many zones as there are.
+/// Places tables by the ring at one moment. Replicas are spread over as many zones as possible.
 struct OnView(Arc<View>);
 
 impl Locate for OnView {
@@ -235,7 +238,7 @@ impl Locate for OnView {
 }
 
 impl Cluster {
-    /// A table: values of one type, held by several members, each on its disk. Every member that may hold keys opens it, in the
+    /// A table: values of one type, replicated on the disks of several members. Every member that may have replicas opens it, in the
     /// same way, right after it has started. [`Builder::table`](crate::Builder::table) does that before the node serves anything.
     ///
     /// ```

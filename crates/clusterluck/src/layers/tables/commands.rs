@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use control::{Failure, Table as Asked, TableAnswer, TableCopy, TableEntry, TableKey, TableRequest};
+use control::{
+    Failure, Table as Asked, TableAltered, TableAnswer, TableChange, TableCopy, TableEntry, TableKey,
+    TableRequest,
+};
 use genserver::Executed;
 use netkernel::NodeId;
-use table::{Json, Key, KeyError, Read, Table, TableError, Tables, Watch, WatchError};
+use table::{AdminError, Json, Key, KeyError, Read, Table, TableError, Tables, Watch, WatchError};
 use tokio::time::Instant;
 
 /// Executes operators' requests.
@@ -58,23 +61,8 @@ impl Operator {
             }
             TableRequest::Set { key, value, expires_ms } => {
                 let (key, expires) = (key_of(&key)?, expires_ms.map(Duration::from_millis));
-                let text = Json::text(&value);
-                let write = |value: Json| {
-                    let set = table.set(&key, value).timeout(within);
-                    expires.into_iter().fold(set, table::Set::expires_in)
-                };
-                match value.parse() {
-                    // The table's type may be a text all the same.
-                    Ok(json) => match write(json).await {
-                        Err(error @ TableError::Unwritable { .. }) => match write(text).await {
-                            Err(TableError::Unwritable { .. }) => Err(error),
-                            outcome => outcome,
-                        },
-                        outcome => outcome,
-                    },
-                    Err(_) => write(text).await,
-                }
-                .map_err(failed)?;
+                let set = table.set(&key, parsed(&table, &value)).timeout(within);
+                expires.into_iter().fold(set, table::Set::expires_in).await.map_err(failed)?;
                 Ok(TableAnswer::Done)
             }
             TableRequest::Remove { key } => {
@@ -139,7 +127,7 @@ impl Operator {
             Some((watch, _)) => watch,
             None => table.watch(prefix).await.map_err(unread)?,
         };
-        // Whoever has asked before, and was forgotten, has missed what came since.
+        // A watcher that was forgotten has missed the changes since its last poll.
         let (mut entries, mut more) = (Vec::new(), is_new);
         let mut until = Instant::now() + if is_new { Duration::ZERO } else { within };
         while entries.len() < ENTRIES_MAX
@@ -147,7 +135,7 @@ impl Operator {
         {
             match change {
                 Ok(Some(read)) => entries.push(entry(&read)),
-                Ok(None) => return Err(Failure::Failed { reason: "the node is stopping".to_owned() }),
+                Ok(None) => return Err(Failure::Failed { reason: "the table was closed".to_owned() }),
                 Err(WatchError::Missed) => more = true,
                 Err(error) => return Err(Failure::Failed { reason: error.to_string() }),
             }
@@ -172,6 +160,42 @@ impl Operator {
     }
 }
 
+pub(super) async fn alter(table: &Table<Json>, change: TableChange) -> Result<TableAltered, Failure> {
+    let rejected = |error: AdminError| match error {
+        AdminError::Table(error) => failed(error),
+        error => Failure::Failed { reason: error.to_string() },
+    };
+    let mut altered = TableAltered::default();
+    match change {
+        TableChange::Drop => {
+            altered.unreached =
+                table.drop_table().await.map_err(rejected)?.iter().map(NodeId::to_string).collect();
+        }
+        TableChange::Recreate => table.recreate().await.map_err(rejected)?,
+        TableChange::Replicas { replicas } => {
+            let resize = table.advance_copies(replicas.into()).await.map_err(rejected)?;
+            (altered.replicas, altered.unsynced) = (resize.copies as u64, resize.unsynced as u64);
+            altered.is_done = resize.is_done;
+        }
+        TableChange::Repair { key, value } => {
+            let value = value.map(|value| parsed(table, &value));
+            altered.token = table.repair_claim(key_of(&key)?, value).await.map_err(rejected)?;
+        }
+        _ => return Err(Failure::Invalid { reason: "this node does not know that change".to_owned() }),
+    }
+    Ok(altered)
+}
+
+/// An operator's value: JSON, unless it is not valid JSON or the table's type takes only the text.
+fn parsed(table: &Table<Json>, value: &str) -> Json {
+    let text = Json::text(value);
+    value
+        .parse()
+        .ok()
+        .filter(|json| table.encode(json).is_ok() || table.encode(&text).is_err())
+        .unwrap_or(text)
+}
+
 pub(super) fn key_of(key: &TableKey) -> Result<Key, Failure> {
     let made = match &key.field {
         Some(field) => Key::field(&key.row, field),
@@ -188,9 +212,12 @@ fn entry(read: &Read<Json>) -> TableEntry {
     TableEntry::new(table_key(read.key()), read.values().iter().map(ToString::to_string).collect())
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
 pub(super) fn unread(error: TableError) -> Failure {
-    Failure::Failed { reason: error.to_string() }
+    match error {
+        // A watcher retries a failure, but not this.
+        TableError::Dropped => Failure::Invalid { reason: error.to_string() },
+        error => Failure::Failed { reason: error.to_string() },
+    }
 }
 
 /// Of a write.
@@ -198,7 +225,7 @@ pub(super) fn unread(error: TableError) -> Failure {
 pub(super) fn failed(error: TableError) -> Failure {
     let advice = match error.executed() {
         Executed::No => "; nothing was changed",
-        _ => "; it may have been done: look before you repeat it",
+        _ => "; it may have been executed: check before you retry",
     };
     Failure::Failed { reason: format!("{error}{advice}") }
 }

@@ -1,0 +1,78 @@
+//! `table drop`, `recreate`, `replicas` and `repair`, and a `table watch` across a restart.
+
+use std::process::Stdio;
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, BufReader};
+
+use crate::schemas::assert_valid;
+use crate::support::{Place, eventually, in_time};
+
+#[tokio::test]
+async fn a_table_gets_another_replica_is_dropped_and_is_used_again() {
+    let place = Place::new();
+    let ash = place.node("ash", &["--table", "people:1"]).await;
+    let birch =
+        place.node("birch", &["--table", "people:1", "--meet", &format!("127.0.0.1:{}", ash.port)]).await;
+    eventually("both have replicas", async || {
+        let compared = ash.run(&["table", "people", "compare"]).await;
+        compared.success && compared.out.contains("birch")
+    })
+    .await;
+    ash.change(&["table", "people", "set", "ada", "countess"]).await;
+
+    assert_eq!(birch.data(&["table", "people", "replicas", "2"]).await, json!({"replicas": 2}));
+    let compared = ash.data(&["table", "people", "compare"]).await;
+    assert!(
+        compared["copies"].as_array().unwrap().iter().all(|node| node["partitions"] == 1_024),
+        "{compared}"
+    );
+    let repaired = ash.run(&["table", "people", "repair", "ada", "--remove"]).await;
+    assert!(!repaired.success && repaired.out.contains("not claimed"), "{}", repaired.out);
+
+    assert_eq!(ash.data(&["table", "people", "drop", "--yes"]).await, json!({"unreached": []}));
+    let read = birch.run(&["table", "people", "get", "ada"]).await;
+    assert!(!read.success && read.out.contains("was dropped"), "{}", read.out);
+    birch.change(&["table", "people", "recreate"]).await;
+    ash.change(&["table", "people", "set", "alan", "41"]).await;
+    let keys = birch.data(&["table", "people", "scan"]).await;
+    assert_eq!(keys, json!([{"row": "alan", "field": null, "values": [41]}]));
+}
+
+#[tokio::test]
+async fn a_watch_outlives_its_node_reports_the_gap_and_ends_with_a_drop() {
+    let place = Place::new();
+    let port = place.reserve_port();
+    let ash = place.node_at("ash", &port, &["--table", "people"]).await;
+    let mut command = place.binary();
+    command.args(["-p", &ash.port, "--cookie-file"]).arg(place.cookie()).args(["table", "people", "watch"]);
+    let mut watcher = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let mut lines = BufReader::new(watcher.stdout.take().unwrap()).lines();
+    let mut until = async |wanted: Value| loop {
+        let line = in_time(lines.next_line()).await.unwrap().expect("it watches on");
+        let document: Value = serde_json::from_str(&line).unwrap();
+        assert_valid("table", &document);
+        if document["data"] == wanted {
+            break;
+        }
+    };
+    let writes = eventually("the watch has begun", async || {
+        ash.change(&["table", "people", "set", "ada", "1"]).await;
+        false
+    });
+    tokio::select! {
+        () = writes => {}
+        () = until(json!({"row": "ada", "field": null, "values": [1]})) => {}
+    }
+
+    ash.signal(Signal::KILL);
+    ash.ended().await;
+    let ash = place.node_at("ash", &port, &["--table", "people"]).await;
+    until(json!({"missed": true})).await;
+    ash.change(&["table", "people", "set", "ada", "2"]).await;
+    until(json!({"row": "ada", "field": null, "values": [2]})).await;
+
+    ash.data(&["table", "people", "drop", "--yes"]).await;
+    assert_eq!(in_time(watcher.wait()).await.unwrap().code(), Some(1));
+}
