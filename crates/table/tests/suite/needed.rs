@@ -15,7 +15,7 @@ fn without_a_rule_something_is_lost_or_returns() {
         (Rule::SilentAreLeftOut, Story::Deaths, 0),
         (Rule::LoneCopiesCatchUp, Story::Disks, 1514),
         (Rule::LostCopiesCount, Story::Disks, 363),
-        (Rule::HoldersMatch, Story::Moves, 321),
+        (Rule::HoldersMatch, Story::Moves, 17),
         (Rule::CopiesAreHandedOver, Story::Moves, 11),
         (Rule::StartsAreConfirmed, Story::Crashes, 173),
         (Rule::SumsAreChecked, Story::Disks, 3),
