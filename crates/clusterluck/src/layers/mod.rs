@@ -24,7 +24,7 @@ use tokio_util::task::TaskTracker;
 pub use self::durable::OpenDurable;
 #[cfg(feature = "locks")]
 pub use self::locks::{LocksError, OpenLocks};
-use crate::names::Lookup;
+use crate::dns::Lookup;
 use crate::seeds::Progress;
 
 /// The parts of a node that layers are built on.

@@ -13,7 +13,7 @@ use thiserror::Error;
 use zeroize::Zeroizing;
 
 use crate::builder::Builder;
-use crate::names;
+use crate::dns;
 
 /// An environment variable is missing or invalid. The error never contains a variable's value if that is a cookie.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -87,7 +87,7 @@ impl Env {
     }
 
     fn membership(&self, mut builder: Builder) -> Result<Builder, EnvError> {
-        let seed = |text: &str| names::parse(text).map_err(|error| error.to_string());
+        let seed = |text: &str| dns::parse(text).map_err(|error| error.to_string());
         for seed in self.list("MEET", seed)? {
             builder = builder.meet(seed.to_string());
         }

@@ -9,6 +9,7 @@ mod cluster;
 #[path = "../common/mod.rs"]
 mod common;
 mod control;
+mod dns;
 #[cfg(all(feature = "durable", feature = "sim"))]
 mod durable;
 mod groups;
@@ -19,7 +20,6 @@ mod life;
 #[cfg(feature = "locks")]
 mod locks;
 mod macros;
-mod names;
 #[cfg(all(feature = "locks", feature = "table"))]
 mod operations;
 mod readme;

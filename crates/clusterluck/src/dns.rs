@@ -1,4 +1,4 @@
-//! What a name stands for.
+//! Host name resolution.
 
 use std::io;
 use std::net::IpAddr;
