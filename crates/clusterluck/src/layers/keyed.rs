@@ -20,7 +20,7 @@ use netkernel::{Dispatch, Net, NodeId, ServerName};
 
 use super::Base;
 use crate::cluster::Cluster;
-use crate::registry;
+use crate::names;
 
 /// A node's keyed servers and names. They follow its ring from their first use on, so that a node without any does nothing for them.
 pub(crate) struct KeyedLayer {
@@ -137,7 +137,7 @@ impl Layer for KeyedLayer {
         for kind in self.servers.kinds() {
             let mut dataset = Dataset::new(subject(&kind.name), Replication::Single, ReplicaState::Serving);
             dataset.keys = (kind.counts.active + kind.counts.moving) as u64;
-            if kind.name != registry::KIND {
+            if kind.name != names::KIND {
                 dataset.kind = kind.name;
             }
             status.datasets.push(dataset);
@@ -172,7 +172,7 @@ impl Layer for KeyedLayer {
     #[cfg(feature = "json")]
     fn call_key<'a>(&'a self, call: &'a control::CallKey) -> Option<BoxFuture<'a, Result<String, Failure>>> {
         let kind = &call.message.server;
-        (kind != registry::KIND && self.servers.keeps(kind)).then(|| Box::pin(self.call(call)) as _)
+        (kind != names::KIND && self.servers.keeps(kind)).then(|| Box::pin(self.call(call)) as _)
     }
 
     fn metrics(&self) -> Vec<Metric> {
@@ -199,7 +199,7 @@ impl Layer for KeyedLayer {
 }
 
 fn subject(kind: &str) -> String {
-    if kind == registry::KIND { "the name registry".to_owned() } else { format!("kind `{kind}`") }
+    if kind == names::KIND { "the name registry".to_owned() } else { format!("kind `{kind}`") }
 }
 
 fn is_stuck(server: &ServerInfo) -> bool {

@@ -20,10 +20,10 @@ mod life;
 #[cfg(feature = "locks")]
 mod locks;
 mod macros;
+mod names;
 #[cfg(all(feature = "locks", feature = "table"))]
 mod operations;
 mod readme;
-mod registry;
 mod releases;
 mod seeds;
 #[cfg(all(feature = "locks", feature = "sim", feature = "table"))]
