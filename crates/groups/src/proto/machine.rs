@@ -20,7 +20,7 @@ pub(crate) struct Machine {
     /// The connected nodes.
     readers: BTreeMap<NodeId, Reader>,
     /// The number of updates sent.
-    tellings: u64,
+    publications: u64,
     /// The lists of other nodes.
     lists: BTreeMap<NodeId, List>,
 }
@@ -54,7 +54,7 @@ pub(crate) struct Event {
 
 /// An update for nodes that are all at the same change count.
 #[derive(Debug)]
-pub(crate) struct Telling {
+pub(crate) struct Publication {
     pub(crate) number: u64,
     pub(crate) to: Vec<NodeId>,
     pub(crate) news: News,
@@ -62,7 +62,7 @@ pub(crate) struct Telling {
 
 /// The outcome of sending an update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Told {
+pub(crate) enum Delivery {
     /// The node acknowledged this many changes.
     Has(u64),
     /// It did not answer.
@@ -99,7 +99,7 @@ impl Machine {
             count: 0,
             recent: VecDeque::new(),
             readers: BTreeMap::new(),
-            tellings: 0,
+            publications: 0,
             lists: BTreeMap::new(),
         }
     }
@@ -167,18 +167,18 @@ impl Machine {
     }
 
     /// Returns the updates that are due.
-    pub(crate) fn tell(&mut self) -> Vec<Telling> {
+    pub(crate) fn publish(&mut self) -> Vec<Publication> {
         let mut behind: BTreeMap<u64, Vec<NodeId>> = BTreeMap::new();
         for (node, reader) in &mut self.readers {
             if reader.awaits.is_none() && reader.has != self.count {
-                reader.awaits = Some(self.tellings);
+                reader.awaits = Some(self.publications);
                 behind.entry(reader.has).or_default().push(node.clone());
             }
         }
-        let number = self.tellings;
-        self.tellings += 1;
-        let telling = |(has, to)| Telling { number, to, news: self.news(has) };
-        behind.into_iter().map(telling).collect()
+        let number = self.publications;
+        self.publications += 1;
+        let publication = |(has, to)| Publication { number, to, news: self.news(has) };
+        behind.into_iter().map(publication).collect()
     }
 
     /// The update for a node that has acknowledged this many changes.
@@ -196,17 +196,17 @@ impl Machine {
     }
 
     /// Records the outcome of the update with this sequence number.
-    pub(crate) fn told(&mut self, node: &NodeId, number: u64, told: Told) {
+    pub(crate) fn delivered(&mut self, node: &NodeId, number: u64, delivery: Delivery) {
         let Some(reader) = self.readers.get_mut(node) else { return };
         // An answer to a different update belongs to an earlier session.
         if reader.awaits != Some(number) {
             return;
         }
         reader.awaits = None;
-        match told {
-            Told::Has(has) => reader.has = has,
-            Told::Failed => {}
-            Told::KnowsNoGroups => drop(self.readers.remove(node)),
+        match delivery {
+            Delivery::Has(has) => reader.has = has,
+            Delivery::Failed => {}
+            Delivery::KnowsNoGroups => drop(self.readers.remove(node)),
         }
     }
 

@@ -25,7 +25,7 @@ mod members;
 #[cfg(test)]
 mod simulation;
 
-pub(crate) use machine::{Event, Machine, Telling, Told};
+pub(crate) use machine::{Delivery, Event, Machine, Publication};
 #[cfg(test)]
 pub(crate) use members::{Change, Member, Scope};
 pub(crate) use members::{Instance, ListFull, News};

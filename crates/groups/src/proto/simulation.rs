@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use netkernel::{Incarnation, NodeId, ServerName};
 use sim::{Random, Seeds};
 
-use super::{Instance, Machine, News, Told};
+use super::{Delivery, Instance, Machine, News};
 
 #[test]
 fn all_lists_are_equal_in_the_end_without_members_of_dead_nodes() {
@@ -54,7 +54,7 @@ enum Happening {
     /// An update arrives, unless its session has ended.
     Arrive { from: usize, to: usize, session: u64, number: u64, news: News },
     /// The sender receives the outcome.
-    Answer { at: usize, run: u64, peer: usize, number: u64, told: Told },
+    Answer { at: usize, run: u64, peer: usize, number: u64, delivery: Delivery },
 }
 
 fn id(node: usize) -> NodeId {
@@ -148,7 +148,7 @@ impl World {
             }
         };
         self.watch(at, events);
-        self.tell(at);
+        self.publish(at);
     }
 
     fn watch(&mut self, at: usize, events: Vec<super::Event>) {
@@ -156,7 +156,7 @@ impl World {
             let seen = (event.group, event.who);
             let watched = &mut self.nodes[at].watched;
             let is_new = if event.joined { watched.insert(seen) } else { watched.remove(&seen) };
-            assert!(is_new, "a change was told twice");
+            assert!(is_new, "a change was reported twice");
         }
     }
 
@@ -206,26 +206,27 @@ impl World {
     }
 
     /// Sends a node's pending updates.
-    fn tell(&mut self, from: usize) {
+    fn publish(&mut self, from: usize) {
         let run = self.nodes[from].run;
-        for telling in self.nodes[from].machine.tell() {
-            for to in (0..NODES).filter(|to| telling.to.contains(&id(*to))) {
+        for publication in self.nodes[from].machine.publish() {
+            for to in (0..NODES).filter(|to| publication.to.contains(&id(*to))) {
                 let Some(&session) = self.sessions.get(&pair(from, to)) else {
-                    let told = Told::Failed;
-                    let answer = Happening::Answer { at: from, run, peer: to, number: telling.number, told };
+                    let delivery = Delivery::Failed;
+                    let answer =
+                        Happening::Answer { at: from, run, peer: to, number: publication.number, delivery };
                     self.after(RETRY, answer);
                     continue;
                 };
                 let copies = if self.is_calm { 1 } else { self.random.below(3) };
-                let number = telling.number;
+                let number = publication.number;
                 for _ in 0..copies {
                     let delay = self.delay();
-                    let news = telling.news.clone();
+                    let news = publication.news.clone();
                     self.after(delay, Happening::Arrive { from, to, session, number, news });
                 }
                 // The sender times out.
-                let told = Told::Failed;
-                self.after(RETRY, Happening::Answer { at: from, run, peer: to, number, told });
+                let delivery = Delivery::Failed;
+                self.after(RETRY, Happening::Answer { at: from, run, peer: to, number, delivery });
             }
         }
     }
@@ -237,7 +238,7 @@ impl World {
                 let now = session.map(|_| Incarnation(self.nodes[peer].run));
                 let events = self.nodes[at].machine.session(&id(peer), now);
                 self.watch(at, events);
-                self.tell(at);
+                self.publish(at);
             }
             Happening::Arrive { from, to, session, number, news }
                 if self.sessions.get(&pair(from, to)) == Some(&session) =>
@@ -246,13 +247,13 @@ impl World {
                 let received = self.nodes[to].machine.receive(&id(from), Incarnation(run), news);
                 self.watch(to, received.events);
                 if self.is_calm || self.random.below(4) > 0 {
-                    let (delay, told) = (self.delay(), Told::Has(received.has));
-                    self.after(delay, Happening::Answer { at: from, run, peer: to, number, told });
+                    let (delay, delivery) = (self.delay(), Delivery::Has(received.has));
+                    self.after(delay, Happening::Answer { at: from, run, peer: to, number, delivery });
                 }
             }
-            Happening::Answer { at, run, peer, number, told } if self.nodes[at].run == run => {
-                self.nodes[at].machine.told(&id(peer), number, told);
-                self.tell(at);
+            Happening::Answer { at, run, peer, number, delivery } if self.nodes[at].run == run => {
+                self.nodes[at].machine.delivered(&id(peer), number, delivery);
+                self.publish(at);
             }
             _ => {}
         }

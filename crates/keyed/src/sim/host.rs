@@ -66,7 +66,7 @@ impl Host {
 }
 
 impl World {
-    /// Gives a node's machine what happened, and does what it says.
+    /// Passes an input to a node's machine, and executes its actions.
     pub(super) fn input(&mut self, node: Ix, input: Input<CallId, Reply>) {
         self.trace(|| format!("n{node} {input:?}"));
         let now = Duration::from_micros(self.now_us);

@@ -1,4 +1,4 @@
-//! One partition's replica: a dotted causal container. What is removed leaves nothing behind but what the replica has seen.
+//! One partition's replica: a dotted causal container. Removals leave no tombstones.
 
 mod draft;
 
@@ -42,11 +42,11 @@ pub(super) struct Container {
     rules: Rules,
 }
 
-/// How far this replica has read another, to sync with it. It is not stored: after a restart the replica reads again.
+/// The progress of a pull. It is not stored: after a restart the replica reads again.
 #[derive(Debug, Clone)]
 struct Reading {
     of: CopyId,
-    /// What the other had seen when it gave its first piece.
+    /// What the source had seen when it sent its first piece.
     seen: Seen,
     /// All of that is known here for keys up to this one.
     until: Key,
@@ -79,7 +79,7 @@ impl Container {
         Self { head, records, bare, expiring, live: 0, bytes: 0, fence: 0, reading: None, rules }
     }
 
-    /// Puts a replica together from what was stored.
+    /// Loads a replica from its stored entries.
     ///
     /// # Errors
     ///
@@ -139,7 +139,7 @@ impl Container {
         self.head.is_behind = is_behind;
     }
 
-    /// Lets it write under another name from now on.
+    /// It writes with this id from now on.
     pub(super) fn rename(&mut self, id: CopyId) {
         self.head.id = id;
     }
@@ -251,7 +251,7 @@ impl Container {
         left_ms(sibling.value.expires_ms, now_ms)?.checked_sub(value.left_ms)
     }
 
-    /// Takes over what has been stored.
+    /// Applies changes that are on disk.
     pub(super) fn apply(&mut self, changes: Changes) {
         let Changes { head, records, bare, live, bytes, fence, reading, no_more_expiring, expiring, .. } =
             changes;
@@ -266,7 +266,7 @@ impl Container {
                 self.records.insert(key, record);
             }
         }
-        // The name and whether it is behind may have changed since the draft was begun.
+        // The id and whether it is behind may have changed since the draft was begun.
         (self.head.seen, self.head.sum, self.head.holding) = (head.seen, head.sum, head.holding);
         (self.bare, self.live, self.bytes, self.fence, self.reading) = (bare, live, bytes, fence, reading);
     }

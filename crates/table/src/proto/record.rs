@@ -17,7 +17,7 @@ use crate::key::Key;
 #[serde(transparent)]
 pub struct Record(Bytes);
 
-/// A value as it is written down.
+/// The encoding of a value.
 #[derive(Serialize, Deserialize)]
 struct Written<'a> {
     dot: Dot<CopyId>,
@@ -48,7 +48,7 @@ impl Record {
     ///
     /// # Errors
     ///
-    /// If no record is written so.
+    /// If the record is malformed.
     pub(super) fn siblings(&self, clock: &Clock) -> Result<Siblings, BadRecord> {
         let mut context = clock.clone();
         if self.is_empty() {
@@ -92,19 +92,19 @@ impl Record {
     }
 }
 
-/// Another node sent bytes that no record is written as, or a disk changed them.
+/// A peer has sent a malformed record, or a disk has damaged one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("bytes that are no record")]
+#[error("a malformed record")]
 pub(super) struct BadRecord;
 
 /// What is stored of a replica besides its records, in the same batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Head {
-    /// Names the replica in what it writes.
+    /// The id in the events that it writes.
     pub(super) id: CopyId,
     /// It answers no reads before it has synced with the other replicas.
     pub(super) is_behind: bool,
-    /// Every event that it has taken in, also those whose values have been removed since.
+    /// Every event that it has merged, also those whose values have been removed since.
     pub(super) seen: Seen,
     /// The checksums of all records, combined by exclusive or.
     pub(super) sum: u64,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use vclock::{ActorCodec, CausalContext, Dot, Input, Malformed, VClock};
 
-/// Names a replica of a partition in what it writes. Made by chance with the replica, and lost with it.
+/// The id in the events that a replica writes. It is random, and is lost with the replica.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CopyId(pub(super) u64);
 
@@ -42,7 +42,7 @@ pub(super) struct Order {
 /// All that a replica knows of one key: its concurrent values, and what they replaced.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Siblings {
-    /// The events that were taken in for this key. Covers those of the values.
+    /// The events that were merged for this key. Covers those of the values.
     pub(super) context: Clock,
     /// The greatest token that was shown for a guarded key; 0 for others.
     pub(super) fence: u64,

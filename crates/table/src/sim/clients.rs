@@ -92,7 +92,7 @@ impl World {
         }
     }
 
-    /// Tells the oracle what a request may write.
+    /// Records for the oracle what a request may write.
     fn note(
         &mut self,
         request: &Request,

@@ -85,7 +85,7 @@ impl World {
         self.lose_holders(node);
     }
 
-    /// Gives a node's machine what happened, and does what it says.
+    /// Passes an input to a node's machine, and executes its actions.
     pub(super) fn input(&mut self, node: Ix, input: Input<CallId>) {
         self.trace(|| format!("n{node} {input:?}"));
         let now = self.clock(node);

@@ -85,7 +85,7 @@ impl Scenario {
         self
     }
 
-    /// Tells `trace` of everything that goes into a node and comes out of it.
+    /// Reports every input and action of each node to `trace`.
     #[must_use]
     pub fn traced(mut self, trace: Trace) -> Self {
         self.trace = Some(trace);

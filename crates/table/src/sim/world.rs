@@ -25,7 +25,7 @@ pub(super) enum Happening {
     Call,
     /// A holder of a lock does something.
     Act,
-    /// A node learns who holds what.
+    /// A node learns of a ring.
     News {
         node: Ix,
         version: usize,

@@ -85,7 +85,7 @@ impl Nodes {
 
 /// The later token was shown to two of three. One of these forgets it, and the other cannot be asked.
 #[test]
-fn a_copy_that_lost_its_disk_does_not_help_an_earlier_token() {
+fn a_replica_that_lost_its_disk_does_not_help_an_earlier_token() {
     let mut nodes = Nodes { machines: BTreeMap::new(), cut_off: None, now: Duration::from_secs(1) };
     (1..).zip(NODES).for_each(|(copy, name)| nodes.start(name, copy));
     nodes.cut_off(None);

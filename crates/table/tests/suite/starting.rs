@@ -174,7 +174,7 @@ fn set(field: &str, value: &'static str) -> Request {
 }
 
 #[test]
-fn an_event_that_only_a_former_holder_has_is_not_used_again() {
+fn an_event_that_only_a_former_replica_has_is_not_used_again() {
     let mut nodes = Nodes::start(&["ash", "birch", "cedar", "dogwood"]);
     nodes.place(&["ash", "birch", "cedar", "dogwood"], &["ash", "birch", "cedar"]);
     nodes.run(5);
@@ -212,7 +212,7 @@ fn an_event_that_only_a_former_holder_has_is_not_used_again() {
 }
 
 #[test]
-fn a_piece_for_a_copy_that_was_lost_since_is_not_taken() {
+fn a_piece_for_a_replica_that_was_lost_since_is_not_taken() {
     const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
     let mut nodes = Nodes::start(&NAMES);
     nodes.place(&NAMES, &NAMES);
@@ -294,7 +294,7 @@ fn a_start_is_not_confirmed_by_an_answer_to_the_start_before() {
 }
 
 #[test]
-fn a_removal_that_is_repeated_reaches_a_majority() {
+fn a_removal_that_is_repeated_reaches_a_quorum() {
     const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
     for what in [Select::Key(key("first")), Select::Row { from: key("first"), is_next: false }] {
         let mut nodes = Nodes::start(&NAMES);
@@ -358,7 +358,7 @@ fn an_event_is_not_taken_for_seen_before_it_is_stored() {
 }
 
 #[test]
-fn the_first_node_goes_on_with_one_of_two_new_holders() {
+fn the_first_node_goes_on_with_one_of_two_new_replicas() {
     const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
     for starts_again in [false, true] {
         let mut nodes = Nodes::start(&NAMES);
@@ -464,7 +464,7 @@ fn a_wrong_clock_is_detected_although_the_value_that_expires_last_was_replaced()
 
 /// A majority of three holders has it, and the third is the one that is left.
 #[test]
-fn a_write_outlasts_its_holders_when_they_become_fewer_one_by_one() {
+fn a_write_outlasts_its_replicas_when_they_become_fewer_one_by_one() {
     const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
     let mut nodes = Nodes::start(&NAMES);
     nodes.place(&NAMES, &NAMES);

@@ -27,7 +27,7 @@ fn a_wrong_clock_expires_nothing_early() {
 }
 
 #[test]
-fn reads_are_right_while_other_nodes_become_holders() {
+fn reads_are_right_while_other_nodes_become_replicas() {
     assert!(run(Story::Moves).changes > SEEDS);
 }
 
@@ -38,7 +38,7 @@ fn copies_agree_after_everything_at_once() {
 }
 
 #[test]
-fn a_dead_holder_keeps_no_other_from_its_work() {
+fn a_dead_replica_keeps_no_other_from_its_work() {
     let report = run(Story::Deaths);
     assert!(report.changes > SEEDS && report.kills == SEEDS, "{report}");
 }

@@ -105,7 +105,7 @@ async fn a_scan_costs_messages_in_proportion_to_nodes_and_keys() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_tells_what_becomes_of_its_keys() {
+async fn a_watch_reports_what_becomes_of_its_keys() {
     let network = MemoryNetwork::new();
     let nodes = nodes(&network, &NAMES, None).await;
     let (ash, birch) = (people(&nodes[0]).await, people(&nodes[1]).await);
@@ -129,7 +129,7 @@ async fn a_watch_tells_what_becomes_of_its_keys() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_goes_on_where_its_teller_has_closed_the_table() {
+async fn a_watch_goes_on_where_its_source_has_closed_the_table() {
     let network = MemoryNetwork::new();
     let nodes = nodes(&network, &["ash", "birch", "cedar", "dogwood"], None).await;
     nodes.iter().for_each(|node| node.join(&NAMES));
@@ -176,7 +176,7 @@ async fn a_node_that_comes_back_has_what_it_had_and_what_it_missed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_majority_a_write_is_refused_and_changes_nothing() {
+async fn without_a_quorum_a_write_is_refused_and_changes_nothing() {
     let network = MemoryNetwork::new();
     let mut nodes = nodes(&network, &NAMES, None).await;
     let ash = people(&nodes[0]).await;
@@ -222,7 +222,7 @@ async fn a_hand_over_is_complete_when_a_quorum_of_the_next_replicas_has_the_tabl
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_write_fails_while_a_holder_closes_its_tables() {
+async fn no_write_fails_while_a_replica_closes_its_tables() {
     let network = MemoryNetwork::new();
     let nodes = nodes(&network, &["ash", "birch", "cedar", "dogwood"], None).await;
     nodes.iter().for_each(|node| node.join(&NAMES));
