@@ -30,7 +30,7 @@ use crate::transport::{Tcp, Transport};
 /// | queued priority casts | 64 KiB |
 /// | byte streams of a session | 256 |
 /// | unread bytes of a stream | 64 KiB, plus a shared 16 MiB for streams whose windows have grown |
-/// | a piece of a large message | 64,900 bytes |
+/// | a piece of a large message | 64,380 bytes |
 /// | bulk data in flight | 64 KiB to 16 MiB, depending on the round trip |
 ///
 /// The [wire format](crate::wire_v1) says which of them a peer can rely on.

@@ -14,12 +14,19 @@
 //! assert_eq!(trace::current(), None);
 //! ```
 //!
+//! A [`Trace`] also holds the `tracestate` of a context. Use it to carry the current trace to another task.
+//!
 //! The kernel creates and exports no spans. `genserver::trace` creates them, with the tracer that the program installs.
 
-use std::cell::Cell;
+mod state;
+
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
+
+pub(crate) use self::state::BYTES_MAX as STATE_BYTES_MAX;
 
 /// The trace and the span that a message comes from, as [W3C Trace Context](https://www.w3.org/TR/trace-context/) defines them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -85,8 +92,92 @@ impl fmt::Debug for TraceContext {
     }
 }
 
+/// A trace context with its `tracestate`, or no trace at all. Most messages are part of none, and then it is a null pointer.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Trace(Option<Box<(TraceContext, Option<Arc<str>>)>>);
+
+impl Trace {
+    /// No trace, which is also the default.
+    pub const NONE: Self = Self(None);
+
+    /// A context with the value of its `tracestate` header.
+    ///
+    /// A malformed state is dropped. One over 512 bytes loses members, in the order that the specification gives.
+    #[must_use]
+    pub fn new(context: Option<TraceContext>, state: &str) -> Self {
+        Self(context.map(|context| {
+            let state = Some(state::normalised(state)).filter(|state| !state.is_empty());
+            Box::new((context, state.map(Arc::from)))
+        }))
+    }
+
+    /// The trace of this thread.
+    #[must_use]
+    #[inline]
+    pub fn current() -> Self {
+        Self::continued(current())
+    }
+
+    /// A context, with this thread's state if the thread is in the same trace.
+    #[must_use]
+    #[inline]
+    pub fn continued(context: Option<TraceContext>) -> Self {
+        Self(context.map(|context| {
+            let state = STATE.with_borrow(|state| {
+                let state = state.as_ref().filter(|(trace_id, _)| *trace_id == context.trace_id);
+                state.map(|(_, state)| Arc::clone(state))
+            });
+            Box::new((context, state))
+        }))
+    }
+
+    /// Its context, unless it is no trace.
+    #[must_use]
+    #[inline]
+    pub fn context(&self) -> Option<TraceContext> {
+        self.0.as_ref().map(|parts| parts.0)
+    }
+
+    /// The value of its `tracestate` header, which may be empty.
+    #[must_use]
+    #[inline]
+    pub fn state(&self) -> &str {
+        self.0.as_ref().and_then(|parts| parts.1.as_deref()).unwrap_or_default()
+    }
+
+    /// Runs `body` in this trace.
+    #[inline]
+    pub fn within<T>(&self, body: impl FnOnce() -> T) -> T {
+        struct Restore(Option<State>);
+        impl Drop for Restore {
+            fn drop(&mut self) {
+                STATE.set(self.0.take());
+            }
+        }
+        let _restore = self.0.as_deref().map(|(context, state)| {
+            Restore(STATE.replace(state.clone().map(|state| (context.trace_id, state))))
+        });
+        within(self.context(), body)
+    }
+
+    /// Runs a future in this trace.
+    ///
+    /// # Cancel safety
+    ///
+    /// This function is cancel safe if the future is.
+    pub async fn run<F: IntoFuture>(self, future: F) -> F::Output {
+        let mut future = pin!(self.within(|| future.into_future()));
+        poll_fn(|task| self.within(|| future.as_mut().poll(task))).await
+    }
+}
+
+/// A `tracestate`, and the id of its trace.
+type State = ([u8; 16], Arc<str>);
+
 thread_local! {
     static CURRENT: Cell<Option<TraceContext>> = const { Cell::new(None) };
+    /// Apart from the context, so that a message without a trace never touches it.
+    static STATE: RefCell<Option<State>> = const { RefCell::new(None) };
 }
 
 /// Returns this thread's current context.

@@ -39,6 +39,7 @@ pub use files::{
     FileLock, allocate, create_dir_all, exists, free_space, list, read, read_regular, remove, replace,
     try_lock, write_new,
 };
+pub use system::observe_syncs;
 
 /// Compiles the example of the README.
 #[cfg(doctest)]

@@ -241,8 +241,8 @@ impl ServerQueue {
     }
 }
 
-/// What one frame carries of a large message: nearly a whole record. Multiples of a page would make the peer copy each piece
+/// What one frame carries of a large message: a record, less the longest head. Multiples of a page would make the peer copy each piece
 /// to where it came from, a few bytes and some pages aside, which is up to ten times as slow on some processors.
-pub(super) const PIECE_BYTES_MAX: usize = 64_900;
+pub(super) const PIECE_BYTES_MAX: usize = 64_380;
 /// Casts sent in pieces are numbered from here, calls from below, so the two do not meet at the receiver.
 const CAST_IDS: u64 = 1 << 63;

@@ -10,14 +10,14 @@ use crate::proto::credit::{CAST_OVERHEAD_BYTES, Grant};
 use crate::proto::frame::{Flags, Head, Kind};
 use crate::proto::stream::Signal;
 use crate::stream::StreamId;
-use crate::trace::{self, TraceContext};
+use crate::trace::Trace;
 
 /// A message in the queue.
 #[derive(Debug)]
 pub(crate) struct Message {
     pub(super) subject: Subject,
     pub(crate) body: Bytes,
-    trace: Option<Box<TraceContext>>,
+    trace: Trace,
     /// When it was queued, if there was no session that could take it.
     pub(super) offline_since: Option<Instant>,
 }
@@ -66,7 +66,7 @@ pub(crate) struct Envelope {
 impl Message {
     /// A message that is sent now, in the sender's trace. A reply needs none: its receiver knows what it asked for.
     pub(super) fn new(subject: Subject, body: Bytes, offline_since: Option<Instant>) -> Self {
-        let trace = if let Subject::Reply { .. } = subject { None } else { trace::current().map(Box::new) };
+        let trace = if let Subject::Reply { .. } = subject { Trace::default() } else { Trace::current() };
         Self { subject, body, trace, offline_since }
     }
 

@@ -17,7 +17,7 @@ use bytes::{Buf, BufMut, Bytes};
 use thiserror::Error;
 
 use super::varint;
-use crate::trace::{self, TraceContext};
+use crate::trace::{self, Trace, TraceContext};
 
 /// What a frame is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,8 +117,8 @@ pub(crate) struct Head {
     pub(crate) ttl_ms: u64,
     /// The length of the message's body, in bytes.
     pub(crate) total_bytes: u64,
-    /// The trace that the message is part of. Boxed, because most are part of none.
-    pub(crate) trace: Option<Box<TraceContext>>,
+    /// The trace that the message is part of.
+    pub(crate) trace: Trace,
 }
 
 /// One frame. Its body shares the record's memory.
@@ -143,9 +143,9 @@ pub(crate) enum FrameError {
 /// Appends a frame.
 pub(crate) fn put(buffer: &mut Vec<u8>, kind: Kind, flags: Flags, id: u64, head: Option<&Head>, body: &[u8]) {
     debug_assert_eq!(head.is_some(), flags.contains(Flags::FIRST));
-    let trace = head.and_then(|head| head.trace.as_deref());
-    let extension_bytes = if trace.is_some() { EXTENSION_BYTES_MAX } else { 0 };
-    let head_bytes = head.map_or(0, head_size) + extension_bytes;
+    let trace = head.and_then(|head| Some((head.trace.context()?, head.trace.state())));
+    let extension_bytes = trace.map_or(0, |(_, state)| CONTEXT_BYTES + state_size(state));
+    let head_bytes = head.map_or(0, |head| head_size(head, extension_bytes));
     // Gathered first: seven appends to a vector take longer than one.
     let mut envelope = [0; ENVELOPE_BYTES_MAX];
     let mut room = &mut envelope[..];
@@ -162,18 +162,31 @@ pub(crate) fn put(buffer: &mut Vec<u8>, kind: Kind, flags: Flags, id: u64, head:
     }
     let left = room.len();
     buffer.put_slice(&envelope[..ENVELOPE_BYTES_MAX - left]);
-    if let Some(trace) = trace {
+    if let Some((context, state)) = trace {
         buffer.put_slice(&[TRACE, trace::WIRE_BYTES as u8]);
-        buffer.put_slice(&trace.to_wire());
+        buffer.put_slice(&context.to_wire());
+        if !state.is_empty() {
+            buffer.put_u8(TRACE_STATE);
+            varint::put(buffer, state.len() as u64);
+            buffer.put_slice(state.as_bytes());
+        }
     }
     buffer.put_slice(body);
 }
 
-/// The most bytes a frame adds to its body.
-pub(crate) const OVERHEAD_BYTES_MAX: usize = ENVELOPE_BYTES_MAX + EXTENSION_BYTES_MAX;
+/// The most bytes that a frame with this head adds to its body.
+pub(crate) fn overhead_bytes_max(head: Option<&Head>) -> usize {
+    ENVELOPE_BYTES_MAX + CONTEXT_BYTES + head.map_or(0, |head| state_size(head.trace.state()))
+}
+
+/// A `tracestate`, with its tag and length.
+fn state_size(state: &str) -> usize {
+    if state.is_empty() { 0 } else { 1 + varint::size(state.len() as u64) + state.len() }
+}
+
 const ENVELOPE_BYTES_MAX: usize = 7 * varint::BYTES_MAX + 2;
 /// A trace context, with its tag and length.
-const EXTENSION_BYTES_MAX: usize = 2 + trace::WIRE_BYTES;
+const CONTEXT_BYTES: usize = 2 + trace::WIRE_BYTES;
 
 /// Takes the next frame off a record's plaintext; `None` at its end. Unknown kinds that may be skipped are.
 pub(crate) fn take(record: &mut Bytes) -> Result<Option<Frame>, FrameError> {
@@ -209,13 +222,13 @@ fn take_head(frame: &mut &[u8]) -> Result<Head, FrameError> {
     let extension_bytes = usize::try_from(field()?).map_err(|_| FrameError::Truncated)?;
     let (extensions, rest) = frame.split_at_checked(extension_bytes).ok_or(FrameError::Truncated)?;
     *frame = rest;
-    let trace = if extensions.is_empty() { None } else { take_trace(extensions)?.map(Box::new) };
+    let trace = if extensions.is_empty() { Trace::default() } else { take_trace(extensions)? };
     Ok(Head { destination, ttl_ms, total_bytes, trace })
 }
 
 /// The trace context among a message's extensions. Those of other tags are for later releases, and skipped.
-fn take_trace(mut extensions: &[u8]) -> Result<Option<TraceContext>, FrameError> {
-    let mut trace = None;
+fn take_trace(mut extensions: &[u8]) -> Result<Trace, FrameError> {
+    let (mut context, mut state) = (None, "");
     while !extensions.is_empty() {
         let mut number = || varint::take(&mut extensions).ok_or(FrameError::Truncated);
         let (tag, bytes) = (number()?, number()?);
@@ -223,26 +236,29 @@ fn take_trace(mut extensions: &[u8]) -> Result<Option<TraceContext>, FrameError>
         let (value, rest) = extensions.split_at_checked(bytes).ok_or(FrameError::Truncated)?;
         extensions = rest;
         if tag == u64::from(TRACE) {
-            trace = TraceContext::from_wire(value);
+            context = TraceContext::from_wire(value);
+        } else if tag == u64::from(TRACE_STATE) && value.len() <= trace::STATE_BYTES_MAX {
+            state = str::from_utf8(value).unwrap_or_default();
         }
     }
-    Ok(trace)
+    Ok(Trace::new(context, state))
 }
 
-fn head_size(head: &Head) -> usize {
+fn head_size(head: &Head, extension_bytes: usize) -> usize {
     varint::size(head.destination)
         + varint::size(SOURCE_NONE)
         + varint::size(head.ttl_ms)
         + varint::size(head.total_bytes)
-        + EXTENSION_LENGTH_BYTES
+        + varint::size(extension_bytes as u64)
+        + extension_bytes
 }
 
 /// Senders do not name a source server yet; receivers skip the field.
 const SOURCE_NONE: u64 = 0;
 /// The tag of the extension that holds a trace context.
 const TRACE: u8 = 1;
-/// What the length of the extensions takes, which fits one byte of a varint.
-const EXTENSION_LENGTH_BYTES: usize = 1;
+/// The tag of the extension that holds its `tracestate`.
+const TRACE_STATE: u8 = 2;
 const SKIPPABLE_KINDS: u8 = 0x40;
 
 #[cfg(test)]
@@ -287,7 +303,7 @@ mod tests {
 
     #[test]
     fn a_trace_context_is_found_among_extensions_of_later_releases() {
-        let trace = TraceContext::new([0xab; 16], [0xcd; 8], 1).map(Box::new);
+        let trace = Trace::new(TraceContext::new([0xab; 16], [0xcd; 8], 1), "");
         let head = Head { destination: 3, ttl_ms: 5_000, total_bytes: 2, trace };
         let mut bytes = encoded(Kind::Call, Flags::WHOLE, 300, Some(&head), b"hi");
         assert_eq!(take(&mut Bytes::copy_from_slice(&bytes)).unwrap().unwrap().head.as_ref(), Some(&head));
@@ -307,7 +323,7 @@ mod tests {
         for bytes in [vec![0; 25], vec![1; 24], vec![1; 26], vec![]] {
             let length = u8::try_from(bytes.len()).unwrap();
             let extensions = [&[TRACE, length], &bytes[..]].concat();
-            assert_eq!(take_trace(&extensions), Ok(None), "{length} bytes");
+            assert_eq!(take_trace(&extensions), Ok(Trace::default()), "{length} bytes");
         }
     }
 

@@ -159,7 +159,7 @@ impl Encoder {
         head: Option<&Head>,
         body: &[u8],
     ) -> Result<(), RecordError> {
-        self.make_room(body.len() + frame::OVERHEAD_BYTES_MAX)?;
+        self.make_room(body.len() + frame::overhead_bytes_max(head))?;
         frame::put(&mut self.buffer, kind, flags, id, head, body);
         Ok(())
     }

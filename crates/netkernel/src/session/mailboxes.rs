@@ -13,7 +13,7 @@ use crate::net::{Accepted, Dispatch, Peer};
 use crate::node::ServerName;
 use crate::proto::credit::{Load, WINDOW};
 use crate::proto::due::Due;
-use crate::trace::{self, TraceContext};
+use crate::trace::Trace;
 
 /// The receiving side of one session's casts.
 pub(super) struct Mailboxes {
@@ -34,13 +34,13 @@ pub(super) struct Mailboxes {
 struct Held {
     bodies: VecDeque<Bytes>,
     /// The trace that casts are part of, and how many in a row are.
-    traces: VecDeque<(Option<TraceContext>, usize)>,
+    traces: VecDeque<(Trace, usize)>,
 }
 
 impl Held {
     /// Adds a cast of the current trace.
     fn push(&mut self, body: Bytes) {
-        let trace = trace::current();
+        let trace = Trace::current();
         match self.traces.back_mut() {
             Some((last, casts)) if *last == trace => *casts += 1,
             _ => self.traces.push_back((trace, 1)),
@@ -49,8 +49,8 @@ impl Held {
     }
 
     /// The first casts, as many as are part of one trace, or of none.
-    fn first(&mut self) -> Option<(Option<TraceContext>, &[Bytes])> {
-        let &(trace, casts) = self.traces.front()?;
+    fn first(&mut self) -> Option<(Trace, &[Bytes])> {
+        let (trace, casts) = self.traces.front()?.clone();
         Some((trace, &self.bodies.make_contiguous()[..casts]))
     }
 
@@ -161,7 +161,7 @@ impl Mailboxes {
         let before = self.held_load.messages;
         for (server, mut held) in std::mem::take(&mut self.held) {
             while let Some((trace, bodies)) = held.first() {
-                let taken = trace::within(trace, || self.offer(&server, bodies));
+                let taken = trace.within(|| self.offer(&server, bodies));
                 self.held_load = self.held_load.less(Load::casts(&bodies[..taken]));
                 let is_full = taken < bodies.len();
                 held.remove(taken);

@@ -15,7 +15,7 @@ use crate::net::{
     BoxFuture, Dispatch, DownReason, Net, Peer, PeerEvent, PeerState, PeerStatus, Queued, Traffic,
 };
 use crate::node::{Address, Incarnation, Node, NodeId, Role, ServerName};
-use crate::trace;
+use crate::trace::Trace;
 
 /// An in-process mesh without sockets, sessions or security, for testing code that uses a [`Net`].
 ///
@@ -238,7 +238,7 @@ impl Net for LocalNet {
         body: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'a, Result<(), SendError>> {
-        Box::pin(trace::run(trace::current(), async move {
+        Box::pin(Trace::current().run(async move {
             let deadline = deadline_after(timeout);
             let mut body = body;
             loop {

@@ -3,13 +3,13 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use netkernel::trace::{self, TraceContext};
+use netkernel::trace::{self, Trace, TraceContext};
 use netkernel::{Dispatch, Kernel, MemoryNetwork, Net, Peer, Refusal, Responder, ServerName};
 
 use crate::common::{SECOND, config, id, server, settle};
 
 /// Shows the trace of each message, and takes as many casts as it has room for.
-pub(crate) struct Traces(Mutex<(Vec<Option<TraceContext>>, usize)>);
+pub(crate) struct Traces(Mutex<(Vec<Trace>, usize)>);
 
 impl Traces {
     /// Takes all that arrives at a kernel from now on.
@@ -21,7 +21,7 @@ impl Traces {
 
     /// The traces of what has arrived, in order.
     pub(crate) fn seen(&self) -> Vec<Option<TraceContext>> {
-        self.0.lock().unwrap().0.clone()
+        self.0.lock().unwrap().0.iter().map(Trace::context).collect()
     }
 
     fn set_room(&self, casts: usize) {
@@ -33,12 +33,12 @@ impl Dispatch for Traces {
     fn cast(&self, _from: &Arc<Peer>, _server: &ServerName, _body: Bytes) -> Result<(), Refusal> {
         let (seen, room) = &mut *self.0.lock().unwrap();
         *room = room.checked_sub(1).ok_or(Refusal::Overloaded)?;
-        seen.push(trace::current());
+        seen.push(Trace::current());
         Ok(())
     }
 
     fn call(&self, _from: &Arc<Peer>, _server: &ServerName, _body: Bytes, responder: Responder) {
-        self.0.lock().unwrap().0.push(trace::current());
+        self.0.lock().unwrap().0.push(Trace::current());
         responder.reply(Bytes::new());
     }
 }
@@ -104,4 +104,24 @@ async fn casts_that_waited_keep_their_traces() {
     cast.unwrap();
     settle().await;
     assert!(traces.seen() == sent, "{} of {}", traces.seen().len(), sent.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_longest_tracestate_arrives_with_messages_of_any_size() {
+    let ([a, _b], [_, traces]) = pair().await;
+    let state = format!("a={},b={}", "x".repeat(254), "y".repeat(253));
+    let (trace, to, sink) = (Trace::new(context(1), &state), id("b"), server("sink"));
+    assert_eq!(trace.state().len(), 512);
+    traces.set_room(0);
+    for bytes in [1, 16_384, 64_380, 1 << 20] {
+        trace.within(|| a.call(&to, &sink, Bytes::from(vec![0; bytes]), SECOND)).await.unwrap();
+    }
+    // A cast that waits keeps it, and another trace does not inherit it.
+    trace.within(|| a.try_cast(&to, &sink, Bytes::from("x"))).unwrap();
+    let other = TraceContext::new([2; 16], [2; 8], 1);
+    trace.within(|| trace::within(other, || a.try_cast(&to, &sink, Bytes::from("x")))).unwrap();
+    settle().await;
+    traces.set_room(usize::MAX);
+    tokio::time::sleep(SECOND).await;
+    assert_eq!(traces.0.lock().unwrap().0, [vec![trace; 5], vec![Trace::new(other, "")]].concat());
 }

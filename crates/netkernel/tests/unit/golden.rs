@@ -12,7 +12,7 @@ use crate::proto::frame::{self, Flags, Head, Kind};
 use crate::proto::hello::{self, Answer, Finish, Goaway, Hello, Receives, SessionId, Welcome};
 use crate::proto::refusal;
 use crate::proto::stream::encode_reason;
-use crate::trace::TraceContext;
+use crate::trace::{Trace, TraceContext};
 
 /// Fails unless these are the bytes the file has under this name.
 pub(crate) fn assert_bytes(name: &str, bytes: &[u8]) {
@@ -46,14 +46,14 @@ fn frame(kind: Kind, flags: Flags, id: u64, head: Option<&Head>, body: &[u8]) ->
 }
 
 fn head(destination: u64, ttl_ms: u64, total_bytes: u64) -> Option<Head> {
-    Some(Head { destination, ttl_ms, total_bytes, trace: None })
+    Some(Head { destination, ttl_ms, total_bytes, trace: Trace::default() })
 }
 
 /// The ids that the W3C's page has for an example.
 fn of_a_trace(head: Option<Head>) -> Option<Head> {
     let trace_id = 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736_u128.to_be_bytes();
     let trace = TraceContext::new(trace_id, 0x00f0_67aa_0ba9_02b7_u64.to_be_bytes(), 1);
-    head.map(|head| Head { trace: trace.map(Box::new), ..head })
+    head.map(|head| Head { trace: Trace::new(trace, ""), ..head })
 }
 
 #[test]

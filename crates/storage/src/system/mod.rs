@@ -7,10 +7,30 @@ mod platform;
 use std::fs::{self, OpenOptions, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
 
 use crate::file_system::{File, FileSystem, Kind, Open, Permissions, Space};
 
 pub(crate) use platform::needs_write_access;
+
+/// Reports each later sync of the real disk to `observer`, with its duration and whether it succeeded. The first observer of a
+/// process stays. It runs on the thread that has synced.
+pub fn observe_syncs(observer: fn(Duration, bool)) {
+    OBSERVER.get_or_init(|| observer);
+}
+
+static OBSERVER: OnceLock<fn(Duration, bool)> = OnceLock::new();
+
+#[expect(clippy::disallowed_methods, reason = "the real disk takes real time")]
+fn observed(sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    let started = Instant::now();
+    let outcome = sync();
+    if let Some(observer) = OBSERVER.get() {
+        observer(started.elapsed(), outcome.is_ok());
+    }
+    outcome
+}
 
 pub(crate) struct System;
 
@@ -48,7 +68,7 @@ impl FileSystem for System {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        platform::sync_dir(path)
+        observed(|| platform::sync_dir(path))
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
@@ -93,7 +113,7 @@ impl File for SystemFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.file.sync_data()
+        observed(|| self.file.sync_data())
     }
 
     fn evict(&self) -> io::Result<()> {
