@@ -45,10 +45,19 @@ impl GenServerTracer for OpenTelemetry {
         })
     }
 
+    fn current_state(&self) -> Option<String> {
+        Some(Context::map_current(|context| context.span().span_context().trace_state().header()))
+    }
+
     fn adopt(&self, span: &Span, parent: TraceContext) {
+        self.adopt_with_state(span, parent, "");
+    }
+
+    fn adopt_with_state(&self, span: &Span, parent: TraceContext, state: &str) {
         let (trace, flags) = (TraceId::from_bytes(parent.trace_id()), TraceFlags::new(parent.flags()));
         let parent = SpanId::from_bytes(parent.span_id());
-        let parent = SpanContext::new(trace, parent, flags, true, TraceState::default());
+        let parent =
+            SpanContext::new(trace, parent, flags, true, state.parse::<TraceState>().unwrap_or_default());
         // It fails where no layer of ours sees the span: then nobody exports it.
         let _unseen = span.set_parent(Context::new().with_remote_span_context(parent));
     }

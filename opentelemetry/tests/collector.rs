@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::trace::v1::Span;
+use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use prost::Message;
 
 /// Takes what one exporter sends, and gives it when that is gone. Says where it listens.
@@ -96,6 +97,8 @@ fn a_request_over_three_nodes_is_one_trace_and_nothing_else_is_sent() {
     let depot = spans.iter().find(|span| span.name == "depot/Fetch").unwrap();
     let attributes: Vec<_> = depot.attributes.iter().map(|attribute| &*attribute.key).collect();
     assert_eq!(attributes, ["server", "message"]);
+    let shop = spans.iter().find(|span| span.name == "shop/Fetch").unwrap();
+    assert_eq!((shop.kind(), depot.kind()), (SpanKind::Internal, SpanKind::Server));
 }
 
 /// So the guide's program is compiled and run.

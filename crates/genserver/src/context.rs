@@ -133,7 +133,7 @@ impl<S: GenServer> Cx<S> {
         let process = Arc::clone(&self.process);
         let cancelled = Cancelled::default();
         // A server that sets a timer in `init`, and again whenever it fires, would make a trace without end.
-        let trace = if process.has_begun() { trace::current() } else { None };
+        let trace = if process.has_begun() { trace::capture() } else { trace::Trace::NONE };
         let task = self.help(timer::after(process, cancelled.clone(), delay, message, trace));
         Timer::new(cancelled, task)
     }

@@ -16,9 +16,10 @@ use crate::exit::Exit;
 use crate::message::{Outcome, Request};
 use crate::monitor::Info;
 use crate::reply::ReplyTo;
+use crate::runloop::contain;
 use crate::scope;
 use crate::server::{GenServer, HandleCall, HandleCast};
-use crate::trace::{self, TraceContext, Traced};
+use crate::trace::{self, SpanKind, Trace, Traced};
 
 /// A server's state and what the crate keeps for it, in one box that goes from handler to handler.
 pub(crate) struct Core<S: GenServer> {
@@ -48,7 +49,7 @@ pub(crate) trait Envelope<S: GenServer>: Send {
     fn label(&self) -> &'static str;
 
     /// The trace of what follows from its handler.
-    fn trace(&self) -> Option<TraceContext>;
+    fn trace(&self) -> Trace;
 }
 
 /// Takes the state for a handler that begins.
@@ -56,8 +57,23 @@ fn take<S: GenServer>(core: &mut Option<Box<Core<S>>>) -> Box<Core<S>> {
     core.take().expect("the state is here while no handler has it")
 }
 
+#[inline]
+fn poll_handler<S: GenServer>(
+    handler: Pin<&mut impl Future<Output = Handled<S>>>,
+    traced: &Traced,
+    context: &mut Context<'_>,
+) -> Poll<Handled<S>> {
+    let polled = traced.run(|| handler.poll(context));
+    if let Poll::Ready((_, Outcome::Fail(reason))) = &polled {
+        traced.fail(reason);
+    }
+    polled
+}
+
 /// What is in an envelope, and how it is handled.
 pub(crate) trait Content<S: GenServer>: Sized + Send + 'static {
+    const SPAN_KIND: SpanKind = SpanKind::Internal;
+
     /// The handler is about to begin. False if nobody wants it any more.
     fn admit(&self) -> bool {
         true
@@ -106,7 +122,7 @@ where
         let admitted = content.admit();
         if admitted {
             let core = take(core);
-            traced.begin(core.cx.pid(), C::label());
+            traced.begin(core.cx.pid(), C::label(), C::SPAN_KIND);
             self.set(Self::Handling { future: handle(core, content), traced });
         }
         admitted
@@ -114,7 +130,7 @@ where
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Handled<S>> {
         match self.project() {
-            Project::Handling { future, traced } => traced.run(|| future.poll(context)),
+            Project::Handling { future, traced } => poll_handler(future, traced, context),
             _ => unreachable!("a handler is begun before it is polled"),
         }
     }
@@ -129,10 +145,10 @@ where
         C::label()
     }
 
-    fn trace(&self) -> Option<TraceContext> {
+    fn trace(&self) -> Trace {
         match self {
             Self::Handling { traced, .. } => traced.context(),
-            _ => None,
+            _ => Trace::NONE,
         }
     }
 }
@@ -163,7 +179,7 @@ pin_project! {
         #[pin]
         handling: Option<F>,
         // They share a trace, and each has its part.
-        trace: Option<Box<TraceContext>>,
+        trace: Trace,
         traced: Traced,
     }
 }
@@ -175,7 +191,7 @@ where
     C: Series<S, Message: Send + 'static>,
 {
     let handle = |core, message| CastOf(message).handle(core);
-    let trace = trace::current().map(Box::new);
+    let trace = trace::capture();
     Box::pin(Packed { series, handle, handling: None, trace, traced: Traced::default() })
 }
 
@@ -191,8 +207,8 @@ where
         let next = core.as_ref().and_then(|core| packed.series.next(core));
         let Some(message) = next else { return false };
         let core = take(core);
-        *packed.traced = Traced::of(packed.trace.as_deref().copied());
-        packed.traced.begin(core.cx.pid(), C::label());
+        *packed.traced = Traced::of(packed.trace.clone());
+        packed.traced.begin(core.cx.pid(), C::label(), SpanKind::Consumer);
         packed.handling.set(Some((packed.handle)(core, message)));
         true
     }
@@ -200,7 +216,7 @@ where
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Handled<S>> {
         let packed = self.project();
         let handling = packed.handling.as_pin_mut().expect("a handler is begun before it is polled");
-        packed.traced.run(|| handling.poll(context))
+        poll_handler(handling, packed.traced, context)
     }
 
     /// Nobody waits for a cast.
@@ -210,8 +226,37 @@ where
         C::label()
     }
 
-    fn trace(&self) -> Option<TraceContext> {
+    fn trace(&self) -> Trace {
         self.traced.context()
+    }
+}
+
+/// Reads the state between two messages. It never begins, so it counts as no message.
+pub(crate) struct Peek<F>(pub(crate) Option<F>);
+
+/// Its closure is only ever moved.
+impl<F> Unpin for Peek<F> {}
+
+impl<S: GenServer, F: FnOnce(&S) + Send> Envelope<S> for Peek<F> {
+    fn begin(mut self: Pin<&mut Self>, core: &mut Option<Box<Core<S>>>) -> bool {
+        if let Some((read, core)) = self.0.take().zip(core.as_ref()) {
+            contain(|| read(&core.server));
+        }
+        false
+    }
+
+    fn poll(self: Pin<&mut Self>, _context: &mut Context<'_>) -> Poll<Handled<S>> {
+        unreachable!("a handler is begun before it is polled")
+    }
+
+    fn refuse(self: Pin<&mut Self>, _exit: &Exit) {}
+
+    fn label(&self) -> &'static str {
+        "peek"
+    }
+
+    fn trace(&self) -> Trace {
+        Trace::NONE
     }
 }
 
@@ -219,6 +264,8 @@ where
 pub(crate) struct CastOf<M>(pub(crate) M);
 
 impl<S: HandleCast<M>, M: Send + 'static> Content<S> for CastOf<M> {
+    const SPAN_KIND: SpanKind = SpanKind::Consumer;
+
     async fn handle(self, mut core: Box<Core<S>>) -> Handled<S> {
         let outcome = core.server.cast(self.0, &mut core.cx).await;
         (core, outcome)

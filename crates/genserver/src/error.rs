@@ -135,6 +135,31 @@ pub enum CallError {
 }
 
 impl CallError {
+    /// The name of the variant in metrics, such as `not_connected`.
+    #[must_use]
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Timeout { .. } => "timeout",
+            Self::NoProc { .. } => "no_proc",
+            Self::LinkDown { .. } => "link_down",
+            Self::NodeDown { .. } => "node_down",
+            Self::NotConnected { .. } => "not_connected",
+            Self::Overloaded => "overloaded",
+            Self::TooLarge { .. } => "too_large",
+            Self::Encode { .. } => "encode",
+            Self::Decode { .. } => "decode",
+            Self::Reply { .. } => "reply",
+            Self::Unsupported { .. } => "unsupported",
+            Self::NoReply => "no_reply",
+            Self::Exited { .. } => "exited",
+            Self::Draining => "draining",
+            Self::NotOwner { .. } => "not_owner",
+            Self::Cycle(_) => "cycle",
+            Self::Refused { .. } => "refused",
+            Self::NoStreams { .. } => "no_streams",
+        }
+    }
+
     /// Whether the server may have carried out what was asked.
     #[must_use]
     pub fn executed(&self) -> Executed {

@@ -35,3 +35,11 @@ pub struct Handling {
     /// How long ago it suspended first, or was found running.
     pub busy: Duration,
 }
+
+/// The name of a type without its paths: `Put<Item>` for `shop::Put<shop::stock::Item>`.
+#[must_use]
+pub fn short_name(type_name: &str) -> String {
+    let paths =
+        type_name.split_inclusive(|letter: char| !(letter.is_alphanumeric() || "_:".contains(letter)));
+    paths.map(|path| path.rsplit("::").next().unwrap_or(path)).collect()
+}

@@ -331,7 +331,7 @@ pub use config::Config;
 pub use context::Cx;
 pub use error::{CallError, CastError, CastFailure, Stage, StartError};
 pub use exit::{Ended, Exit, Stop};
-pub use introspect::{Handling, ServerInfo};
+pub use introspect::{Handling, ServerInfo, short_name};
 #[cfg(feature = "json")]
 pub use json::{Foreign, FromJson, InJson};
 pub use json::{JsonCast, JsonError, JsonFailure, JsonMessage, JsonRequest, MessageInfo};

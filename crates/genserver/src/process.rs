@@ -1,17 +1,20 @@
 //! What everyone who knows a server shares: its mailbox, its figures, and who wants to know of its end.
 
 mod any;
+mod calls;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use netkernel::Responder;
+use netkernel::statistics::Subject;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 pub(crate) use self::any::{AnyProcess, Encoded, Together};
+pub(crate) use self::calls::CAST;
 use crate::chain::Chain;
 use crate::deadline::Expire;
 use crate::exit::{Ended, Exit, Stop};
@@ -33,6 +36,8 @@ pub(crate) struct Process<S: GenServer> {
     pub(crate) routes: Arc<Routes<S>>,
     pub(crate) mailbox: Mailbox<S>,
     pub(crate) options: Options,
+    /// What its calls are counted under.
+    pub(crate) subject: OnceLock<Arc<Subject>>,
     me: Weak<Self>,
     started: Instant,
     handled: AtomicU64,
@@ -108,6 +113,7 @@ impl<S: GenServer> Process<S> {
             mailbox: Mailbox::new(room),
             options,
             role,
+            subject: OnceLock::new(),
             me: me.clone(),
             started: Instant::now(),
             handled: AtomicU64::new(0),

@@ -83,6 +83,13 @@ impl Registry {
         self.read().by_number.values().cloned().collect()
     }
 
+    /// The servers that have a name, by name.
+    pub(crate) fn named(&self) -> Vec<Arc<dyn AnyProcess>> {
+        let mut named: Vec<_> = self.read().by_name.values().cloned().collect();
+        named.sort_by(|one, other| one.pid().name().cmp(&other.pid().name()));
+        named
+    }
+
     /// Adds no more. Gives what there is, in the order it was started.
     pub(crate) fn close(&self) -> Vec<Arc<dyn AnyProcess>> {
         let mut tables = self.write();

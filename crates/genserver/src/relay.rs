@@ -15,13 +15,13 @@ use crate::chain::Chain;
 use crate::error::{CallError, Stage};
 use crate::mailbox::Rejected;
 use crate::message::{Request, Wire};
-use crate::process::Encoded;
+use crate::process::{CAST, Encoded};
 use crate::remote::body::{self, Held, Target};
 use crate::remote::refusal;
 use crate::scope;
 use crate::server::GenServer;
 use crate::system::System;
-use crate::trace::{self, TraceContext};
+use crate::trace::{self, Trace};
 
 impl System {
     /// Encodes a message, or a server's state, as it would travel: for a layer above that keeps or moves it.
@@ -193,7 +193,7 @@ pub struct Undecoded {
     responder: Responder,
     kind: Kind,
     /// It may wait for its server.
-    trace: Option<TraceContext>,
+    trace: Trace,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -206,13 +206,13 @@ impl Undecoded {
     /// A call: what came, without the prefix.
     #[must_use]
     pub fn call(body: Bytes, responder: Responder) -> Self {
-        Self { body, responder, kind: Kind::Call, trace: trace::current() }
+        Self { body, responder, kind: Kind::Call, trace: trace::capture() }
     }
 
     /// A cast: what came, without the prefix.
     #[must_use]
     pub fn cast(body: Bytes, responder: Responder) -> Self {
-        Self { body, responder, kind: Kind::Cast, trace: trace::current() }
+        Self { body, responder, kind: Kind::Cast, trace: trace::capture() }
     }
 
     /// Puts the message into the server's mailbox, or tells its sender why that is not possible.
@@ -228,13 +228,18 @@ impl Undecoded {
         };
         let process = server.process();
         let encoded = Encoded::of(&header, Held::of(&body, message));
-        let outcome = trace::within(trace, || match kind {
+        let outcome = trace.within(|| match kind {
             Kind::Call => process.call(encoded, Chain::of(&body, header.chain), responder),
             Kind::Cast => match process.routes.cast_route(header.tag, header.version) {
                 Some(route) => match route(&process, encoded.body) {
                     Ok(()) => {
+                        process.start_timer(CAST, true).end(None);
                         responder.reply(Bytes::new());
                         Ok(())
+                    }
+                    Err(Rejected::Full) => {
+                        process.start_timer(CAST, true).end(Some(CallError::Overloaded.name()));
+                        Err((responder, Rejected::Full))
                     }
                     Err(rejected) => Err((responder, rejected)),
                 },

@@ -19,10 +19,10 @@ use crate::mailbox::Rejected;
 use crate::message::{Outcome, Request, Wire};
 use crate::process::Process;
 use crate::remote::body::{self, Held, Parcel};
-use crate::remote::refusal;
 use crate::reply::{Remote, ReplyTo, ReplyWriter};
 use crate::scope;
 use crate::server::{GenServer, HandleCall, HandleCast};
+use crate::trace::{self, SpanKind};
 
 /// The messages a server takes from other nodes, by tag and version. Filled in [`GenServer::routes`].
 ///
@@ -227,12 +227,13 @@ where
 {
     let bytes_max = process.system.config().reply_bytes_max;
     let writer = if JSON { Replies::<Old, New>::JSON_WRITER } else { Replies::<Old, New>::WRITER };
-    let remote = Remote { responder, writer, bytes_max };
+    let timer = process.start_timer(type_name::<Old>(), true);
+    let remote = Remote { responder, writer, bytes_max, timer };
     let held = body.bytes();
     let content =
         EncodedCall::<Old, New> { body, reply: ReplyTo::there(remote, chain), message: PhantomData };
     process.mailbox.push(seal::<S, _>(content), held, false).map_err(|(mut letter, rejected)| {
-        let responder = letter.as_mut().open().reply.into_responder();
+        let responder = letter.as_mut().open().reply.into_responder(&rejected);
         (responder.expect("a call from another node has one"), rejected)
     })
 }
@@ -250,7 +251,8 @@ where
     New: Request,
 {
     let writer = if is_json { Replies::<Old, New>::JSON_WRITER } else { Replies::<Old, New>::WRITER };
-    let remote = Remote { responder, writer, bytes_max: process.system.config().reply_bytes_max };
+    let timer = process.start_timer(type_name::<Old>(), false);
+    let remote = Remote { responder, writer, bytes_max: process.system.config().reply_bytes_max, timer };
     seal::<S, _>(EncodedCall::<Old, New> { body, reply: ReplyTo::there(remote, None), message: PhantomData })
 }
 
@@ -323,6 +325,8 @@ where
     Old: Wire + Into<New>,
     New: Request,
 {
+    const SPAN_KIND: SpanKind = SpanKind::Server;
+
     fn admit(&self) -> bool {
         self.reply.begin()
     }
@@ -333,7 +337,7 @@ where
             Ok(message) => core.server.call(message.into(), self.reply, &mut core.cx).await,
             Err(error) => {
                 tracing::warn!(server = %core.cx.pid(), tag = Old::TAG, %error, "a call cannot be decoded");
-                self.reply.refuse_with(refusal::undecodable(Old::TAG, Old::VERSION));
+                self.reply.refuse_undecodable(Old::TAG, Old::VERSION);
                 Outcome::Continue
             }
         };
@@ -362,12 +366,15 @@ where
     Old: Wire + Into<New>,
     New: Send + 'static,
 {
+    const SPAN_KIND: SpanKind = SpanKind::Consumer;
+
     async fn handle(self, mut core: Box<Core<S>>) -> Handled<S> {
         let decoded = body::decode_here::<Old>(&self.body);
         let outcome = match decoded {
             Ok(message) => core.server.cast(message.into(), &mut core.cx).await,
             Err(error) => {
                 tracing::warn!(server = %core.cx.pid(), tag = Old::TAG, %error, "a cast cannot be decoded");
+                trace::fail_current("decode", "the message cannot be decoded");
                 Outcome::Continue
             }
         };

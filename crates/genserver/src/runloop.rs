@@ -19,7 +19,7 @@ use crate::resources::Resources;
 use crate::scope::{self, Scope};
 use crate::server::GenServer;
 use crate::taken::{Taken, Urgency};
-use crate::trace::{self, TraceContext, Traced};
+use crate::trace::{SpanKind, Trace, Traced};
 
 /// Takes how the start of a server went.
 pub(crate) type Started = oneshot::Sender<Result<(), StartError>>;
@@ -55,7 +55,7 @@ struct Life<S: GenServer> {
     scope: Option<Box<Scope>>,
     exit: Exit,
     /// The trace of the handler that ended the server.
-    ended_by: Option<TraceContext>,
+    ended_by: Trace,
     /// A handler has been pending since it began.
     suspended: bool,
     /// What the mailbox wakes it by, if it must be ended meanwhile.
@@ -93,18 +93,19 @@ impl<S: GenServer> Life<S> {
             taken: Taken::new(),
             scope,
             exit: Exit::Killed,
-            ended_by: None,
+            ended_by: Trace::NONE,
             suspended: false,
             waker: None,
         }
     }
 
     async fn init(&mut self, core: &mut Core<S>, mut traced: Traced) -> Result<(), (StartError, Exit)> {
-        traced.begin(&self.process.pid, "init");
+        traced.begin(&self.process.pid, "init", SpanKind::Internal);
         let mut init = pin!(core.server.init(&mut core.cx));
         match self.drive("init", |context| traced.run(|| init.as_mut().poll(context))).await {
             Driven::Done(Ok(())) => Ok(()),
             Driven::Done(Err(source)) => {
+                traced.fail(&source.to_string());
                 let exit = Exit::failed(&source.to_string());
                 Err((StartError::Init { source }, exit))
             }
@@ -118,7 +119,7 @@ impl<S: GenServer> Life<S> {
         let Hands { core, letter } = hands;
         if exit != Exit::Killed {
             // A letter is left where its handler ended the server, by its outcome or by a panic.
-            self.ended_by = letter.as_ref().and_then(|letter| letter.trace());
+            self.ended_by = letter.as_ref().map(|letter| letter.trace()).unwrap_or_default();
         }
         match core {
             Some(core) if exit != Exit::Killed => {
@@ -327,7 +328,7 @@ impl<S: GenServer> Drop for Life<S> {
         } else {
             tracing::debug!(server = %self.process.logged_as(), %exit, "a server ended");
         }
-        trace::within(self.ended_by, || self.process.ended(&exit));
+        self.ended_by.within(|| self.process.ended(&exit));
         contain(|| self.process.tell_end(exit));
     }
 }

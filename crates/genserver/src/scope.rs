@@ -17,7 +17,7 @@ use crate::chain::{Chain, LINKS_MAX};
 use crate::exit::Exit;
 use crate::pid::Pid;
 use crate::system::System;
-use crate::trace::Traced;
+use crate::trace::{SpanKind, Traced};
 
 /// The circumstances of the handler, or task of a server, that is being polled.
 #[derive(Default)]
@@ -168,7 +168,7 @@ pub(crate) fn carry<F>(here: &Pid, future: F) -> Carried<F> {
         Some(Box::new(scope))
     });
     let mut traced = Traced::now();
-    traced.begin(here, "task");
+    traced.begin(here, "task", SpanKind::Internal);
     Carried { future, scope, traced }
 }
 

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use netkernel::ServerName;
+use netkernel::statistics::Subject;
 use tokio::sync::oneshot;
 
 use crate::address::LocalAddr;
@@ -30,13 +31,23 @@ pub struct Spawn<S: GenServer> {
     then: Option<Then<S>>,
     role: Option<Role>,
     resources: Resources,
+    subject: Option<Arc<Subject>>,
 }
 
 impl<S: GenServer> Spawn<S> {
     pub(crate) fn new(system: System, name: Option<String>, server: S) -> Self {
         let mailbox_messages = system.config().mailbox_messages;
         let options = Options { mailbox_messages, supervised: false, listed: true };
-        Self { system, name, server, options, then: None, role: None, resources: Resources::default() }
+        Self {
+            system,
+            name,
+            server,
+            options,
+            then: None,
+            role: None,
+            resources: Resources::default(),
+            subject: None,
+        }
     }
 
     /// How many messages its mailbox holds, instead of what the [`Config`](crate::Config) says. Zero counts as one.
@@ -60,6 +71,12 @@ impl<S: GenServer> Spawn<S> {
     /// Names the server in log lines, in place of its pid: for a server that has no name, and stands for something that has one.
     pub fn logged_as(mut self, role: impl fmt::Display + Send + Sync + 'static) -> Self {
         self.role = Some(Box::new(role));
+        self
+    }
+
+    /// Counts its calls with those of a kind of servers, in [`System::statistics`]. Its [role](Self::logged_as) is `kind/key`.
+    pub fn counted_as(mut self, layer: &'static str, kind: &str) -> Self {
+        self.subject = Some(self.system.statistics().subject(layer, kind));
         self
     }
 
@@ -108,11 +125,14 @@ impl<S: GenServer> Spawn<S> {
 
     /// Runs the server's task, which tells `started` how the start went.
     fn launch(self, started: Option<Started>) -> Result<Arc<Process<S>>, StartError> {
-        let Self { system, name, server, options, then, role, resources } = self;
+        let Self { system, name, server, options, then, role, resources, subject } = self;
         let name = name.map(checked).transpose()?;
         let routes = system.routes::<S>()?;
         let pid = Pid::new(system.node().clone(), system.incarnation(), system.number(), name);
         let process = Process::new(pid, system.clone(), routes, options, then, role);
+        if let Some(subject) = subject {
+            process.subject.get_or_init(|| subject);
+        }
         system.register(process.clone())?;
         system.run_server(runloop::run(Arc::clone(&process), server, resources, started, Traced::now()));
         Ok(process)

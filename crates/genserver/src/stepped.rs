@@ -20,7 +20,7 @@ use crate::exit::Exit;
 use crate::json::{JsonError, JsonRequest};
 use crate::message::{Outcome, Wire};
 use crate::pid::Pid;
-use crate::process::{Options, Process};
+use crate::process::{CAST, Options, Process};
 use crate::remote::body::{self, Held};
 use crate::remote::refusal;
 use crate::resources::Resources;
@@ -133,6 +133,13 @@ impl<S: GenServer> Stepped<S> {
         self
     }
 
+    /// Counts its calls with those of a kind of servers, in [`System::statistics`]. Its role is `kind/key`.
+    #[must_use]
+    pub fn counted_as(self, layer: &'static str, kind: &str) -> Self {
+        self.process.subject.get_or_init(|| self.process.system.statistics().subject(layer, kind));
+        self
+    }
+
     /// The state and the context. `None` during a turn, and after one has panicked.
     pub fn parts(&mut self) -> Option<(&S, &mut Cx<S>)> {
         self.core.as_deref_mut().map(|Core { server, cx }| (&*server, cx))
@@ -186,6 +193,7 @@ impl<S: GenServer> Stepped<S> {
         let message = self.check_cast(message)?;
         let letter = self.process.routes.cast_letter(&message.tag, message.version);
         let letter = letter.ok_or_else(|| unsupported(&message))?;
+        self.process.start_timer(CAST, false).end(None);
         self.turn = Turn::Staged(letter(Held::of(&message.body, &message.body)));
         Ok(())
     }
@@ -228,6 +236,9 @@ impl<S: GenServer> Stepped<S> {
             Ok(polled) => Ok(ready!(polled)),
             Err(payload) => Err(Exit::panicked(&*payload)),
         };
+        if let (Err(exit), Some(scope)) = (&ended, &mut self.scope) {
+            scope.end(exit);
+        }
         self.process.rests();
         Poll::Ready(ended)
     }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::envelope::{Content, Core, Handled, seal};
 use crate::process::Process;
 use crate::server::HandleCast;
-use crate::trace::{self, TraceContext};
+use crate::trace::Trace;
 
 /// A timer of a server. Dropping it changes nothing; it ends with the server.
 #[derive(Debug, Clone)]
@@ -68,13 +68,13 @@ pub(crate) async fn after<S, M>(
     cancelled: Cancelled,
     delay: Duration,
     message: M,
-    trace: Option<TraceContext>,
+    trace: Trace,
 ) where
     S: HandleCast<M>,
     M: Send + 'static,
 {
     tokio::time::sleep(delay).await;
-    trace::within(trace, || drop(tick(&process, &cancelled, message)));
+    trace.within(|| drop(tick(&process, &cancelled, message)));
 }
 
 /// Casts again and again, never with two casts waiting.

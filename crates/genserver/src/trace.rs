@@ -17,6 +17,9 @@
 //! target `genserver::trace`, and says which span sends. A node without a tracer passes the trace on: its
 //! messages have the parent that it was given.
 //!
+//! A span has the kind `server` for a call that arrives encoded (from another node, or to a key), `consumer` for a cast, and
+//! `internal` otherwise. It has the status `ERROR` if its handler fails, panics, or leaves a waiting caller without a reply.
+//!
 //! ```
 //! # use genserver::*;
 //! # struct Clerk;
@@ -42,21 +45,33 @@
 
 use std::sync::OnceLock;
 
-pub use netkernel::trace::{TraceContext, run, within};
+pub use netkernel::trace::{Trace, TraceContext, run, within};
 use thiserror::Error;
 use tracing::Span;
+use tracing::field::Empty;
 
 use crate::pid::Pid;
 
 /// Connects the spans of this program with those of other nodes.
 ///
-/// Both methods run on the tasks of servers and of those who send. They must not block.
+/// Its methods run on the tasks of servers and of those who send. They must not block.
 pub trait Tracer: Send + Sync + 'static {
     /// The context of the span that this thread is in. `None` outside of any, or if nobody records it.
     fn current(&self) -> Option<TraceContext>;
 
     /// Makes `span` a child of `parent`, which may be a span of another node. It is new, and nobody has entered it.
     fn adopt(&self, span: &Span, parent: TraceContext);
+
+    /// The `tracestate` of the [current](Self::current) span. With `None`, the state that the message came with is passed on.
+    fn current_state(&self) -> Option<String> {
+        None
+    }
+
+    /// Like [`adopt`](Self::adopt), with the parent's `tracestate`, which may be empty.
+    fn adopt_with_state(&self, span: &Span, parent: TraceContext, state: &str) {
+        let _ = state;
+        self.adopt(span, parent);
+    }
 }
 
 static TRACER: OnceLock<Box<dyn Tracer>> = OnceLock::new();
@@ -87,10 +102,49 @@ fn own() -> Option<TraceContext> {
     TRACER.get()?.current()
 }
 
+/// The [current] context with its `tracestate`.
+#[must_use]
+#[inline]
+pub fn capture() -> Trace {
+    let Some(context) = own() else { return Trace::current() };
+    match TRACER.get().and_then(|tracer| tracer.current_state()) {
+        Some(state) => Trace::new(Some(context), &state),
+        None => Trace::continued(Some(context)),
+    }
+}
+
+/// Gives the span of the running handler or task the status `ERROR`.
+#[cold]
+pub(crate) fn fail_current(error: &'static str, description: &str) {
+    if TRACER.get().is_some() {
+        let span = Span::current();
+        if span.metadata().is_some_and(|metadata| metadata.target() == module_path!()) {
+            fail(&span, error, description);
+        }
+    }
+}
+
+#[cold]
+fn fail(span: &Span, error: &'static str, description: &str) {
+    // The description last: a subscriber may replace the whole status with each of them.
+    span.record("error.type", error).record("otel.status_code", "ERROR");
+    span.record("otel.status_description", description);
+}
+
+/// The kind of a span, as OpenTelemetry defines it.
+#[derive(Clone, Copy)]
+pub(crate) enum SpanKind {
+    /// It handles a remote request, whose sender waits.
+    Server,
+    /// It handles a message whose sender does not wait.
+    Consumer,
+    Internal,
+}
+
 /// Hands something to the network, which takes the trace from the thread.
 #[inline]
 pub(crate) fn send<T>(send: impl FnOnce() -> T) -> T {
-    within(current(), send)
+    capture().within(send)
 }
 
 /// The trace of something that runs later, such as a message's handler. Most are part of none, and cost a null pointer.
@@ -98,7 +152,7 @@ pub(crate) fn send<T>(send: impl FnOnce() -> T) -> T {
 pub(crate) struct Traced(Option<Box<Part>>);
 
 struct Part {
-    parent: TraceContext,
+    parent: Trace,
     /// Disabled until it begins, and without a tracer.
     span: Span,
 }
@@ -107,19 +161,19 @@ impl Traced {
     /// A part of the current trace.
     #[inline]
     pub(crate) fn now() -> Self {
-        Self::of(current())
+        Self::of(capture())
     }
 
     #[inline]
-    pub(crate) fn of(parent: Option<TraceContext>) -> Self {
-        Self(parent.map(|parent| Box::new(Part { parent, span: Span::none() })))
+    pub(crate) fn of(parent: Trace) -> Self {
+        Self(parent.context().map(|_| Box::new(Part { parent, span: Span::none() })))
     }
 
     /// It begins, on this server. `label` is the message's type, or what else runs.
     #[inline]
-    pub(crate) fn begin(&mut self, server: &Pid, label: &'static str) {
+    pub(crate) fn begin(&mut self, server: &Pid, label: &'static str, kind: SpanKind) {
         if let Some(part) = &mut self.0 {
-            part.begin(server, label);
+            part.begin(server, label, kind);
         }
     }
 
@@ -127,19 +181,43 @@ impl Traced {
     #[inline]
     pub(crate) fn run<T>(&self, body: impl FnOnce() -> T) -> T {
         let part = self.0.as_deref();
-        let _entered = part.map(|part| part.span.enter());
-        within(part.map(|part| part.parent), body)
+        let _entered = part.map(|part| (part.span.enter(), FailOnPanic(&part.span)));
+        part.map_or(&NO_TRACE, |part| &part.parent).within(body)
     }
 
-    /// The context of what follows from it.
-    pub(crate) fn context(&self) -> Option<TraceContext> {
-        self.0.as_ref().and_then(|_| self.run(current))
+    /// Gives its span the status `ERROR`.
+    pub(crate) fn fail(&self, description: &str) {
+        if let Some(part) = &self.0 {
+            fail(&part.span, "failed", description);
+        }
+    }
+
+    /// The trace of what follows from it.
+    pub(crate) fn context(&self) -> Trace {
+        self.0.as_ref().map(|_| self.run(capture)).unwrap_or_default()
+    }
+}
+
+static NO_TRACE: Trace = Trace::NONE;
+
+struct FailOnPanic<'a>(&'a Span);
+
+impl Drop for FailOnPanic<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            fail(self.0, "panicked", "it panicked");
+        }
     }
 }
 
 impl Part {
-    fn begin(&mut self, server: &Pid, label: &'static str) {
-        let Some(tracer) = TRACER.get() else { return };
+    fn begin(&mut self, server: &Pid, label: &'static str, kind: SpanKind) {
+        let Some((tracer, parent)) = TRACER.get().zip(self.parent.context()) else { return };
+        let kind = match kind {
+            SpanKind::Server => "server",
+            SpanKind::Consumer => "consumer",
+            SpanKind::Internal => "internal",
+        };
         // Texts cost subscribers less than values to be formatted.
         let (name, server) = (span_name(server, label), server.to_string());
         let (name, server) = (name.as_str(), server.as_str());
@@ -149,11 +227,14 @@ impl Part {
             parent: None,
             "handler",
             otel.name = name,
-            otel.kind = "server",
+            otel.kind = kind,
+            otel.status_code = Empty,
+            otel.status_description = Empty,
+            "error.type" = Empty,
             server,
             message = label
         );
-        tracer.adopt(&self.span, self.parent);
+        tracer.adopt_with_state(&self.span, parent, self.parent.state());
     }
 }
 

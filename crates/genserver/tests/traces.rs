@@ -27,6 +27,8 @@ static SPANS: Mutex<BTreeMap<u64, Known>> = Mutex::new(BTreeMap::new());
 struct Known {
     trace: u64,
     path: String,
+    fields: Fields,
+    state: String,
 }
 
 thread_local! {
@@ -42,17 +44,21 @@ impl Subscriber for Spans {
     }
 
     fn new_span(&self, attributes: &Attributes<'_>) -> Id {
-        let mut name = Name(attributes.metadata().name().to_owned());
-        attributes.record(&mut name);
+        let (mut fields, metadata) = (Fields::default(), attributes.metadata());
+        attributes.record(&mut fields);
+        let path = fields.0.get("otel.name").map_or(metadata.name(), String::as_str).to_owned();
         // A subscriber keeps a span open for as long as it has children, and a task may last for days.
-        assert!(name.0 == "request" || attributes.is_root(), "{} would keep its parent open", name.0);
+        assert!(path == "request" || attributes.is_root(), "{path} would keep its parent open");
         let mut spans = SPANS.lock().unwrap();
         let number = spans.len() as u64 + 1;
-        spans.insert(number, Known { trace: number, path: name.0 });
+        spans.insert(number, Known { trace: number, path, fields, state: String::new() });
         Id::from_u64(number)
     }
 
-    fn record(&self, _: &Id, _: &Record<'_>) {}
+    fn record(&self, id: &Id, record: &Record<'_>) {
+        record.record(&mut SPANS.lock().unwrap().get_mut(&id.into_u64()).unwrap().fields);
+    }
+
     fn record_follows_from(&self, _: &Id, _: &Id) {}
     fn event(&self, _: &Event<'_>) {}
 
@@ -65,13 +71,12 @@ impl Subscriber for Spans {
     }
 }
 
-struct Name(String);
+#[derive(Debug, Clone, Default)]
+struct Fields(BTreeMap<&'static str, String>);
 
-impl Visit for Name {
+impl Visit for Fields {
     fn record_str(&mut self, field: &Field, value: &str) {
-        if field.name() == "otel.name" {
-            value.clone_into(&mut self.0);
-        }
+        self.0.insert(field.name(), value.to_owned());
     }
 
     fn record_debug(&mut self, _: &Field, _: &dyn Debug) {}
@@ -86,14 +91,31 @@ impl Tracer for Spans {
 
     fn adopt(&self, span: &Span, parent: TraceContext) {
         let mut spans = SPANS.lock().unwrap();
-        let Known { trace, path } = spans[&u64::from_be_bytes(parent.span_id())].clone();
+        let Known { trace, path, .. } = spans[&u64::from_be_bytes(parent.span_id())].clone();
         let child = spans.get_mut(&span.id().unwrap().into_u64()).unwrap();
-        *child = Known { trace, path: format!("{path} > {}", child.path) };
+        (child.trace, child.path) = (trace, format!("{path} > {}", child.path));
+    }
+
+    /// Only a request has a state of its own, so that all other spans depend on its propagation.
+    fn current_state(&self) -> Option<String> {
+        let span = ENTERED.with_borrow(|entered| entered.last().copied())?;
+        (SPANS.lock().unwrap()[&span].path == "request").then(|| STATE.to_owned())
+    }
+
+    fn adopt_with_state(&self, span: &Span, parent: TraceContext, state: &str) {
+        self.adopt(span, parent);
+        state.clone_into(&mut SPANS.lock().unwrap().get_mut(&span.id().unwrap().into_u64()).unwrap().state);
     }
 }
 
 /// Does the steps in a trace of their own, and gives the paths of its spans, in order.
 async fn traced(clerk: &Addr<Clerk>, steps: Vec<Step>) -> Vec<String> {
+    spans(clerk, steps).await.into_iter().map(|span| span.path).collect()
+}
+
+const STATE: &str = "vendor=1,other=2";
+
+async fn spans(clerk: &Addr<Clerk>, steps: Vec<Step>) -> Vec<Known> {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         tracing::subscriber::set_global_default(Spans).unwrap();
@@ -105,7 +127,9 @@ async fn traced(clerk: &Addr<Clerk>, steps: Vec<Step>) -> Vec<String> {
     let _ended = clerk.call(Do(steps)).instrument(request).await;
     pass(3 * SECOND).await;
     let spans = SPANS.lock().unwrap();
-    spans.values().filter(|span| span.trace == trace).map(|span| span.path.clone()).collect()
+    let spans: Vec<_> = spans.values().filter(|span| span.trace == trace).cloned().collect();
+    assert!(spans[1..].iter().all(|span| span.state == STATE), "{spans:?}");
+    spans
 }
 
 /// Three connected nodes, on each a clerk: `one`, `two` and `three`.
@@ -202,4 +226,33 @@ async fn a_supervisors_restart_is_of_the_handler_that_made_it_necessary() {
     assert_eq!(spans, expected);
     // The next request has its own.
     assert_eq!(traced(&worker, vec![]).await, ["request", "request > worker/Do"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn spans_have_the_kind_of_their_message_and_the_status_of_their_handler() {
+    let ([a, ..], [one, two, three]) = nodes().await;
+    let near = clerk(&a, "near").await.addr();
+    let two = a.system.addr::<Clerk>(two.node(), "two");
+    let steps = vec![
+        Step::Call(two.clone(), vec![]),
+        Step::Cast(near, vec![Step::Fail]),
+        Step::Call(two, vec![Step::Cast(three, vec![Step::Panic])]),
+        Step::After(vec![]),
+    ];
+    let spans = spans(&one, steps).await;
+    let described = spans[1..].iter().map(|span| {
+        let fields = ["otel.name", "otel.kind", "otel.status_code", "error.type", "otel.status_description"];
+        fields.iter().filter_map(|field| span.fields.0.get(field).cloned()).collect::<Vec<_>>().join(" ")
+    });
+    let mut described: Vec<_> = described.collect();
+    described.sort();
+    let expected = [
+        "near/Do consumer ERROR failed told to",
+        "one/Do internal",
+        "one/Do internal",
+        "three/Do consumer ERROR panicked it panicked",
+        "two/Do server",
+        "two/Do server",
+    ];
+    assert_eq!(described, expected);
 }

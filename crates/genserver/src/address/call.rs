@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use netkernel::ByteStream;
+use netkernel::statistics::Sample;
 use tokio::time::Instant;
 
 use super::destination::{Destination, Outgoing, Reader, Writer};
@@ -43,6 +44,8 @@ pub struct Call<M: Request> {
     limit: Limit,
     /// Where its stream is put, if it takes one.
     stream: Option<Place>,
+    /// The start of a call within the node, if it is timed.
+    sample: Option<Sample>,
 }
 
 /// How long to wait.
@@ -151,7 +154,7 @@ impl<M: Request> Call<M> {
     }
 
     fn begin(state: State<M>) -> Self {
-        Self { state, limit: Limit::Default, stream: None }
+        Self { state, limit: Limit::Default, stream: None, sample: None }
     }
 
     /// How long to wait for the reply, instead of what the [`Config`] says.
@@ -198,19 +201,40 @@ impl<M: Request> Call<M> {
         };
         if let Poll::Ready(answer) = &polled {
             let sent = std::mem::replace(&mut self.state, State::Over);
-            if let Err(CallError::Timeout { .. }) = answer {
-                match sent {
-                    State::AwaitingAnswer { target, .. } => scope::waited_in_vain(target.pid()),
-                    State::Sent { remote, .. } => scope::waited_in_vain(&remote.destination),
-                    _ => {}
-                }
+            if answer.is_err() || self.sample.is_some() {
+                self.report(&sent, answer.as_ref().err());
             }
         }
         Some(polled)
     }
 
+    /// Reports the end of a call that has failed or is timed.
+    #[cold]
+    fn report(&self, sent: &State<M>, error: Option<&CallError>) {
+        let called: &dyn fmt::Display = match sent {
+            State::AwaitingAnswer { target, .. } => {
+                target.series().end(self.sample, error.map(CallError::name));
+                target.pid()
+            }
+            State::Sent { remote, .. } => {
+                error.inspect(|error| remote.destination.system.count_failed_call(error));
+                &remote.destination
+            }
+            _ => return,
+        };
+        if let Some(CallError::Timeout { .. }) = error {
+            scope::waited_in_vain(called);
+        }
+    }
+
+    /// Ends a call that no mailbox of this node has taken.
+    #[cold]
+    fn unsent(&self, target: &dyn CallTarget<M>, error: CallError) -> Step<M> {
+        target.series().end(self.sample, Some(error.name()));
+        Err(Poll::Ready(Err(error)))
+    }
+
     fn step(&mut self, state: State<M>, context: &mut Context<'_>) -> Step<M> {
-        let ended = |error| Err(Poll::Ready(Err(error)));
         match state {
             State::Here { target, message } => self.start(target, message, context),
             State::AwaitingRoom(mut awaiting) => match awaiting.waiting.poll(context) {
@@ -220,16 +244,20 @@ impl<M: Request> Call<M> {
                 }
                 Poll::Ready(Admitted::Late) => {
                     scope::waited_in_vain(awaiting.waiting.target().pid());
-                    ended(CallError::Timeout { stage: Stage::Queued })
+                    self.unsent(awaiting.waiting.target(), CallError::Timeout { stage: Stage::Queued })
                 }
                 Poll::Ready(admitted) => {
                     let AwaitingRoom { waiting, call, slot, deadline } = *awaiting;
-                    match waiting.finish(admitted, |target, room| target.submit(call, room)) {
+                    let submit = |target: &(dyn CallTarget<M> + 'static), room| {
+                        let submitted = target.submit(call, room);
+                        submitted.map_err(|(_, rejected)| self.unsent(target, call_error(rejected)))
+                    };
+                    match waiting.finish(admitted, submit) {
                         Ok(target) => {
                             note(&*target, &slot, deadline);
                             Ok(State::AwaitingAnswer { target, slot })
                         }
-                        Err((_, rejected)) => ended(call_error(rejected)),
+                        Err(ended) => ended,
                     }
                 }
             },
@@ -238,7 +266,7 @@ impl<M: Request> Call<M> {
                 Ok(State::Sent { call, remote })
             }
             sent @ (State::AwaitingAnswer { .. } | State::Sent { .. }) => Ok(sent),
-            State::Failed(error) => ended(*error),
+            State::Failed(error) => Err(Poll::Ready(Err(*error))),
             State::Over => panic!("a call is not polled after it ended"),
         }
     }
@@ -246,8 +274,9 @@ impl<M: Request> Call<M> {
     /// Puts a call into the mailbox of a server that is here.
     fn start(&mut self, target: Arc<dyn CallTarget<M>>, message: M, context: &mut Context<'_>) -> Step<M> {
         let inherited = scope::inherited();
+        self.sample = target.count();
         if let Some(path) = inherited.waiting.as_ref().and_then(|waiting| circle(waiting, target.pid())) {
-            return Err(Poll::Ready(Err(CallError::Cycle(path))));
+            return self.unsent(&*target, CallError::Cycle(path));
         }
         let deadline = self.limit.deadline(target.system().config(), inherited.deadline);
         let slot = Arc::new(Slot::new(context.waker().clone()));
@@ -261,13 +290,13 @@ impl<M: Request> Call<M> {
                 self.state = State::AwaitingAnswer { target, slot };
                 Err(Poll::Pending)
             }
-            Err((call, Rejected::Full)) => match Waiting::new(target, deadline) {
+            Err((call, Rejected::Full)) => match Waiting::new(Arc::clone(&target), deadline) {
                 Ok(waiting) => {
                     Ok(State::AwaitingRoom(Box::new(AwaitingRoom { waiting, call, slot, deadline })))
                 }
-                Err(rejected) => Err(Poll::Ready(Err(call_error(rejected)))),
+                Err(rejected) => self.unsent(&*target, call_error(rejected)),
             },
-            Err((_, rejected)) => Err(Poll::Ready(Err(call_error(rejected)))),
+            Err((_, rejected)) => self.unsent(&*target, call_error(rejected)),
         }
     }
 
@@ -331,8 +360,9 @@ impl<M: Request> Unpin for Call<M> {}
 
 impl<M: Request> Drop for Call<M> {
     fn drop(&mut self) {
-        if let State::AwaitingAnswer { slot, .. } = &self.state {
+        if let State::AwaitingAnswer { slot, target } = &self.state {
             slot.abandon();
+            target.series().end(self.sample, Some("cancelled"));
         }
     }
 }

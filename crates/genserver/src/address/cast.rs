@@ -167,7 +167,7 @@ impl<M: Send + 'static> Cast<M> {
                 let remaining = self.limit.remaining(destination.system.config(), scope::deadline());
                 let (net, node, name) = (Arc::clone(net), destination.node.clone(), name.clone());
                 let sending = async move { net.cast(&node, &name, body, remaining).await };
-                let sending = trace::run(trace::current(), sending);
+                let sending = trace::capture().run(sending);
                 Ok(State::Sending(Box::new((Box::pin(sending), remote))))
             }
             Err(error) => Err(Poll::Ready(Err(remote.unsent(error)))),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::addr::Addr;
 use super::call::Call;
 use super::cast::Cast;
+use crate::envelope::Peek;
 use crate::error::CastError;
 use crate::exit::{Exit, Stop};
 use crate::introspect::ServerInfo;
@@ -72,6 +73,13 @@ impl<S: GenServer> LocalAddr<S> {
         M: Send + 'static,
     {
         self.cast(message).now()
+    }
+
+    /// Runs `read` on the state, after the messages that are waiting. It does not count as a message.
+    ///
+    /// `read` is dropped without running if the mailbox is full or the server ends first. A panic in it does not end the server.
+    pub fn peek(&self, read: impl FnOnce(&S) + Send + 'static) {
+        drop(self.0.mailbox.push(Box::pin(Peek(Some(read))), 0, false));
     }
 
     /// Who this is.

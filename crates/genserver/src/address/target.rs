@@ -1,8 +1,10 @@
 //! A server of this system, as calls and casts of one message see it.
 
+use std::any::type_name;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
+use netkernel::statistics::{Sample, Series};
 use tokio::time::Instant;
 
 use crate::envelope::{CallOf, CastOf, Open, seal};
@@ -27,6 +29,9 @@ pub(crate) trait Target: Send + Sync {
 /// A local server that is called with `M`.
 pub(crate) trait CallTarget<M: Request>: Target {
     fn submit(&self, call: CallOf<M>, reserved: bool) -> Result<(), (CallOf<M>, Rejected)>;
+    fn series(&self) -> &Series;
+    /// Counts a call that begins.
+    fn count(&self) -> Option<Sample>;
 }
 
 /// A local server that takes casts of `M`.
@@ -56,6 +61,15 @@ impl<S: HandleCall<M>, M: Request> CallTarget<M> for Process<S> {
     fn submit(&self, call: CallOf<M>, reserved: bool) -> Result<(), (CallOf<M>, Rejected)> {
         let sealed = self.mailbox.push(seal::<S, _>(call), 0, reserved);
         sealed.map_err(|(mut letter, rejected)| (letter.as_mut().open(), rejected))
+    }
+
+    #[inline]
+    fn series(&self) -> &Series {
+        Process::series(self, type_name::<M>())
+    }
+
+    fn count(&self) -> Option<Sample> {
+        CallTarget::<M>::series(self).begin()
     }
 }
 

@@ -23,6 +23,7 @@ pub(crate) enum Step {
     /// The same, every second.
     Every(Vec<Step>),
     Panic,
+    Fail,
 }
 
 impl Wire for Do {
@@ -43,25 +44,28 @@ fn context() -> Option<String> {
 pub(crate) struct Clerk(pub(crate) Vec<Step>);
 
 impl Clerk {
-    async fn work(steps: Vec<Step>, reply: Option<ReplyTo<Option<String>>>, cx: &mut Cx<Self>) {
+    async fn work(steps: Vec<Step>, reply: Option<ReplyTo<Option<String>>>, cx: &mut Cx<Self>) -> Outcome {
         for step in steps {
             match step {
                 Step::Call(to, steps) => drop(to.call(Do(steps)).await.unwrap()),
                 Step::Cast(to, steps) => to.cast(Do(steps)).await.unwrap(),
                 Step::Late(to, steps) => {
-                    return cx.spawn(async move {
+                    cx.spawn(async move {
                         to.call(Do(steps)).await.unwrap();
                         reply.unwrap().send(context());
                     });
+                    return Outcome::Continue;
                 }
                 Step::After(steps) => drop(cx.cast_after(SECOND, Do(steps))),
                 Step::Every(steps) => drop(cx.cast_every(SECOND, Do(steps))),
                 Step::Panic => panic!("told to"),
+                Step::Fail => return Outcome::fail("told to"),
             }
         }
         if let Some(reply) = reply {
             reply.send(context());
         }
+        Outcome::Continue
     }
 }
 
@@ -78,14 +82,12 @@ impl GenServer for Clerk {
 
 impl HandleCall<Do> for Clerk {
     async fn call(&mut self, Do(steps): Do, reply: ReplyTo<Option<String>>, cx: &mut Cx<Self>) -> Outcome {
-        Self::work(steps, Some(reply), cx).await;
-        Outcome::Continue
+        Self::work(steps, Some(reply), cx).await
     }
 }
 
 impl HandleCast<Do> for Clerk {
     async fn cast(&mut self, Do(steps): Do, cx: &mut Cx<Self>) -> Outcome {
-        Self::work(steps, None, cx).await;
-        Outcome::Continue
+        Self::work(steps, None, cx).await
     }
 }

@@ -22,6 +22,7 @@ mod names;
 mod panics;
 mod relay;
 mod remote;
+mod statistics;
 mod streams;
 mod stress;
 mod supervision;

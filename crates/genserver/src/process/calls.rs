@@ -1,0 +1,53 @@
+//! The statistics of the calls that a server receives.
+
+use std::any::type_name;
+use std::sync::Arc;
+
+use netkernel::statistics::{Series, Subject, Timer};
+
+use super::Process;
+use crate::introspect::short_name;
+use crate::server::GenServer;
+
+impl<S: GenServer> Process<S> {
+    /// The series of one of its messages.
+    #[inline]
+    pub(crate) fn series(&self, message: &'static str) -> &Series {
+        self.subject().series(message)
+    }
+
+    /// Begins to count a message that arrived encoded, as all messages to keys do. `is_queued` says that it waits in this mailbox.
+    pub(crate) fn start_timer(&self, message: &'static str, is_queued: bool) -> Timer {
+        let subject = self.subject();
+        let timer = subject.series(message).start();
+        if let Some((sample, role)) = timer.sample().zip(self.role.as_ref())
+            && subject.layer() != PLAIN
+        {
+            let backlog = is_queued.then(|| self.mailbox.depth(self.options.mailbox_messages));
+            let role = role.to_string();
+            let key = role.strip_prefix(subject.name()).and_then(|rest| rest.strip_prefix('/'));
+            subject.count_key(sample, key.unwrap_or(&role), backlog);
+        }
+        timer
+    }
+
+    /// A server that nobody calls has none.
+    #[inline]
+    fn subject(&self) -> &Subject {
+        self.subject.get_or_init(|| self.own_subject())
+    }
+
+    /// A program may name a server after each session. So most names are replaced by the server's type.
+    fn own_subject(&self) -> Arc<Subject> {
+        let statistics = self.system.statistics();
+        let named =
+            self.pid.name().and_then(|name| statistics.subject_below(NAMES_MAX, PLAIN, name.as_str()));
+        named.unwrap_or_else(|| statistics.subject(PLAIN, &short_name(type_name::<S>())))
+    }
+}
+
+/// The layer of servers that belong to no kind.
+const PLAIN: &str = "server";
+const NAMES_MAX: usize = 64;
+/// What casts to keys are counted as. They end when they are accepted.
+pub(crate) const CAST: &str = "(cast)";
