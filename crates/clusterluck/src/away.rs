@@ -1,11 +1,14 @@
-//! Nodes that are down: no call waits for them.
+//! Nodes that are down, or cut off from this one: no call waits for them.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use gossip::Gossip;
 use gossip::liveness::Liveness;
 use netkernel::{Incarnation, Kernel, Lagged, NodeId, PeerEvent, PeerEvents};
+use tokio::time::Instant;
 
 use crate::{Event, Events};
 
@@ -15,11 +18,20 @@ pub(crate) struct Away {
     /// Members whose ports refuse connections, and the run of each that has ended so. Gossip waits for a second witness before
     /// it finds such a member down; a call would wait with it.
     refusing: Mutex<BTreeMap<NodeId, Incarnation>>,
+    /// Members that are alive and have no session with this node, and since when.
+    unlinked: Mutex<BTreeMap<NodeId, Instant>>,
+    /// Spares every call to a key that lock.
+    has_unlinked: AtomicBool,
 }
 
 impl Away {
     pub(crate) fn new(gossip: Gossip) -> Self {
-        Self { gossip, refusing: Mutex::default() }
+        Self {
+            gossip,
+            refusing: Mutex::default(),
+            unlinked: Mutex::default(),
+            has_unlinked: AtomicBool::new(false),
+        }
     }
 
     /// Whether the member is down, and was not started again since.
@@ -30,10 +42,58 @@ impl Away {
         })
     }
 
+    /// Whether only this node's link to a member is broken. A member that has died is suspected sooner than this says so.
+    pub(crate) fn is_cut_off(&self, id: &NodeId) -> bool {
+        self.has_unlinked.load(Ordering::Relaxed)
+            && self.with_unlinked(|unlinked| {
+                unlinked.get(id).is_some_and(|since| since.elapsed() >= CUT_OFF_AFTER)
+            })
+            && self.is_alive(id)
+    }
+
+    fn is_alive(&self, id: &NodeId) -> bool {
+        self.gossip.view().member(id).is_some_and(|member| member.liveness == Liveness::Alive)
+    }
+
+    /// A member that returns starts anew, so that its callers wait for its first session.
+    fn follow_links(&self, kernel: &Kernel, event: &Event) {
+        use gossip::Event::{Down, Left, MemberUp, Removed, Suspect};
+        let id = match event {
+            Event::Link(PeerEvent::Up { peer } | PeerEvent::Down { peer, .. }) => &peer.node.id,
+            Event::Link(PeerEvent::Unreachable { id, .. }) => id,
+            Event::Ring(
+                Suspect { id } | Down { id } | Left { id } | Removed { id, .. } | MemberUp { id, .. },
+            ) => {
+                self.with_unlinked(|unlinked| unlinked.remove(id));
+                id
+            }
+            _ => return,
+        };
+        let is_unlinked = self.is_alive(id) && !kernel.is_connected(id);
+        self.with_unlinked(|unlinked| {
+            if is_unlinked {
+                unlinked.entry(id.clone()).or_insert_with(Instant::now);
+            } else {
+                unlinked.remove(id);
+            }
+        });
+    }
+
+    fn with_unlinked<T>(&self, body: impl FnOnce(&mut BTreeMap<NodeId, Instant>) -> T) -> T {
+        let mut unlinked = self.unlinked.lock().unwrap_or_else(PoisonError::into_inner);
+        let outcome = body(&mut unlinked);
+        self.has_unlinked.store(!unlinked.is_empty(), Ordering::Relaxed);
+        outcome
+    }
+
     /// Ends the calls to members that turn out to be down, until the node stops.
     pub(crate) async fn watch(&self, kernel: Kernel, mut events: Events) {
         loop {
-            match events.recv().await {
+            let event = events.recv().await;
+            if let Ok(Some(event)) = &event {
+                self.follow_links(&kernel, event);
+            }
+            match event {
                 Ok(Some(Event::Link(PeerEvent::Unreachable { id, refused: true, .. }))) => {
                     self.refuses(&id);
                     kernel.fail_calls(&id);
@@ -43,6 +103,7 @@ impl Away {
                 Ok(Some(_)) => {}
                 Ok(None) => return,
                 Err(_missed) => {
+                    self.with_unlinked(BTreeMap::clear);
                     let view = self.gossip.view();
                     let down = view.members().iter().filter(|member| self.is_down(&member.id));
                     down.for_each(|member| kernel.fail_calls(&member.id));
@@ -76,3 +137,6 @@ pub(crate) async fn fail_unreachable(kernel: Kernel, mut links: PeerEvents) {
         }
     }
 }
+
+/// Longer than a broken session takes to return, and than a silent member takes to be suspected in a small cluster.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(3);

@@ -106,7 +106,7 @@ fn of_link(event: &PeerEvent) -> Description {
             .with("role", &peer.role)
             .with("address", &peer.node.address),
         PeerEvent::Down { peer, reason } => {
-            Description::about("link_down", &peer.node.id).with("reason", reason)
+            Description::about("link_down", &peer.node.id).with("role", &peer.role).with("reason", reason)
         }
         PeerEvent::Duplicate { id, refused } => {
             Description::about("duplicate_refused", id).with("incarnation", refused)

@@ -20,6 +20,8 @@ pub struct StoreInfo {
     pub copies: u32,
     /// All shards, in order.
     pub shards: Vec<ShardInfo>,
+    /// The kinds of durable servers that the node runs.
+    pub kinds: Vec<String>,
 }
 
 /// One shard.

@@ -14,7 +14,7 @@ use crate::{Place, Watched, WatchedEvent};
 /// A bounded log of events, numbered from 0.
 pub(crate) struct Journal {
     /// Tells this run of the node from others.
-    run: u64,
+    pub(crate) run: u64,
     log: Mutex<Log>,
     /// The number of the next event.
     next: watch::Sender<u64>,

@@ -51,7 +51,17 @@ pub struct ActiveKey {
     pub node: NodeInfo,
 }
 
-growing!(Kinds, KindInfo, Active, ActiveKey);
+/// The state of a keyed server in JSON. The answer is `None` unless the key runs or sleeps on the node that is asked.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct KeyState {
+    /// The kind of the server.
+    pub kind: String,
+    /// The key.
+    pub key: String,
+}
+
+growing!(Kinds, KindInfo, Active, ActiveKey, KeyState);
 
 impl ActiveKey {
     /// A server of this kind runs on this member.

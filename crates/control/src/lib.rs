@@ -20,8 +20,9 @@
 //! - [`server`] is the node's end. Each feature of a node plugs into it as a [`Layer`](server::Layer).
 //! - `status` is what layers report. `census` collects it from all members. `readiness` and `risk` are pure functions of a census,
 //!   and `drain` hands a node's data over before it leaves.
-//! - [`metrics`] are the node's counters, and `journal` keeps its recent [`Event`]s.
+//! - [`metrics`] are the node's counters, `activity` has its rates and hot keys, and `journal` keeps its recent [`Event`]s.
 
+mod activity;
 mod answers;
 mod benching;
 mod calling;
@@ -60,6 +61,7 @@ mod table_bulk;
 mod tabling;
 mod waiting;
 
+pub use activity::{Activity, ActivityReport, HotKeyInfo, MailboxInfo, SeriesInfo};
 pub use answers::Part;
 pub use benching::{Bench, Measurement, Stand};
 pub use calling::{Call, CallKey, Cast, JsonMessage, MessageInfo, Messages};
@@ -72,7 +74,7 @@ pub use durable::{
 pub use events::{Event, Events};
 pub use failure::Failure;
 pub use group_list::{GroupInfo, ListGroups};
-pub use kinds::{Active, ActiveKey, KindInfo, Kinds};
+pub use kinds::{Active, ActiveKey, KeyState, KindInfo, Kinds};
 pub use live::{Follow, Followed, Place, RingNodeInfo, Watch, Watched, WatchedEvent};
 pub use locks::{
     LockHolderInfo, LockInfo, LockWaiterInfo, Locks, LocksInfo, RecoverLocks, ReleaseLock, ReplaceVoter,

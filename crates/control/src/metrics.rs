@@ -1,7 +1,9 @@
 //! The counters of a node, as plain data.
 //!
-//! Names follow Prometheus: a prefix, base units, counters without the `_total` that an exporter adds.
+//! Names follow Prometheus: a prefix, base units, counters without the `_total` that an exporter adds. A histogram is three
+//! counters, whose names end in `_bucket`, `_sum` and `_count`. [`open_metrics`] writes them as one histogram.
 
+mod latency;
 mod text;
 
 use genserver::System;
@@ -11,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub use text::open_metrics;
 
+use crate::activity;
 use crate::growing::growing;
 use crate::node::Operated;
 
@@ -53,10 +56,11 @@ growing!(Metric, Sample);
 pub(crate) fn measure(node: &Operated) -> Vec<Metric> {
     let mut metrics = measure_without_links(node);
     metrics.extend(of_links(&links(&node.kernel.peers())));
+    metrics.extend(latency::metrics(&activity::series(&node.servers)));
     metrics
 }
 
-/// The same without the counters of links, which are most of it: of those there is only why they failed.
+/// The same without histograms and the counters of links, which are most of it: of links there is only why they failed.
 pub(crate) fn measure_without_links(node: &Operated) -> Vec<Metric> {
     let Operated { kernel, gossip, servers, layers, keys, started, .. } = node;
     let mut metrics =
@@ -67,6 +71,8 @@ pub(crate) fn measure_without_links(node: &Operated) -> Vec<Metric> {
     metrics.extend(layers.iter().flat_map(|layer| layer.metrics()));
     metrics.push(keys.measure());
     let peers = kernel.peers();
+    let clients = peers.iter().filter(|peer| peer.connected && peer.role == Some(Role::Client));
+    metrics.push(gauge("clients", "Clients that are connected to the node", number(clients.count())));
     metrics.push(Metric {
         samples: links(&peers).into_iter().filter_map(failure).collect(),
         ..metric(Kind::Gauge, "link_failure", "Why there is no session with the peer")
@@ -74,9 +80,9 @@ pub(crate) fn measure_without_links(node: &Operated) -> Vec<Metric> {
     metrics
 }
 
-/// The links of the mesh. Operators have links too, of no interest to each other.
+/// The links to other nodes. Clients and operators have ever new ids, and each would add series.
 fn links(peers: &[PeerStatus]) -> Vec<&PeerStatus> {
-    peers.iter().filter(|peer| peer.role != Some(Role::Control)).collect()
+    peers.iter().filter(|peer| peer.role.is_none_or(|role| role == Role::Node)).collect()
 }
 
 fn of_ring(kernel: &Kernel, gossip: &Gossip) -> [Metric; 5] {

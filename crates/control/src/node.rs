@@ -168,7 +168,7 @@ pub(crate) fn member<'a>(view: &'a View, id: &str) -> Result<&'a Member, Failure
     view.member(&known).ok_or_else(unknown)
 }
 
-/// Replicas of a key as `inspect` reports them: the owner and two more.
+/// The nodes that a call by key tries: the owner and two more.
 pub(crate) const REPLICAS: u32 = 3;
 /// Round trips measured for one command: an operator of more nodes reads no table of them.
 const PINGS_MAX: usize = 256;

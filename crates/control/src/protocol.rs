@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::activity::{Activity, ActivityReport};
 use crate::answers::Part;
 use crate::benching::{Bench, Measurement, Stand};
 use crate::calling::{Call, CallKey, Cast, MessageInfo, Messages};
@@ -22,7 +23,7 @@ use crate::durable::{
 use crate::failure::Failure;
 use crate::group_list::{GroupInfo, ListGroups};
 use crate::growing::growing;
-use crate::kinds::{Active, ActiveKey, KindInfo, Kinds};
+use crate::kinds::{Active, ActiveKey, KeyState, KindInfo, Kinds};
 use crate::live::{Follow, Followed, Watch, Watched};
 use crate::locks::{Locks, LocksInfo, RecoverLocks, ReleaseLock, ReplaceVoter, SetVoters};
 use crate::metrics::Metric;
@@ -106,7 +107,7 @@ pub struct Inspection {
     pub ring: Option<String>,
     /// The weight of a node that was given none.
     pub default_weight: u32,
-    /// How many nodes hold a key, the owner included.
+    /// How many nodes a call by key tries, the owner included. Each table has a [replication factor](crate::TableInfo) of its own.
     pub replicas: u32,
     /// The members with their part of the ring, ordered by id.
     pub members: Vec<InspectedMember>,
@@ -436,6 +437,7 @@ commands! {
     "servers" Servers => Vec<ServerInfo>,
     "info" Info => NodeReport,
     "metrics" Metrics => Vec<Metric>,
+    "activity" Activity => ActivityReport,
     "follow" Follow => Followed,
     "watch" Watch => Watched,
     "part" Part => Vec<u8>,
@@ -450,6 +452,7 @@ commands! {
     "ready" Ready => Readiness,
     "kinds" Kinds => Vec<KindInfo>,
     "active" Active => Vec<ActiveKey>,
+    "key-state" KeyState => Option<String>,
     "tables" Tables => Vec<TableInfo>,
     "table" Table => TableAnswer,
     "dump-table" DumpTable => TablePage,

@@ -71,6 +71,7 @@ impl Server {
     pub async fn start(parts: Parts) -> Self {
         let Parts { kernel, gossip, servers, layers, release, keys, data_dir } = parts;
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+        crate::activity::measure_syncs(&servers);
         let mut commands = Commands::built_in();
         layers.iter().for_each(|layer| Arc::clone(layer).register(&mut commands));
         let journal = Arc::new(Journal::new(kernel.local().incarnation.0));
@@ -249,6 +250,7 @@ impl Commands {
         }
         run!(Inspect Nodes Get Has Weight Weights Ping Members Owner Servers Info Metrics Observe Status Ready Risks);
         run!(Join Insert Update Remove Follow Watch Messages Call Cast CallKey Pass Bench Stand ListKeys AddKey UseKey RetireKey);
+        run!(Activity);
         commands.insert(crate::Leave::run);
         commands.insert(crate::Depart::run);
         // The layers of optional features replace these.

@@ -87,6 +87,20 @@ pub enum Error {
 }
 
 impl Error {
+    /// Its name in metrics.
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::Unavailable { .. } => "unavailable",
+            Self::Unknown { .. } => "unknown",
+            Self::Overloaded => "overloaded",
+            Self::RolledBack { .. } => "rolled_back",
+            Self::Conflict { .. } => "conflict",
+            Self::NoReply => "no_reply",
+            Self::UnreadableState { .. } | Self::UnreadableReply => "unreadable",
+            _ => "invalid",
+        }
+    }
+
     /// Whether the request may have taken effect.
     #[must_use]
     pub fn executed(&self) -> Executed {

@@ -168,8 +168,8 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
             Some(stored) => self.read(system, stored)?,
             None => contain(|| (self.begin)(key.name()))?,
         };
-        let server = Stepped::new(system, state, key, effects).map_err(Error::invalid)?;
-        Ok(Box::new(server.resources(self.options.resources.clone())))
+        let server = Stepped::new(system, state, key.clone(), effects).map_err(Error::invalid)?;
+        Ok(Box::new(server.counted_as("durable", key.kind()).resources(self.options.resources.clone())))
     }
 
     fn check(&self, system: &System, state: &Tagged) -> Result<(), Error> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use genserver::{System, Tagged};
 use keyed::{Key, Owners};
+use netkernel::statistics::Subject;
 use netkernel::{CallError, Executed, Net, NodeId, ServerName, host};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
@@ -26,6 +27,7 @@ pub(crate) struct Router {
     /// The members to ask for a map.
     owners: Arc<dyn Owners>,
     layer: ServerName,
+    operations: Arc<Subject>,
     /// Only hints. A node that does not lead says so.
     map: Mutex<Option<Map>>,
     /// The store that this node is part of. Its callers never follow a member of another.
@@ -71,7 +73,18 @@ impl Router {
     pub(crate) fn new(system: System, owners: Arc<dyn Owners>) -> Arc<Self> {
         let net = Arc::clone(system.net().expect("durable servers need a system with a network"));
         let (map, own, refresh, slots) = Default::default();
-        let router = Arc::new(Self { system, net, owners, layer: server_name(), map, own, refresh, slots });
+        let operations = system.statistics().subject("durable_store", "");
+        let router = Arc::new(Self {
+            system,
+            net,
+            owners,
+            layer: server_name(),
+            operations,
+            map,
+            own,
+            refresh,
+            slots,
+        });
         // With a second router on one system, addresses in messages belong to the first.
         let _second = router.system.set_host(Arc::downgrade(&router));
         router
@@ -95,6 +108,17 @@ impl Router {
 
     /// Sends a message to a key, so that it takes effect at most once.
     pub(crate) async fn call(
+        &self,
+        message: (Key, Tagged),
+        is_cast: bool,
+        idempotency_key: Option<String>,
+        deadline: Instant,
+    ) -> Result<Bytes, Error> {
+        let call = pin!(self.call_once(message, is_cast, idempotency_key, deadline));
+        self.operations.measure(if is_cast { "cast" } else { "call" }, Error::name, call).await
+    }
+
+    async fn call_once(
         &self,
         (key, message): (Key, Tagged),
         is_cast: bool,
@@ -131,7 +155,15 @@ impl Router {
         operation: &Operation,
         deadline: Instant,
     ) -> Result<R, Error> {
-        match self.send(store, shard, &|_| operation.clone(), deadline).await {
+        let again = |_| operation.clone();
+        let sent = pin!(self.send(store, shard, &again, deadline));
+        let outcome = match operation {
+            Operation::Scan { .. } => self.operations.measure("scan", Error::name, sent).await,
+            Operation::Deliver { .. } => self.operations.measure("deliver", Error::name, sent).await,
+            // A watch waits for changes, and the rest is an operator's.
+            _ => sent.await,
+        };
+        match outcome {
             Ok(reply) => postcard::from_bytes(&reply).map_err(|_| Error::UnreadableReply),
             Err(Error::Unknown { reason }) => Err(Error::Unavailable { reason }),
             Err(error) => Err(error),

@@ -153,6 +153,12 @@ impl Service {
         locked(&self.0.kinds).contains_key(kind)
     }
 
+    /// The kinds that a program has spawned on this node, without the internal ones.
+    #[must_use]
+    pub fn kinds(&self) -> Vec<String> {
+        locked(&self.0.kinds).keys().filter(|kind| !kind.starts_with('$')).cloned().collect()
+    }
+
     /// The store as this node sees it. `None` if no program has opened it here.
     #[must_use]
     pub fn status(&self) -> Option<Status> {

@@ -45,6 +45,12 @@ pub trait Owners: Send + Sync + 'static {
         let _ = node;
         true
     }
+
+    /// Whether a node is up for others, and has had no link to this one for a while. It keeps its keys, so a retry is in vain.
+    fn is_cut_off(&self, node: &NodeId) -> bool {
+        let _ = node;
+        false
+    }
 }
 
 /// What all callers of one node or client share.
@@ -103,6 +109,7 @@ impl Callers {
             let told_now = told.take().filter(|_| tries % TRIES_EACH != TRIES_EACH - 1);
             let node = told_now.or_else(|| self.owner(key, tries));
             let error = match node {
+                Some(node) if self.owners.is_cut_off(&node) => return Err(CallError::NotConnected { node }),
                 Some(node) => {
                     self.owners.reach(&node);
                     match message.send(&node, &self.layer).await {
@@ -248,7 +255,8 @@ impl<M> Sending<M> {
         })?;
         let prepared = prepare(&callers.system, &prefix(what, Some(&key)), &message, timeout)?;
         drop(message);
-        let sent = callers.send(&key, &prepared).await;
+        let sent =
+            callers.send(&key, &prepared).await.inspect_err(|error| callers.system.count_failed_call(error));
         if let Err(error @ (CallError::NoProc { .. } | CallError::Unsupported { .. })) = &sent
             && callers.may_log()
         {

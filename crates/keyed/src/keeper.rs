@@ -26,7 +26,7 @@ type Action = proto::Action<Waiting, ReplyAt>;
 pub(crate) struct Keeper {
     shared: Arc<Shared>,
     machine: Machine<Waiting, ReplyAt>,
-    slots: Slots,
+    pub(crate) slots: Slots,
     pub(crate) incoming: Incoming,
     outgoing: Outgoing,
     begun: Instant,

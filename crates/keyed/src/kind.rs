@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use genserver::{CallError, Exit, GenServer, LocalAddr, Resources, ServerInfo, System, Undecoded, Wire};
+use tokio::sync::oneshot;
 
 use crate::keeper::under_lock;
 use crate::key::Key;
@@ -176,6 +177,9 @@ pub(crate) trait AnyKind: Send + Sync {
 
     /// Makes one state of two.
     fn merge(&self, system: &System, key: &Key, one: State, other: State) -> State;
+
+    /// A saved state in JSON, or why it has no such form.
+    fn in_json(&self, system: &System, state: &State) -> Json;
 }
 
 impl<S: GenServer + Wire> AnyKind for Kind<S> {
@@ -185,6 +189,11 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
 
     fn delete_after(&self) -> Duration {
         self.delete_after
+    }
+
+    fn in_json(&self, system: &System, state: &State) -> Json {
+        let (server, _) = self.read(system, state).map_err(|exit| exit.to_string())?;
+        contain(|| in_json(system, &server)).map_err(|exit| exit.to_string())?
     }
 
     fn start(
@@ -204,11 +213,11 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
             }
         };
         let saving = system.clone();
-        let spawn =
-            system.spawn_unnamed(server).unlisted().logged_as(watch.key().clone()).on_end(move |ended| {
-                let state = ended.state.and_then(|server| save(&saving, &server, before + ended.handled));
-                watch.ended(state, ended.handled);
-            });
+        let spawn = system.spawn_unnamed(server).unlisted().counted_as("keyed", watch.key().kind());
+        let spawn = spawn.logged_as(watch.key().clone()).on_end(move |ended| {
+            let state = ended.state.and_then(|server| save(&saving, &server, before + ended.handled));
+            watch.ended(state, ended.handled);
+        });
         let spawn = spawn.resources(self.resources.clone());
         let spawn = match self.mailbox {
             Some(messages) => spawn.mailbox(messages),
@@ -243,14 +252,29 @@ fn handled(system: &System, state: &State) -> Option<u64> {
 
 /// The running server of a key, of any type.
 pub(crate) trait AnyServer: Send + Sync {
-    /// Returns the message back if the server has ended or is about to.
+    /// Returns the message if the server has ended or is about to.
     fn deliver(&self, message: Undecoded) -> Result<(), Undecoded>;
     fn info(&self) -> ServerInfo;
     /// Lets the server finish its mailbox and end. Its `Watch` gets the state.
     fn reclaim(&self);
+    /// Sends its state, after the messages that are waiting.
+    fn in_json(&self, system: System, to: oneshot::Sender<Json>);
 }
 
-impl<S: GenServer> AnyServer for LocalAddr<S> {
+pub(crate) type Json = Result<String, String>;
+
+fn in_json<S: Wire>(system: &System, server: &S) -> Json {
+    system.encode_json(server).map_err(|failure| match failure {
+        genserver::JsonFailure::Reply { reason } => format!("its state {reason}"),
+        failure => failure.to_string(),
+    })
+}
+
+impl<S: GenServer + Wire> AnyServer for LocalAddr<S> {
+    fn in_json(&self, system: System, to: oneshot::Sender<Json>) {
+        self.peek(move |server| drop(to.send(in_json(&system, server))));
+    }
+
     fn deliver(&self, message: Undecoded) -> Result<(), Undecoded> {
         message.deliver(self)
     }

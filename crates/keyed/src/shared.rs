@@ -31,6 +31,7 @@ pub(crate) struct Shared {
     pub(crate) refused: OnceLock<AtomicU64>,
     /// The keeper needs frequent ticks.
     pub(crate) unsettled: Notify,
+    pub(crate) is_cut_off: OnceLock<Box<IsCutOff>>,
     /// `None` once the node has stopped.
     events: Mutex<Option<broadcast::Sender<Event>>>,
 }
@@ -71,6 +72,7 @@ impl Shared {
             status: watch::Sender::default(),
             refused: OnceLock::new(),
             unsettled: Notify::new(),
+            is_cut_off: OnceLock::new(),
             events: Mutex::new(Some(broadcast::Sender::new(EVENTS_KEPT))),
         }
     }
@@ -146,7 +148,13 @@ impl Owners for Shared {
     fn owner(&self, name: &str, _nth: usize) -> Option<NodeId> {
         self.members.borrow().placement.owner(name).cloned()
     }
+
+    fn is_cut_off(&self, node: &NodeId) -> bool {
+        self.is_cut_off.get().is_some_and(|is_cut_off| is_cut_off(node))
+    }
 }
+
+type IsCutOff = dyn Fn(&NodeId) -> bool + Send + Sync;
 
 impl Waiting {
     /// Returns the message back if the server has ended or is about to.

@@ -328,6 +328,15 @@ impl Slots {
         self.keys.contains_key(key)
     }
 
+    /// The state of a key that sleeps.
+    pub(crate) fn asleep(&self, key: &Key) -> Option<State> {
+        if let Slot::Asleep(state, _) = self.keys.get(key)? {
+            Some(State::copy_from_slice(state))
+        } else {
+            None
+        }
+    }
+
     /// The keys of a kind that are here.
     pub(crate) fn of_kind(&self, kind: &str) -> Vec<String> {
         self.keys.keys().filter(|key| key.kind() == kind).map(|key| key.name().to_owned()).collect()

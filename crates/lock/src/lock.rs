@@ -201,7 +201,14 @@ impl IntoFuture for Acquire {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.run())
+        let name = |error: &LockError| match error {
+            LockError::Held { .. } => "conflict",
+            LockError::Full => "overloaded",
+            LockError::Unavailable(_) => "unavailable",
+            _ => "invalid",
+        };
+        let operations = Arc::clone(&self.handle.session.route.operations);
+        Box::pin(async move { operations.measure("acquire", name, std::pin::pin!(self.run())).await })
     }
 }
 

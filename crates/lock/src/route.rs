@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use netkernel::statistics::Subject;
 use netkernel::{CallError, Net, NodeId, Role, ServerName, host};
 use tokio::time::Instant;
 
@@ -20,6 +21,7 @@ pub(crate) struct Route {
     net: Arc<dyn Net>,
     server: ServerName,
     time_left: TimeLeft,
+    pub(crate) operations: Arc<Subject>,
     known: Arc<Mutex<Known>>,
 }
 
@@ -46,6 +48,7 @@ impl Route {
             net,
             server: server_name(),
             time_left,
+            operations: Arc::new(Subject::new("lock", "")),
             known: Arc::new(Mutex::new(Known {
                 voters,
                 next,
@@ -96,6 +99,21 @@ impl Route {
 
     /// The same, and says how often it asked. An earlier question may have been carried out although its answer was lost.
     pub(crate) async fn ask_counted(
+        &self,
+        message: &Message,
+        within: Duration,
+        once: Duration,
+    ) -> Result<(NodeId, Reply, u32), Unavailable> {
+        let asked = std::pin::pin!(self.ask_leader(message, within, once));
+        let operation = match message {
+            Message::Release { .. } => "release",
+            Message::Renew { .. } => "renew",
+            _ => return asked.await,
+        };
+        self.operations.measure(operation, |_| "unavailable", asked).await
+    }
+
+    async fn ask_leader(
         &self,
         message: &Message,
         within: Duration,

@@ -120,6 +120,18 @@ pub enum TableError {
 }
 
 impl TableError {
+    /// Its name in metrics.
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::Busy | Self::Failed { failure: Failure::Busy, .. } => "overloaded",
+            Self::Failed { failure: Failure::Fenced { .. } | Failure::Concurrent { .. }, .. } => "conflict",
+            Self::Failed { failure: Failure::TooLarge { .. }, .. } => "invalid",
+            Self::Failed { failure: Failure::NotStored, .. } => "not_stored",
+            _ if self.executed() == Executed::No => "unavailable",
+            _ => "unknown",
+        }
+    }
+
     /// Whether the operation may have changed the table.
     #[must_use]
     pub fn executed(&self) -> Executed {

@@ -19,6 +19,7 @@ use keyed::{Key, Keyed, Kind, Members, Placement, PlacementId, Servers, SpawnErr
 use netkernel::{Dispatch, Net, NodeId, ServerName};
 
 use super::Base;
+use crate::away::Away;
 use crate::cluster::Cluster;
 use crate::names;
 
@@ -41,6 +42,10 @@ impl KeyedLayer {
     pub(crate) fn servers(&self) -> &Servers {
         self.follow_ring(false);
         &self.servers
+    }
+
+    pub(crate) fn fail_calls_across_cuts(&self, away: Arc<Away>) {
+        self.servers.set_cut_off(move |node| away.is_cut_off(node));
     }
 
     /// For kinds that exist before the node has joined. A node that is alone in its ring owns every key, and would start a key
@@ -195,6 +200,10 @@ impl Layer for KeyedLayer {
     fn register(self: Arc<Self>, commands: &mut Commands) {
         commands.add(&self, |layer, _: Kinds| async move { Ok(layer.kinds()) });
         commands.add(&self, Self::active);
+        commands.add(&self, |layer, control::KeyState { kind, key }| async move {
+            let Ok(key) = Key::new(&kind, &key) else { return Ok(None) };
+            layer.servers.state_in_json(&key).await.map_err(|reason| Failure::Failed { reason })
+        });
     }
 }
 

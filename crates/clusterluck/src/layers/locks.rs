@@ -49,6 +49,7 @@ impl LockLayer {
             base.data_dir.clone(),
             genserver::remaining,
         );
+        base.servers.statistics().insert(service.operations());
         let (gossip, me) = (base.gossip.clone(), base.servers.node().clone());
         Self {
             server: lock::server_name(),

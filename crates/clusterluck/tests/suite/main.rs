@@ -9,6 +9,8 @@ mod cluster;
 #[path = "../common/mod.rs"]
 mod common;
 mod control;
+#[cfg(feature = "sim")]
+mod cut_link;
 mod dns;
 #[cfg(all(feature = "durable", feature = "sim"))]
 mod durable;

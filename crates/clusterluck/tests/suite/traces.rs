@@ -10,10 +10,10 @@ use crate::common::{cookie, node, ring_of};
 
 /// Answers which trace it was called in, as the header `traceparent` has it.
 #[derive(Serialize, Deserialize)]
-struct Witness;
+pub(crate) struct Witness;
 
 #[derive(Clone, Serialize, Deserialize)]
-struct Which;
+pub(crate) struct Which;
 
 impl Wire for Witness {
     const TAG: &'static str = "witness";

@@ -18,21 +18,49 @@ use super::{Kind, Metric, Sample};
 #[must_use]
 pub fn open_metrics(metrics: &[Metric]) -> String {
     let mut text = String::new();
-    for Metric { name, kind, help, samples } in metrics {
+    let mut rest = metrics;
+    while let [Metric { name, kind, help, samples }, later @ ..] = rest {
+        if let [buckets, sums, counts, later @ ..] = rest
+            && let Some(name) = name.strip_suffix("_bucket")
+            && (sums.name.strip_suffix("_sum"), counts.name.strip_suffix("_count"))
+                == (Some(name), Some(name))
+        {
+            head(&mut text, name, "histogram", help);
+            histogram(&mut text, [buckets, sums, counts]);
+            rest = later;
+            continue;
+        }
         let (kind, suffix) = match kind {
             Kind::Counter => ("counter", "_total"),
             Kind::Gauge => ("gauge", ""),
         };
-        let help = escaped(help);
-        write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n").expect(TAKES_ALL);
-        for Sample { labels, value } in samples {
-            let labels: Vec<_> =
-                labels.iter().map(|(label, of)| format!("{label}=\"{}\"", escaped(of))).collect();
-            let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
-            writeln!(text, "{name}{suffix}{labels} {value:?}").expect(TAKES_ALL);
-        }
+        head(&mut text, name, kind, help);
+        samples.iter().for_each(|sample| line(&mut text, name, suffix, sample));
+        rest = later;
     }
     text + "# EOF\n"
+}
+
+/// OpenMetrics wants the lines of one set of labels together.
+fn histogram(text: &mut String, [buckets, sums, counts]: [&Metric; 3]) {
+    let mut bucket_samples = buckets.samples.iter().peekable();
+    for (sum, count) in sums.samples.iter().zip(&counts.samples) {
+        while let Some(bucket) = bucket_samples.next_if(|bucket| bucket.labels.starts_with(&sum.labels)) {
+            line(text, &buckets.name, "", bucket);
+        }
+        line(text, &sums.name, "", sum);
+        line(text, &counts.name, "", count);
+    }
+}
+
+fn head(text: &mut String, name: &str, kind: &str, help: &str) {
+    write!(text, "# HELP {name} {}\n# TYPE {name} {kind}\n", escaped(help)).expect(TAKES_ALL);
+}
+
+fn line(text: &mut String, name: &str, suffix: &str, Sample { labels, value }: &Sample) {
+    let labels: Vec<_> = labels.iter().map(|(label, of)| format!("{label}=\"{}\"", escaped(of))).collect();
+    let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
+    writeln!(text, "{name}{suffix}{labels} {value:?}").expect(TAKES_ALL);
 }
 
 fn escaped(text: &str) -> String {

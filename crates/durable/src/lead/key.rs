@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use genserver::{SteppedReply, Tagged};
 use keyed::Key;
-use netkernel::{Responder, host, trace};
+use netkernel::{Responder, host};
 use tokio::sync::Notify;
 
 use super::agenda::Agenda;
@@ -186,7 +186,7 @@ impl Active {
             Ok(_) if timeout.is_zero() => {
                 Error::unavailable("the call waited for its key until its deadline")
             }
-            Ok(server) => match trace::within(trace, || server.stage_call(&call.message, timeout)) {
+            Ok(server) => match trace.within(|| server.stage_call(&call.message, timeout)) {
                 Ok(reply) => {
                     return self.turn(Cause::Call(Waiter { ticket, responder, reply })).await.map(drop);
                 }

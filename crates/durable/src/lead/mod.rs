@@ -21,7 +21,7 @@ use bytes::Bytes;
 use consensus::{Replica, Term};
 use keyed::Key;
 use netkernel::Responder;
-use netkernel::trace::{self, TraceContext};
+use netkernel::trace::Trace;
 use tokio::sync::Notify;
 
 use self::backup::Backup;
@@ -92,7 +92,7 @@ struct Mailbox {
 struct Job {
     call: Call,
     responder: Responder,
-    trace: Option<TraceContext>,
+    trace: Trace,
 }
 
 impl Lead {
@@ -178,7 +178,7 @@ impl Lead {
         }
         // A failed disk drops the responder, so the caller retries.
         let _broken = match operation {
-            Operation::Call(call) => return self.call(Job { call, responder, trace: trace::current() }),
+            Operation::Call(call) => return self.call(Job { call, responder, trace: Trace::current() }),
             Operation::Deliver { source, generation, messages } => {
                 outbox::receive(self, &rows::received(source, generation), messages, responder)
             }

@@ -31,6 +31,7 @@ impl DurableLayer {
         let mut info = StoreInfo::default();
         (info.id, info.copies) = (format!("{id:016x}"), status.copies.into());
         info.shards = status.shards.into_iter().map(shard_info).collect();
+        info.kinds = self.service.kinds();
         Ok(info)
     }
 

@@ -6,6 +6,7 @@ mod bank;
 mod calls;
 mod faults;
 mod notebook;
+mod observing;
 mod operations;
 mod registers;
 mod reminders;

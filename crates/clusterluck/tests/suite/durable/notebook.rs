@@ -35,6 +35,8 @@ pub(super) enum Step {
     CastAfter(Duration, Do),
     Sleep(Duration),
     WriteResource,
+    /// Writes the trace of the turn, if it has one.
+    WriteTrace,
     /// Fails while the first line is this.
     FailWhile(String),
     Clear,
@@ -89,6 +91,10 @@ impl Notebook {
                 Step::CastAfter(delay, then) => drop(cx.cast_after(delay, then)),
                 Step::Sleep(duration) => tokio::time::sleep(duration).await,
                 Step::WriteResource => self.lines.extend(cx.resource::<String>().cloned()),
+                Step::WriteTrace => {
+                    let trace = genserver::trace::capture();
+                    self.lines.extend(trace.context().map(|context| format!("{context} {}", trace.state())));
+                }
                 Step::FailWhile(line) if self.lines.first() == Some(&line) => outcome = Outcome::fail(line),
                 Step::FailWhile(_) => {}
                 Step::Clear => self.lines.clear(),
