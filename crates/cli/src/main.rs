@@ -6,6 +6,7 @@
 //! clusterluck inspect                       what its ring looks like
 //! clusterluck start n2 --listen 127.0.0.1:7023 --meet 127.0.0.1:7022
 //! clusterluck call greeter hello '"Ada"'    any gen_server, in JSON
+//! clusterluck top                           rates, latency and the hottest keys
 //! clusterluck watch                         what happens, as it happens
 //! clusterluck --json members | jq           for programs
 //! ```
@@ -25,6 +26,7 @@
 //! - [`proxy`] is a network that fails when it is told to. [`demo`] is the demonstration.
 //! - [`echo`] is the server that stock nodes run, and [`exporter`] what Prometheus collects from them.
 
+mod activity;
 mod args;
 mod client;
 mod clock;

@@ -256,7 +256,10 @@ async fn said(session: &Session, to: Option<Recipient>, before: Option<&Said>) -
         Err(error) => return Err(error),
     };
     let (at, place) = (Instant::now(), Some(watched.place));
-    let events = watched.events.into_iter().map(|event| Told { at, event: Arc::new(event) });
+    // Clients come and go all the time, and would displace the events of members.
+    let is_of_member = |event: &WatchedEvent| event.details.get("role").is_none_or(|role| role != "client");
+    let events =
+        watched.events.into_iter().filter(is_of_member).map(|event| Told { at, event: Arc::new(event) });
     let known = before.into_iter().flat_map(|before| &before.events).cloned();
     let mut events: Vec<Told> = known.chain(events).collect();
     events.drain(..events.len().saturating_sub(EVENTS_MAX));

@@ -31,7 +31,7 @@ impl Call {
 
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         let (to, message) = self.message.read().await?;
-        let reply = send(session, to, message, false).await?;
+        let reply = send(session, to, None, message, false).await?;
         check(&reply)
             .context("the reply is not valid JSON; the command line and the node differ in version")?;
         let is_failure = self.fail && reply.starts_with(r#"{"Err":"#);
@@ -54,7 +54,7 @@ impl Cast {
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         let (to, message) = self.message.read().await?;
         let said = format!("`{}` accepted `{}`", printable(&message.server), printable(&message.tag));
-        send(session, to, message, true).await?;
+        send(session, to, None, message, true).await?;
         Ok(Answer::done(said))
     }
 }
@@ -104,16 +104,19 @@ impl Message {
 }
 
 /// Calls or casts. Returns the reply in JSON, which is `null` for a cast.
+///
+/// `host` is a member that runs the kind of a key, if the node of the session may not.
 pub(crate) async fn send(
     session: &Session,
     to: Option<Recipient>,
+    host: Option<Recipient>,
     message: JsonMessage,
     is_cast: bool,
 ) -> Result<String> {
     let wait_ms = session.timeout_ms();
     if let Some(Recipient::Holder(key)) = &to {
         let call = control::CallKey { message: message.clone(), key: key.clone(), is_cast, wait_ms };
-        if let Some(reply) = if_known(session.ask_on(None, &call).await)?.flatten() {
+        if let Some(reply) = if_known(session.ask_on(host, &call).await)?.flatten() {
             return Ok(reply);
         }
     }

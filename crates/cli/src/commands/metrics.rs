@@ -17,7 +17,8 @@ impl Metrics {
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         let metrics = session.ask(&control::Metrics {}).await?;
         let mut table = Table::new(["metric", "of", ">value"]);
-        for metric in &metrics {
+        // Buckets are for programs. `top` shows their quantiles.
+        for metric in metrics.iter().filter(|metric| !metric.name.ends_with("_seconds_bucket")) {
             for sample in &metric.samples {
                 let of: Vec<&str> = sample.labels.iter().map(|(_, value)| value.as_str()).collect();
                 let name = metric.name.trim_start_matches("clusterluck_");

@@ -22,6 +22,7 @@ mod send;
 pub(crate) mod servers;
 pub(crate) mod start;
 mod table;
+mod top;
 mod watch;
 mod why;
 
@@ -42,6 +43,8 @@ pub(crate) enum NodeCommand {
     Ask(Question),
     /// Stream the node's events until interrupted
     Watch(watch::Watch),
+    /// Show live rates, latency, mailboxes and the hottest keys of all members
+    Top(top::Top),
     /// Query all members, and diagnose faults of the cluster
     Doctor(doctor::Doctor),
     /// Show how each member sees one of them, and what has happened to it
@@ -75,6 +78,7 @@ impl NodeCommand {
     pub(crate) fn is_endless(&self) -> bool {
         match self {
             Self::Watch(_) | Self::Ui(_) => true,
+            Self::Top(top) => top.is_endless(),
             Self::Doctor(doctor) => doctor.watches(),
             Self::Table(table) => table.is_endless(),
             _ => false,
@@ -91,6 +95,7 @@ impl NodeCommand {
                 answered?.print(format)
             }
             Self::Watch(watch) => watch.run(options, format).await,
+            Self::Top(top) => top.run(options, format).await,
             Self::Doctor(doctor) => doctor.run(options, format).await,
             Self::Why(why) => why.run(options, format).await,
             Self::Keys(keys) => keys.run(options, format).await,

@@ -82,7 +82,7 @@ async fn meet(nodes: &Nodes, stage: &mut Stage) -> Result<Duration> {
     let agreed = nodes.agreed(IDS.len()).await?;
     let took = began.elapsed();
     stage.done("each has met the one before it, and all agree on one ring", took);
-    stage.text(&format!("\n{}\n", ring::drawn(&agreed, ring::terminal_columns().min(80))));
+    stage.text(&format!("\n{}\n", ring::drawn(&agreed, None, ring::terminal_columns().min(80))));
     Ok(took)
 }
 

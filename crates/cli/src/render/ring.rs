@@ -9,7 +9,9 @@ use unicode_width::UnicodeWidthStr;
 use crate::render::text::{BAD, FAINT, STRONG, count, counted, fitted, liveness_style, place, printable};
 
 /// The ring's members, each with a bar as long as its part of all keys, at most `width` columns wide.
-pub(crate) fn drawn(ring: &Inspection, width: usize) -> String {
+///
+/// `replicas` is the lowest and the highest replication factor of the tables, if there are any.
+pub(crate) fn drawn(ring: &Inspection, replicas: Option<(u32, u32)>, width: usize) -> String {
     let mut text = String::new();
     let Some(name) = &ring.ring else {
         return format!(
@@ -20,17 +22,21 @@ pub(crate) fn drawn(ring: &Inspection, width: usize) -> String {
         ring.members.iter().filter(|member| !member.joining).map(|member| u64::from(member.weight)).sum();
     let ring_name = printable(name);
     let (members, points) = (counted(ring.members.len() as u64, "member"), counted(points, "point"));
-    let (copies, print) = (ring.replicas, ring.fingerprint.get(..8).unwrap_or_default());
+    let print = ring.fingerprint.get(..8).unwrap_or_default();
+    let replicas = replicas.map(|(lowest, highest)| match lowest == highest {
+        true => format!("tables with {},", counted(highest.into(), "replica")),
+        false => format!("tables with {lowest} to {highest} replicas,"),
+    });
     let ring_name = fitted(&ring_name, ring_name.width().min(RING_NAME_MAX));
     write!(text, "ring {STRONG}{ring_name}{STRONG:#} ").expect("a String takes all");
     let mut used = 6 + ring_name.width();
     let facts = [
-        format!("{members},"),
-        format!("{points},"),
-        format!("{copies} replicas,"),
-        format!("fingerprint {print}"),
+        Some(format!("{members},")),
+        Some(format!("{points},")),
+        replicas,
+        Some(format!("fingerprint {print}")),
     ];
-    for fact in facts {
+    for fact in facts.into_iter().flatten() {
         if used + 1 + fact.width() > width {
             text.push_str("\n ");
             used = 1;
@@ -208,7 +214,7 @@ mod tests {
             ring.members[0].liveness = "suspect".to_owned();
             ring.members[1].connected = false;
             ring.ring = Some(long.clone());
-            let text = anstream::adapter::strip_str(&drawn(&ring, width)).to_string();
+            let text = anstream::adapter::strip_str(&drawn(&ring, Some((1, 5)), width)).to_string();
             assert!(text.contains("suspect") && text.contains("no link") && text.contains('█'), "{text}");
             assert_eq!(text.contains("127.0.0.1:65535"), width >= 70, "{text}");
             for line in text.lines() {

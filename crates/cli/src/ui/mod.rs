@@ -6,15 +6,17 @@
 //! GET  /                              the page, which knows nothing by itself
 //! GET  /state                         all that it shows: members are asked when a page asks, and at no other time
 //! GET  /owner?key=user:42             who holds a key, and where on the ring it is
+//! GET  /key?key=user:42               its state in each layer that has it
 //! GET  /messages?server=echo&on=ash   what a gen_server takes
-//! POST /call/echo/say?key=user:42     calls a gen_server with the body, in JSON; `on=ash` for that of a member
+//! POST /call/echo/say?key=user:42     calls a gen_server or a keyed or durable kind with the JSON body; `on=ash` for that of a member
 //! POST /cast/echo/say?on=ash          the same for a message that is not answered
 //! ```
 //!
-//! It changes no membership. [`guard`] decides who is answered, [`picture`] what the page is told.
+//! It changes no membership. [`guard`] decides who is answered, [`picture`] and [`layers`] what the page is told.
 
 mod guard;
 mod http;
+mod layers;
 mod picture;
 mod target;
 
@@ -37,6 +39,7 @@ use tokio::time::Instant;
 
 use self::guard::Guard;
 use self::http::{connection, said};
+use self::layers::{Directory, Layers};
 use self::target::Target;
 use crate::args::Options;
 use crate::client::Session;
@@ -74,8 +77,11 @@ impl Ui {
         let (token, nonce) = (Cookie::generate()?.reveal(), Cookie::generate()?.reveal());
         let port = http.address().port();
         // Indentation and comments are for those who edit it.
-        let lines = include_str!("page.html").lines().map(str::trim_start);
+        let lines = [include_str!("page.html"), include_str!("page.js"), "</script></html>"];
+        let lines = lines.iter().flat_map(|part| part.lines()).map(str::trim_start);
         let html: Vec<&str> = lines.filter(|line| !line.starts_with("//")).collect();
+        let mut layers = Layers::default();
+        let first = Look::at(&rounds, &mut layers, rounds.now().at, self.read_only).await;
         let page = Arc::new(Page {
             guard: Guard::new(token.to_string()),
             html: html.join("\n").replace("NONCE", &nonce).into(),
@@ -87,7 +93,7 @@ impl Ui {
             options: options.clone(),
             read_only: self.read_only,
             wanted: Notify::new(),
-            last: watch::Sender::new(Look::at(&rounds, rounds.now().at, self.read_only)),
+            last: watch::Sender::new(first),
         });
         let url = format!("http://127.0.0.1:{port}/?token={}", &*token);
         match format {
@@ -99,15 +105,15 @@ impl Ui {
                 output::note("open it in a browser on this machine; ctrl-c ends");
             }
         }
-        let asked = Arc::clone(&page);
+        let serving = http.serve(|accepted| {
+            let page = Arc::clone(&page);
+            connection(accepted, move |request| Arc::clone(&page).respond(request))
+        });
         tokio::select! {
-                   () = interrupts.next() => {}
-                   () = page.look(rounds) => {}
-                   () = http.serve(|accepted| {
-        let page = Arc::clone(&asked);
-        connection(accepted, move |request| Arc::clone(&page).respond(request))
-        }) => {}
-               }
+            () = interrupts.next() => {}
+            () = page.look(rounds, layers) => {}
+            () = serving => {}
+        }
         Ok(())
     }
 }
@@ -131,27 +137,35 @@ struct Look {
     told: Result<Bytes, Arc<anyhow::Error>>,
     /// The member that answered last.
     way: Options,
+    directory: Arc<Directory>,
 }
 
 impl Look {
-    fn at(rounds: &Rounds, began: Instant, read_only: bool) -> Self {
+    async fn at(rounds: &Rounds, layers: &mut Layers, began: Instant, read_only: bool) -> Self {
         let now = rounds.now();
         let age = now.at.saturating_duration_since(began);
-        let told = Ok(picture::picture(rounds, age, read_only).to_string().into());
-        Self { at: now.at, told, way: now.way.clone() }
+        let (told, directory) = match Box::pin(layers.look(now, age)).await {
+            Ok((application, directory)) => {
+                let mut picture = picture::picture(rounds, age, read_only);
+                picture["application"] = application;
+                (Ok(picture.to_string().into()), directory)
+            }
+            Err(error) => (Err(Arc::new(error)), Directory::default()),
+        };
+        Self { at: Instant::now(), told, way: now.way.clone(), directory: Arc::new(directory) }
     }
 }
 
 impl Page {
     /// Asks all members when it is wanted, for ever. Where some hang that takes long, and no request waits for it to the end.
-    async fn look(&self, mut rounds: Rounds) {
+    async fn look(&self, mut rounds: Rounds, mut layers: Layers) {
         let began = rounds.now().at;
         loop {
             self.wanted.notified().await;
             match rounds.now().again(&self.options, Format::Json).await {
                 Ok(survey) => {
                     rounds.go_on(survey);
-                    self.last.send_replace(Look::at(&rounds, began, self.read_only));
+                    self.last.send_replace(Look::at(&rounds, &mut layers, began, self.read_only).await);
                 }
                 Err(error) => self.last.send_modify(|last| {
                     (last.at, last.told) = (Instant::now(), Err(Arc::new(error)));
@@ -177,6 +191,7 @@ impl Page {
             (&Method::GET, []) => return self.page(),
             (&Method::GET, ["state"]) => return self.state().await,
             (&Method::GET, ["owner"]) => self.owner(&target).await,
+            (&Method::GET, ["key"]) => self.key(&target).await,
             (&Method::GET, ["messages"]) => self.messages(&target).await,
             (&Method::POST, ["call" | "cast", ..]) if self.read_only => {
                 return refused(StatusCode::FORBIDDEN, &anyhow!("this page was started with --read-only"));
@@ -232,6 +247,16 @@ impl Page {
         Ok(json!({"turn": turn, "holders": holders.iter().map(node).collect::<Value>()}).to_string())
     }
 
+    async fn key(&self, target: &Target) -> Result<String> {
+        let key = target.bytes("key").and_then(|key| str::from_utf8(key).ok()).filter(|key| !key.is_empty());
+        let key = key.ok_or_else(|| anyhow!("give a `key` in UTF-8"))?;
+        let directory = Arc::clone(&self.last.borrow().directory);
+        let session = self.session().await?;
+        let found = Box::pin(directory.find(&session, key)).await;
+        session.close().await;
+        Ok(found.to_string())
+    }
+
     async fn messages(&self, target: &Target) -> Result<String> {
         let command = control::Messages { server: target.text("server").unwrap_or_default() };
         Ok(message_documents(&self.ask(recipient(target)?, &command).await?).to_string())
@@ -250,7 +275,14 @@ impl Page {
         })?;
         let (to, message) = (recipient(target)?, message(server.to_owned(), tag, text));
         let session = self.session().await?;
-        let reply = send(&session, to, message, how == "cast").await;
+        let host = self
+            .last
+            .borrow()
+            .directory
+            .host(server)
+            .filter(|id| *id != session.node_id())
+            .map(str::to_owned);
+        let reply = send(&session, to, host.map(Recipient::Node), message, how == "cast").await;
         session.close().await;
         reply
     }
@@ -293,5 +325,5 @@ fn in_json(status: StatusCode, json: impl Into<Bytes>) -> Response<Full<Bytes>> 
 const FRESH: Duration = Duration::from_secs(1);
 /// Longer than members take that are well, and less than a reader's patience.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// As `inspect` counts them.
+/// As many as a call by key tries.
 const HOLDERS: u32 = 3;

@@ -40,8 +40,11 @@ pub(super) fn picture(rounds: &Rounds, age: Duration, read_only: bool) -> Value 
 }
 
 /// How long until the members are asked again. The one that passes the questions on has more to do the more there are.
+/// Each member also checks all of its keyed servers for the findings.
 fn pause(survey: &Survey) -> Duration {
-    PAUSE + PAUSE_A_MEMBER * u32::try_from(survey.members.len()).unwrap_or(u32::MAX)
+    let keys = survey.said().map(|(_, said)| said.metric("keyed_active")).fold(0.0, f64::max);
+    let for_keys = PAUSE_A_KEY.mul_f64(keys.clamp(0.0, KEYS_MAX));
+    PAUSE + PAUSE_A_MEMBER * u32::try_from(survey.members.len()).unwrap_or(u32::MAX) + for_keys
 }
 
 fn members(survey: &Survey, ring: Option<&HashRing<String>>) -> Value {
@@ -148,3 +151,6 @@ const PARTS: u64 = 1_440;
 const EVENTS_MAX: usize = 100;
 const PAUSE: Duration = Duration::from_secs(2);
 const PAUSE_A_MEMBER: Duration = Duration::from_millis(100);
+const PAUSE_A_KEY: Duration = Duration::from_micros(100);
+/// Most of so many keys are asleep, and cost nothing.
+const KEYS_MAX: f64 = 200_000.0;

@@ -10,7 +10,7 @@ use crate::support::{Place, eventually, in_time};
 use crate::ui::Page;
 
 #[derive(Serialize, Deserialize)]
-struct Cart(u64);
+pub(crate) struct Cart(pub(crate) u64);
 
 impl Wire for Cart {
     const TAG: &'static str = "cart";
@@ -23,7 +23,7 @@ impl GenServer for Cart {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Touch;
+pub(crate) struct Touch;
 
 impl Wire for Touch {
     const TAG: &'static str = "touch";
@@ -37,7 +37,7 @@ impl HandleCast<Touch> for Cart {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Add(u64);
+pub(crate) struct Add(pub(crate) u64);
 
 impl Wire for Add {
     const TAG: &'static str = "add";

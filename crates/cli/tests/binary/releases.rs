@@ -10,7 +10,7 @@ use clusterluck::netkernel::{
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::support::{Node, Place, eventually, in_time};
+use crate::support::{Node, Place, Run, eventually, in_time};
 
 /// A node of another release: whatever it is asked, it gives this answer.
 struct OtherRelease(Vec<u8>);
@@ -51,8 +51,8 @@ impl Dispatch for Relay {
     }
 }
 
-/// Runs the command line against `node`, through a relay that does not know the command `risks`.
-async fn as_older_release(place: &Place, node: &Node<'_>, arguments: &[&str]) -> String {
+/// Runs the command line against `node`, through a relay that does not know one command.
+async fn as_older_release(place: &Place, node: &Node<'_>, unknown: &str, arguments: &[&str]) -> Run {
     let (queue, mut commands) = mpsc::channel(16);
     let (relay, patience) = (node_of(place, Relay(queue)).await, Duration::from_secs(60));
     let cookie = Cookie::read_file(place.cookie()).unwrap();
@@ -64,8 +64,8 @@ async fn as_older_release(place: &Place, node: &Node<'_>, arguments: &[&str]) ->
     let relaying = async {
         while let Some((body, responder)) = commands.recv().await {
             // A request begins with the protocol's version and the command's name.
-            responder.reply(match body[1..].starts_with(&sized("risks")) {
-                true => unknown_command("risks").into(),
+            responder.reply(match body[1..].starts_with(&sized(unknown)) {
+                true => unknown_command(unknown).into(),
                 false => operator.call(&id, &ServerName::control(), body, patience).await.unwrap(),
             });
         }
@@ -73,7 +73,7 @@ async fn as_older_release(place: &Place, node: &Node<'_>, arguments: &[&str]) ->
     let (port, cookie) = (relay.local().address.port().to_string(), place.cookie().display().to_string());
     let line = [&["-p", &port, "--cookie-file", &cookie], arguments].concat();
     tokio::select! {
-        run = place.run(&line) => run.failure(),
+        run = place.run(&line) => run,
         () = relaying => unreachable!("the relay keeps the queue open"),
     }
 }
@@ -132,9 +132,21 @@ async fn a_plan_that_removes_a_member_with_data_is_not_committed_through_an_olde
     eventually("n1 reaches n2", async || one.data(&["members"]).await[1]["connected"] == true).await;
     let plan = place.path().join("plan").display().to_string();
     one.data(&["ring", "plan", "--remove=n2", "-o", &plan]).await;
-    let refused = as_older_release(&place, &one, &["ring", "commit", &plan]).await;
+    let refused = as_older_release(&place, &one, "risks", &["ring", "commit", &plan]).await.failure();
     assert!(refused.starts_with("`n2` keeps data, and `other` runs an older release"), "{refused}");
     assert_eq!(one.data(&["has", "n2"]).await, true);
+}
+
+#[tokio::test]
+async fn top_lists_a_member_of_an_older_release_and_measures_the_others() {
+    let place = Place::new();
+    // The relay has this id, so questions to this member are not forwarded.
+    let old = place.node("other", &[]).await;
+    let _new = place.node("recent", &["--meet", &format!("127.0.0.1:{}", old.port)]).await;
+    eventually("they have met", async || old.data(&["members"]).await[1]["connected"] == true).await;
+    let top = ["--timeout", "60s", "top", "-n", "1", "--interval", "100ms"];
+    let members = &as_older_release(&place, &old, "activity", &top).await.document()["data"]["members"];
+    assert_eq!([&members[0]["state"], &members[1]["state"]], ["old_release", "measured"]);
 }
 
 #[tokio::test]

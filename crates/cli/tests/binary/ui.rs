@@ -14,7 +14,7 @@ use crate::support::{Node, Place, eventually, in_time, not_tested};
 
 /// A page that is served until this is dropped.
 pub(crate) struct Page {
-    url: String,
+    pub(crate) url: String,
     port: String,
     token: String,
     _served: Child,
@@ -91,7 +91,7 @@ async fn whoever_lacks_the_token_or_comes_from_elsewhere_gets_nothing() {
         assert_eq!((status, html.starts_with("<!doctype html>")), (200, true));
         // Browsers would send a cookie to every other server on this machine.
         assert!(!head.to_lowercase().contains("set-cookie") && !html.contains(&page.token), "{head}");
-        assert!(html.len() <= 17_000, "the page has {} bytes", html.len());
+        assert!(html.len() <= 26_000, "the page has {} bytes", html.len());
         // The one address in it is the name of SVG, which nobody asks for.
         assert_eq!((html.contains("innerHTML"), html.matches("://").count()), (false, 1));
         // What is hidden stays so, whatever else is said of it: the form of a page that is only for reading.
@@ -179,7 +179,7 @@ async fn a_browser_shows_what_is_wrong_and_reads_nothing_of_it_as_html() {
 }
 
 /// The name of a Chromium on this machine. Where there is none, that is said.
-async fn chromium() -> Option<&'static str> {
+pub(crate) async fn chromium() -> Option<&'static str> {
     for name in ["chromium", "chromium-browser", "google-chrome"] {
         if Command::new(name).arg("--version").output().await.is_ok_and(|output| output.status.success()) {
             return Some(name);
@@ -190,7 +190,7 @@ async fn chromium() -> Option<&'static str> {
 }
 
 /// The page as the browser has it after its first look at the cluster.
-async fn dom(chromium: &str, place: &Place, url: &str) -> String {
+pub(crate) async fn dom(chromium: &str, place: &Place, url: &str) -> String {
     let mut command = Command::new(chromium);
     command.args(["--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-sync"]);
     command.args([

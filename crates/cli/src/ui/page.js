@@ -1,0 +1,302 @@
+"use strict";
+const COLOURS = ["#0072b2", "#e69f00", "#009e73", "#cc79a7", "#56b4e9", "#d55e00", "#8a8f98"];
+const colour = at => COLOURS[at % COLOURS.length];
+const $ = id => document.getElementById(id);
+// Whatever the cluster says goes into text nodes and properties. None of it is ever read as HTML.
+// Control characters, and those that reorder the text around them, are shown as escapes.
+const visible = part => typeof part !== "string" ? part : part.replace(/[\0-\x09\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]/g,
+  letter => `\\u{${letter.charCodeAt(0).toString(16)}}`);
+const make = (tag, properties, ...inside) => {
+  const made = Object.assign(document.createElement(tag), properties);
+  made.append(...inside.map(visible));
+  return made;
+};
+const draw = (tag, attributes, ...inside) => {
+  const made = document.createElementNS("http://www.w3.org/2000/svg", tag);
+  for (const name in attributes) made.setAttribute(name, attributes[name]);
+  made.append(...inside);
+  return made;
+};
+const cell = (inside, className = "") => make("td", { className }, inside);
+const head = (...names) => make("tr", {}, ...names.map(name =>
+  make("th", { className: name[0] === ">" ? "n" : "" }, name.replace(">", ""))));
+const dot = at => make("span", { className: "dot", style: `background: ${colour(at)}` });
+const named = at => make("span", {}, dot(at), make("b", {}, now.members[at].id));
+const whole = number => number.toLocaleString("en");
+const span = ms => {
+  const units = [["d", 86400], ["h", 3600], ["m", 60], ["s", 1]], seconds = ms / 1000;
+  const [unit, size] = units.find(([, size]) => seconds >= size) ?? units[3];
+  return `${Math.floor(seconds / size)} ${unit}`;
+};
+
+let now, before, marked;
+
+// Kept for this tab alone. A cookie would go to every other server on this machine, and an address is copied by people.
+sessionStorage.token = new URLSearchParams(location.search).get("token") ?? sessionStorage.token ?? "";
+$("key").value = new URLSearchParams(location.hash.slice(1)).get("key") ?? "";
+history.replaceState(null, "", "/");
+
+async function ask(path, message) {
+  const answer = await fetch(path, { method: message === undefined ? "GET" : "POST", body: message,
+    headers: { Authorization: `Bearer ${sessionStorage.token}` } });
+  const text = await answer.text();
+  if (!answer.ok) {
+    const { message, advice } = JSON.parse(text).error;
+    throw Error(advice ? `${message}: ${advice}` : message);
+  }
+  return text;
+}
+
+/** How much of something a second, between the last two looks; null at the first. */
+const rate = (count, earlier) => earlier == null || count == null ? null
+  : Math.max(0, count - earlier) * 1000 / (now.at_ms - before.at_ms);
+const shown = rate => rate === null ? "" : rate.toFixed(rate < 9.95 ? 1 : 0);
+
+function showFindings() {
+  const found = now.findings.map(({ severity, says, evidence, advice, code }) => make("section", { className: severity },
+    make("b", {}, says), " ", make("span", { className: "faint" }, code), make("div", {}, `→ ${advice}`),
+    make("ul", {}, ...evidence.map(line => make("li", {}, line)))));
+  for (const { says } of now.suspected) found.push(make("section", {}, says, make("span", { className: "faint" },
+    " – seen just now, and may pass")));
+  if (!found.length) found.push(make("section", { className: "good" }, `✓ ${now.passed} checks found nothing`));
+  $("found").replaceChildren(...found);
+}
+
+function showRing() {
+  const at = (turn, radius) => [Math.sin(2 * Math.PI * turn) * radius, -Math.cos(2 * Math.PI * turn) * radius]
+    .map(place => place.toFixed(1)).join(" ");
+  const { parts, members } = now, all = parts.length, paths = members.map(() => "");
+  for (let from = 0, to; from < all; from = to) {
+    // An arc of a whole turn would begin where it ends, and be none.
+    for (to = from + 1; to < all && to - from < all / 2 && parts[to] === parts[from];) to++;
+    const [begin, end] = [from / all, to / all];
+    paths[parts[from]] += `M${at(begin, 150)}A150 150 0 0 1 ${at(end, 150)}L${at(end, 112)}A112 112 0 0 0 ${at(begin, 112)}Z`;
+  }
+  const drawn = paths.map((d, at) => draw("path", { d, fill: colour(at) }, draw("title", {}, members[at].id)));
+  const few = members.length <= 9 ? members : [];
+  few.forEach((member, at) => {
+    const y = (at - few.length / 2) * 20 + 14, id = member.id.length > 14 ? member.id.slice(0, 13) + "…" : member.id;
+    drawn.push(draw("circle", { cx: -80, cy: y - 4, r: 5, fill: colour(at) }), draw("text", { x: -68, y }, id),
+      draw("text", { x: 84, y, "text-anchor": "end" }, `${(member.share * 100).toFixed(1)} %`));
+  });
+  if (!few.length) drawn.push(draw("text", { x: 0, y: 5, "text-anchor": "middle" }, `${members.length} members`));
+  if (marked) drawn.push(draw("path", { d: `M${at(marked.turn, 104)}L${at(marked.turn, 166)}`, stroke: "currentColor",
+    "stroke-width": 3 }));
+  $("ring").replaceChildren(...drawn);
+}
+
+function showMembers() {
+  const widest = Math.max(...now.members.map(member => member.share), 1e-9);
+  const reach = at => now.sent.filter((sent, from) => from !== at && sent && sent[at] !== null).length;
+  const askable = at => now.sent.filter((sent, from) => from !== at && sent).length;
+  $("members").replaceChildren(head("id", "address", "zone", "liveness", "share", ">weight", ">up for"),
+    ...now.members.map((member, at) => {
+      const [by, of] = [reach(at), askable(at)], well = member.liveness === "alive" && by === of && member.uptime_ms !== null;
+      const status = member.status === "member" ? member.liveness : member.status;
+      return make("tr", {}, cell(named(at)), cell(make("code", {}, member.address)), cell(member.zone ?? "–"),
+        cell(of ? `${status}, reached by ${by} of ${of}` : status, well ? "good" : "bad"),
+        cell(make("span", { className: "bar", style: `width: ${member.share / widest * 60}px; background: ${colour(at)}` })),
+        cell(whole(member.weight), "n"), cell(member.uptime_ms === null ? "no answer" : span(member.uptime_ms), "n"));
+    }));
+}
+
+function showLinks() {
+  const { members, sent } = now, many = members.length > 12, size = many ? "many" : "few";
+  const earlier = new Map(before?.members.map((member, at) => [member.id, at]));
+  const rows = members.map((from, row) => make("tr", {}, ...many ? [] : [make("th", {}, from.id)], ...members.map((to, column) => {
+    const title = `${from.id} to ${to.id}`;
+    if (row === column || !sent[row]) return make("td", { className: `${size} faint`, title }, many ? "" : "·");
+    if (sent[row][column] === null) return make("td", { className: `${size} cut`, title: `${title}: no link` }, many ? "" : "no link");
+    const a_second = rate(sent[row][column], before?.sent[earlier.get(from.id)]?.[earlier.get(to.id)]);
+    return make("td", { className: size, title: `${title}: ${shown(a_second)}`,
+      style: `background: rgba(var(--fill), ${Math.min(.6, .1 + (a_second ?? 0) / 90)})` }, many ? "" : shown(a_second));
+  })));
+  if (!many) rows.unshift(head("", ...members.map(member => member.id)));
+  $("links").replaceChildren(...members.length > 1 ? rows : []);
+}
+
+function showServers() {
+  const key = server => JSON.stringify([server.name, server.on]);
+  const earlier = new Map(before?.servers.map(server => [key(server), server.handled]));
+  const place = new Map(now.members.map((member, at) => [member.id, at]));
+  $("servers").replaceChildren(head("name", "on", ">waiting", ">handled", ">per second"), ...now.servers.map(server =>
+    make("tr", {}, cell(make("b", {}, server.name)), cell(named(place.get(server.on))), cell(whole(server.mailbox), "n"),
+      cell(whole(server.handled), "n"), cell(shown(rate(server.handled, earlier.get(key(server)))), "n"))));
+  $("call").hidden = now.read_only || !now.servers.length;
+  const choices = now.servers.map(key), select = $("server");
+  if (JSON.stringify(choices) === JSON.stringify([...select.options].map(option => option.value))) return;
+  const chosen = select.value;
+  select.replaceChildren(...now.servers.map(server => make("option", { value: key(server) }, `${server.name} on ${server.on}`)));
+  if (choices.includes(chosen)) select.value = chosen; else chooseServer();
+}
+
+function showData() {
+  $("layers").hidden = !now.data.length;
+  $("data").replaceChildren(head("name", ">nodes", ">keys, replicas included", "state"), ...now.data.map(({ subject, nodes, keys, not_serving }) =>
+    make("tr", {}, cell(make("b", {}, subject.replaceAll("`", ""))), cell(nodes, "n"), cell(whole(keys), "n"),
+      not_serving.length ? cell(`not serving on ${not_serving.join(", ")}`, "bad") : cell("serving", "good"))));
+  const { kinds } = now.application, select = $("kind");
+  $("keyed").hidden = now.read_only || !kinds.length;
+  if (`${kinds}` !== `${[...select.options].map(option => option.value)}`)
+    select.replaceChildren(...kinds.map(value => make("option", { value }, value)));
+}
+
+const time = seconds => seconds == null ? "–" : seconds >= 1 ? `${+seconds.toPrecision(3)} s`
+  : seconds >= 1e-3 ? `${+(seconds * 1e3).toPrecision(3)} ms` : `${+(seconds * 1e6).toPrecision(2)} µs`;
+const perSecond = rate => rate > 0 && rate < 9.95 ? shown(rate) : whole(Math.round(rate));
+const nameCell = name => make("td", { className: "name", title: name }, make("b", {}, name));
+const remark = text => make("tr", {}, make("td", { className: "faint", colSpan: 9 }, text));
+const fill = (id, headings, rows, nothing) => $(id).replaceChildren(...rows.length ? [head(...headings), ...rows] : [remark(nothing)]);
+const more = (listed, total) => total > listed.length ? [remark(`and ${whole(total - listed.length)} more`)] : [];
+const LAYERS = { calls: "all calls", server: "gen_servers", keyed: "keyed servers", durable: "durable handlers",
+  durable_store: "durable store", table: "tables", lock: "locks", disk: "fsync", outgoing: "failed outgoing calls" };
+
+/** Lines over time. Each is a label, a colour and the field of a rate. Where `missing` is null, an idle time leaves a gap. */
+function plot(lines, label, missing) {
+  const { history } = now.application, layer = $("layer").value, end = history.at(-1)?.at_ms ?? 0;
+  const all = $("plots").clientWidth, width = innerWidth > 1000 ? (all - 14) / 2 : all, [left, top, bottom] = [56, 24, 128];
+  const minutes = Math.min(10, Math.max(1, Math.ceil((end - (history[0]?.at_ms ?? 0)) / 60000)));
+  const value = (point, field) => point.layers[layer]?.[field] ?? missing;
+  const highest = Math.max(0, ...history.flatMap(point => lines.map(line => value(point, line[2]) ?? 0))) || 1;
+  const power = 10 ** Math.floor(Math.log10(highest)), scale = [1, 2, 4, 6, 10].map(step => step * power).find(step => step >= highest);
+  const x = at => width - 2 - (end - at) / (minutes * 60000) * (width - left - 2), y = of => bottom - of / scale * (bottom - top);
+  const drawn = [0, scale / 2, scale].flatMap(of => [draw("line", { x1: left, x2: width, y1: y(of), y2: y(of) }),
+    draw("text", { x: left - 6, y: y(of) + 4, "text-anchor": "end" }, of ? label(of) : "0")]);
+  drawn.push(draw("text", { x: left, y: bottom + 15 }, `${minutes} min ago`), draw("text", { x: width, y: bottom + 15, "text-anchor": "end" }, "now"));
+  lines.forEach(([name, stroke, field], at) => {
+    const d = history.map((point, at) => value(point, field) === null ? ""
+      : `${at && value(history[at - 1], field) !== null ? "L" : "M"}${x(point.at_ms).toFixed(1)} ${y(value(point, field)).toFixed(1)}h0`).join("");
+    drawn.push(draw("path", { d, style: `stroke: ${stroke}` }), draw("text", { x: left + at * 140, y: 12, style: `fill: ${stroke}` },
+      `━ ${name} ${history.length ? label(value(history.at(-1), field)) : ""}`));
+  });
+  return draw("svg", { viewBox: `0 0 ${width} ${bottom + 20}`, role: "img", "aria-label": lines.map(line => line[0]).join(" and ") }, ...drawn);
+}
+
+function showRates() {
+  const { series, members, hot_keys } = now.application.activity, blue = "rgb(var(--fill))";
+  $("plots").replaceChildren(plot([["per second", blue, "per_second"], ["errors", "var(--bad)", "errors_per_second"]], perSecond, 0),
+    plot([["p50", blue, "p50_seconds"], ["p99", "var(--note)", "p99_seconds"]], time, null));
+  const old = members.filter(({ state }) => state === "old_release").map(({ id }) => id);
+  fill("series", ["layer", "name", "operation", ">per second", ">p50", ">p99", "errors per second"], series.map(({ layer, name, operation, rate }) =>
+    make("tr", {}, cell(layer.replace("_", " "), "faint"), nameCell(name), cell(operation, "name"), cell(perSecond(rate.per_second), "n"),
+      cell(time(rate.p50_seconds), "n"), cell(time(rate.p99_seconds), "n"),
+      cell(Object.entries(rate.errors).map(([error, rate]) => `${perSecond(rate)} ${error}`).join(", "), "bad"))), "no calls or operations just now");
+  if (old.length) $("series").append(remark(`not measured, because of an older release: ${old.join(", ")}`));
+  fill("hot", ["key", "kind", "on", ">per second", ">waiting"], hot_keys.map(({ key, kind, on, per_second, waiting }) =>
+    make("tr", {}, nameCell(key), cell(kind), cell(on), cell(perSecond(per_second), "n"), cell(waiting ?? "–", "n"))), "no key stands out just now");
+}
+
+function showParts() {
+  const { shards, locks, groups, groups_total } = now.application;
+  const lag = ({ id, voter = true, behind }) => `${id}${voter ? "" : " (learner)"}${behind === null ? " ?" : behind ? ` −${whole(behind)}` : ""}`;
+  fill("shards", [">shard", "leader", ">keys", "replicas, and entries behind"], shards.map(({ shard, leader, serving, keys, replicas }) =>
+    make("tr", {}, cell(shard, "n"), cell(leader ? `${leader}${serving ? "" : ", not serving"}` : "none", serving ? "" : "bad"),
+      cell(whole(keys), "n"), cell(replicas.map(lag).join(", ")))), "");
+  $("voters").textContent = locks ? `Locks: led by ${locks.leader}, voters ${locks.voters.map(lag).join(", ")}` : "";
+  fill("locks", ["name", "state"], locks ? [...locks.names.map(({ name, state }) => make("tr", {}, nameCell(name), cell(state))),
+    ...more(locks.names, locks.names_total)] : [], "no lock is held");
+  fill("groups", ["name", "members"], [...groups.map(({ name, members }) => make("tr", {}, nameCell(name),
+    cell(Object.entries(members).map(([id, count]) => `${whole(count)} on ${id}`).join(", ")))), ...more(groups, groups_total)], "");
+  const present = { shards: shards.length, locks, groups: groups.length };
+  for (const id in present) $(id).closest("section").hidden = !present[id];
+  $("parts").hidden = !Object.values(present).some(Boolean);
+}
+
+function showEvents() {
+  const bad = /down|unreach|lost|removed|evicted|not_stored|duplicate|minority/;
+  $("events").replaceChildren(...now.events.map(({ at, on, event, node, details }) => make("tr", {},
+    cell(at.slice(11, 19), "faint"), cell(on), cell(event.replaceAll("_", " "), bad.test(event) ? "bad" : ""),
+    cell(make("b", {}, node ?? "")), cell(Object.entries(details).map(pair => pair.join("=")).join(" "), "faint"))));
+}
+
+function show(next) {
+  // The rates of a cluster that was out of sight would be those of the time between.
+  const is_new = !now || next.at_ms > now.at_ms;
+  [before, now] = [is_new ? now : before, next];
+  $("title").textContent = `ring ${now.ring}, ${now.members.length} member${now.members.length === 1 ? "" : "s"}`;
+  $("alike").className = now.alike ? "good" : "bad";
+  $("alike").textContent = now.alike ? `✓ all members agree on the ring: ${now.fingerprint}` : "members disagree on the ring";
+  $("live").textContent = is_new ? `live, via ${now.asked}` : "some members are slow to answer";
+  document.body.className = "";
+  [showFindings, showRates, showParts, showRing, showMembers, showLinks, showData, showServers, showEvents].forEach(part => part());
+}
+
+async function look() {
+  // A page that nobody looks at costs the cluster nothing.
+  if (!document.hidden) {
+    try {
+      show(JSON.parse(await ask("state")));
+    } catch (error) {
+      document.body.className = "lost";
+      $("live").textContent = "not live";
+      $("found").replaceChildren(make("section", { className: "fault" }, make("b", {}, error.message)));
+    }
+  }
+  setTimeout(look, now?.next_ms ?? 2000);
+}
+
+const reply = (textContent, id = "reply") => Object.assign($(id), { hidden: false, textContent: visible(textContent) });
+
+async function send(path, query, json, id) {
+  reply("…", id);
+  const target = `${path.map(encodeURIComponent).join("/")}?${new URLSearchParams(query)}`;
+  reply(await ask(target, json || "null").catch(error => error.message), id);
+}
+
+async function chooseServer() {
+  const [server, on] = JSON.parse($("server").value);
+  const takes = JSON.parse(await ask(`messages?${new URLSearchParams({ server, on })}`).catch(error => {
+    reply(error.message);
+    return "[]";
+  }));
+  $("message").replaceChildren(...takes.map(({ tag, version, call, shape }) =>
+    make("option", { value: JSON.stringify([call ? "call" : "cast", `${tag}@${version}`]), title: shape ?? "" }, tag)));
+  chooseMessage();
+}
+
+const chooseMessage = () => { $("json").placeholder = $("message").selectedOptions[0]?.title ?? ""; };
+
+$("server").onchange = chooseServer;
+$("message").onchange = chooseMessage;
+$("call").onsubmit = submitted => {
+  submitted.preventDefault();
+  if (!$("message").value) return chooseServer();
+  const [server, on] = JSON.parse($("server").value), [how, message] = JSON.parse($("message").value);
+  send([how, server, message], { on }, $("json").value);
+};
+$("keyed").onsubmit = submitted => {
+  submitted.preventDefault();
+  send([submitted.submitter.value, $("kind").value, $("tag").value], { key: $("of").value }, $("body").value, "result");
+};
+$("layer").append(...Object.entries(LAYERS).map(([value, name]) => make("option", { value }, name)));
+$("layer").onchange = onresize = () => now && showRates();
+
+async function find(submitted) {
+  submitted?.preventDefault();
+  const key = $("key").value;
+  const found = await ask(`key?${new URLSearchParams({ key })}`).then(JSON.parse, ({ message }) => [{ layer: "", name: "", error: message }]);
+  if (key !== $("key").value) return;
+  $("of").value = key;
+  $("states").replaceChildren(...found.length ? found.map(({ layer, name, on, state, error }) => make("div", {},
+    `${layer} `, make("b", {}, name), on ? ` on ${on}` : "", make("pre", { className: error ? "bad" : "" }, error ?? state)))
+    : [make("div", { className: "faint" }, "no server, name, table or lock has this key")]);
+}
+
+$("find").onsubmit = find;
+$("key").oninput = async () => {
+  const key = $("key").value;
+  $("states").replaceChildren();
+  let found = null, says = "";
+  try {
+    if (key) found = JSON.parse(await ask(`owner?${new URLSearchParams({ key })}`));
+    if (found) says = `owned by ${found.holders.map(({ id }) => id).join(", then ")}`;
+  } catch (error) {
+    says = error.message;
+  }
+  if (key !== $("key").value) return;
+  marked = found;
+  $("holders").textContent = says;
+  if (now) showRing();
+};
+if ($("key").value) $("key").oninput().then(find);
+look();

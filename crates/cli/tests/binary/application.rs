@@ -1,0 +1,230 @@
+//! `top`, the page and the metrics on an application with every layer. Its node runs in this process, beside a real one.
+
+use std::collections::BTreeSet;
+use std::process::Stdio;
+use std::time::Duration;
+
+use clusterluck::lock::Lock;
+use clusterluck::metrics::open_metrics;
+use clusterluck::prelude::*;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::Command;
+use tokio::task::JoinSet;
+
+use crate::keyed::{Add, Cart, Touch};
+use crate::schemas::assert_valid;
+use crate::support::{Node, Place, eventually, in_time};
+use crate::terminal::Terminal;
+use crate::ui::{Page, chromium, dom};
+
+const KEY: &str = "<img src=x>\x1b[2J";
+const PATIENCE: Duration = Duration::from_secs(100);
+
+/// `shop` has everything under [`KEY`], a mailbox that is backed up, and a steady load. `entry` has no data, and is the one to ask.
+struct Application<'a> {
+    shop: Cluster,
+    entry: Node<'a>,
+    _lock: Lock,
+    _load: JoinSet<()>,
+}
+
+impl<'a> Application<'a> {
+    async fn start(place: &'a Place) -> Self {
+        let shop = Cluster::builder("shop").cookie_file(place.cookie()).data_dir(place.path().join("shop"));
+        let shop = shop.keyed("carts", |_: &str| Cart(0)).start().await.unwrap();
+        let store = shop.durable().founder("shop").shards(2).copies(1).open().await.unwrap();
+        let accounts = store.spawn("accounts", |_: &str| Cart(0)).unwrap();
+        store.ready(PATIENCE).await.unwrap();
+        accounts.key(KEY).call(Add(42)).timeout(PATIENCE).await.unwrap();
+        let notes = shop.table::<String>("notes").copies(1).open().await.unwrap();
+        notes.set(KEY, "<b>bold</b>".to_owned()).timeout(PATIENCE).await.unwrap();
+        let lock = shop.locks(["shop"]).await.unwrap().write("billing").await.unwrap();
+        let clerk = shop.spawn("clerk", Cart(0)).await.unwrap();
+        shop.groups().join("<i>staff", &clerk).unwrap();
+        shop.spawn_names().unwrap().register(KEY, &clerk).await.unwrap();
+        clerk.pause();
+        for _ in 0..3 {
+            clerk.cast(Touch).await.unwrap();
+        }
+        let cart = shop.keyed::<Cart>("carts").key(KEY);
+        cart.call(Add(7)).timeout(PATIENCE).await.unwrap();
+        let mut load = JoinSet::new();
+        load.spawn(async move {
+            let mut ticks = tokio::time::interval(Duration::from_millis(20));
+            loop {
+                ticks.tick().await;
+                drop(cart.call(Add(0)).await);
+            }
+        });
+        let entry = place.node("entry", &["--weight", "0", "--meet", &shop.address().to_string()]).await;
+        eventually("entry reaches shop", async || entry.data(&["members"]).await[1]["connected"] == true)
+            .await;
+        Self { shop, entry, _lock: lock, _load: load }
+    }
+}
+
+fn top(place: &Place, node: &Node<'_>) -> Command {
+    let mut command = place.binary();
+    command.args(["-p", &node.port, "--timeout", "60s", "--cookie-file"]).arg(place.cookie());
+    command.args(["top", "--interval", "200ms"]);
+    command
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn top_fits_a_terminal_and_shows_a_hostile_key_as_text() {
+    let place = Place::new();
+    let application = Application::start(&place).await;
+    let mut terminal = Terminal::run(&mut top(&place, &application.entry));
+    let mut frame = String::new();
+    eventually("a frame shows the load", async || {
+        terminal.until("\x1b[H").await;
+        frame = terminal.until("\x1b[J").await;
+        assert!(!frame.contains("\x1b[2J"), "{frame:?}");
+        frame.contains("keyed carts")
+    })
+    .await;
+    let frame = anstream::adapter::strip_str(&frame).to_string();
+    assert!(frame.lines().count() < 24 && frame.lines().all(|line| line.chars().count() <= 80), "{frame}");
+    let words = frame.split_whitespace().collect::<Vec<_>>().join(" ");
+    for shown in ["2 members", r"<img src=x>\u{1b}… carts", "clerk 3 1,024 shop"] {
+        assert!(words.contains(shown), "no {shown} in {frame}");
+    }
+    let pid = Pid::from_raw(terminal.child.id().unwrap().try_into().unwrap()).unwrap();
+    kill_process(pid, Signal::INT).unwrap();
+    assert!(terminal.ended().await.1);
+
+    let update = application.entry.data(&["top", "-n", "1", "--interval", "200ms", "--timeout", "60s"]).await;
+    assert_eq!(update["hot_keys"][0]["key"], KEY, "{update}");
+    let port = application.shop.address().port().to_string();
+    let cookie = place.cookie().display().to_string();
+    let inspected = place.run(&["--text", "-p", &port, "--cookie-file", &cookie, "inspect"]).await.out;
+    assert!(inspected.contains("tables with 1 replica,"), "{inspected}");
+    assert!(!application.entry.run(&["--text", "inspect"]).await.out.contains("replica"));
+}
+
+#[tokio::test]
+async fn top_goes_on_when_the_asked_node_is_killed_and_restarts() {
+    let place = Place::new();
+    let port = place.reserve_port();
+    let one = place.node_at("n1", &port, &[]).await;
+    let two = place.node("n2", &["--meet", &format!("127.0.0.1:{port}")]).await;
+    let mut running = top(&place, &one).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(running.stdout.take().unwrap()).lines();
+    let mut until = async |states: [&str; 2]| {
+        loop {
+            let update: Value = serde_json::from_str(&lines.next_line().await.unwrap().unwrap()).unwrap();
+            assert_valid("top", &update);
+            if [0, 1].map(|at| update["data"]["members"][at]["state"].clone()) == states {
+                break;
+            }
+        }
+    };
+    in_time(until(["measured", "measured"])).await;
+    one.signal(Signal::KILL);
+    one.ended().await;
+    in_time(until(["no_answer", "measured"])).await;
+    let _one = place.node_at("n1", &port, &["--meet", &format!("127.0.0.1:{}", two.port)]).await;
+    in_time(until(["measured", "measured"])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_shows_every_layer_finds_a_key_and_calls_a_durable_server() {
+    let place = Place::new();
+    let application = Application::start(&place).await;
+    let client = Client::builder().cookie_file(place.cookie());
+    let _client = client.seed(application.shop.address().to_string()).connect().await.unwrap();
+    let page = Page::at(&application.entry.port, &place, &["--timeout", "60s"]).await;
+    let get = async |path: &str| {
+        serde_json::from_str::<Value>(&page.program(&format!("GET {path}"), "").await.1).unwrap()
+    };
+    let mut state = Value::Null;
+    eventually("the page has a history and the group", async || {
+        state = get("/state").await;
+        let application = &state["application"];
+        application["history"][0]["layers"]["keyed"].is_object() && application["groups_total"] == 1
+    })
+    .await;
+    let layers = &state["application"];
+    assert_eq!(layers["kinds"], json!(["accounts", "carts"]));
+    assert_eq!(
+        (&layers["shards"][1]["leader"], &layers["locks"]["names"][0]["name"]),
+        (&json!("shop"), &json!("billing"))
+    );
+    let events = state["events"].to_string();
+    assert!(events.contains("link_up") && !events.contains("client"), "{events}");
+
+    let key = "%3Cimg%20src=x%3E%1B[2J";
+    assert_eq!(
+        page.program(&format!("POST /call/accounts/add?key={key}"), "1").await,
+        (200, "43".to_owned())
+    );
+    let found = get(&format!("/key?key={key}")).await;
+    let state_of = |layer: &str| {
+        &found.as_array().unwrap().iter().find(|found| found["layer"] == layer).unwrap()["state"]
+    };
+    assert_eq!(
+        [state_of("keyed"), state_of("durable"), state_of("table")],
+        ["7", "43", r#""<b>bold</b>""#],
+        "{found}"
+    );
+    assert!(state_of("name").as_str().unwrap().contains("clerk"), "{found}");
+    assert_eq!(get("/key?key=billing").await[0]["state"], "held by shop (write, token 1); 0 waiting");
+    assert_eq!(get("/key?key=nobody").await, json!([]));
+    assert_eq!(application.shop.keyed_servers().active_keys("carts"), [KEY], "a search starts no server");
+
+    let Some(chromium) = chromium().await else { return };
+    let mut shown = String::new();
+    eventually("the browser shows the key's states", async || {
+        shown = dom(chromium, &place, &format!("{}#key={key}", page.url)).await;
+        shown.contains(r#""&lt;b&gt;bold&lt;/b&gt;"</pre>"#) && shown.contains("<b>carts</b>")
+    })
+    .await;
+    for part in
+        [r"<b>&lt;img src=x&gt;\u{1b}[2J</b>", "<b>&lt;i&gt;staff</b>", "Locks: led by shop", "<path d=\"M"]
+    {
+        assert!(shown.contains(part), "no {part} in {shown}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_metric_of_the_alerts_and_the_dashboard_exists_and_clients_add_no_series() {
+    let place = Place::new();
+    let Application { shop, .. } = &Application::start(&place).await;
+    // A series of errors begins with its first error.
+    shop.keyed::<Cart>("carts").key(KEY).call(Add(0)).timeout(Duration::ZERO).await.unwrap_err();
+    shop.servers()
+        .whereis::<Cart>("clerk")
+        .unwrap()
+        .call(Add(0))
+        .timeout(Duration::from_millis(1))
+        .await
+        .unwrap_err();
+    shop.locks(["shop"]).await.unwrap().write("billing").at_once().await.unwrap_err();
+    let client = Client::builder().cookie_file(place.cookie());
+    let _client = client.seed(shop.address().to_string()).connect().await.unwrap();
+
+    let text = open_metrics(&shop.metrics());
+    let peers: BTreeSet<_> =
+        text.split("peer=\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
+    assert_eq!((peers, text.contains("\nclusterluck_clients 1.0\n")), (["entry"].into(), true), "{text}");
+    assert!(text.contains("# TYPE clusterluck_fsync_duration_seconds histogram\n"), "{text}");
+    for labels in
+        [r#"layer="table",name="notes",operation="write""#, r#"layer="lock",name="",operation="acquire""#]
+    {
+        assert!(
+            text.contains(&format!("operation_duration_seconds_bucket{{{labels},le=\"2.5e-06\"}}")),
+            "{text}"
+        );
+    }
+    let exported: BTreeSet<_> = text.lines().filter_map(|line| line.split(['{', ' ']).next()).collect();
+    let deploy = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/deploy");
+    for file in ["alerts.yaml", "grafana.json"] {
+        let source = std::fs::read_to_string(format!("{deploy}/{file}")).unwrap();
+        let words = source.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+        let named: BTreeSet<_> = words.filter(|word| word.starts_with("clusterluck_")).collect();
+        assert!(named.len() > 10, "{file} names only {named:?}");
+        assert_eq!(&named - &exported, BTreeSet::new(), "{file} names metrics that no node has");
+    }
+}

@@ -1,0 +1,112 @@
+# Prometheus alert rules: list this file under `rule_files`. Each cluster is expected to be one scrape job.
+# The limits for errors and latency are starting points. `clusterluck doctor` explains most of these alerts.
+groups:
+  - name: clusterluck-cluster
+    rules:
+      - alert: ClusterluckLinkDown
+        expr: clusterluck_link_up == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has no session with {{ $labels.peer }}"
+      - alert: ClusterluckMembershipDiffers
+        expr: max by (job) (clusterluck_ring_members) != min by (job) (clusterluck_ring_members)
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The nodes of {{ $labels.job }} disagree on the number of members"
+      - alert: ClusterluckMembershipConflict
+        expr: clusterluck_ring_conflicts > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has unresolved concurrent changes of a member"
+      - alert: ClusterluckMessagesDropped
+        expr: increase(clusterluck_link_messages_dropped_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps dropping messages to {{ $labels.peer }}"
+      - alert: ClusterluckNodeRestarting
+        expr: resets(clusterluck_uptime_seconds[30m]) > 2
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has restarted more than twice in 30 minutes"
+  - name: clusterluck-calls
+    rules:
+      - alert: ClusterluckCallsFailing
+        expr: |
+          sum by (job, layer, server) (rate(clusterluck_call_errors_total[5m]))
+            / sum by (job, layer, server) (rate(clusterluck_call_duration_seconds_count[5m])) > 0.05
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Over 5 % of the calls to {{ $labels.server }} fail"
+      - alert: ClusterluckCallsSlow
+        expr: histogram_quantile(0.99, sum by (job, layer, server, le) (rate(clusterluck_call_duration_seconds_bucket[5m]))) > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Over 1 % of the calls to {{ $labels.server }} take more than a second"
+      - alert: ClusterluckCallsUndelivered
+        expr: rate(clusterluck_outgoing_call_errors_total{error=~"not_connected|link_down|no_proc"}[5m]) > 0.1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Calls of {{ $labels.instance }} keep failing with {{ $labels.error }}"
+      - alert: ClusterluckMailboxFull
+        expr: clusterluck_server_mailbox_messages / clusterluck_server_mailbox_capacity > 0.9
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The mailbox of {{ $labels.server }} on {{ $labels.instance }} is nearly full"
+  - name: clusterluck-data
+    rules:
+      - alert: ClusterluckOperationsFailing
+        expr: |
+          sum by (job, layer, name) (rate(clusterluck_operation_errors_total{error!="conflict"}[5m]))
+            / sum by (job, layer, name) (rate(clusterluck_operation_duration_seconds_count[5m])) > 0.05
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Over 5 % of the operations of {{ $labels.layer }} {{ $labels.name }} fail"
+      - alert: ClusterluckShardsUnavailable
+        expr: clusterluck_durable_shards_unavailable > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} sees {{ $value }} durable shards that take no calls"
+      - alert: ClusterluckDurableReplicaLags
+        expr: clusterluck_durable_lag_entries > 10000
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A durable replica is {{ $value }} entries behind {{ $labels.instance }}"
+      - alert: ClusterluckLocksHaveNoLeader
+        expr: max by (job) (clusterluck_lock_leader) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The lock voters of {{ $labels.job }} have no leader"
+      - alert: ClusterluckTableBehind
+        expr: clusterluck_table_behind > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Table {{ $labels.table }} on {{ $labels.instance }} has not caught up"
+      - alert: ClusterluckDiskSlow
+        expr: histogram_quantile(0.99, rate(clusterluck_fsync_duration_seconds_bucket[5m])) > 0.25
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Over 1 % of the syncs on {{ $labels.instance }} take more than 250 ms"
+      - alert: ClusterluckSyncFailed
+        expr: increase(clusterluck_fsync_errors_total[5m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "A sync has failed on {{ $labels.instance }}"
+      - alert: ClusterluckMembershipNotStored
+        expr: increase(clusterluck_gossip_stores_failed_total[5m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its membership to disk"
