@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use netkernel::{Executed, Responder};
+use netkernel::{Executed, Refusal, Responder};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -128,6 +128,18 @@ impl<S: GenServer> Process<S> {
             Err(error) => answer(responder, &Err::<(), _>(error.into())),
         }
         Ok(())
+    }
+
+    /// The same for a cast that nobody acknowledges, such as one that another language publishes to a group.
+    pub(crate) fn take_unrouted_cast(&self, message: &Encoded<'_>) -> Result<(), Refusal> {
+        let (tag, version) = (message.tag, message.version);
+        if (tag, version) != (JsonRequest::TAG, JsonRequest::VERSION) {
+            return Err(refusal::unsupported(tag, version));
+        }
+        let request = body::decode_here::<JsonRequest>(&message.body).ok();
+        let read = request.and_then(|request| self.system.read_json(self, request.borrowed(), true).ok());
+        let message = read.ok_or_else(|| refusal::undecodable(tag, version))?;
+        self.accept(message).map_err(|rejected| refusal::rejected(&rejected))
     }
 
     fn accept(&self, Encoded { tag, version, body }: Encoded<'_>) -> Result<(), Rejected> {

@@ -143,7 +143,7 @@ impl<S: GenServer> AnyProcess for Process<S> {
 
     fn take_cast(&self, message: Encoded<'_>) -> Result<(), Refusal> {
         let Some(route) = self.routes.cast_route(message.tag, message.version) else {
-            return Err(refusal::unsupported(message.tag, message.version));
+            return self.take_unrouted_cast(&message);
         };
         route(self, message.body).map_err(|rejected| refusal::rejected(&rejected))
     }
