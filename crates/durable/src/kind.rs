@@ -8,7 +8,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use genserver::{
-    Exit, GenServer, JsonError, Outcome, Resources, Stepped, SteppedReply, System, Tagged, Wire,
+    Exit, GenServer, JsonError, JsonFailure, JsonRequest, Outcome, Resources, Stepped, SteppedReply, System,
+    Tagged, Wire,
 };
 
 use crate::effects::Effects;
@@ -43,6 +44,10 @@ pub struct Kind<S: GenServer> {
 }
 
 type Reader<S> = fn(&System, &[u8]) -> Option<S>;
+
+/// The resource that [`Kind::check_json_casts`] sets.
+struct JsonCheck(Box<CheckJson>);
+type CheckJson = dyn Fn(JsonRequest) -> Result<(), JsonFailure> + Send + Sync;
 
 pub(crate) struct Options {
     pub(crate) idle: Duration,
@@ -109,6 +114,17 @@ impl<S: GenServer + Wire> Kind<S> {
     pub fn resource<T: Any + Send + Sync>(mut self, resource: T) -> Self {
         self.options.resources = self.options.resources.with(resource);
         self
+    }
+
+    /// For servers in other languages, which have one route for all messages in JSON. It rejects a cast or a reminder before it is
+    /// stored. One that no handler can read would be retried without end.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn check_json_casts(
+        self,
+        check: impl Fn(JsonRequest) -> Result<(), JsonFailure> + Send + Sync + 'static,
+    ) -> Self {
+        self.resource(JsonCheck(Box::new(check)))
     }
 
     fn read(&self, system: &System, stored: &Tagged) -> Result<S, Error> {
@@ -187,7 +203,8 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
 pub(crate) trait Server: Send {
     fn stage_call(&mut self, message: &Tagged, timeout: Duration) -> Result<SteppedReply, JsonError>;
     fn stage_cast(&mut self, message: &Tagged) -> Result<(), JsonError>;
-    fn check_cast(&self, message: &Tagged) -> Result<Tagged, JsonError>;
+    /// Between two turns only.
+    fn check_cast(&mut self, message: &Tagged) -> Result<Tagged, JsonError>;
     fn poll_stage_own(&mut self, context: &mut Context<'_>) -> Poll<()>;
     fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<Result<Outcome, Exit>>;
     fn has_background(&self) -> bool;
@@ -206,8 +223,15 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
         self.stage_cast(message)
     }
 
-    fn check_cast(&self, message: &Tagged) -> Result<Tagged, JsonError> {
-        self.check_cast(message)
+    fn check_cast(&mut self, message: &Tagged) -> Result<Tagged, JsonError> {
+        let message = Self::check_cast(self, message)?;
+        if message.is::<JsonRequest>()
+            && let Some(JsonCheck(check)) = self.parts().and_then(|(_, cx)| cx.resource())
+            && let Ok(request) = postcard::from_bytes(&message.body)
+        {
+            check(request).map_err(JsonError::Foreign)?;
+        }
+        Ok(message)
     }
 
     fn poll_stage_own(&mut self, context: &mut Context<'_>) -> Poll<()> {

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use genserver::Tagged;
+use genserver::{JsonRequest, Tagged};
 use keyed::Key;
 use netkernel::Responder;
 
@@ -40,7 +40,7 @@ pub(super) fn inspect(lead: &Lead, key: &Key, responder: Responder) -> Result<()
             let Scheduled { due_ms, message, repeat, failures, last_error } = seat.health.decode(&value)?;
             pending.push(Pending {
                 reminder: seat.health.parsed(rows::parse_scheduled(&row))?.1.map(str::to_owned),
-                message: message.tag,
+                message: tag_of(message),
                 due: (due_ms > 0).then(|| SystemTime::UNIX_EPOCH + Duration::from_millis(due_ms)),
                 is_repeating: repeat.is_some(),
                 failures,
@@ -60,6 +60,13 @@ pub(super) fn inspect(lead: &Lead, key: &Key, responder: Responder) -> Result<()
     let inspected = Inspected { shard: seat.shard, leader: seat.shared.me.clone(), state, pending };
     lead.reply(&mut lead.state(), responder, Reply::done(&inspected));
     Ok(())
+}
+
+/// A server in another language stores its messages in JSON, with their own tags inside.
+fn tag_of(message: Tagged) -> String {
+    let request =
+        message.is::<JsonRequest>().then(|| postcard::from_bytes::<JsonRequest>(&message.body).ok());
+    request.flatten().map_or(message.tag, |request| request.tag)
 }
 
 const ROWS_MAX: usize = 1_000;
