@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use clusterluck::durable;
 use clusterluck::genserver::{
     CallError, Foreign, HandleCall, JsonCast, JsonFailure, JsonRequest, Request, Wire,
 };
@@ -14,7 +15,7 @@ use pyo3::PyErr;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::errors::{CallFailed, CallTimeout};
+use crate::errors::{CallFailed, CallTimeout, Conflict};
 
 /// What sends the messages.
 #[derive(Clone)]
@@ -48,7 +49,22 @@ pub(crate) struct Message {
 pub(crate) struct Failure {
     reason: String,
     executed: Executed,
-    timed_out: bool,
+    class: Class,
+}
+
+/// Which exception a failure raises.
+#[derive(Debug)]
+enum Class {
+    Failed,
+    Timeout,
+    /// With the register's current version.
+    Conflict(u64),
+}
+
+impl Class {
+    fn of(timed_out: bool) -> Self {
+        if timed_out { Self::Timeout } else { Self::Failed }
+    }
 }
 
 /// A reply in JSON.
@@ -110,6 +126,13 @@ impl Sender {
         }
     }
 
+    pub(crate) fn durable(&self) -> durable::Caller {
+        match self {
+            Self::Client(client) => client.durable_store().clone(),
+            Self::Node(cluster) => cluster.durable().caller(),
+        }
+    }
+
     /// The ring as it is known now.
     pub(crate) fn ring(&self) -> HashRing<RingMember> {
         match self {
@@ -122,13 +145,13 @@ impl Sender {
 impl Failure {
     /// Nothing was carried out.
     pub(crate) fn unsent(reason: String) -> Self {
-        Self { reason, executed: Executed::No, timed_out: false }
+        Self { reason, executed: Executed::No, class: Class::Failed }
     }
 }
 
 impl From<JsonFailure> for Failure {
     fn from(failure: JsonFailure) -> Self {
-        Self { reason: failure.to_string(), executed: failure.executed(), timed_out: false }
+        Self { reason: failure.to_string(), executed: failure.executed(), class: Class::Failed }
     }
 }
 
@@ -144,7 +167,11 @@ impl From<CallError> for Failure {
             }
             error => error.to_string(),
         };
-        Self { reason, executed: error.executed(), timed_out: matches!(error, CallError::Timeout { .. }) }
+        Self {
+            reason,
+            executed: error.executed(),
+            class: Class::of(matches!(error, CallError::Timeout { .. })),
+        }
     }
 }
 
@@ -156,7 +183,7 @@ impl From<HolderCallError> for Failure {
             }
             _ => false,
         };
-        Self { reason: error.to_string(), executed: error.executed(), timed_out }
+        Self { reason: error.to_string(), executed: error.executed(), class: Class::of(timed_out) }
     }
 }
 
@@ -164,19 +191,34 @@ impl From<TableError> for Failure {
     fn from(error: TableError) -> Self {
         let timed_out =
             matches!(&error, TableError::Call { error: netkernel::CallError::Timeout { .. }, .. });
-        Self { reason: error.to_string(), executed: error.executed(), timed_out }
+        Self { reason: error.to_string(), executed: error.executed(), class: Class::of(timed_out) }
+    }
+}
+
+impl From<durable::Error> for Failure {
+    fn from(error: durable::Error) -> Self {
+        let class = match &error {
+            durable::Error::Conflict { current } => Class::Conflict(current.0),
+            // Calls are retried until their deadline, and end with one of these.
+            durable::Error::Unavailable { .. } | durable::Error::Unknown { .. } => Class::Timeout,
+            _ => Class::Failed,
+        };
+        Self { reason: error.to_string(), executed: error.executed(), class }
     }
 }
 
 impl From<Failure> for PyErr {
-    fn from(Failure { reason, executed, timed_out }: Failure) -> Self {
+    fn from(Failure { reason, executed, class }: Failure) -> Self {
         let executed = match executed {
             Executed::No => "no",
             Executed::Maybe => "maybe",
             Executed::Yes => "yes",
         };
-        let arguments = (reason, executed);
-        if timed_out { CallTimeout::new_err(arguments) } else { CallFailed::new_err(arguments) }
+        match class {
+            Class::Failed => CallFailed::new_err((reason, executed)),
+            Class::Timeout => CallTimeout::new_err((reason, executed)),
+            Class::Conflict(current) => Conflict::new_err((reason, executed, current)),
+        }
     }
 }
 

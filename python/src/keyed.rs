@@ -72,7 +72,7 @@ pub(crate) fn kind(queue: &Arc<Queue>, system: &System, name: &str, merges: bool
 }
 
 /// Waits for Python where nothing can be awaited: states are written and merged in one go.
-fn now(asked: impl Future<Output = Answer>, within: Duration) -> Answer {
+pub(crate) fn now(asked: impl Future<Output = Answer>, within: Duration) -> Answer {
     let late = |_| Err(JsonFailure::Failed { reason: format!("it took longer than {within:?}") });
     let asked = async { tokio::time::timeout(within, asked).await.unwrap_or_else(late) };
     block_in_place(|| Handle::current().block_on(asked))

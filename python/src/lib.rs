@@ -7,6 +7,8 @@
 //! | `calls` | messages to gen_servers, and how they fail |
 //! | `serving` | gen_servers whose handlers are written in Python |
 //! | `keyed` | the same, one for each key |
+//! | `durable` | the same, with a state that is committed with each turn |
+//! | `store` | calls to durable servers, and registers |
 //! | `tables` | tables of values in JSON |
 //! | `logs` | what a node logs, for `logging` |
 //! | `watching` | what happens on a node |
@@ -15,11 +17,13 @@
 //! and wait without the lock. So links never wait for Python, and nothing of ours runs in an interpreter that is ending.
 
 mod calls;
+mod durable;
 mod host;
 mod keyed;
 mod logs;
 mod peer;
 mod serving;
+mod store;
 mod tables;
 mod watching;
 
@@ -29,6 +33,7 @@ use pyo3::prelude::*;
 mod errors {
     pyo3::import_exception!(clusterluck._errors, CallFailed);
     pyo3::import_exception!(clusterluck._errors, CallTimeout);
+    pyo3::import_exception!(clusterluck._errors, Conflict);
     pyo3::import_exception!(clusterluck._errors, Error);
 }
 
@@ -40,11 +45,15 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
         py.get_type::<errors::Error>(),
         py.get_type::<errors::CallFailed>(),
         py.get_type::<errors::CallTimeout>(),
+        py.get_type::<errors::Conflict>(),
     ];
     module.add_class::<peer::Peer>()?;
     module.add_class::<peer::UnderWay>()?;
     module.add_class::<serving::Turn>()?;
     module.add_class::<serving::Work>()?;
+    module.add_class::<store::Cursor>()?;
+    module.add_class::<store::Job>()?;
+    module.add_class::<store::Store>()?;
     module.add_class::<tables::Table>()?;
     module.add_class::<tables::Pages>()?;
     module.add_class::<watching::Watcher>()?;

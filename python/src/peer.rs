@@ -1,6 +1,7 @@
 //! A client or a node, as Python has it.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::io::{Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
@@ -8,11 +9,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use clusterluck::genserver::JsonRequest;
-use clusterluck::netkernel::{Net, NodeId};
+use clusterluck::netkernel::{Net, NodeId, ServerName};
+use clusterluck::service::{Exporter, RunError};
 use clusterluck::table::Json;
 use clusterluck::{Client, Cluster};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
+use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
 use crate::calls::{Message, Outcome, Place, Sender};
@@ -20,7 +23,7 @@ use crate::errors::Error;
 use crate::host::{self, Host};
 use crate::serving::{Object, Queue, Served, Turn};
 use crate::tables::Table;
-use crate::{keyed, logs};
+use crate::{durable, keyed, logs};
 
 /// A client or a node.
 #[pyclass(frozen, module = "clusterluck._native")]
@@ -67,6 +70,9 @@ impl Peer {
         for (name, value) in settings {
             builder = match name.as_str() {
                 "cookie_file" => builder.cookie_file(value),
+                "cookie" => builder.cookie(
+                    value.parse().map_err(|error| Error::new_err(format!("CLUSTERLUCK_COOKIE: {error}")))?,
+                ),
                 "keys_file" => builder.keys_file(value),
                 "tls" => builder.tls(value),
                 "ring" => builder.ring(value),
@@ -76,7 +82,8 @@ impl Peer {
         Self::start_on(py, 1, async { Ok(Sender::Client(builder.connect().await.map_err(failed)?)) })
     }
 
-    /// Starts a node. `within`: how long it may take to meet another, if that is to be waited for.
+    /// Starts a node. `within`: how long it may take to meet another, if that is to be waited for. `store`: the founder, shards
+    /// and replication factor of the durable store, if the node opens it.
     #[staticmethod]
     fn start(
         py: Python<'_>,
@@ -84,9 +91,9 @@ impl Peer {
         meet: Vec<String>,
         weight: Option<u32>,
         settings: Settings,
+        store: Option<(String, u16, u8)>,
         within: Option<f64>,
     ) -> PyResult<Self> {
-        let within = within.map(seconds).transpose()?;
         let mut builder = meet.into_iter().fold(Cluster::builder(id), clusterluck::Builder::meet);
         if let Some(weight) = weight {
             builder = builder.weight(weight);
@@ -103,13 +110,31 @@ impl Peer {
                 name => return Err(PyValueError::new_err(format!("a node has no setting `{name}`"))),
             };
         }
-        Self::start_on(py, 2, async move {
-            let cluster = match within {
-                Some(within) => builder.start_joined(within).await,
-                None => builder.start().await,
-            };
-            Ok(Sender::Node(cluster.map_err(failed)?))
-        })
+        Self::start_node(py, builder, store, within)
+    }
+
+    /// Starts a node from the environment variables of `clusterluck start`.
+    #[staticmethod]
+    fn start_from(
+        py: Python<'_>,
+        variables: Vec<(OsString, OsString)>,
+        within: Option<f64>,
+    ) -> PyResult<Self> {
+        Self::start_node(py, clusterluck::Builder::from_vars(variables).map_err(failed)?, None, within)
+    }
+
+    /// The grace period in seconds, if the environment has set one.
+    fn grace(&self) -> PyResult<Option<f64>> {
+        Ok(self.node()?.1.run_settings().0.map(|grace| grace.as_secs_f64()))
+    }
+
+    /// Serves metrics and probes until the node is closed, if the environment has set an address for them.
+    fn export(&self, py: Python<'_>) -> PyResult<()> {
+        let (shared, cluster) = self.node()?;
+        let (_, _, Some(address)) = cluster.run_settings() else { return Ok(()) };
+        let unusable = |error| Error::new_err(format!("cannot serve metrics at {address}: {error}"));
+        let mut exporter = shared.host.wait(py, Exporter::bind(&address))?.map_err(unusable)?;
+        shared.host.spawn(async move { exporter.serve(&cluster).await }).map(drop)
     }
 
     /// The members by id, each with its address.
@@ -170,11 +195,16 @@ impl Peer {
         Ok(self.shared()?.queue.number())
     }
 
-    /// Starts a gen_server, whose messages are for the object of that number.
-    fn serve(&self, py: Python<'_>, name: String, number: u64) -> PyResult<()> {
+    /// Starts a gen_server, whose messages are for the object of that number, and adds it to groups.
+    fn serve(&self, py: Python<'_>, name: String, number: u64, groups: Vec<String>) -> PyResult<()> {
         let (shared, cluster) = self.node()?;
         let server = Served(Object::new(&shared.queue, number));
-        shared.host.wait(py, async move { cluster.spawn(&name, server).await.map(drop) })?.map_err(failed)
+        // Before the start, so that a malformed name leaves no server behind.
+        groups.iter().try_for_each(|group| ServerName::new(group).map(drop)).map_err(failed)?;
+        shared.host.wait(py, async move {
+            let server = cluster.spawn(&name, server).await.map_err(failed)?;
+            groups.iter().try_for_each(|group| cluster.groups().join(group, &server)).map_err(failed)
+        })?
     }
 
     /// Keeps a kind of servers, one for each key.
@@ -182,6 +212,16 @@ impl Peer {
         let (shared, cluster) = self.node()?;
         let how = keyed::kind(&shared.queue, cluster.servers(), kind, merges);
         shared.host.wait(py, async { cluster.spawn_keyed(kind, how).map(drop) })?.map_err(failed)
+    }
+
+    /// Runs a kind of durable servers. It opens the store if that is not open yet.
+    fn serve_durable(&self, py: Python<'_>, kind: &str, delete_after: Option<f64>) -> PyResult<()> {
+        let ((shared, cluster), delete_after) = (self.node()?, delete_after.map(seconds).transpose()?);
+        shared.host.wait(py, async {
+            let store = cluster.durable().open().await.map_err(failed)?;
+            let how = durable::kind(&shared.queue, &store, kind, delete_after);
+            store.spawn(kind, how).map(drop).map_err(failed)
+        })?
     }
 
     /// Opens a table of values in JSON.
@@ -214,25 +254,58 @@ impl Peer {
     }
 
     /// Ends it in good order. After this all that is asked of it raises an exception.
-    fn close(&self, py: Python<'_>, within: f64) -> PyResult<()> {
+    ///
+    /// `is_exit`: a signal has asked the process to stop, so a node leaves the ring if the environment says so.
+    #[pyo3(signature = (within, is_exit = false))]
+    fn close(&self, py: Python<'_>, within: f64, is_exit: bool) -> PyResult<()> {
         let (shared, within) = (self.any_shared(), seconds(within)?);
         if shared.host.is_of_parent() {
             return Ok(());
         }
         let (sender, queue) = (shared.sender.clone(), Arc::clone(&shared.queue));
+        let (not_left, mut error) = oneshot::channel();
         shared.host.close(py, async move {
             match sender {
                 Sender::Client(client) => drop(client.shutdown(within).await),
+                Sender::Node(cluster) if is_exit && cluster.run_settings().1 => {
+                    if let (Err(error), _) = cluster.leave_and_shutdown(within).await {
+                        drop(not_left.send(RunError::NotLeft(error)));
+                    }
+                }
                 Sender::Node(cluster) => drop(cluster.shutdown(within).await),
             }
             // Before the runtime ends: a thread of it that waits for a state has a timer there.
             queue.close();
         });
-        Ok(())
+        error.try_recv().map_or(Ok(()), |error| Err(failed(error)))
     }
 }
 
 impl Peer {
+    fn start_node(
+        py: Python<'_>,
+        builder: clusterluck::Builder,
+        store: Option<(String, u16, u8)>,
+        within: Option<f64>,
+    ) -> PyResult<Self> {
+        let within = within.map(seconds).transpose()?;
+        Self::start_on(py, 2, async move {
+            let cluster = match within {
+                Some(within) => builder.start_joined(within).await,
+                None => builder.start().await,
+            };
+            let cluster = cluster.map_err(failed)?;
+            if let Some((founder, shards, copies)) = store
+                && let Err(error) =
+                    cluster.durable().founder(founder).shards(shards).copies(copies).open().await
+            {
+                cluster.shutdown(Duration::ZERO).await;
+                return Err(failed(error));
+            }
+            Ok(Sender::Node(cluster))
+        })
+    }
+
     fn start_on(
         py: Python<'_>,
         threads: usize,

@@ -23,19 +23,19 @@ pub(crate) type Answer = Result<String, JsonFailure>;
 /// Something that Python is to do.
 #[pyclass(frozen, module = "clusterluck._native")]
 pub(crate) struct Work {
-    /// `call`, `cast`, `begin`, `save`, `rest`, `merge` or `log`.
+    /// `call`, `cast`, `begin`, `save`, `rest`, `merge`, `turn`, `check` or `log`.
     #[pyo3(get)]
     verb: &'static str,
     /// The number of the Python object that it is for, or the level of what is logged.
     #[pyo3(get)]
     server: u64,
-    /// The message's tag, or the kind of keyed servers.
+    /// The message's tag, or the kind of keyed or durable servers.
     #[pyo3(get)]
     name: String,
     /// The key of a server that begins.
     #[pyo3(get)]
     pub(crate) key: String,
-    /// In JSON: the message, the state to begin from, or two states to merge. Or a line for the log.
+    /// In JSON: the message, the state to begin from, two states to merge, or the input of a turn. Or a line for the log.
     #[pyo3(get)]
     text: Option<String>,
     asker: Mutex<Option<Asker>>,

@@ -1,14 +1,18 @@
 """Both languages, each as the other calls it."""
 
+import json
 import subprocess
+from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from clusterluck import CallFailed, Client
+from clusterluck import CallFailed, Client, Turn
 from conftest import NodeOf
 
 RUST = Path(__file__).parent.parent.parent / "target/debug/examples/beside-python"
+BINARY = RUST.parent.parent / "clusterluck"
 
 pytestmark = pytest.mark.skipif(not RUST.exists(), reason="the Rust side is built by `cargo test --workspace`")
 
@@ -50,3 +54,64 @@ def test_rust_calls_a_server_in_python(node_of: NodeOf, cookie_file: Path) -> No
     snake = node_of("snake")
     snake.serve("echo", Echo())
     subprocess.run([RUST, "foreign", cookie_file, snake.address, "snake", "100"], check=True, timeout=60)
+
+
+@dataclass
+class Counter:
+    total: int = 0
+
+    def add(self, turn: Turn, n: int) -> int:
+        self.total += n
+        turn.publish("news", "say", f"{turn.key} has changed")
+        turn.remind("reset", 3_600, "reset")
+        return self.total
+
+    def reset(self) -> None:
+        self.total = 0
+
+
+def test_python_calls_a_durable_server_in_rust(cookie_file: Path, tmp_path: Path) -> None:
+    ash = subprocess.Popen([RUST, "store", cookie_file, tmp_path], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    assert ash.stdout is not None
+    try:
+        with Client(ash.stdout.readline().strip(), cookie_file=cookie_file) as luck:
+            luck.wait_for_store(60)
+            counters = luck.durable("counters")
+            assert counters["ada"].add(n=2) == 2
+            assert [counters["ada"].call("add", {"n": 3}, idempotency_key="once") for _ in range(2)] == [5, 5]
+            with pytest.raises(CallFailed, match="expected u64") as failed:
+                counters["ada"].add(n="two")
+            assert failed.value.executed == "no"
+            bob = counters["bob"]
+            assert [bob.add(1), bob.scale(3, 1), bob.scale(plus=2, times=10), bob.total()] == [1, 4, 42, 42]
+            assert list(counters.keys()) == ["ada", "bob"]
+            assert luck.registers("flags").get("rust").value == [1]
+    finally:
+        ash.communicate()
+
+
+def test_rust_calls_a_durable_server_in_python_and_gets_what_it_publishes(
+    node_of: NodeOf, cookie_file: Path, tmp_path: Path
+) -> None:
+    snake = node_of("snake", data_dir=tmp_path, durable="snake", shards=2)
+    snake.serve_durable("counters", Counter)
+    snake.wait_for_store(60)
+    subprocess.run([RUST, "member", cookie_file, snake.address], check=True, timeout=100)
+
+
+@pytest.mark.skipif(not BINARY.exists(), reason="the command line is built by `cargo test --workspace`")
+def test_the_command_line_calls_and_shows_a_durable_server_in_python(
+    node_of: NodeOf, cookie_file: Path, tmp_path: Path
+) -> None:
+    snake = node_of("snake", data_dir=tmp_path, durable="snake", shards=2)
+    snake.serve_durable("counters", Counter)
+    snake.wait_for_store(60)
+    options = ["--json", "--timeout", "60s", "-p", snake.address.split(":")[1], "--cookie-file", str(cookie_file)]
+
+    def data(*words: str) -> Any:
+        return json.loads(subprocess.run([str(BINARY), *options, *words], check=True, capture_output=True).stdout)["data"]
+
+    assert data("call", "counters", "add", '{"n": 2}', "--key", "ada") == 2
+    shown = data("durable", "get", "counters", "ada")
+    assert shown["state"] == {"total": 2}
+    assert [(pending["reminder"], pending["message"]) for pending in shown["pending"]] == [("reset", "reset")]

@@ -7,20 +7,21 @@
 //! - `traced <cookie> <address> <node>`: calls `relay` there, which is written in Python and asks `ash` for the trace of its call.
 //!   It has to be the trace of the first call.
 //! - `foreign <cookie> <address> <node> <calls>`: the same, where `echo` is written in Python.
+//! - `store <cookie> <folder>`: as `node`, with the durable kind `counters` and the register `flags/rust`.
+//! - `member <cookie> <address>`: a member without replicas. It calls the durable `counters` there, which are written in Python,
+//!   until one of them publishes to its group.
 #![expect(clippy::disallowed_methods, reason = "it measures how long calls take, and ends after that")]
 
 use std::error::Error;
 use std::io::Read;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use clusterluck::genserver::trace::{self, TraceContext};
-use clusterluck::genserver::{
-    CallError, Cx, Foreign, FromJson, GenServer, HandleCall, InJson, Outcome, ReplyTo, Request, Routes, Wire,
-};
-use clusterluck::netkernel::NodeId;
-use clusterluck::{Client, Cluster};
-use serde::{Deserialize, Serialize};
+use clusterluck::genserver::{Foreign, FromJson, InJson};
+use clusterluck::prelude::*;
+use clusterluck::table::Json;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Say(String);
@@ -65,6 +66,44 @@ impl HandleCall<Which> for Echo {
     }
 }
 
+#[derive(Default, Serialize, Deserialize, Wire)]
+struct Counter(u64);
+
+#[clusterluck::server]
+impl Counter {
+    async fn add(&mut self, n: u64) -> u64 {
+        self.0 += n;
+        self.0
+    }
+
+    async fn scale(&mut self, times: u64, plus: u64) -> u64 {
+        self.0 = self.0 * times + plus;
+        self.0
+    }
+
+    async fn total(&mut self) -> u64 {
+        self.0
+    }
+}
+
+/// A member of a group. It passes on the last text that was published.
+struct Listener(watch::Sender<String>);
+
+impl GenServer for Listener {
+    fn routes(routes: &mut Routes<Self>) {
+        routes.cast::<Say>();
+    }
+}
+
+impl HandleCast<Say> for Listener {
+    async fn cast(&mut self, Say(text): Say, _: &mut Cx<Self>) -> Outcome {
+        self.0.send_replace(text);
+        Outcome::Continue
+    }
+}
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
 #[tokio::main(worker_threads = 1)]
 async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -94,7 +133,26 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
             let FromJson(seen) = trace::run(request, relay.call(InJson(Which))).await??;
             assert_eq!(seen, request.map(|request| request.to_string()));
         }
-        _ => return Err("say `node`, `typed`, `waiting`, `foreign` or `traced`".into()),
+        ["store", cookie, folder] => {
+            let node = Cluster::builder("ash").cookie_file(cookie).data_dir(folder).start().await?;
+            let store = node.durable().shards(2).open().await?;
+            store.spawn("counters", |_key: &str| Counter::default())?;
+            store.registers::<Json>("flags").set("rust", "[1]".parse()?).timeout(PATIENCE).await?;
+            println!("{}", node.address());
+            tokio::task::spawn_blocking(|| std::io::stdin().read_to_end(&mut Vec::new())).await??;
+        }
+        ["member", cookie, address] => {
+            let node = Cluster::builder("ash").cookie_file(cookie).weight(0).meet(address);
+            let (node, (sender, heard)) = (node.start_joined(PATIENCE).await?, watch::channel(String::new()));
+            node.groups().join("news", &node.spawn("listener", Listener(sender)).await?)?;
+            let ada = node.durable().caller().kind::<Foreign>("counters").key("ada");
+            // Publications get lost until the other node has learnt of the group.
+            for total in (2..).step_by(2).take_while(|_| heard.borrow().is_empty()) {
+                assert_eq!(ada.call(InJson(CounterAdd { n: 2 })).timeout(PATIENCE).await??, FromJson(total));
+            }
+            assert_eq!(*heard.borrow(), "ada has changed");
+        }
+        _ => return Err("say `node`, `typed`, `waiting`, `foreign`, `traced`, `store` or `member`".into()),
     }
     Ok(())
 }

@@ -8,9 +8,30 @@
 
 from clusterluck import aio
 from clusterluck._client import Client, KeyedServer
-from clusterluck._errors import CallFailed, CallTimeout, Error
+from clusterluck._durable import Durable, DurableServer, Missed, Register, Registers
+from clusterluck._errors import CallFailed, CallTimeout, Conflict, Error
 from clusterluck._events import Event
+from clusterluck._hosting import Turn
+from clusterluck._keys import Kind
 from clusterluck._node import Node
 from clusterluck._tables import Table
 
-__all__ = ["CallFailed", "CallTimeout", "Client", "Error", "Event", "KeyedServer", "Node", "Table", "aio"]
+__all__ = [
+    "CallFailed",
+    "CallTimeout",
+    "Client",
+    "Conflict",
+    "Durable",
+    "DurableServer",
+    "Error",
+    "Event",
+    "KeyedServer",
+    "Kind",
+    "Missed",
+    "Node",
+    "Register",
+    "Registers",
+    "Table",
+    "Turn",
+    "aio",
+]

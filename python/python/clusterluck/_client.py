@@ -5,13 +5,16 @@ from collections.abc import Iterable, Iterator
 from types import TracebackType
 from typing import Any, TypeVar, overload
 
-from clusterluck import _native, _values
+from clusterluck import _environment, _native, _values
+from clusterluck._durable import Durable, Registers, run
 from clusterluck._events import Event, stream
+from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT, Base, To, place, settings, texts
 from clusterluck._servers import this_thread
 
 T = TypeVar("T")
 Self = TypeVar("Self", bound="Caller")
+AnyClient = TypeVar("AnyClient", bound="Client")
 
 
 class Caller(Base):
@@ -74,9 +77,30 @@ class Caller(Base):
         """Sends a message that is not answered, and returns when the server has accepted it."""
         self._send(place(server, node, key), message, value, None, True, timeout)
 
-    def keyed(self, kind: str, key: str) -> "KeyedServer":
-        """The server of one key, of a kind that has one for each. It is on the key's owner, and moves with the key."""
-        return KeyedServer(self, (kind, "keyed", key.encode()))
+    @overload
+    def keyed(self, kind: str) -> Kind["KeyedServer"]: ...
+    @overload
+    def keyed(self, kind: str, key: str) -> "KeyedServer": ...
+    def keyed(self, kind: str, key: str | None = None) -> "Kind[KeyedServer] | KeyedServer":
+        """A kind of keyed servers, or the server of one key. A server is on its key's owner, and moves with the key."""
+        servers = Kind(lambda key: KeyedServer(self, (kind, "keyed", key.encode())))
+        return servers if key is None else servers[key]
+
+    def durable(self, kind: str) -> Durable:
+        """A kind of durable servers that the members run, in any language."""
+        return Durable(self, kind)
+
+    @overload
+    def registers(self, name: str, of: type[T]) -> Registers[T]: ...
+    @overload
+    def registers(self, name: str, of: Any = Any) -> Registers[Any]: ...
+    def registers(self, name: str, of: Any = Any) -> Registers[Any]:
+        """The registers of that name in the durable store, with values of the type `of`. They need no declaration."""
+        return Registers(self, name, of)
+
+    def wait_for_store(self, within: float) -> None:
+        """Waits until every shard of the durable store takes calls. Raises `CallTimeout`, which says what is missing."""
+        run(_native.Store(self._native).ready(within))
 
     def events(self) -> Iterator[Event]:
         """What happens in the cluster from now on, as a member tells it: a node itself, or one that the client knows."""
@@ -104,8 +128,8 @@ class Caller(Base):
         return _values.answer(text, reply)
 
 
-class KeyedServer:
-    """The server of one key."""
+class KeyedServer(Methods):
+    """The server of one key. `server.put("apple")` is short for `server.call("put", "apple")`."""
 
     def __init__(self, caller: Caller, to: To) -> None:
         self._caller, self._to = caller, to
@@ -142,5 +166,17 @@ class Client(Caller):
         ring: str | None = None,
         within: float = TIMEOUT,
     ) -> None:
+        if cookie_file is None and keys_file is None:
+            _environment.warn_of_ignored_cookie("Client")
         given = settings(cookie_file=cookie_file, keys_file=keys_file, tls=tls, ring=ring)
         super().__init__(_native.Peer.connect(texts(seeds), given, within))
+
+    @classmethod
+    def from_env(cls: type[AnyClient], seeds: str | Iterable[str] | None = None, *, within: float = TIMEOUT) -> AnyClient:
+        """Connects as the command line does, by `CLUSTERLUCK_COOKIE_FILE` or `_COOKIE`, `_TLS` and `_RING`.
+
+        Without `seeds` it asks the node at `CLUSTERLUCK_HOSTNAME` and `_NODE_PORT`, by default 127.0.0.1:7022.
+        """
+        client = cls.__new__(cls)
+        Base.__init__(client, _native.Peer.connect(*_environment.client(seeds), within))
+        return client

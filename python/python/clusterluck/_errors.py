@@ -33,3 +33,12 @@ class CallFailed(Error):
 
 class CallTimeout(CallFailed, TimeoutError):
     """The deadline passed before there was a reply."""
+
+
+class Conflict(CallFailed):
+    """A register does not have the version that a write expected. Nothing has changed."""
+
+    @property
+    def current(self) -> int:
+        """The version that the register has."""
+        return int(self.args[2])

@@ -2,20 +2,28 @@
 
 import os
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeVar, overload
 
-from clusterluck import _native
-from clusterluck._client import Caller
+from clusterluck import _environment, _native
+from clusterluck._client import Caller, KeyedServer
+from clusterluck._durable import Durable
+from clusterluck._errors import Error
+from clusterluck._handlers import Handlers
+from clusterluck._hosting import HostedKind, Upgrade
+from clusterluck._keys import Kind
 from clusterluck._peer import TIMEOUT, settings, texts
-from clusterluck._servers import Handlers, Kind, Servers
+from clusterluck._servers import KeyedKind, Servers
 from clusterluck._signals import GRACE, POLL, check_grace, stop_signals
 from clusterluck._tables import Table
 
 T = TypeVar("T")
+AnyNode = TypeVar("AnyNode", bound="Node")
 
 COPIES = 3
 """How many members hold each key of a table: one may fail, and a majority is left."""
+SHARDS = 16
+"""The shards of a new durable store."""
 
 
 class Node(Caller):
@@ -24,6 +32,9 @@ class Node(Caller):
     It listens at `listen`, `host:port`, and looks for the nodes at `meet`. With `within` it waits so many seconds until it has
     met one, and raises an `Error` if there is none. `tls` is for clusters that use TLS: a folder with `tls.crt`, `tls.key`
     and `ca.crt`, whose certificate names `id`.
+
+    `durable` opens the durable store in `data_dir`. It is the id of the store's founder, the same on every node. `shards` and
+    the replication factor `copies` are fixed when the store is founded.
     """
 
     def __init__(
@@ -39,13 +50,34 @@ class Node(Caller):
         data_dir: str | os.PathLike[str] | None = None,
         weight: int | None = None,
         zone: str | None = None,
+        durable: str | None = None,
+        shards: int = SHARDS,
+        copies: int = COPIES,
         within: float | None = None,
     ) -> None:
+        if durable is None and (shards, copies) != (SHARDS, COPIES):
+            raise ValueError("`shards` and `copies` are settings of the durable store: name its founder in `durable`")
+        if cookie_file is None:
+            _environment.warn_of_ignored_cookie("Node")
         given = settings(
             cookie_file=cookie_file, tls=tls, listen=listen, advertise=advertise, ring=ring, data_dir=data_dir, zone=zone
         )
-        peer = _native.Peer.start(id, texts(meet), weight, given, within)
+        store = None if durable is None else (durable, shards, copies)
+        self._adopt(_native.Peer.start(id, texts(meet), weight, given, store, within))
+
+    @classmethod
+    def from_env(cls: type[AnyNode], *, within: float | None = None) -> AnyNode:
+        """Starts a node from the environment variables of `clusterluck start`, such as `CLUSTERLUCK_ID` and `_COOKIE`.
+
+        `run` applies `CLUSTERLUCK_GRACE`, `_LEAVE_ON_EXIT` and `_METRICS_LISTEN`. An `Error` names a wrong variable.
+        """
+        node = cls.__new__(cls)
+        node._adopt(_native.Peer.start_from(list(os.environ.items()), within))
+        return node
+
+    def _adopt(self, peer: _native.Peer) -> None:
         super().__init__(peer)
+        self._is_exit = self._is_exporting = False
         self._closed = threading.Event()
         self._servers = Servers(peer)
         self._servers.start_thread()
@@ -55,24 +87,39 @@ class Node(Caller):
         """Where other nodes reach this one."""
         return self._native.address
 
-    def run(self, within: float = GRACE) -> None:
+    def run(self, within: float | None = None) -> None:
         """Serves until SIGTERM or SIGINT arrives, then closes the node within so many seconds, and returns.
 
         The node stays a member, and hands the state of its keyed servers to the others first. `run` also returns when another
-        thread has closed the node. Call it in the main thread.
+        thread has closed the node. Call it in the main thread. The default of `within` is `CLUSTERLUCK_GRACE`
+        for a node from `from_env`, or else 25.
         """
-        check_grace(within)
+        within = self._grace(within)
         with stop_signals() as has_arrived:
+            self._export()
             while not has_arrived() and not self._closed.wait(POLL):
                 pass
+            self._is_exit = has_arrived()
             self.close(within)
             self._closed.wait()  # another thread may have begun to close it first
+
+    def _grace(self, within: float | None) -> float:
+        within = self._native.grace() if within is None else within
+        within = GRACE if within is None else within
+        check_grace(within)
+        return within
+
+    def _export(self) -> None:
+        """Serves metrics and probes from now on, so that the node is not ready before its servers have started."""
+        if not self._is_exporting:
+            self._native.export()
+            self._is_exporting = True
 
     def close(self, within: float = TIMEOUT) -> None:
         """Shuts the node down gracefully, within so many seconds. Calls in progress raise `CallFailed`."""
         if self._ends.detach():
             try:
-                self._native.close(within)
+                self._native.close(within, self._is_exit)
             finally:
                 self._closed.set()
 
@@ -84,28 +131,59 @@ class Node(Caller):
         """Leaves the ring for good: its keys pass to others. A node that is only closed stays a member."""
         self._native.leave()
 
-    def serve(self, name: str, server: object) -> None:
+    def serve(self, name: str, server: object, *, groups: str | Iterable[str] = ()) -> None:
         """Starts a gen_server: the object's public methods answer the calls and casts of their names, one at a time.
 
         A method of one parameter gets the whole message, one of several gets its fields. Their types are checked, and an
-        exception is the answer to its caller: the server goes on.
+        exception is the answer to its caller: the server goes on. It also gets the casts to its `groups`.
         """
         if isinstance(server, type):
             raise TypeError(f"a server is an object, not a class: say {server.__name__}()")
         number, handlers = self._native.number(), Handlers(type(server))
         # Messages may come as soon as it starts.
         self._servers.objects[number] = (server, handlers)
-        self._native.serve(name, number)
+        self._native.serve(name, number, texts(groups))
 
-    def serve_keyed(self, kind: str, server: type, begin: Callable[[str], object] | None = None) -> None:
+    def serve_keyed(self, kind: str, server: type, begin: Callable[[str], object] | None = None) -> Kind[KeyedServer]:
         """Keeps a kind of servers: one object of a dataclass for each key, on the key's owner. It moves with its fields.
 
         `begin` makes the object of a new key; by default that is the class without arguments. A method `merge` makes one
         object of two, after a partition in which both sides had one. Every member that may own keys says this once.
         """
         # A second kind of this name is refused below, and the first goes on.
-        self._servers.kinds.setdefault(kind, Kind(server, begin))
+        self._servers.kinds.setdefault(kind, KeyedKind(server, begin))
         self._native.serve_keyed(kind, hasattr(server, "merge"))
+        return self.keyed(kind)
+
+    def serve_durable(
+        self,
+        kind: str,
+        server: type,
+        begin: Callable[[str], object] | None = None,
+        *,
+        version: int = 1,
+        upgrades: Mapping[int, Upgrade] | None = None,
+        delete_after: float | None = None,
+    ) -> Durable:
+        """Runs a kind of durable servers: one object of a dataclass for each key, whose fields are committed with each reply.
+
+        Every node that opens the store calls this once. A node that was started without `durable` opens the store now, and
+        founds it only if it has nobody to meet.
+
+        `begin` makes the object of a key that has never changed. `upgrades[1]` converts the stored fields of version 1 into
+        those of version 2, and so on up to `version`. `delete_after` deletes a key that has had no message for so many
+        seconds, and has no reminder.
+        """
+        hosted = HostedKind(server, begin, version, upgrades or {})
+        # Messages may come as soon as it is spawned. A second kind of this name is refused below, and the first goes on.
+        is_first = self._servers.durable_kinds.setdefault(kind, hosted) is hosted
+        try:
+            self._native.serve_durable(kind, delete_after)
+        except (Error, ValueError):
+            if is_first:
+                del self._servers.durable_kinds[kind]
+            raise
+        return self.durable(kind)
 
     @overload
     def table(self, name: str, of: type[T], *, copies: int = COPIES) -> Table[T]: ...

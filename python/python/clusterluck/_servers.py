@@ -1,14 +1,15 @@
 """Python objects that handle the messages of gen_servers."""
 
 import dataclasses
-import inspect
 import logging
 import threading
 from collections.abc import Callable
-from typing import Any, get_type_hints
+from typing import Any
 
 from clusterluck import _values
 from clusterluck._errors import Error
+from clusterluck._handlers import Handlers, Refused
+from clusterluck._hosting import HostedKind, Turn
 from clusterluck._native import Peer, Work
 
 _log = logging.getLogger("clusterluck")
@@ -29,59 +30,7 @@ class _Thread(threading.local):
 this_thread = _Thread()
 
 
-class Handlers:
-    """The messages that objects of one class take: its public methods, but for static ones and those of the class."""
-
-    def __init__(self, of: type) -> None:
-        public = [name for name in dir(of) if not name.startswith("_")]
-        methods = {name: getattr(of, name) for name in public if inspect.isfunction(inspect.getattr_static(of, name))}
-        for name, method in methods.items():
-            if inspect.iscoroutinefunction(method):
-                raise TypeError(f"{of.__name__}.{name} is a coroutine: handlers are plain methods, in threads of their own")
-        self.methods = {name: _Method(method) for name, method in methods.items()}
-
-    def find(self, tag: str) -> "_Method":
-        """The method for a message's tag, whose spaces and hyphens are underscores here."""
-        method = self.methods.get(tag.replace("-", "_").replace(" ", "_"))
-        if method is None:
-            raise ValueError(f"there is no `{tag}`, but {', '.join(self.methods) or 'nothing at all'}")
-        return method
-
-
-class _Method:
-    def __init__(self, method: Callable[..., Any]) -> None:
-        hints, parameters = get_type_hints(method), list(inspect.signature(method).parameters.values())[1:]
-        self.method = method
-        if named := [parameter.name for parameter in parameters if parameter.kind is parameter.KEYWORD_ONLY]:
-            first = len(parameters) - len(named)
-            self.method = lambda server, *given: method(server, *given[:first], **dict(zip(named, given[first:])))
-        self.kinds = {parameter.name: hints.get(parameter.name, Any) for parameter in parameters}
-        self.defaults = {parameter.name: parameter.default for parameter in parameters if parameter.default is not parameter.empty}
-
-    def read(self, text: str) -> list[Any]:
-        """The arguments: none, the whole message, or each field for itself. Those with defaults may be missing."""
-        plain = _values.load(text)
-        if not self.kinds and plain not in (None, {}, []):
-            raise ValueError("it has no value")
-        if not self.kinds or (plain is None and len(self.defaults) == len(self.kinds)):
-            return []
-        if len(self.kinds) == 1:
-            (kind,) = self.kinds.values()
-            return [_values.read(plain, kind)]
-        if isinstance(plain, dict):
-            missing = [name for name in self.kinds if name not in plain and name not in self.defaults]
-            if missing:
-                raise ValueError(f"{', '.join(missing)} missing")
-            return [
-                _values.read(plain[name], kind, name) if name in plain else self.defaults[name]
-                for name, kind in self.kinds.items()
-            ]
-        if not isinstance(plain, list) or len(plain) != len(self.kinds):
-            raise ValueError(f"expected {', '.join(self.kinds)}")
-        return [_values.read(value, kind, name) for value, (name, kind) in zip(plain, self.kinds.items())]
-
-
-class Kind:
+class KeyedKind:
     """Keyed servers of one class, a dataclass: its fields are the state."""
 
     def __init__(self, of: type, begin: Callable[[str], object] | None) -> None:
@@ -100,7 +49,8 @@ class Servers:
     def __init__(self, peer: Peer) -> None:
         self.peer = peer
         self.objects: dict[int, tuple[Any, Handlers]] = {}
-        self.kinds: dict[str, Kind] = {}
+        self.kinds: dict[str, KeyedKind] = {}
+        self.durable_kinds: dict[str, HostedKind] = {}
         self.threads = 0
         self.waiting = 0
         self.lock = threading.Lock()
@@ -155,7 +105,7 @@ class Servers:
         work.begun()
         try:
             answer = getattr(self, work.verb)(work)
-        except _Refused as refused:
+        except Refused as refused:
             return work.refused(_text(refused))
         except BaseException as error:
             _log.exception("a handler of `%s` failed", work.name)
@@ -168,18 +118,14 @@ class Servers:
     def call(self, work: Work) -> object:
         """A message for an object."""
         server, handlers = self.objects[work.server]
-        try:
-            method = handlers.find(work.name)
-            arguments = method.read(work.text or "null")
-        except Exception as error:
-            raise _Refused(f"`{work.name}` cannot be read: {error}") from None
+        method, arguments = handlers.read(work.name, work.text or "null")
         return method.method(server, *arguments)
 
     def cast(self, work: Work) -> None:
         """A message that is not answered."""
         try:
             self.call(work)
-        except _Refused as refused:
+        except Refused as refused:
             _log.warning("a cast was dropped: %s", refused)
 
     def begin(self, work: Work) -> None:
@@ -204,9 +150,16 @@ class Servers:
             raise TypeError(f"`merge` has to return the {of.__name__} that stays")
         return merged
 
+    def turn(self, work: Work) -> object:
+        """A message for a durable server."""
+        stored, tag, text = _values.load(work.text or "")
+        turn = Turn(work.key, work.name, self.durable_kinds)
+        return self.durable_kinds[work.name].run(turn, stored, tag, text or "null")
 
-class _Refused(Exception):
-    """A message was not carried out."""
+    def check(self, work: Work) -> None:
+        """A cast to a durable server, before it is stored."""
+        tag, text = _values.load(work.text or "")
+        self.durable_kinds[work.name].handlers.read(tag, text or "null")
 
 
 def _text(error: BaseException) -> str:

@@ -8,15 +8,21 @@ from types import TracebackType
 from typing import Any, Generic, TypeVar, overload
 
 from clusterluck import _client, _native, _node, _tables, _values
+from clusterluck._aio_durable import Durable as Durable
+from clusterluck._aio_durable import DurableServer as DurableServer
+from clusterluck._aio_durable import Registers as Registers
 from clusterluck._errors import CallFailed, Error
 from clusterluck._events import Event, events
-from clusterluck._node import COPIES
+from clusterluck._keys import Kind, Methods
+from clusterluck._node import COPIES, SHARDS
 from clusterluck._peer import TIMEOUT, To, place
-from clusterluck._signals import GRACE, POLL, check_grace, stop_signals
+from clusterluck._signals import POLL, stop_signals
 from clusterluck._tables import Found, Key
 
 T = TypeVar("T")
 Self = TypeVar("Self", bound="Caller")
+AnyClient = TypeVar("AnyClient", bound="Client")
+AnyNode = TypeVar("AnyNode", bound="Node")
 _Waiting = dict[int, "asyncio.Future[str]"]
 
 
@@ -115,9 +121,30 @@ class Caller:
         """Sends a message that is not answered, and returns when the server has accepted it."""
         await self._send(place(server, node, key), message, value, None, True, timeout)
 
-    def keyed(self, kind: str, key: str) -> "KeyedServer":
-        """The server of one key, of a kind that has one for each. It is on the key's owner, and moves with the key."""
-        return KeyedServer(self, (kind, "keyed", key.encode()))
+    @overload
+    def keyed(self, kind: str) -> Kind["KeyedServer"]: ...
+    @overload
+    def keyed(self, kind: str, key: str) -> "KeyedServer": ...
+    def keyed(self, kind: str, key: str | None = None) -> "Kind[KeyedServer] | KeyedServer":
+        """A kind of keyed servers, or the server of one key. A server is on its key's owner, and moves with the key."""
+        servers = Kind(lambda key: KeyedServer(self, (kind, "keyed", key.encode())))
+        return servers if key is None else servers[key]
+
+    def durable(self, kind: str) -> Durable:
+        """A kind of durable servers that the members run, in any language."""
+        return Durable(self._store(), self._wait, kind)
+
+    @overload
+    def registers(self, name: str, of: type[T]) -> Registers[T]: ...
+    @overload
+    def registers(self, name: str, of: Any = Any) -> Registers[Any]: ...
+    def registers(self, name: str, of: Any = Any) -> Registers[Any]:
+        """The registers of that name in the durable store, with values of the type `of`. They need no declaration."""
+        return Registers(self._store(), self._wait, name, of)
+
+    async def wait_for_store(self, within: float) -> None:
+        """Waits until every shard of the durable store takes calls. Raises `CallTimeout`, which says what is missing."""
+        await self._wait(self._store().ready(within).begin)
 
     async def events(self) -> AsyncIterator[Event]:
         """What happens in the cluster from the first step on, as a member tells it."""
@@ -149,6 +176,9 @@ class Caller:
         finally:
             self._waiting.pop(number, None)
 
+    def _store(self) -> _native.Store:
+        return _native.Store(self._open()._native)
+
     def _open(self) -> _client.Caller:
         if self._base is None:
             raise Error("it is not open: use `async with`")
@@ -172,6 +202,13 @@ class Client(Caller):
             lambda: _client.Client(seeds, cookie_file=cookie_file, keys_file=keys_file, tls=tls, ring=ring, within=within)
         )
 
+    @classmethod
+    def from_env(cls: type[AnyClient], seeds: str | Iterable[str] | None = None, *, within: float = TIMEOUT) -> AnyClient:
+        """As `clusterluck.Client.from_env`: `async with aio.Client.from_env() as luck`."""
+        client = cls.__new__(cls)
+        Caller.__init__(client, lambda: _client.Client.from_env(seeds, within=within))
+        return client
+
 
 class Node(Caller):
     """A member of the ring, as `clusterluck.Node`, for one event loop: `async with aio.Node(…) as node`."""
@@ -189,6 +226,9 @@ class Node(Caller):
         data_dir: str | os.PathLike[str] | None = None,
         weight: int | None = None,
         zone: str | None = None,
+        durable: str | None = None,
+        shards: int = SHARDS,
+        copies: int = COPIES,
         within: float | None = None,
     ) -> None:
         super().__init__(
@@ -203,9 +243,19 @@ class Node(Caller):
                 data_dir=data_dir,
                 weight=weight,
                 zone=zone,
+                durable=durable,
+                shards=shards,
+                copies=copies,
                 within=within,
             )
         )
+
+    @classmethod
+    def from_env(cls: type[AnyNode], *, within: float | None = None) -> AnyNode:
+        """As `clusterluck.Node.from_env`: `async with aio.Node.from_env() as node`."""
+        node = cls.__new__(cls)
+        Caller.__init__(node, lambda: _node.Node.from_env(within=within))
+        return node
 
     @property
     def node(self) -> _node.Node:
@@ -214,13 +264,15 @@ class Node(Caller):
         assert isinstance(node, _node.Node)
         return node
 
-    async def run(self, within: float = GRACE) -> None:
+    async def run(self, within: float | None = None) -> None:
         """Serves until SIGTERM or SIGINT arrives, then closes the node. As `clusterluck.Node.run`."""
-        check_grace(within)
-        closed = self.node._closed
+        node = self.node
+        within = node._grace(within)
         with stop_signals() as has_arrived:
-            while not has_arrived() and not closed.is_set():
+            node._export()
+            while not has_arrived() and not node._closed.is_set():
                 await asyncio.sleep(POLL)
+            node._is_exit = has_arrived()
             await self.close(within)
 
     @overload
@@ -263,8 +315,8 @@ class Table(Generic[T]):
                 yield entry
 
 
-class KeyedServer:
-    """The server of one key."""
+class KeyedServer(Methods):
+    """The server of one key. `server.put("apple")` is short for `server.call("put", "apple")`."""
 
     def __init__(self, caller: Caller, to: To) -> None:
         self._caller, self._to = caller, to

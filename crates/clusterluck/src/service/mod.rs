@@ -145,6 +145,15 @@ impl Cluster {
         (left, self.shutdown(within.saturating_sub(began.elapsed())).await)
     }
 
+    /// The grace period, whether to leave on exit, and the address for metrics. For the Python package, which handles signals itself.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn run_settings(&self) -> (Option<Duration>, bool, Option<Address>) {
+        self.with_settings(|settings| {
+            (settings.grace, settings.leave_on_exit, settings.metrics_listen.clone())
+        })
+    }
+
     /// Completes only if it cannot listen.
     async fn export(&self, address: Option<Address>) -> RunError {
         if let Some(address) = address {

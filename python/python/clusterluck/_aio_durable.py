@@ -1,0 +1,128 @@
+"""Durable servers and registers for asyncio."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Any, Generic, TypeVar, overload
+
+from clusterluck import _native, _values
+from clusterluck._durable import Missed, Register, change, expected, register
+from clusterluck._keys import Kind, Methods
+from clusterluck._peer import TIMEOUT
+
+T = TypeVar("T")
+
+Wait = Callable[[Callable[[int], _native.UnderWay]], Awaitable[str]]
+"""Begins a request in the caller's event loop, and waits for its result."""
+
+
+class DurableServer(Methods):
+    """The durable server of one key. As `clusterluck.DurableServer`."""
+
+    def __init__(self, store: _native.Store, wait: Wait, kind: str, key: str) -> None:
+        self._store, self._wait, self._to = store, wait, (kind, key)
+
+    @overload
+    async def call(
+        self,
+        message: str,
+        value: object = None,
+        *,
+        reply: type[T],
+        idempotency_key: str | None = None,
+        timeout: float = TIMEOUT,
+    ) -> T: ...
+    @overload
+    async def call(
+        self,
+        message: str,
+        value: object = None,
+        *,
+        reply: Any = Any,
+        idempotency_key: str | None = None,
+        timeout: float = TIMEOUT,
+    ) -> Any: ...
+    async def call(
+        self,
+        message: str,
+        value: object = None,
+        *,
+        reply: Any = Any,
+        idempotency_key: str | None = None,
+        timeout: float = TIMEOUT,
+    ) -> Any:
+        """Calls the server, and returns its reply. A cancelled call may still take effect, once."""
+        job = self._store.call(self._to, (message, _values.dump(value)), False, (idempotency_key, timeout))
+        return _values.answer(await self._wait(job.begin), reply)
+
+    async def cast(
+        self, message: str, value: object = None, *, idempotency_key: str | None = None, timeout: float = TIMEOUT
+    ) -> None:
+        """Sends a message that takes effect exactly once. It returns when the message is stored, before its turn."""
+        job = self._store.call(self._to, (message, _values.dump(value)), True, (idempotency_key, timeout))
+        await self._wait(job.begin)
+
+
+class Durable(Kind[DurableServer]):
+    """A kind of durable servers. As `clusterluck.Durable`."""
+
+    def __init__(self, store: _native.Store, wait: Wait, kind: str) -> None:
+        super().__init__(lambda key: DurableServer(store, wait, kind, key))
+        self._store, self._wait, self._kind = store, wait, kind
+
+    def keys(self, prefix: str = "", *, after: str | None = None) -> AsyncIterator[str]:
+        """The stored keys that begin with `prefix`, in order."""
+        return _Items(self._wait, self._store.keys(self._kind, prefix, after), _values.load)
+
+
+class Registers(Generic[T]):
+    """Linearizable keys with values of one type. As `clusterluck.Registers`."""
+
+    def __init__(self, store: _native.Store, wait: Wait, name: str, of: Any) -> None:
+        self._store, self._wait, self._name, self._of = store, wait, name, of
+
+    async def get(self, key: str) -> Register[T]:
+        """Reads a key. It sees every write that has returned before."""
+        return register(await self._wait(self._store.get(self._name, key).begin), self._of)
+
+    async def set(
+        self,
+        key: str,
+        value: T,
+        *,
+        if_version: int | None = None,
+        if_absent: bool = False,
+        idempotency_key: str | None = None,
+        timeout: float = TIMEOUT,
+    ) -> int:
+        """Sets a key, and returns its new version. Raises `Conflict` if a condition does not hold."""
+        condition, options = expected(if_version, if_absent), (idempotency_key, timeout)
+        return int(await self._wait(self._store.put((self._name, key), _values.dump(value), condition, options).begin))
+
+    async def remove(
+        self, key: str, *, if_version: int | None = None, idempotency_key: str | None = None, timeout: float = TIMEOUT
+    ) -> None:
+        """Removes a key. Raises `Conflict` if it does not have the version `if_version`."""
+        await self._wait(self._store.put((self._name, key), None, if_version, (idempotency_key, timeout)).begin)
+
+    def scan(self, prefix: str = "", *, after: str | None = None) -> AsyncIterator[Register[T]]:
+        """The registers whose keys begin with `prefix`, in order."""
+        return _Items(self._wait, self._store.scan(self._name, prefix, after), lambda text: register(text, self._of))
+
+    async def watch(self, prefix: str = "") -> AsyncIterator[Register[T] | Missed]:
+        """Starts a watch, and returns every later change. Cancelling a wait for the next change loses none."""
+        start, cursor = self._store.watch(self._name, prefix)
+        await self._wait(start.begin)
+        return _Items(self._wait, cursor, lambda text: change(text, self._of))
+
+
+class _Items(AsyncIterator[T]):
+    """Unlike a generator, it can go on after an exception or a cancellation."""
+
+    def __init__(self, wait: Wait, cursor: _native.Cursor, read: Callable[[str], T]) -> None:
+        self._wait, self._cursor, self._read = wait, cursor, read
+
+    async def __anext__(self) -> T:
+        while (text := self._cursor.take()) is None:
+            await self._wait(self._cursor.fill().begin)
+        if text == "null":
+            raise StopAsyncIteration
+        return self._read(text)

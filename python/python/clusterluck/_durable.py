@@ -1,0 +1,172 @@
+"""Calls to durable servers, and registers, that wait for their results."""
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar, overload
+
+from clusterluck import _native, _values
+from clusterluck._keys import Kind, Methods
+from clusterluck._peer import TIMEOUT, Base
+from clusterluck._servers import this_thread
+
+T = TypeVar("T")
+
+ABSENT = 0
+"""The version of a register without a value."""
+
+
+@dataclass(frozen=True)
+class Register(Generic[T]):
+    """A register at one moment."""
+
+    key: str
+    value: T | None
+    """`None` if it has none."""
+    version: int
+    """Identifies the write, for `if_version`. Later writes have higher versions. It is 0 without a value."""
+
+
+@dataclass(frozen=True)
+class Missed:
+    """A watch may have missed changes, because a leader has changed or the watcher was slow. Scan the keys again."""
+
+
+class DurableServer(Methods):
+    """The durable server of one key. `server.add(2)` is short for `server.call("add", 2)`."""
+
+    def __init__(self, caller: Base, kind: str, key: str) -> None:
+        self._kept_open, self._store, self._to = caller, _native.Store(caller._native), (kind, key)
+
+    @overload
+    def call(
+        self,
+        message: str,
+        value: object = None,
+        *,
+        reply: type[T],
+        idempotency_key: str | None = None,
+        timeout: float = TIMEOUT,
+    ) -> T: ...
+    @overload
+    def call(
+        self,
+        message: str,
+        value: object = None,
+        *,
+        reply: Any = Any,
+        idempotency_key: str | None = None,
+        timeout: float = TIMEOUT,
+    ) -> Any: ...
+    def call(
+        self,
+        message: str,
+        value: object = None,
+        *,
+        reply: Any = Any,
+        idempotency_key: str | None = None,
+        timeout: float = TIMEOUT,
+    ) -> Any:
+        """Calls the server, and returns its reply once the turn is on a quorum of disks.
+
+        The call is retried until `timeout`, and takes effect at most once. All calls with one `idempotency_key` take
+        effect once together for at least a day, and get the first reply. Raises `CallFailed`.
+        """
+        job = self._store.call(self._to, (message, _values.dump(value)), False, (idempotency_key, timeout))
+        return _values.answer(run(job), reply)
+
+    def cast(
+        self, message: str, value: object = None, *, idempotency_key: str | None = None, timeout: float = TIMEOUT
+    ) -> None:
+        """Sends a message that takes effect exactly once. It returns when the message is stored, before its turn."""
+        run(self._store.call(self._to, (message, _values.dump(value)), True, (idempotency_key, timeout)))
+
+
+class Durable(Kind[DurableServer]):
+    """A kind of durable servers. `accounts["ada"]` is the server of a key."""
+
+    def __init__(self, caller: Base, kind: str) -> None:
+        super().__init__(lambda key: DurableServer(caller, kind, key))
+        self._caller, self._kind = caller, kind
+
+    def keys(self, prefix: str = "", *, after: str | None = None) -> Iterator[str]:
+        """The stored keys that begin with `prefix`, in order. They are read in pages, and are not one snapshot."""
+        return _Items(self._caller, _native.Store(self._caller._native).keys(self._kind, prefix, after), _values.load)
+
+
+class Registers(Generic[T]):
+    """Linearizable keys with values of one type. A write is on a quorum of disks when it returns."""
+
+    def __init__(self, caller: Base, name: str, of: Any) -> None:
+        self._caller, self._store, self._name, self._of = caller, _native.Store(caller._native), name, of
+
+    def get(self, key: str) -> Register[T]:
+        """Reads a key. It sees every write that has returned before. Raises `CallFailed`, as all methods do."""
+        return register(run(self._store.get(self._name, key)), self._of)
+
+    def set(
+        self,
+        key: str,
+        value: T,
+        *,
+        if_version: int | None = None,
+        if_absent: bool = False,
+        idempotency_key: str | None = None,
+        timeout: float = TIMEOUT,
+    ) -> int:
+        """Sets a key, and returns its new version. Raises `Conflict` if a condition does not hold."""
+        condition, options = expected(if_version, if_absent), (idempotency_key, timeout)
+        return int(run(self._store.put((self._name, key), _values.dump(value), condition, options)))
+
+    def remove(
+        self, key: str, *, if_version: int | None = None, idempotency_key: str | None = None, timeout: float = TIMEOUT
+    ) -> None:
+        """Removes a key. Raises `Conflict` if it does not have the version `if_version`."""
+        run(self._store.put((self._name, key), None, if_version, (idempotency_key, timeout)))
+
+    def scan(self, prefix: str = "", *, after: str | None = None) -> Iterator[Register[T]]:
+        """The registers whose keys begin with `prefix`, in order. They are read in pages, and are not one snapshot."""
+        return _Items(self._caller, self._store.scan(self._name, prefix, after), lambda text: register(text, self._of))
+
+    def watch(self, prefix: str = "") -> Iterator[Register[T] | Missed]:
+        """Every later change of the keys that begin with `prefix`. The watch ends when nothing refers to it."""
+        start, cursor = self._store.watch(self._name, prefix)
+        run(start)
+        return _Items(self._caller, cursor, lambda text: change(text, self._of))
+
+
+class _Items(Iterator[T]):
+    """Unlike a generator, it can go on after an exception."""
+
+    def __init__(self, caller: Base, cursor: _native.Cursor, read: Callable[[str], T]) -> None:
+        self._kept_open, self._cursor, self._read = caller, cursor, read
+
+    def __next__(self) -> T:
+        while (text := self._cursor.take()) is None:
+            run(self._cursor.fill())
+        if text == "null":
+            raise StopIteration
+        return self._read(text)
+
+
+def run(job: _native.Job) -> str:
+    """Waits for a result. A handler that waits may need another thread to run the handler that it has called."""
+    servers = this_thread.servers
+    return job.run() if servers is None else servers.wait_for(job.run)
+
+
+def expected(if_version: int | None, if_absent: bool) -> int | None:
+    """The version that a write expects."""
+    if if_absent and if_version is not None:
+        raise ValueError("give `if_version` or `if_absent`, not both")
+    return ABSENT if if_absent else if_version
+
+
+def register(text: str, of: Any) -> Register[Any]:
+    """Decodes a register. Raises `ValueError` if its value has another type."""
+    key, value, version = _values.load(text)
+    return Register(key, None if version == ABSENT else _values.read(value, of, f"the register {key!r}"), version)
+
+
+def change(text: str, of: Any) -> Register[Any] | Missed:
+    """Decodes what a watch reports."""
+    return Missed() if text == "[]" else register(text, of)

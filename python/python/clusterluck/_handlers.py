@@ -1,0 +1,104 @@
+"""Which method handles a message, and with which arguments."""
+
+import dataclasses
+import inspect
+from collections.abc import Callable
+from typing import Any, get_type_hints
+
+from clusterluck import _values
+
+
+class Refused(Exception):
+    """A message was not executed."""
+
+
+class Handlers:
+    """The messages that objects of one class take: its public methods, except static and class methods.
+
+    A method whose first parameter has the type `context` gets that from its server, and not from the message.
+    With `prefers_names`, a message `{"n": 2}` always gives 2 to a method's only parameter `n`.
+    """
+
+    def __init__(self, of: type, context: type | None = None, *, prefers_names: bool = False) -> None:
+        public = [name for name in dir(of) if not name.startswith("_")]
+        methods = {name: getattr(of, name) for name in public if inspect.isfunction(inspect.getattr_static(of, name))}
+        for name, method in methods.items():
+            if inspect.iscoroutinefunction(method):
+                raise TypeError(
+                    f"{of.__name__}.{name} is a coroutine: handlers are plain methods, in threads of their own"
+                )
+        self.methods = {name: Method(method, context, prefers_names) for name, method in methods.items()}
+
+    def read(self, tag: str, text: str) -> tuple["Method", list[Any]]:
+        """The method for a message, and its arguments. A tag's spaces and hyphens are underscores here."""
+        try:
+            method = self.methods.get(tag.replace("-", "_").replace(" ", "_"))
+            if method is None:
+                raise ValueError(f"there is no `{tag}`, but {', '.join(self.methods) or 'nothing at all'}")
+            return method, method.read(text)
+        except Exception as error:
+            raise Refused(f"`{tag}` cannot be read: {error}") from None
+
+
+class Method:
+    """One handler. `method` takes all arguments by position."""
+
+    def __init__(self, method: Callable[..., Any], context: type | None, prefers_names: bool) -> None:
+        self.prefers_names = prefers_names
+        hints, parameters = get_type_hints(method), list(inspect.signature(method).parameters.values())[1:]
+        self.method = method
+        if named := [parameter.name for parameter in parameters if parameter.kind is parameter.KEYWORD_ONLY]:
+            first = len(parameters) - len(named)
+            self.method = lambda server, *given: method(
+                server, *given[:first], **dict(zip(named, given[first:], strict=False))
+            )
+        places = [at for at, each in enumerate(parameters) if context is not None and hints.get(each.name) is context]
+        if places not in ([], [0]):
+            raise TypeError(f"{method.__qualname__}: `{parameters[places[-1]].name}` has to be the first parameter")
+        self.takes_context = bool(places)
+        parameters = parameters[len(places) :]
+        self.kinds = {parameter.name: hints.get(parameter.name, Any) for parameter in parameters}
+        self.defaults = {each.name: each.default for each in parameters if each.default is not each.empty}
+
+    def read(self, text: str) -> list[Any]:
+        """The arguments: by name, by position, or one bare value. Those with defaults may be missing."""
+        plain = _values.load(text)
+        if not self.kinds and plain not in (None, {}, []):
+            raise ValueError("it has no value")
+        if not self.kinds or (plain is None and len(self.defaults) == len(self.kinds)):
+            return []
+        if len(self.kinds) == 1:
+            return [self._read_only_argument(plain)]
+        if isinstance(plain, dict):
+            given = plain
+        else:
+            values = plain if isinstance(plain, list) else [plain]
+            given = dict(zip(self.kinds, values, strict=False))
+            if len(values) > len(self.kinds) or self.kinds.keys() - given.keys() - self.defaults.keys():
+                raise ValueError(f"expected {', '.join(self.kinds)}")
+        if missing := [name for name in self.kinds if name not in given and name not in self.defaults]:
+            raise ValueError(f"{', '.join(missing)} missing")
+        return [
+            _values.read(given[name], kind, name) if name in given else self.defaults[name]
+            for name, kind in self.kinds.items()
+        ]
+
+    def _read_only_argument(self, plain: Any) -> Any:
+        """It is the whole message if that has its type. Otherwise the message may wrap it: `{"n": 2}` or `[2]`."""
+        ((name, kind),) = self.kinds.items()
+        is_named = isinstance(plain, dict) and list(plain) == [name]
+        # A dataclass ignores unknown fields, so the wrapped message could pass for one with all its defaults.
+        lacks_field = dataclasses.is_dataclass(kind) and all(each.name != name for each in dataclasses.fields(kind))
+        if is_named and (self.prefers_names or lacks_field):
+            return _values.read(plain[name], kind, name)
+        try:
+            return _values.read(plain, kind)
+        except ValueError as error:
+            if is_named:
+                return _values.read(plain[name], kind, name)
+            if not isinstance(plain, list) or len(plain) != 1:
+                raise
+            try:
+                return _values.read(plain[0], kind)
+            except ValueError:
+                raise error from None

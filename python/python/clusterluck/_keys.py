@@ -1,0 +1,40 @@
+"""What keyed and durable servers have in common for their callers: `counters["ada"].add(2)`."""
+
+from collections.abc import Callable
+from typing import Any, Generic, TypeVar
+
+Server = TypeVar("Server")
+
+
+class Methods:
+    """Turns each unknown attribute into a call of the message with that name."""
+
+    call: Callable[..., Any]
+
+    def __getattr__(self, message: str) -> Callable[..., Any]:
+        # Tools probe for attributes such as `__deepcopy__`, and no private method is a handler.
+        if message.startswith("_"):
+            raise AttributeError(message)
+
+        def call(*by_position: object, **by_name: object) -> Any:
+            if by_position and by_name:
+                raise TypeError(f"give the arguments of `{message}` all by position, or all by name")
+            return self.call(message, by_position[0] if len(by_position) == 1 else by_position or by_name or None)
+
+        return call
+
+
+class Kind(Generic[Server]):
+    """A kind of servers, of which every key has one: `kind[key]`."""
+
+    # Python would otherwise iterate by asking for the keys 0, 1, 2.
+    __iter__ = None
+
+    def __init__(self, server: Callable[[str], Server]) -> None:
+        self._server = server
+
+    def __getitem__(self, key: str) -> Server:
+        """The server of a key. Nothing is sent."""
+        if not isinstance(key, str):
+            raise TypeError(f"a key is a str, not {type(key).__name__}")
+        return self._server(key)

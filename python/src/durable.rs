@@ -1,0 +1,178 @@
+//! Durable servers whose handlers are written in Python.
+//!
+//! Python keeps nothing between two turns. It gets the stored state and a message, and returns the reply, the new state and the
+//! effects. A turn that fails or never commits therefore leaves no trace in Python.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use clusterluck::durable::{Caller, DurableCx, Kind, Schedule};
+use clusterluck::genserver::{
+    Cx, GenServer, HandleCall, HandleCast, JsonFailure, JsonRequest, Outcome, ReplyTo, Routes, Wire,
+};
+use clusterluck::table::Json;
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::json;
+
+use crate::keyed::now;
+use crate::serving::{Answer, Queue, Work};
+
+/// The state of one key: the version of its class, and its fields. `None` until a turn changes it.
+#[derive(Default, Deserialize)]
+pub(crate) struct Hosted(Option<(u32, Json)>);
+
+impl Wire for Hosted {
+    const TAG: &'static str = "python";
+}
+
+/// An operator sees the fields alone, as those of a server in Rust.
+impl Serialize for Hosted {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if serializer.is_human_readable() {
+            self.0.as_ref().map(|(_, fields)| fields).serialize(serializer)
+        } else {
+            self.0.serialize(serializer)
+        }
+    }
+}
+
+/// What the servers of a kind need on this node.
+#[derive(Clone)]
+struct Home {
+    queue: Arc<Queue>,
+    caller: Caller,
+    kind: Arc<str>,
+}
+
+pub(crate) fn kind(
+    queue: &Arc<Queue>,
+    caller: &Caller,
+    name: &str,
+    delete_after: Option<Duration>,
+) -> Kind<Hosted> {
+    let home = Home { queue: Arc::clone(queue), caller: caller.clone(), kind: name.into() };
+    let kind = Kind::new(|_key: &str| Hosted::default()).resource(home.clone());
+    delete_after.into_iter().fold(kind, Kind::delete_after).check_json_casts(move |request| {
+        let message = json!([request.tag, request.text]).to_string();
+        let work = Work::new("check", 0, home.kind.to_string(), Some(message));
+        now(home.queue.ask(work), CHECKED_WITHIN).map(drop)
+    })
+}
+
+/// What a handler has done. Values are texts in JSON.
+#[derive(Deserialize)]
+struct Done {
+    reply: String,
+    /// `None` if it is unchanged.
+    state: Option<(u32, String)>,
+    effects: Vec<Effect>,
+    is_deleted: bool,
+}
+
+/// A tag, and a value in JSON.
+type Message = (String, String);
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Effect {
+    Remind(String, Due, Message),
+    Cancel(String),
+    /// To a kind and a key.
+    Send(String, String, Message),
+    /// Sets a key of the registers of a name, or removes it.
+    Register(String, String, Option<String>),
+    Publish(String, Message),
+}
+
+/// Times are in seconds.
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Due {
+    After(f64),
+    /// Since 1970.
+    At(f64),
+    Every(f64),
+    /// An expression and a time zone.
+    Cron(String, String),
+}
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+impl Hosted {
+    /// Runs a handler, and returns its reply. After an error the turn has to be rolled back.
+    async fn turn(&mut self, request: JsonRequest, cx: &mut Cx<Self>) -> Result<(String, Outcome), Failure> {
+        let home = cx.resource::<Home>().expect("`kind` has set it").clone();
+        let stored = self.0.as_ref().map(|(version, fields)| (version, fields.as_str()));
+        let input = json!([stored, request.tag, request.text]).to_string();
+        let mut work = Work::new("turn", 0, home.kind.to_string(), Some(input));
+        work.key = cx.key().to_owned();
+        let done = home.queue.ask(work).await.map_err(|failure| match failure {
+            JsonFailure::Failed { reason } | JsonFailure::Reply { reason } => reason,
+            failure => failure.to_string(),
+        })?;
+        let Done { reply, state, effects, is_deleted } = serde_json::from_str(&done)?;
+        if let Some((version, fields)) = state {
+            self.0 = Some((version, fields.parse()?));
+        }
+        effects.into_iter().try_for_each(|effect| effect.apply(&home.caller, cx))?;
+        Ok((reply, if is_deleted { Outcome::Stop } else { Outcome::Continue }))
+    }
+}
+
+impl Effect {
+    fn apply(self, caller: &Caller, cx: &mut Cx<Hosted>) -> Result<(), Failure> {
+        let request = |(tag, text): Message| JsonRequest { tag, version: None, text };
+        let seconds = Duration::try_from_secs_f64;
+        match self {
+            Self::Remind(name, Due::After(delay), message) => {
+                cx.remind(&name, seconds(delay)?, request(message))
+            }
+            Self::Remind(name, Due::At(due), message) => {
+                let due =
+                    SystemTime::UNIX_EPOCH.checked_add(seconds(due)?).ok_or("the time is out of range")?;
+                cx.remind_at(&name, due, request(message));
+            }
+            Self::Remind(name, Due::Every(period), message) => {
+                cx.remind_on(&name, &Schedule::every(seconds(period)?), request(message));
+            }
+            Self::Remind(name, Due::Cron(expression, zone), message) => {
+                cx.remind_on(&name, &Schedule::cron(&expression, &zone)?, request(message));
+            }
+            Self::Cancel(name) => cx.cancel_reminder(&name),
+            Self::Send(kind, key, message) => {
+                cx.send(&caller.kind::<Hosted>(&kind).key(key), request(message))
+            }
+            Self::Register(name, key, Some(value)) => cx.set_register(&name, &key, &value.parse::<Json>()?),
+            Self::Register(name, key, None) => cx.remove_register(&name, &key),
+            Self::Publish(group, message) => cx.publish(&group, request(message)),
+        }
+        Ok(())
+    }
+}
+
+impl GenServer for Hosted {
+    fn routes(routes: &mut Routes<Self>) {
+        routes.call::<JsonRequest>().cast::<JsonRequest>();
+    }
+}
+
+impl HandleCall<JsonRequest> for Hosted {
+    async fn call(&mut self, request: JsonRequest, reply: ReplyTo<Answer>, cx: &mut Cx<Self>) -> Outcome {
+        match self.turn(request, cx).await {
+            Ok((text, outcome)) => {
+                reply.send(Ok(text));
+                outcome
+            }
+            Err(error) => Outcome::fail(error),
+        }
+    }
+}
+
+impl HandleCast<JsonRequest> for Hosted {
+    async fn cast(&mut self, request: JsonRequest, cx: &mut Cx<Self>) -> Outcome {
+        self.turn(request, cx).await.map_or_else(Outcome::fail, |(_, outcome)| outcome)
+    }
+}
+
+/// A check takes microseconds, but may wait for a thread while all of them run handlers.
+const CHECKED_WITHIN: Duration = Duration::from_secs(30);

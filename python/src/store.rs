@@ -1,0 +1,235 @@
+//! Calls to durable servers, and registers.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use clusterluck::durable::{self, Caller, Change, DurableCall, Entries, Keys, Read, Version, Watch, Write};
+use clusterluck::genserver::{JsonCast, JsonRequest};
+use clusterluck::table::Json;
+use pyo3::exceptions::PyValueError;
+use pyo3::prelude::*;
+
+use crate::calls::Outcome;
+use crate::errors::Error;
+use crate::peer::{Peer, UnderWay, seconds};
+
+/// The cluster's durable store, as a client or a node calls it.
+#[pyclass(frozen, module = "clusterluck._native")]
+pub(crate) struct Store(Py<Peer>);
+
+/// An idempotency key, and the timeout in seconds.
+type Options = (Option<String>, f64);
+
+#[pymethods]
+impl Store {
+    #[new]
+    fn new(peer: Py<Peer>) -> Self {
+        Self(peer)
+    }
+
+    /// Waits until every shard takes calls.
+    fn ready(&self, py: Python<'_>, within: f64) -> PyResult<Job> {
+        let (caller, within) = (self.caller()?, seconds(within)?);
+        Ok(Job::new(py, &self.0, async move { Ok(caller.ready(within).await.map(|()| NULL.to_owned())?) }))
+    }
+
+    /// Sends a message to the server of a kind and a key.
+    fn call(
+        &self,
+        py: Python<'_>,
+        to: (String, String),
+        message: (String, String),
+        is_cast: bool,
+        options: Options,
+    ) -> PyResult<Job> {
+        let ((kind, key), (tag, text), (idempotency_key, timeout)) = (to, message, options);
+        let (server, timeout) = (self.caller()?.kind::<()>(&kind).key(key), seconds(timeout)?);
+        let request = JsonRequest { tag, version: None, text };
+        Ok(Job::new(py, &self.0, async move {
+            if is_cast {
+                let cast = server.cast_json(JsonCast(request)).timeout(timeout);
+                idempotency_key.into_iter().fold(cast, DurableCall::idempotency_key).await?;
+                return Ok(NULL.to_owned());
+            }
+            let call = server.call_json(request).timeout(timeout);
+            Ok(idempotency_key.into_iter().fold(call, DurableCall::idempotency_key).await??)
+        }))
+    }
+
+    /// Reads a register, as its value and its version.
+    fn get(&self, py: Python<'_>, name: &str, key: String) -> PyResult<Job> {
+        let registers = self.caller()?.registers::<Json>(name);
+        Ok(Job::new(py, &self.0, async move { Ok(entry(&key, &registers.get(&key).await?)) }))
+    }
+
+    /// Sets a register, or removes it. The result is its new version.
+    fn put(
+        &self,
+        py: Python<'_>,
+        to: (String, String),
+        value: Option<&str>,
+        expected: Option<u64>,
+        options: Options,
+    ) -> PyResult<Job> {
+        let ((name, key), (idempotency_key, timeout)) = (to, options);
+        let value = value.map(str::parse::<Json>).transpose();
+        let value = value.map_err(|error| PyValueError::new_err(error.to_string()))?;
+        let (registers, timeout) = (self.caller()?.registers::<Json>(&name), seconds(timeout)?);
+        Ok(Job::new(py, &self.0, async move {
+            let write = value.map_or_else(|| registers.remove(&key), |value| registers.set(&key, value));
+            let write = expected.map(Version).into_iter().fold(write.timeout(timeout), Write::if_version);
+            Ok(idempotency_key.into_iter().fold(write, Write::idempotency_key).await?.to_string())
+        }))
+    }
+
+    /// The stored keys of a kind.
+    fn keys(&self, py: Python<'_>, kind: &str, prefix: &str, after: Option<&str>) -> PyResult<Cursor> {
+        let keys = self.caller()?.kind::<()>(kind).keys(prefix);
+        Ok(Cursor::new(py, &self.0, Source::Keys(after.into_iter().fold(keys, Keys::after))))
+    }
+
+    /// The registers of a name, each as its key, its value and its version.
+    fn scan(&self, py: Python<'_>, name: &str, prefix: &str, after: Option<&str>) -> PyResult<Cursor> {
+        let entries = self.caller()?.registers::<Json>(name).scan(prefix);
+        Ok(Cursor::new(py, &self.0, Source::Entries(after.into_iter().fold(entries, Entries::after))))
+    }
+
+    /// The changes of registers, as `scan` has them. An empty list stands for missed changes. The job starts the watch.
+    fn watch(&self, py: Python<'_>, name: &str, prefix: String) -> PyResult<(Job, Cursor)> {
+        let (registers, cursor) =
+            (self.caller()?.registers::<Json>(name), Cursor::new(py, &self.0, Source::None));
+        let buffer = Arc::clone(&cursor.buffer);
+        let start = async move {
+            let watch = registers.watch(&prefix).await?;
+            *buffer.source.lock().await = Source::Changes(watch);
+            Ok(NULL.to_owned())
+        };
+        Ok((Job::new(py, &self.0, start), cursor))
+    }
+}
+
+impl Store {
+    fn caller(&self) -> PyResult<Caller> {
+        Ok(self.0.get().shared()?.sender.durable())
+    }
+}
+
+/// A request that a thread or an event loop may wait for, once.
+#[pyclass(frozen, module = "clusterluck._native")]
+pub(crate) struct Job {
+    peer: Py<Peer>,
+    work: Mutex<Option<Work>>,
+}
+
+type Work = Pin<Box<dyn Future<Output = Outcome> + Send>>;
+
+#[pymethods]
+impl Job {
+    /// Waits for its result, in JSON.
+    fn run(&self, py: Python<'_>) -> PyResult<String> {
+        Ok(self.peer.get().shared()?.host.wait(py, self.take()?)??)
+    }
+
+    /// The same, for [`Peer::finished`].
+    fn begin(&self, number: u64) -> PyResult<UnderWay> {
+        self.peer.get().shared()?.begin(number, self.take()?)
+    }
+}
+
+impl Job {
+    fn new(py: Python<'_>, peer: &Py<Peer>, work: impl Future<Output = Outcome> + Send + 'static) -> Self {
+        Self { peer: peer.clone_ref(py), work: Mutex::new(Some(Box::pin(work))) }
+    }
+
+    fn take(&self) -> PyResult<Work> {
+        let work = self.work.lock().unwrap_or_else(PoisonError::into_inner).take();
+        work.ok_or_else(|| Error::new_err("the request has already been made"))
+    }
+}
+
+/// A sequence of keys, registers or changes. Waiting and taking are two steps, so that a cancelled wait loses nothing.
+#[pyclass(frozen, module = "clusterluck._native")]
+pub(crate) struct Cursor {
+    peer: Py<Peer>,
+    buffer: Arc<Buffer>,
+}
+
+struct Buffer {
+    source: tokio::sync::Mutex<Source>,
+    items: Mutex<VecDeque<Outcome>>,
+}
+
+enum Source {
+    /// A watch that has not started.
+    None,
+    Keys(Keys),
+    Entries(Entries<Json>),
+    Changes(Watch<Json>),
+}
+
+#[pymethods]
+impl Cursor {
+    /// The next item in JSON, which is `null` after the last one. `None` if the cursor has to be filled first.
+    fn take(&self) -> PyResult<Option<String>> {
+        // In the child of a fork the lock may be held for ever.
+        self.peer.get().shared()?;
+        let item = self.buffer.items().pop_front();
+        Ok(item.transpose()?)
+    }
+
+    /// Waits until there is an item to take.
+    fn fill(&self, py: Python<'_>) -> Job {
+        let buffer = Arc::clone(&self.buffer);
+        Job::new(py, &self.peer, async move {
+            let mut source = buffer.source.lock().await;
+            let items_max = if matches!(*source, Source::Changes(_)) { 1 } else { ITEMS_MAX };
+            while buffer.items().len() < items_max {
+                let item = source.next().await;
+                let is_last = !matches!(item, Ok(Some(_)));
+                buffer
+                    .items()
+                    .push_back(item.map(|item| item.unwrap_or_else(|| NULL.into())).map_err(Into::into));
+                if is_last {
+                    break;
+                }
+            }
+            Ok(NULL.to_owned())
+        })
+    }
+}
+
+impl Cursor {
+    fn new(py: Python<'_>, peer: &Py<Peer>, source: Source) -> Self {
+        let buffer = Arc::new(Buffer { source: source.into(), items: Mutex::default() });
+        Self { peer: peer.clone_ref(py), buffer }
+    }
+}
+
+impl Buffer {
+    fn items(&self) -> MutexGuard<'_, VecDeque<Outcome>> {
+        self.items.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Source {
+    async fn next(&mut self) -> Result<Option<String>, durable::Error> {
+        Ok(match self {
+            Self::None => None,
+            Self::Keys(keys) => keys.next().await?.map(|key| Json::text(&key).to_string()),
+            Self::Entries(entries) => entries.next().await?.map(|(key, read)| entry(&key, &read)),
+            Self::Changes(watch) => Some(match watch.next().await? {
+                Change::Written { key, read } => entry(&key, &read),
+                _missed => "[]".to_owned(),
+            }),
+        })
+    }
+}
+
+fn entry(key: &str, read: &Read<Json>) -> String {
+    format!("[{},{},{}]", Json::text(key), read.value().map_or(NULL, Json::as_str), read.version())
+}
+
+const NULL: &str = "null";
+/// Registers may have a megabyte each.
+const ITEMS_MAX: usize = 64;
