@@ -22,6 +22,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use super::change::weight;
 use crate::args::{Options, duration, seed};
 use crate::cookie::{self, Found, reason};
+use crate::demo::account::{self, Account};
 use crate::echo::{self, Echo};
 use crate::output::{self, Format, UNPRINTED, print_line};
 use crate::render::text::{FAINT, GOOD, STRONG};
@@ -118,6 +119,10 @@ pub(crate) struct Start {
     /// leave them behind
     #[arg(long, hide = true)]
     stop_on_eof: bool,
+
+    /// Run the durable accounts of `demo`
+    #[arg(long, hide = true, requires = "durable")]
+    demo_accounts: bool,
 }
 
 /// The paces of the failure detector that have a name.
@@ -233,13 +238,17 @@ impl Start {
             .spawn(echo::NAME, Echo::new(self.id.clone()))
             .await
             .context("cannot start the echo server")?;
-        if let Some(founder) = &self.durable
-            && let Err(error) = cluster.durable().founder(founder).open().await
-        {
-            output::warn(&format!(
-                "`{}` continues without the durable store, and is not ready: {error}",
-                self.id
-            ));
+        if let Some(founder) = &self.durable {
+            match cluster.durable().founder(founder).open().await {
+                Ok(store) if self.demo_accounts => {
+                    drop(store.spawn(account::KIND, |_: &str| Account::default())?);
+                }
+                Ok(_) => {}
+                Err(error) => output::warn(&format!(
+                    "`{}` continues without the durable store, and is not ready: {error}",
+                    self.id
+                )),
+            }
         }
         for (name, copies) in self.tables.iter().flatten() {
             if let Err(error) = cluster.table::<Json>(name).copies(*copies).open().await {

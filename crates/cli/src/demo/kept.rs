@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use clusterluck::netkernel::{Address, NodeId};
 use serde_json::{Value, json};
 
+use super::account::KIND;
+use super::bank::KEY;
 use super::nodes::COOKIE_FILE;
 use crate::usage::program;
 
@@ -34,6 +36,7 @@ impl Kept {
              \n  {program} -p {port} inspect\
              \n  {program} -p {port} members\
              \n  {program} -p {port} owner user:42 -n 3\
+             \n  {program} -p {port} durable get {KIND} {KEY}\
              \n\nTo stop them, and then to remove what they wrote:\n\
              \n  kill {}\
              \n  rm -r {}\n",

@@ -1,5 +1,8 @@
-//! `demo`: five real nodes, one killed and brought back, the network cut in two and healed, in one command.
+//! `demo`: five real nodes, one killed and brought back, the network cut in two and healed, and a durable account that
+//! survives all that, in one command.
 
+pub(crate) mod account;
+mod bank;
 mod caller;
 mod kept;
 mod load;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
+use clusterluck::Client;
 use clusterluck::control::{Get, Has, Inspect, Inspection, Members};
 use clusterluck::netkernel::{Address, Cookie, KeyRing};
 use tokio::task::JoinSet;
@@ -25,7 +26,7 @@ pub(super) struct Nodes {
 impl Nodes {
     pub(super) fn new(folder: PathBuf, cookie: Cookie) -> Self {
         let (cookie_file, network) = (folder.join(COOKIE_FILE), Network::new(&KeyRing::new(cookie.clone())));
-        let common = Common { folder, cookie_file, cookie, ring: RING };
+        let common = Common { folder, cookie_file, cookie, ring: RING, founder: None };
         Self { common, running: Vec::new(), network }
     }
 
@@ -51,6 +52,30 @@ impl Nodes {
         let node = Process::start(&self.common, id, Some(&front), Some(&known)).await?;
         self.put(node);
         Ok(())
+    }
+
+    /// Stops all five, and starts them with a durable store.
+    pub(super) async fn restart_durable(&mut self) -> Result<()> {
+        stop(mem::take(&mut self.running)).await?;
+        self.common.founder = Some(IDS[0]);
+        self.start().await?;
+        self.agreed(IDS.len()).await.map(drop)
+    }
+
+    /// Kills all five at once, and starts them again from their disks.
+    pub(super) async fn crash(&mut self) -> Result<()> {
+        let kills: JoinSet<_> = mem::take(&mut self.running).into_iter().map(Process::kill).collect();
+        kills.join_all().await.into_iter().collect::<Result<()>>()?;
+        self.start().await
+    }
+
+    /// A client that no partition affects.
+    pub(super) async fn client(&self) -> Result<Client> {
+        let builder = Client::builder().cookie(self.common.cookie.clone()).ring(RING);
+        let builder = builder.transport(self.network.bypass());
+        let seeds = self.running.iter().map(|node| node.address.to_string());
+        let client = seeds.fold(builder, clusterluck::client::Builder::seed).connect().await;
+        client.context("the client did not connect")
     }
 
     /// Starts all of them again, to reach each other without this process.

@@ -21,6 +21,8 @@ pub(super) struct Common {
     pub(super) cookie_file: PathBuf,
     pub(super) cookie: Cookie,
     pub(super) ring: &'static str,
+    /// The founder of the durable store, once nodes are to open it.
+    pub(super) founder: Option<&'static str>,
 }
 
 /// A running `clusterluck start`, ended when this is dropped.
@@ -119,6 +121,7 @@ fn spawn(common: &Common, id: &str, front: Option<&Address>, meet: Option<&Addre
         .arg("--data-dir")
         .arg(common.folder.join(id))
         .args(front.map(|address| format!("--advertise={address}")))
+        .args(common.founder.iter().flat_map(|founder| ["--durable", founder, "--demo-accounts"]))
         .arg("--stop-on-eof")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::bank::Banked;
 use super::load::Tally;
 use crate::render::text::{STRONG, count, time};
 
@@ -25,6 +26,7 @@ pub(super) struct Figures {
     pub(super) parted: Duration,
     /// From the healing until all had what either side had changed.
     pub(super) merged: Duration,
+    pub(super) banked: Banked,
     /// From beginning to end.
     pub(super) whole: Duration,
 }
@@ -46,6 +48,12 @@ impl Figures {
             "return_us": micros(self.back),
             "parted_us": micros(self.parted),
             "merged_us": micros(self.merged),
+            "account": {
+                "deposits": self.banked.deposits,
+                "cents": self.banked.cents,
+                "leader_killed_us": micros(self.banked.after_kill),
+                "leader_cut_off_us": micros(self.banked.after_cut),
+            },
             "whole_us": micros(self.whole),
         })
     }
@@ -65,6 +73,11 @@ impl Figures {
                 "calls made, answered by a replica, lost",
                 format!("{}, {}, {}", count(self.calls()), count(self.by_replica()), self.load.lost.len()),
             ),
+            (
+                "deposits resume after the leader is killed, cut off",
+                format!("{}, {}", time(self.banked.after_kill), time(self.banked.after_cut)),
+            ),
+            ("deposits acknowledged, each stored once", count(self.banked.deposits)),
             ("the whole demo", time(self.whole)),
         ];
         let mut text = "\n".to_owned();

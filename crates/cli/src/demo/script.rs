@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use clusterluck::Client;
 use clusterluck::control::{Insert, Meet, NodeInfo, Owner, Remove};
 use tokio::time::Instant;
 
+use super::bank;
 use super::caller::{Caller, HOLDERS};
 use super::load::{Load, Tally};
-use super::nodes::{IDS, Nodes, RING, until};
+use super::nodes::{IDS, Nodes, until};
 use super::process::Process;
 use super::report::Figures;
 use super::stage::Stage;
@@ -51,6 +51,10 @@ pub(super) async fn play(nodes: &mut Nodes, stage: &mut Stage, keep: bool) -> Re
     stage.done(&format!("{calls} calls were made throughout, and none was lost"), began.elapsed());
 
     caller.client.shutdown(CLIENT_STOPS_WITHIN).await;
+
+    let client = bank::open(nodes, stage).await?;
+    let banked = bank::play(nodes, &client, stage).await?;
+    client.shutdown(CLIENT_STOPS_WITHIN).await;
     if keep {
         stage.begin("restarting all nodes, detached from this process");
         let began = Instant::now();
@@ -60,7 +64,18 @@ pub(super) async fn play(nodes: &mut Nodes, stage: &mut Stage, keep: bool) -> Re
             began.elapsed(),
         );
     }
-    Ok(Figures { agree, calm, load: seen, takeover, noticed, back, parted, merged, whole: Duration::ZERO })
+    Ok(Figures {
+        agree,
+        calm,
+        load: seen,
+        takeover,
+        noticed,
+        back,
+        parted,
+        merged,
+        banked,
+        whole: Duration::ZERO,
+    })
 }
 
 async fn start(nodes: &mut Nodes, stage: &mut Stage) -> Result<()> {
@@ -90,11 +105,7 @@ async fn meet(nodes: &Nodes, stage: &mut Stage) -> Result<Duration> {
 async fn connect_client(nodes: &Nodes, stage: &mut Stage) -> Result<Caller> {
     stage.begin("this process connects as a client");
     let began = Instant::now();
-    let builder = Client::builder().cookie(nodes.common.cookie.clone()).ring(RING);
-    let builder = builder.transport(nodes.network.bypass());
-    let seeds = nodes.running.iter().map(|node| node.address.to_string());
-    let client = seeds.fold(builder, clusterluck::client::Builder::seed).connect().await;
-    let client = client.context("the client did not connect")?;
+    let client = nodes.client().await?;
     ensure!(client.ring().len() == IDS.len(), "the client sees {} nodes on the ring", client.ring().len());
     let caller = Caller { client };
     until("the client is connected to all nodes", async || {

@@ -18,6 +18,7 @@ async fn all_its_claims_come_true() {
     assert_eq!(figures["lost"], 0);
     assert!(figures["answered_by_replica"].as_u64().unwrap() > 0, "{figures}");
     assert!(figures["calls"].as_u64().unwrap() > 2_000, "{figures}");
+    assert!(figures["account"]["deposits"].as_u64().unwrap() > 600, "{figures}");
     assert_nothing_is_left(&place);
 }
 
@@ -31,6 +32,12 @@ async fn kept_nodes_answer_until_they_are_stopped() {
     let kept = &run.document()["data"]["kept"];
     let nodes = kept["nodes"].as_array().unwrap();
     assert_eq!(nodes.len(), 5, "{kept}");
+    let port = nodes[0]["port"].to_string();
+    let options = ["-p", &port, "--cookie-file", kept["cookie_file"].as_str().unwrap(), "--timeout", "100s"];
+    let balance = place.run(&[&options[..], &["call", "accounts", "balance", "--key", "ada"]].concat()).await;
+    let account = &run.document()["data"]["account"];
+    let expected = serde_json::json!({"deposits": account["deposits"], "cents": account["cents"]});
+    assert_eq!(balance.document()["data"], expected, "{balance:?}");
     for node in nodes {
         let port = node["port"].to_string();
         let ids = place
