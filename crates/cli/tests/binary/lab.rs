@@ -145,17 +145,19 @@ impl Lab {
         nodes
     }
 
+    /// Runs the program that its next argument names on a host.
+    pub(crate) fn command(&self, at: usize) -> Command {
+        let mut command = Command::new("ip");
+        command.args(["netns", "exec", &self.host(at)]).kill_on_drop(true);
+        command
+    }
+
     /// The binary, run on a host by these words.
     pub(crate) fn on(&self, place: &Place, at: usize, by: &[&str]) -> Command {
         let binary = place.binary();
         let binary = binary.as_std();
-        let mut command = Command::new("ip");
-        command
-            .args(["netns", "exec", &self.host(at)])
-            .args(by)
-            .arg(binary.get_program())
-            .kill_on_drop(true)
-            .stdin(Stdio::null());
+        let mut command = self.command(at);
+        command.args(by).arg(binary.get_program()).stdin(Stdio::null());
         command.env("HOME", place.path()).env("TMPDIR", place.path());
         command
     }

@@ -9,6 +9,8 @@ mod demo;
 mod disk;
 mod doctor;
 mod durable;
+#[cfg(target_os = "linux")]
+mod durable_faults;
 #[path = "../../src/echo.rs"]
 mod echo;
 mod errors;

@@ -1,5 +1,7 @@
 //! Random load on durable servers, with exact checks: a bank whose accounts count, pay each other and set reminders.
 
+mod recording;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -7,8 +9,9 @@ use durable::{Durable, DurableAddr, DurableCx};
 use genserver::{Cx, Executed, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Request, Routes, Wire};
 use serde::{Deserialize, Serialize};
 
+pub use self::recording::Recording;
 use super::history::Model;
-use super::{Result, SECOND, World};
+use super::{Random, Result, SECOND, World};
 
 /// A durable server for [`load`] and [`audit`]: `store.spawn("accounts", Account::new)`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -48,33 +51,44 @@ pub async fn load(accounts: Durable<Account>) {
     let (history, mut random) = (world.history::<Orders>(), world.random());
     loop {
         tokio::time::sleep(Duration::from_millis(1 + random.below(360))).await;
-        let (key, other) = (name(random.below(ACCOUNTS)), name(random.below(ACCOUNTS)));
-        let order = match random.below(if world.is_settled() { 4 } else { 8 }) {
-            0 | 1 => Order::Read,
-            2 | 3 => Order::Count,
-            4 => Order::Remind(Duration::from_millis(random.below(3_000))),
-            _ => Order::Pay(accounts.key(other), 1 + random.below(100).cast_signed()),
-        };
+        let (key, order) = choose(&accounts, &mut random, world.is_settled());
         let operation = history.begin(&key, !matches!(order, Order::Read));
-        let result = match random.one_in(8).then(|| history.unique().to_string()) {
-            None => accounts.key(&key).call(order).await,
-            // Two calls with one idempotency key are one operation.
-            Some(name) => {
-                let call = || accounts.key(&key).call(order.clone()).idempotency_key(&name);
-                let (first, second) = (call().await, call().await);
-                let is_same = first.is_err() || second.is_err() || first == second;
-                world.always(is_same, "calls with one idempotency key get one reply");
-                if second.as_ref().is_err_and(|error| error.executed() == Executed::No) {
-                    first
-                } else {
-                    second.or_else(|error| first.or(Err(error)))
-                }
-            }
-        };
+        let idempotency_key = random.one_in(8).then(|| history.unique().to_string());
+        let (result, is_same) = place(&accounts, &key, order, idempotency_key).await;
+        world.always(is_same, "calls with one idempotency key get one reply");
         match result {
             Ok(orders) => operation.done(orders),
             Err(error) => operation.failed(error.executed(), error),
         }
+    }
+}
+
+fn choose(accounts: &Durable<Account>, random: &mut Random, is_settled: bool) -> (String, Order) {
+    let (key, other) = (name(random.below(ACCOUNTS)), name(random.below(ACCOUNTS)));
+    let order = match random.below(if is_settled { 4 } else { 8 }) {
+        0 | 1 => Order::Read,
+        2 | 3 => Order::Count,
+        4 => Order::Remind(Duration::from_millis(random.below(3_000))),
+        _ => Order::Pay(accounts.key(other), 1 + random.below(100).cast_signed()),
+    };
+    (key, order)
+}
+
+/// With an idempotency key it makes two calls, which are one operation. The flag says whether their replies agree.
+async fn place(
+    accounts: &Durable<Account>,
+    key: &str,
+    order: Order,
+    idempotency_key: Option<String>,
+) -> (std::result::Result<u64, durable::Error>, bool) {
+    let Some(name) = idempotency_key else { return (accounts.key(key).call(order).await, true) };
+    let call = || accounts.key(key).call(order.clone()).idempotency_key(&name);
+    let (first, second) = (call().await, call().await);
+    let is_same = first.is_err() || second.is_err() || first == second;
+    if second.as_ref().is_err_and(|error| error.executed() == Executed::No) {
+        (first, is_same)
+    } else {
+        (second.or_else(|error| first.or(Err(error))), is_same)
     }
 }
 

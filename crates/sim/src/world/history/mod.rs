@@ -141,13 +141,7 @@ impl<P: Promise> History<P> {
         let place = self.world.state().begin_operation(&key, text).map(|(entry, began)| {
             let mut records = self.records.lock();
             let (operations, entries) = records.entry(key.clone()).or_default();
-            operations.push(Operation {
-                input,
-                outcome: Outcome::Unknown,
-                began,
-                ended: u64::MAX,
-                returned: u64::MAX,
-            });
+            operations.push(Operation::begun(input, began));
             entries.push(entry);
             (operations.len() - 1, entry)
         });
@@ -203,6 +197,12 @@ impl<P: Promise> Drop for Pending<P> {
 }
 
 impl<I, O> Operation<I, O> {
+    /// An operation that has no outcome yet. With it a [`Promise`] can check a history that was recorded outside a simulation.
+    #[must_use]
+    pub fn begun(input: I, began: u64) -> Self {
+        Self { input, outcome: Outcome::Unknown, began, ended: u64::MAX, returned: u64::MAX }
+    }
+
     /// Whether it ended before the other began.
     #[must_use]
     pub fn precedes(&self, other: &Self) -> bool {

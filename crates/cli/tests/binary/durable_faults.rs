@@ -1,0 +1,281 @@
+//! The simulation's bank on real processes, disks and networks: under `kill -9`, `SIGSTOP` and partitions.
+//!
+//! `CLUSTERLUCK_TEST_NODES`, `CLUSTERLUCK_TEST_ROUNDS` and `CLUSTERLUCK_SEED` make other runs than the gate's. `--nocapture` shows the
+//! longest outages. They depend on the machine, so nothing asserts on them.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clusterluck::durable::{Durable, Error};
+use clusterluck::sim::Random;
+use clusterluck::sim::bank::{self, Account, Recording};
+use clusterluck::{Builder, Client};
+use rustix::process::Signal;
+use tokio::io::AsyncReadExt;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::lab::{Lab, address};
+use crate::support::{Node, Place, in_time};
+
+const TEST: &str = "durable_faults::the_bank_keeps_every_promise_on_real_processes";
+
+#[tokio::test]
+async fn the_bank_keeps_every_promise_on_real_processes() {
+    if std::env::var_os(LOG).is_some() {
+        return node().await;
+    }
+    let nodes = usize::try_from(setting("TEST_NODES", 3)).unwrap();
+    // The callers have the last host.
+    let Some(lab) = Lab::new("bank", nodes + 1).await.map(Arc::new) else { return };
+    let inner = Arc::clone(&lab);
+    lab.inside(nodes, move || async move { run(&inner, nodes).await }).await;
+}
+
+/// This program again, as a node that ends with its input.
+async fn node() {
+    // To a file, because a pipe that nobody reads would stop the node.
+    let log = File::options().create(true).append(true).open(std::env::var_os(LOG).unwrap()).unwrap();
+    tracing_subscriber::fmt().with_writer(log).with_ansi(false).init();
+    let cluster = Builder::from_env().unwrap().start().await.unwrap();
+    cluster.durable().open().await.unwrap().spawn(KIND, Account::new).unwrap();
+    tokio::io::stdin().read_to_end(&mut Vec::new()).await.unwrap();
+}
+
+async fn run(lab: &Lab, count: usize) {
+    let (place, seed, recording) = (Place::new(), setting("SEED", 1), Recording::default());
+    println!("seed {seed}, {count} nodes");
+    let (mut random, mut callers) = (Random::new(seed), JoinSet::new());
+    let nodes = (0..count).map(|at| start(lab, &place, at, count)).collect();
+    for _ in 0..CLIENTS {
+        let client = connect(&place, count).await;
+        for _ in 0..CALLERS_A_CLIENT {
+            let load = recording.clone().load(client.durable(KIND), random.fork());
+            let client = client.clone();
+            callers.spawn(async move { (load.await, client) });
+        }
+    }
+    let client = connect(&place, count).await;
+    let mut bank = Bank {
+        lab,
+        place: &place,
+        nodes,
+        client,
+        recording,
+        random,
+        began: Instant::now(),
+        outages: BTreeMap::new(),
+    };
+    for _ in 0..setting("TEST_ROUNDS", 1) {
+        bank.kill_a_leader().await;
+        bank.cut_a_leader_off(false).await;
+        bank.freeze_a_leader().await;
+        bank.cut_a_leader_off(true).await;
+        bank.kill_all().await;
+    }
+    bank.recover().await;
+    callers.abort_all();
+    while let Some(ended) = callers.join_next().await {
+        assert!(ended.is_err_and(|error| error.is_cancelled()), "a caller has panicked");
+    }
+    bank.audit().await;
+}
+
+struct Bank<'a> {
+    lab: &'a Lab,
+    place: &'a Place,
+    nodes: Vec<Node<'a>>,
+    /// Finds leaders and measures outages.
+    client: Client,
+    recording: Recording,
+    random: Random,
+    began: Instant,
+    /// The longest, by fault.
+    outages: BTreeMap<&'static str, Duration>,
+}
+
+impl Bank<'_> {
+    async fn kill_a_leader(&mut self) {
+        let (at, began) = (self.leader().await, Instant::now());
+        self.nodes[at].child.kill().await.unwrap();
+        self.outage("a leader is killed", began).await;
+        self.nodes[at] = start(self.lab, self.place, at, self.nodes.len());
+    }
+
+    /// From the other nodes, so that callers go on asking a deposed leader, or from the callers too.
+    async fn cut_a_leader_off(&mut self, from_callers: bool) {
+        let (at, began) = (self.leader().await, Instant::now());
+        let hosts = self.nodes.len() + usize::from(from_callers);
+        let others: Vec<usize> = (0..hosts).filter(|other| *other != at).collect();
+        self.lab.pass_both(&[at], &others, false).await;
+        let fault =
+            if from_callers { "a leader is cut off from all" } else { "a leader is cut off from its peers" };
+        self.outage(fault, began).await;
+        self.lab.pass_both(&[at], &others, true).await;
+    }
+
+    /// It outlasts every timeout, and wakes with requests in its sockets as if it still led.
+    async fn freeze_a_leader(&mut self) {
+        let (at, began) = (self.leader().await, Instant::now());
+        self.nodes[at].signal(Signal::STOP);
+        self.outage("a leader is frozen", began).await;
+        while began.elapsed() < FROZEN {
+            in_time(self.recording.progress(1)).await;
+        }
+        self.nodes[at].signal(Signal::CONT);
+    }
+
+    async fn kill_all(&mut self) {
+        self.recover().await;
+        let (count, began) = (self.nodes.len(), Instant::now());
+        self.nodes.iter().for_each(|node| node.signal(Signal::KILL));
+        for at in 0..count {
+            self.nodes[at].child.wait().await.unwrap();
+            self.nodes[at] = start(self.lab, self.place, at, count);
+        }
+        self.outage("all nodes are killed and restarted", began).await;
+    }
+
+    /// Waits until every node has caught up, so that each outage is that of one fault.
+    async fn recover(&mut self) {
+        let hosts: Vec<usize> = (0..self.nodes.len()).collect();
+        self.lab.all_alive(self.place, &hosts).await;
+        for at in hosts {
+            let is_ready = async || self.lab.run(self.place, at, &["ping", "--ready"]).await.success;
+            crate::support::eventually("every node is ready", is_ready).await;
+        }
+        in_time(self.recording.progress(OPERATIONS)).await;
+    }
+
+    /// The node that leads a random account, once the cluster has recovered.
+    async fn leader(&mut self) -> usize {
+        self.recover().await;
+        let account = self.accounts().key(format!("account{}", self.random.below(8)));
+        let found = in_time(async {
+            loop {
+                match account.inspect().await {
+                    Err(Error::Unavailable { .. }) => {}
+                    found => return found.unwrap(),
+                }
+            }
+        });
+        let leader = found.await.leader;
+        self.nodes.iter().position(|node| node.id == leader.as_str()).unwrap()
+    }
+
+    /// Notes how long it takes until every shard has acknowledged a write. Then the callers go on for a while under the fault.
+    async fn outage(&mut self, fault: &'static str, began: Instant) {
+        println!("{:.1?}: {fault}", began - self.began);
+        let (probes, mut writes) = (self.client.registers::<u64>("probes"), JoinSet::new());
+        for key in 0..PROBES {
+            writes.spawn(probes.set(&key.to_string(), key).timeout(PATIENCE).into_future());
+        }
+        let errors: Vec<Error> = writes.join_all().await.into_iter().filter_map(Result::err).collect();
+        for at in (0..self.nodes.len()).filter(|_| !errors.is_empty()) {
+            eprintln!(
+                "--- the store as n{at} sees it\n{}",
+                self.lab.run(self.place, at, &["durable"]).await.out
+            );
+        }
+        assert_eq!(errors, [], "writes have failed after {fault}");
+        let longest = self.outages.entry(fault).or_default();
+        *longest = began.elapsed().max(*longest);
+        in_time(self.recording.progress(OPERATIONS)).await;
+    }
+
+    async fn audit(&self) {
+        in_time(self.recording.read_all(&self.accounts())).await;
+        let (succeeded, begun) = self.recording.check().unwrap_or_else(|violation| panic!("{violation}"));
+        let audited = tokio::time::timeout(4 * PATIENCE, async {
+            loop {
+                match bank::audit(&self.accounts()).await {
+                    // The books were not read in time, which says nothing about them.
+                    Err(error)
+                        if matches!(
+                            error.downcast_ref(),
+                            Some(Error::Unavailable { .. } | Error::Unknown { .. })
+                        ) => {}
+                    verdict => return verdict,
+                }
+            }
+        });
+        audited.await.unwrap().unwrap_or_else(|violation| panic!("{violation}"));
+        println!("{succeeded} of {begun} operations succeeded; all are linearizable, and the books balance");
+        for (fault, longest) in &self.outages {
+            println!("longest outage after {fault}: {longest:.2?}");
+        }
+    }
+
+    fn accounts(&self) -> Durable<Account> {
+        self.client.durable(KIND)
+    }
+}
+
+impl Drop for Bank<'_> {
+    fn drop(&mut self) {
+        for Node { id, .. } in self.nodes.iter().filter(|_| std::thread::panicking()) {
+            let log =
+                std::fs::read_to_string(self.place.path().join(format!("{id}.log"))).unwrap_or_default();
+            let lines: Vec<&str> = log.lines().collect();
+            eprintln!("--- the end of {id}.log\n{}", lines[lines.len().saturating_sub(60)..].join("\n"));
+        }
+    }
+}
+
+fn start<'a>(lab: &Lab, place: &'a Place, at: usize, count: usize) -> Node<'a> {
+    let (id, others) = (format!("n{at}"), (0..count).filter(|other| *other != at));
+    let mut command = lab.command(at);
+    command.arg(std::env::current_exe().unwrap()).args(["--exact", TEST, "--nocapture"]);
+    command.env(LOG, place.path().join(format!("{id}.log")));
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("CLUSTERLUCK"))
+    {
+        command.env_remove(name);
+    }
+    for (name, value) in [
+        ("ID", id.clone()),
+        ("LISTEN", endpoint(at)),
+        ("MEET", others.map(endpoint).collect::<Vec<_>>().join(",")),
+        ("EXPECT", count.to_string()),
+        ("COOKIE_FILE", place.cookie().display().to_string()),
+        ("DATA_DIR", place.path().join(&id).display().to_string()),
+        ("DURABLE", "n0".to_owned()),
+    ] {
+        command.env(format!("CLUSTERLUCK_{name}"), value);
+    }
+    // Job control sends SIGCONT to the process group of the tests, which would thaw a frozen node.
+    command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+    Node::of(place, &id, PORT.to_owned(), command.spawn().unwrap())
+}
+
+async fn connect(place: &Place, count: usize) -> Client {
+    let builder = Client::builder().cookie_file(place.cookie()).within(PATIENCE);
+    let client =
+        (0..count).map(endpoint).fold(builder, clusterluck::client::Builder::seed).connect().await.unwrap();
+    client.durable_store().ready(PATIENCE).await.unwrap();
+    client
+}
+
+fn endpoint(at: usize) -> String {
+    format!("{}:{PORT}", address(at))
+}
+
+fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(format!("CLUSTERLUCK_{name}")).map_or(default, |value| value.parse().unwrap())
+}
+
+/// Makes this program a node, and names its log file.
+const LOG: &str = "DURABLE_FAULTS_LOG";
+const KIND: &str = "accounts";
+/// Where the lab looks for a node. Each has a host of its own.
+const PORT: &str = "7022";
+const CLIENTS: usize = 3;
+const CALLERS_A_CLIENT: usize = 3;
+/// Under each fault, and between two.
+const OPERATIONS: usize = 100;
+/// Enough keys for each of 16 shards to have some.
+const PROBES: u64 = 128;
+const FROZEN: Duration = Duration::from_secs(15);
+const PATIENCE: Duration = Duration::from_secs(100);
