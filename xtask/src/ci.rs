@@ -6,6 +6,7 @@ use std::process::Command;
 use anyhow::Result;
 
 use crate::cargo::{self, cargo};
+use crate::examples;
 use crate::no_std;
 use crate::python;
 use crate::released;
@@ -23,6 +24,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
         Step::new("guide", || guide(root)),
         // The README's command. One failure hides no other here either.
         Step::new("tests", || call(root, "test --workspace --no-fail-fast")),
+        Step::new("examples", || examples::run(root)),
         Step::new("programs", || released::programs::run(root)),
         Step::new("python", || python::run(root)),
         Step::new("traces", || traces(root)),

@@ -4,6 +4,7 @@ mod bench;
 mod cargo;
 mod ci;
 mod deep;
+mod examples;
 mod no_std;
 mod python;
 mod released;
@@ -37,6 +38,8 @@ enum Command {
     },
     /// Whether vclock and hashring really need no standard library
     NoStd,
+    /// Run every example of the workspace
+    Examples,
     /// The wheel of the Python package, its types and its tests
     Python,
     /// Whether what was written against the release still builds
@@ -67,6 +70,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Tidy => tidy::run(&root),
         Command::Wire { update } => tidy::wire(&root, update),
         Command::NoStd => no_std::run(&root),
+        Command::Examples => steps::run(vec![steps::Step::new("examples", || examples::run(&root))]),
         Command::Python => steps::run(vec![steps::Step::new("python", || python::run(&root))]),
         Command::Released => released::run(&root),
         Command::Bench(arguments) => bench::run(&root, &arguments),
