@@ -9,10 +9,17 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+use genserver::trace::{self, Trace, TraceContext};
+use genserver::{CallError, Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, System};
+use opentelemetry::trace::TracerProvider;
+use opentelemetry_otlp::{SpanExporter, WithExportConfig};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
+use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
+use opentelemetry_sdk::trace::SdkTracerProvider;
 use prost::Message;
+use tracing_subscriber::layer::SubscriberExt;
 
 /// Takes what one exporter sends, and gives it when that is gone. Says where it listens.
 fn collector() -> (String, mpsc::Receiver<Vec<Span>>) {
@@ -108,4 +115,45 @@ fn the_guide_shows_the_example() {
     let example = include_str!("../examples/three-nodes.rs");
     assert_eq!(page.matches("```rust").count(), 1);
     assert!(page.contains(&format!("```rust\n{example}```\n")));
+}
+
+/// Drops the reply of every call.
+struct Mute;
+
+impl GenServer for Mute {}
+
+struct Ask;
+
+impl Request for Ask {
+    type Reply = ();
+}
+
+impl HandleCall<Ask> for Mute {
+    async fn call(&mut self, _: Ask, _: ReplyTo<()>, _: &mut Cx<Self>) -> Outcome {
+        assert_eq!(trace::capture().state(), "vendor=7,other=8", "what the handler would send on");
+        Outcome::Continue
+    }
+}
+
+#[test]
+fn a_failed_handler_is_exported_with_its_status_and_the_tracestate_of_its_caller() {
+    let (endpoint, spans) = collector();
+    let exporter = SpanExporter::builder().with_http().with_endpoint(format!("{endpoint}/v1/traces"));
+    let provider = SdkTracerProvider::builder().with_batch_exporter(exporter.build().unwrap()).build();
+    let layer = clusterluck_opentelemetry::layer(provider.tracer("test"), &[]);
+    let subscribed = tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    runtime.block_on(async {
+        let mute = System::local().spawn("mute", Mute).await.unwrap();
+        let request = Trace::new(TraceContext::new([0x4b; 16], [0xb7; 8], 1), "vendor=7, other=8");
+        assert_eq!(request.run(mute.call(Ask)).await, Err(CallError::NoReply));
+    });
+    provider.shutdown().unwrap();
+    drop((runtime, subscribed, provider));
+
+    let spans = spans.recv_timeout(Duration::from_secs(60)).unwrap();
+    let (span, status) = (&spans[0], spans[0].status.as_ref().unwrap());
+    assert_eq!((&*span.name, &*span.trace_state), ("mute/Ask", "vendor=7,other=8"));
+    assert_eq!((status.code(), &*status.message), (StatusCode::Error, "it dropped a call without a reply"));
+    assert!(span.attributes.iter().any(|attribute| attribute.key == "error.type"));
 }
