@@ -7,14 +7,14 @@ use std::time::Duration;
 use netkernel::{CallError, NodeId};
 use tokio::task::JoinSet;
 
-use crate::catalog::{ENTRIES_MAX, Synced, lacks_catalog};
+use crate::catalog::{BYTES_MAX, ENTRIES_MAX, Synced, lacks_catalog};
 use crate::definition::Definition;
 use crate::error::{AdminError, TableError};
 use crate::proto::{Answer, Copies, Failure, Request, Select, Stage};
 use crate::raw::Raw;
 use crate::settings::Settings;
 use crate::table::{IntoKey, Table};
-use crate::wire::{Call, Progress};
+use crate::wire::{Call, Progress, encode};
 
 /// How far a change of the replication factor has come, from [`Table::set_copies`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,8 @@ pub struct Resize {
 
 impl<T: Send + 'static> Table<T> {
     /// Deletes the table with all its keys and claims, on all members. Returns the members that have not acknowledged that:
-    /// they delete their data when they next reach another member.
+    /// they delete their data when they next reach another member. A member that has not opened the table keeps its file until it
+    /// does. A node that is not a member now never deletes keys because of this drop.
     ///
     /// Operations then fail with [`TableError::Dropped`], until any node [opens](crate::Open::open) or
     /// [recreates](Self::recreate) the table. Dropping a dropped table changes nothing.
@@ -52,37 +53,48 @@ impl<T: Send + 'static> Table<T> {
     /// # Errors
     ///
     /// [`AdminError`]. It needs more than half of the members, and no reachable member may run an earlier release.
+    /// After [`AdminError::Unconfirmed`] or [`AdminError::Store`] the drop may still take effect, at any later time: stop writing,
+    /// and repeat it. If a node has opened the table again meanwhile, the repeated drop deletes that new table.
     ///
     /// # Cancel safety
     ///
-    /// If it is dropped before it completes, the table is either deleted everywhere or nowhere.
+    /// If it is dropped before it completes, the outcome is unknown, as after [`AdminError::Unconfirmed`].
     pub async fn drop_table(&self) -> Result<Vec<NodeId>, AdminError> {
         let raw = self.raw();
         let (members, synced) = raw.survey().await?;
         if !raw.is_dropped() {
-            let reached = members.len() - raw.silent(&members, &synced).len();
-            if reached < Copies::Majority.of(members.len()) {
-                return Err(AdminError::NoQuorum { reached, members: members.len() });
+            raw.check_majority(&members, &synced)?;
+            let mut dropped = Definition { members: members.clone(), ..raw.latest().dropped() };
+            // It also drops a version of the table that this node has rejected.
+            if let Some(rejected) = raw.catalog.guard().rejected.get(&raw.name) {
+                dropped.generation = dropped.generation.max(rejected.dropped().generation);
             }
-            if raw.catalog.get(&raw.name).is_none() && raw.catalog.definitions.borrow().len() >= ENTRIES_MAX {
+            let mut all = raw.catalog.definitions.borrow().clone();
+            all.insert(raw.name.clone(), dropped.clone());
+            if all.len() > ENTRIES_MAX || encode(&all).len() > BYTES_MAX {
                 return Err(AdminError::CatalogFull);
             }
-            raw.catalog.insert(&raw.name, raw.latest().dropped()).await?;
+            raw.catalog.insert(&raw.name, dropped).await?;
         }
         let synced = raw.catalog.sync().await?;
         let _deleted = tokio::time::timeout(WITHIN, raw.until_dropped()).await;
-        Ok(raw.silent(&members, &synced))
+        if !raw.catalog.is_majority(&members, &synced) {
+            let reached = raw.catalog.reached(&members, &synced);
+            return Err(AdminError::Unconfirmed { reached, members: members.len() });
+        }
+        Ok(raw.catalog.silent(&members, &synced))
     }
 
     /// Creates a dropped table again: empty, with the same type and replication factor. The handles of all nodes work again.
     ///
     /// # Errors
     ///
-    /// [`AdminError::Exists`] if the table is not dropped.
+    /// [`AdminError::Exists`] if the table is not dropped, and [`AdminError::NoQuorum`] unless more than half of the members answer.
     pub async fn recreate(&self) -> Result<(), AdminError> {
         let Raw { catalog, name, settings, .. } = &**self.raw();
-        catalog.sync().await?;
+        let synced = catalog.sync().await?;
         let dropped = catalog.get(name).filter(Definition::is_dropped).ok_or(AdminError::Exists)?;
+        self.raw().check_majority(&catalog.members(), &synced)?;
         let settings = Settings { tag: settings.tag.clone(), copies: dropped.settings.copies };
         Ok(catalog.create(name, &dropped, settings).await?)
     }
@@ -130,7 +142,7 @@ impl<T: Send + 'static> Table<T> {
         let (members, synced) = raw.survey().await?;
         raw.check_exists()?;
         let arbiter = &members.first().cloned().ok_or(TableError::NoHolder)?;
-        if let Some(node) = raw.silent(&members, &synced).into_iter().next() {
+        if let Some(node) = raw.catalog.silent(&members, &synced).into_iter().next() {
             return Err(AdminError::Unreachable { node });
         }
         let (current, layout) = (raw.latest(), raw.replica_sets.borrow().layout);
@@ -194,8 +206,9 @@ impl<T: Send + 'static> Table<T> {
         };
         let token = token.checked_add(1).ok_or_else(|| fenced(token))?;
         // Every claim counts from above 0. So the next holder's writes replace this one, even if it has the same token.
+        // A replica that has seen a claim with this token rejects it, because that claim may write the old value back.
         raw.request(Request::Put { key, token, count: 0, value: value.clone() }, WITHIN).await?;
-        // Such a holder may have claimed the key just before, and kept the old value.
+        // That write-back may also have replaced this write in the coordinator's batch.
         let stored =
             raw.request(read, WITHIN).await.map_err(|error| TableError::Partly { rest: error.into() })?;
         let Answer::Found(found) = stored else { return Err(TableError::Missing.into()) };
@@ -228,11 +241,11 @@ impl Raw {
         self.catalog.get(&self.name).unwrap_or_else(|| self.definition())
     }
 
-    /// The other members that have not answered.
-    fn silent(&self, members: &BTreeSet<NodeId>, synced: &Synced) -> Vec<NodeId> {
-        let has_answered =
-            |node: &NodeId| node == self.system.node() || synced.get(node).is_some_and(Result::is_ok);
-        members.iter().filter(|node| !has_answered(node)).cloned().collect()
+    fn check_majority(&self, members: &BTreeSet<NodeId>, synced: &Synced) -> Result<(), AdminError> {
+        if self.catalog.is_majority(members, synced) {
+            return Ok(());
+        }
+        Err(AdminError::NoQuorum { reached: self.catalog.reached(members, synced), members: members.len() })
     }
 }
 

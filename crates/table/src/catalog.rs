@@ -3,18 +3,22 @@
 //! Two catalogs merge by keeping the later [`Definition`] of each name. Entries are never removed, so a node that returns
 //! after any time learns of a drop from the first member that it reaches.
 
+mod creating;
+mod guard;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use genserver::System;
+use genserver::{Locate, System};
 use netkernel::host::{self, watch};
 use netkernel::{CallError, NodeId, Refusal, Responder, Role};
 use tokio::sync::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::guard::Guard;
 use crate::definition::Definition;
 use crate::health::causes;
 use crate::sessions::{Session, next};
@@ -37,6 +41,11 @@ pub(crate) struct Catalog {
     /// Whether the file has been read. It is locked while the file is in use.
     is_loaded: Arc<Mutex<bool>>,
     has_synced: AtomicBool,
+    /// The ring. `None` before the node knows it.
+    pub(crate) placing: watch::Sender<Option<Arc<dyn Locate>>>,
+    guard: std::sync::Mutex<Guard>,
+    /// The generation and settings of each dropped table that was opened, and is not created yet.
+    wanted: std::sync::Mutex<BTreeMap<String, (u64, Settings)>>,
 }
 
 impl Catalog {
@@ -47,6 +56,9 @@ impl Catalog {
             definitions: watch::Sender::default(),
             is_loaded: Arc::default(),
             has_synced: AtomicBool::new(false),
+            placing: watch::Sender::default(),
+            guard: std::sync::Mutex::default(),
+            wanted: std::sync::Mutex::default(),
         })
     }
 
@@ -59,20 +71,31 @@ impl Catalog {
         self.has_synced.load(Ordering::Acquire)
     }
 
-    /// Stores a definition on this node, unless a later one is known.
-    pub(crate) async fn insert(&self, table: &str, definition: Definition) -> Result<(), StoreError> {
-        self.apply(CatalogCall::Merge(Definitions::from([(table.to_owned(), definition)]))).await
+    pub(crate) fn guard(&self) -> MutexGuard<'_, Guard> {
+        locked(&self.guard)
     }
 
-    /// Creates a dropped table again, and publishes that.
-    pub(crate) async fn create(
+    /// Stores a definition of this node's own, unless a later one is known.
+    pub(crate) async fn insert(&self, table: &str, definition: Definition) -> Result<(), StoreError> {
+        let call = CatalogCall::Merge(Definitions::from([(table.to_owned(), definition)]));
+        self.store(call, false).await
+    }
+
+    /// Guards a table that is about to be served. An entry that was rejected because of its file is checked again.
+    pub(crate) async fn protect(
         &self,
         table: &str,
-        dropped: &Definition,
-        settings: Settings,
+        definition: Definition,
+        has_keys: bool,
     ) -> Result<(), StoreError> {
-        self.insert(table, dropped.revised(settings)).await?;
-        self.sync().await.map(drop)
+        let rejected = {
+            // An entry that was admitted earlier is published before the table serves.
+            let _file = self.is_loaded.lock().await;
+            let mut guard = self.guard();
+            guard.open(table, definition, has_keys);
+            guard.rejected.remove_entry(table)
+        };
+        self.apply(CatalogCall::Merge(rejected.into_iter().collect())).await
     }
 
     /// Asks one node to store a definition, unless it has one of that version. So of concurrent proposals to the same node,
@@ -136,7 +159,8 @@ impl Catalog {
         let mut pending: BTreeSet<NodeId> = self.peers().into_iter().collect();
         loop {
             let nodes: Vec<NodeId> = self.peers().into_iter().filter(|node| pending.contains(node)).collect();
-            match self.sync_with(&nodes).await {
+            let synced = self.sync_with(&nodes).await;
+            match self.create_wanted().await.and(synced) {
                 Ok(synced) => pending.retain(|node| {
                     synced
                         .get(node)
@@ -146,6 +170,7 @@ impl Catalog {
                     tracing::error!(error = causes(&error), "the catalog of tables cannot be stored");
                 }
             }
+            let is_done = pending.is_empty() && locked(&self.wanted).is_empty();
             host::select! {
                 Ok(()) = definitions.changed() => pending.extend(self.peers()),
                 session = next(&mut sessions) => match session {
@@ -153,7 +178,7 @@ impl Catalog {
                     Session::Missed => pending.extend(self.peers()),
                     Session::Ended(_) => {}
                 },
-                () = tokio::time::sleep(RETRY_AFTER), if !pending.is_empty() => {}
+                () = tokio::time::sleep(RETRY_AFTER), if !is_done => {}
             }
         }
     }
@@ -169,13 +194,27 @@ impl Catalog {
     }
 
     async fn apply(&self, call: CatalogCall) -> Result<(), StoreError> {
+        self.store(call, true).await
+    }
+
+    async fn store(&self, call: CatalogCall, is_guarded: bool) -> Result<(), StoreError> {
         let mut is_loaded = Arc::clone(&self.is_loaded).lock_owned().await;
         if let Some(path) = self.path.clone().filter(|_| !*is_loaded) {
             let stored = host::blocking(move || read(&path)).await.unwrap_or(Err(StoreError::Panicked))?;
             self.definitions.send_replace(stored);
             *is_loaded = true;
         }
-        let Some(definitions) = applied(&self.definitions.borrow(), call) else { return Ok(()) };
+        let mut definitions = self.definitions.borrow().clone();
+        let Some(mut later) = later(&definitions, call) else { return Ok(()) };
+        if is_guarded {
+            let (files, me) = (self.files().await?, self.system.node());
+            let mut guard = self.guard();
+            later.retain(|table, later| guard.admits(me, &files, table, definitions.get(table), later));
+        }
+        if later.is_empty() {
+            return Ok(());
+        }
+        definitions.extend(later);
         let Some(path) = self.path.clone() else {
             self.definitions.send_replace(definitions);
             return Ok(());
@@ -190,6 +229,22 @@ impl Catalog {
         });
         stored.await.unwrap_or(Err(StoreError::Panicked))
     }
+
+    /// The names of all files in the folder of tables.
+    async fn files(&self) -> Result<BTreeSet<String>, StoreError> {
+        let Some(folder) = self.path.as_deref().and_then(Path::parent).map(Path::to_owned) else {
+            return Ok(BTreeSet::new());
+        };
+        let listed = host::blocking(move || {
+            storage::create_dir_all(&folder).map_err(failed)?;
+            Ok(storage::list(&folder).map_err(failed)?.into_iter().collect())
+        });
+        listed.await.unwrap_or(Err(StoreError::Panicked))
+    }
+}
+
+fn locked<T>(mutex: &std::sync::Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Whether a node runs a release without catalogs, or a program without tables.
@@ -197,8 +252,8 @@ pub(crate) fn lacks_catalog(error: &CallError) -> bool {
     matches!(error, CallError::Refused(Refusal::NoProc))
 }
 
-/// The catalog after a call, if that changes it.
-fn applied(known: &Definitions, call: CatalogCall) -> Option<Definitions> {
+/// The entries of a call that supersede the known ones, if there are any.
+fn later(known: &Definitions, call: CatalogCall) -> Option<Definitions> {
     let mut later = match call {
         CatalogCall::Merge(definitions) => definitions,
         CatalogCall::Propose { table, definition } => {
@@ -211,7 +266,7 @@ fn applied(known: &Definitions, call: CatalogCall) -> Option<Definitions> {
             && definition.is_valid()
             && known.get(table).is_none_or(|known| definition.supersedes(known))
     });
-    (!later.is_empty()).then(|| known.clone().into_iter().chain(later).collect())
+    (!later.is_empty()).then_some(later)
 }
 
 /// The format, the definitions, and a checksum of both.
@@ -237,6 +292,8 @@ fn read(path: &Path) -> Result<Definitions, StoreError> {
 
 /// So many entries fit into one message.
 pub(crate) const ENTRIES_MAX: usize = 10_000;
+/// A drop names its members, so the size of all entries is limited too.
+pub(crate) const BYTES_MAX: usize = 2 << 20;
 const FORMAT: u64 = 1;
 /// A peer may have to write its file first.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
@@ -248,20 +305,21 @@ mod tests {
 
     fn people(generation: u64, revision: u64, copies: u8) -> Definitions {
         let settings = Settings { tag: "string".to_owned(), copies };
-        Definitions::from([("people".to_owned(), Definition { generation, revision, settings })])
+        let definition = Definition { generation, revision, settings, members: BTreeSet::new() };
+        Definitions::from([("people".to_owned(), definition)])
     }
 
     #[test]
     fn a_drop_wins_over_every_change_and_loses_against_the_next_creation() {
-        assert_eq!(applied(&people(0, 9, 5), CatalogCall::Merge(people(1, 0, 3))), Some(people(1, 0, 3)));
-        assert_eq!(applied(&people(1, 1, 1), CatalogCall::Merge(people(1, 0, 3))), None);
+        assert_eq!(later(&people(0, 9, 5), CatalogCall::Merge(people(1, 0, 3))), Some(people(1, 0, 3)));
+        assert_eq!(later(&people(1, 1, 1), CatalogCall::Merge(people(1, 0, 3))), None);
     }
 
     #[test]
-    fn only_the_first_proposal_of_a_version_is_applied() {
+    fn only_the_first_proposal_of_a_version_is_later() {
         let propose = |known: &Definitions, copies| {
             let (table, definition) = people(0, 2, copies).pop_first().unwrap();
-            applied(known, CatalogCall::Propose { table, definition })
+            later(known, CatalogCall::Propose { table, definition })
         };
         assert_eq!(propose(&people(0, 1, 3), 2), Some(people(0, 2, 2)));
         assert_eq!(propose(&people(0, 2, 2), 4), None);
@@ -271,7 +329,7 @@ mod tests {
     fn invalid_entries_of_a_peer_are_ignored() {
         let mut invalid = people(0, 1, 0);
         invalid.extend(people(1, 0, 3).into_values().map(|definition| ("../people".to_owned(), definition)));
-        assert_eq!(applied(&Definitions::new(), CatalogCall::Merge(invalid)), None);
+        assert_eq!(later(&Definitions::new(), CatalogCall::Merge(invalid)), None);
     }
 
     #[test]

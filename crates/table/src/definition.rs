@@ -1,6 +1,8 @@
 //! What a table is, after an operator has dropped it or changed its replication factor.
 
-use netkernel::ServerName;
+use std::collections::BTreeSet;
+
+use netkernel::{NodeId, ServerName};
 use serde::{Deserialize, Serialize};
 
 use crate::settings::Settings;
@@ -13,20 +15,22 @@ pub(crate) struct Definition {
     /// Counts the changes within a generation. After a drop it is 0, until the table is created again.
     pub(crate) revision: u64,
     pub(crate) settings: Settings,
+    /// The members for which the last drop was made. No other node deletes keys because of it.
+    pub(crate) members: BTreeSet<NodeId>,
 }
 
 impl Definition {
     /// A table that was never dropped or changed. It has no entry in the catalog.
     pub(crate) fn first(settings: Settings) -> Self {
-        Self { generation: 0, revision: 0, settings }
+        Self { generation: 0, revision: 0, settings, members: BTreeSet::new() }
     }
 
     pub(crate) fn dropped(&self) -> Self {
-        Self { generation: self.generation.saturating_add(1), revision: 0, settings: self.settings.clone() }
+        Self { generation: self.generation.saturating_add(1), revision: 0, ..self.clone() }
     }
 
     pub(crate) fn revised(&self, settings: Settings) -> Self {
-        Self { generation: self.generation, revision: self.revision.saturating_add(1), settings }
+        Self { revision: self.revision.saturating_add(1), settings, ..self.clone() }
     }
 
     pub(crate) fn is_dropped(&self) -> bool {
@@ -37,10 +41,11 @@ impl Definition {
         (self.generation, self.revision)
     }
 
-    /// A total order. The settings decide between tables that were created concurrently.
+    /// A total order. The settings decide between tables that were created concurrently, unless the loser has keys.
     pub(crate) fn supersedes(&self, other: &Self) -> bool {
         let (mine, theirs) = (&self.settings, &other.settings);
-        (self.version(), mine.copies, &mine.tag) > (other.version(), theirs.copies, &theirs.tag)
+        (self.version(), mine.copies, &mine.tag, &self.members)
+            > (other.version(), theirs.copies, &theirs.tag, &other.members)
     }
 
     /// Whether it can be an entry of the catalog.

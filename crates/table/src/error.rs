@@ -160,7 +160,8 @@ impl TableError {
     }
 }
 
-/// Why a table was not dropped, recreated or repaired, or its replication factor not changed. All of these are safe to retry.
+/// Why a table was not dropped, recreated or repaired, or its replication factor not changed. All of these can be retried,
+/// but a retried drop also deletes a table that a node has created again meanwhile, by opening it.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum AdminError {
@@ -170,10 +171,20 @@ pub enum AdminError {
         /// The member.
         node: NodeId,
     },
-    /// A drop needs more than half of the members. Nothing was changed.
-    #[error("only {reached} of {members} members answered, and a drop needs more than half")]
+    /// Dropping or recreating a table needs more than half of the members. Nothing was changed.
+    #[error("only {reached} of {members} members answered, and this needs more than half")]
     NoQuorum {
         /// How many have answered.
+        reached: usize,
+        /// How many there are.
+        members: usize,
+    },
+    /// This node has stored the drop, but too few others have confirmed it. It takes effect wherever it arrives, however late.
+    #[error(
+        "the outcome of the drop is unknown: only {reached} of {members} members confirmed it, and it may still take effect; stop writing to the table, and repeat the drop"
+    )]
+    Unconfirmed {
+        /// How many have confirmed it.
         reached: usize,
         /// How many there are.
         members: usize,
@@ -197,7 +208,9 @@ pub enum AdminError {
     #[error("the key is not claimed: set or remove it as usual")]
     NotClaimed,
     /// The cluster remembers as many dropped or changed tables as it can. Nothing was changed.
-    #[error("10,000 names of tables were dropped or changed, and no more can be: clear the table instead")]
+    #[error(
+        "the catalog of dropped and changed tables is full (10,000 names or 2 MiB): clear the table instead"
+    )]
     CatalogFull,
     /// A request has failed. [`TableError::executed`] says whether a repair may have been stored.
     #[error(transparent)]

@@ -39,6 +39,7 @@ impl Lifecycle {
     ) -> Result<Driver, OpenError> {
         loaded.initialize(&definition).await?;
         let machine = Machine::new(self.raw.system.node().clone(), Seed::random()?.0, loaded.stored)?;
+        self.raw.catalog.protect(&self.raw.name, definition.clone(), machine.bytes() > 0).await?;
         self.raw.apply(definition);
         Ok(Driver::new(Arc::clone(&self.raw), machine, loaded.store))
     }

@@ -41,7 +41,9 @@ impl<T: Wire> Open<T> {
     /// Opens the table and loads this node's replicas. If it is open already, this returns another handle.
     ///
     /// A [dropped](Table::drop_table) table is created again, empty, on all members. The exception is a node that still has its
-    /// old file because it has missed the drop: it deletes the file, and the table stays dropped.
+    /// old file because it has missed the drop: it deletes the file, and the table stays dropped. A node that has not
+    /// reached more than half of the members creates it once it has, unless they have done that already. Until then operations
+    /// fail with [`TableError::Dropped`](crate::TableError::Dropped).
     ///
     /// # Errors
     ///

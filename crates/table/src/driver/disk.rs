@@ -19,14 +19,17 @@ pub(super) struct Storing {
 }
 
 impl Driver {
-    /// Begins to store a batch. Returns `true` if there is no store to wait for.
-    pub(super) fn commit(&mut self, batch: Batch) -> bool {
-        let Some(store) = self.store.clone() else { return true };
+    /// Begins to store a batch. Returns the outcome if there is nothing to wait for.
+    pub(super) fn commit(&mut self, batch: Batch) -> Option<Result<(), NotStored>> {
+        if batch.adds_values() && !self.raw.catalog.guard().set_has_keys(&self.raw.name, true) {
+            return Some(Err(NotStored));
+        }
+        let Some(store) = self.store.clone() else { return Some(Ok(())) };
         let batch = Arc::new(batch);
         let stored = Arc::clone(&batch);
         let done = host::blocking(move || store.commit(&stored));
         self.storing = Some(Storing { batch, done });
-        false
+        None
     }
 
     pub(super) async fn stored(

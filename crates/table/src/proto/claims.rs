@@ -58,6 +58,16 @@ impl<R> Machine<R> {
     }
 }
 
+impl Order {
+    /// The highest token that a replica may have seen, and still store this write.
+    ///
+    /// A repair has count 0, and needs a token that is unused. A claim with the same token may have read the old value already,
+    /// and would write it back over the repair.
+    pub(super) fn highest_admitted(self) -> u64 {
+        if self.count == 0 { self.token.saturating_sub(1) } else { self.token }
+    }
+}
+
 impl Siblings {
     /// Whether a write of this order may be stored beside what is known; 0 stands for a write without a token.
     ///

@@ -210,6 +210,8 @@ impl<R> Machine<R> {
         let is_asked = |pull: &&mut Pull| pull.from == from && pull.after == after && pull.asked.is_some();
         let Some(pull) = replica.pulls.current.as_mut().filter(is_asked) else { return };
         (pull.asked, pull.is_agreed) = (None, pull.is_agreed && is_agreed);
+        self.pieces += 1;
+        pull.piece = Some(self.pieces);
         let Some(mut piece) = piece else { return self.finish_pull(partition) };
         let latest = replica.container.latest().saturating_add(self.limits.ahead_events);
         if piece.seen.0.latest(&replica.container.id()) > latest {
@@ -220,7 +222,7 @@ impl<R> Machine<R> {
         match arrived(std::mem::take(&mut piece.records), piece.seen.0.clock(), piece.now_ms, now_ms) {
             Ok(records) if !self.can_time(&records) => self.stop_pull(partition, RETRY_AFTER),
             Ok(records) if goes_on && records.iter().all(|(key, _)| key.partition() == partition) => {
-                self.waiting.push((partition, Step::Sync { after, piece, records }));
+                self.waiting.push((partition, Step::Sync { number: self.pieces, after, piece, records }));
             }
             _ => {
                 self.stop_pull(partition, RETRY_AFTER);
@@ -229,16 +231,19 @@ impl<R> Machine<R> {
         }
     }
 
-    /// A piece is stored, or the disk has rejected it.
+    /// A piece is stored, or the disk has rejected it. Its pull may have ended meanwhile, and another may have begun.
     pub(super) fn piece_stored(
         &mut self,
         partition: u16,
+        number: u64,
         is_stored: bool,
         is_whole: bool,
         until: Option<Key>,
     ) {
+        let pull = self.replicas.get(&partition).and_then(|replica| replica.pulls.current.as_ref());
+        let is_awaited = pull.is_some_and(|pull| pull.piece == Some(number));
         match until {
-            _ if !self.pulling.contains(&partition) => {}
+            _ if !is_awaited || !self.pulling.contains(&partition) => {}
             // The disk may stay full for long, and each piece would be sent in vain.
             _ if !is_stored => self.stop_pull(partition, COMPARISON_EVERY),
             None if is_whole => self.finish_pull(partition),

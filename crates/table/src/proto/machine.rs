@@ -51,6 +51,8 @@ pub struct Machine<R> {
     /// Whether the caller of a request still waits for its answer.
     pub(crate) is_awaited: fn(&R) -> bool,
     pub(super) next_request: u64,
+    /// How many pieces of pulls have arrived.
+    pub(super) pieces: u64,
     /// The first request that has not waited long enough to ask more replicas.
     pub(super) next_patient: u64,
     /// The steps of the next batch, and their size.
@@ -109,6 +111,7 @@ impl<R> Machine<R> {
             requests: BTreeMap::new(),
             // Late answers to an earlier run are none to this one.
             next_request: seed >> 16,
+            pieces: 0,
             next_patient: 0,
             waiting: Vec::new(),
             waiting_bytes: 0,

@@ -89,6 +89,8 @@ pub(super) struct Pull {
     pub(super) asked: Option<Duration>,
     /// Whether the source has had the same replica set throughout.
     pub(super) is_agreed: bool,
+    /// The number of its last piece, among all that this node has received.
+    pub(super) piece: Option<u64>,
 }
 
 impl Replica {
@@ -394,7 +396,7 @@ impl Replica {
         else {
             return false;
         };
-        *current = Some(Pull { from: from.clone(), after: None, asked: None, is_agreed: true });
+        *current = Some(Pull { from: from.clone(), after: None, asked: None, is_agreed: true, piece: None });
         *last_source = Some(from.clone());
         true
     }

@@ -12,7 +12,7 @@ use super::placement::Holding;
 use super::ports::{Action, Batch, Failure};
 use super::replica::Replica;
 use super::rules::Rule;
-use super::siblings::{Clock, CopyId, Siblings, Value};
+use super::siblings::{Clock, CopyId, Order, Siblings, Value};
 use crate::key::Key;
 
 /// One change of a partition, for the next batch.
@@ -37,7 +37,7 @@ pub(super) enum Step {
     /// A coordinator replicates a write.
     Merge { from: NodeId, request: u64, holding: Holding, records: Vec<(Key, Siblings)> },
     /// A piece of a pull.
-    Sync { after: Option<Key>, piece: Piece, records: Vec<(Key, Siblings)> },
+    Sync { number: u64, after: Option<Key>, piece: Piece, records: Vec<(Key, Siblings)> },
 }
 
 /// What a step does after its batch is stored or rejected.
@@ -60,7 +60,7 @@ enum Follow {
     /// `later` is the key's token, if that is higher.
     Fenced { to: NodeId, request: u64, key: Key, later: Option<u64> },
     /// Whether the pull is complete, and otherwise its last key.
-    Synced { is_whole: bool, until: Option<Key> },
+    Synced { number: u64, is_whole: bool, until: Option<Key> },
 }
 
 /// The batch that is being stored.
@@ -261,7 +261,9 @@ impl<R> Machine<R> {
             Follow::Answered { to, request, .. } | Follow::Fenced { to, request, .. } => {
                 self.send(&to, Message::Refused { request });
             }
-            Follow::Synced { is_whole, until } => self.piece_stored(partition, is_stored, is_whole, until),
+            Follow::Synced { number, is_whole, until } => {
+                self.piece_stored(partition, number, is_stored, is_whole, until);
+            }
         }
     }
 
@@ -303,7 +305,7 @@ impl Step {
                 let mut is_counted = true;
                 for (key, read, value) in writes {
                     let order = value.as_ref().and_then(|value| value.order);
-                    if let Err(token) = draft.admit(&key, order.map_or(0, |order| order.token)) {
+                    if let Err(token) = draft.admit(&key, order.map_or(0, Order::highest_admitted)) {
                         return Some(Follow::NotWritten { request, failure: Failure::Fenced { token } });
                     }
                     is_counted &= order.is_none() || draft.knows_tokens();
@@ -321,7 +323,7 @@ impl Step {
             }
             Self::Merge { from, request, records, .. } => {
                 let is_fenced_off = |(key, siblings): &(Key, Siblings)| {
-                    draft.admit(key, siblings.order().map_or(0, |order| order.token)).is_err()
+                    draft.admit(key, siblings.order().map_or(0, Order::highest_admitted)).is_err()
                 };
                 if records.iter().any(is_fenced_off) {
                     return Some(Follow::Answered { to: from, request, is_done: false });
@@ -333,9 +335,9 @@ impl Step {
                 let is_done = !is_guarded || draft.knows_tokens();
                 return Some(Follow::Answered { to: from, request, is_done });
             }
-            Self::Sync { after, piece, records } => {
+            Self::Sync { number, after, piece, records } => {
                 let is_whole = draft.sync(after.as_ref(), &piece, records);
-                return Some(Follow::Synced { is_whole, until: piece.until });
+                return Some(Follow::Synced { number, is_whole, until: piece.until });
             }
         }
         None

@@ -25,7 +25,6 @@ impl Shared {
             return Ok(None);
         }
         if raw.is_dropped() {
-            self.catalog.sync().await?;
             let definition = self.define(name, given).await?;
             check(name, HERE, &definition.settings, given, true)?;
         } else {
@@ -44,6 +43,8 @@ impl Shared {
         let (synced, others) = tokio::join!(self.catalog.sync(), self.ask_others(name, &given));
         synced?;
         match self.catalog.get(name) {
+            // The peer's table is another one than that of this node's file.
+            None if self.catalog.guard().rejected.contains_key(name) => {}
             None => others?,
             Some(latest) if latest.is_dropped() => {}
             Some(latest) => check(name, "in this cluster", &latest.settings, &given, true)?,
@@ -69,6 +70,11 @@ impl Shared {
             }
             (None, _) => self.define(name, &given).await?,
         };
+        if definition.is_dropped() {
+            drop(loaded);
+            file.remove().await?;
+            return Ok((definition, None));
+        }
         check(name, "in this cluster", &definition.settings, &given, true)?;
         if definition.settings.copies != given.copies {
             let (stored, given) = (definition.settings.copies, given.copies);
@@ -77,15 +83,15 @@ impl Shared {
         Ok((definition, Some(loaded)))
     }
 
-    /// The latest definition, after a dropped table has been created again.
+    /// The latest definition, after a dropped table has been created again. It stays dropped until a majority answers.
     async fn define(&self, name: &str, given: &Settings) -> Result<Definition, OpenError> {
         let Some(latest) = self.catalog.get(name) else { return Ok(Definition::first(given.clone())) };
         if !latest.is_dropped() {
             return Ok(latest);
         }
-        self.catalog.create(name, &latest, given.clone()).await?;
-        // If it was dropped again meanwhile, the driver finds that in the catalog.
-        Ok(latest.revised(given.clone()))
+        self.catalog.create_when_synced(name, &latest, given.clone()).await?;
+        let latest = self.catalog.get(name).unwrap_or(latest);
+        Ok(if latest.is_dropped() { Definition { settings: given.clone(), ..latest } } else { latest })
     }
 
     /// Checks that other nodes have opened the table with the same settings. Those that do not answer soon are skipped.

@@ -13,14 +13,14 @@ use tokio::time::sleep;
 
 use crate::common::{Node, id, nodes, three_and_one};
 
-const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
-const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
-async fn people(node: &Node, copies: usize) -> Table<String> {
+pub(crate) async fn people(node: &Node, copies: usize) -> Table<String> {
     node.tables.table("people").copies(copies).open().await.unwrap()
 }
 
-async fn open_all(nodes: &[Node], copies: usize) -> Vec<Table<String>> {
+pub(crate) async fn open_all(nodes: &[Node], copies: usize) -> Vec<Table<String>> {
     let mut tables = Vec::new();
     for node in nodes {
         tables.push(people(node, copies).await);
@@ -29,14 +29,19 @@ async fn open_all(nodes: &[Node], copies: usize) -> Vec<Table<String>> {
 }
 
 /// Opens the table before the node reaches any other, as `Builder::table` does.
-async fn restart(network: &MemoryNetwork, folder: &Path, name: &str, copies: usize) -> (Node, Table<String>) {
+pub(crate) async fn restart(
+    network: &MemoryNetwork,
+    folder: &Path,
+    name: &str,
+    copies: usize,
+) -> (Node, Table<String>) {
     let node = Node::start(network, name, Some(folder.join(name))).await;
     let table = people(&node, copies).await;
     node.join(&NAMES);
     (node, table)
 }
 
-fn files(folder: &Path, node: &str) -> Vec<String> {
+pub(crate) fn files(folder: &Path, node: &str) -> Vec<String> {
     storage::list(&folder.join(node)).unwrap()
 }
 

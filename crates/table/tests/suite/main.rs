@@ -3,6 +3,7 @@
 
 mod admin;
 mod common;
+mod conflicts;
 #[path = "../decoders/mod.rs"]
 mod decoders;
 mod full_disk;
@@ -13,6 +14,7 @@ mod late;
 mod leaving;
 mod machine;
 mod needed;
+mod races;
 mod starting;
 mod stories;
 mod tables;

@@ -28,16 +28,16 @@ struct Node {
 }
 
 /// Machines that hand each other messages.
-struct Nodes {
-    now: Duration,
+pub(crate) struct Nodes {
+    pub(crate) now: Duration,
     nodes: BTreeMap<NodeId, Node>,
-    mail: VecDeque<Letter>,
+    pub(crate) mail: VecDeque<Letter>,
     answer: Option<Result<Answer, Failure>>,
     notices: Vec<Notice>,
 }
 
 impl Nodes {
-    fn start(names: &[&str]) -> Self {
+    pub(crate) fn start(names: &[&str]) -> Self {
         let nodes = names.iter().map(|name| (id(name), Node::default())).collect();
         let (now, mail, notices) = (Duration::from_secs(1_000_000), VecDeque::new(), Vec::new());
         let mut nodes = Self { now, nodes, mail, answer: None, notices };
@@ -67,7 +67,7 @@ impl Nodes {
     }
 
     /// All others notice whether a node can be reached, and it notices that of them.
-    fn reach(&mut self, name: &str, is_reached: bool) {
+    pub(crate) fn reach(&mut self, name: &str, is_reached: bool) {
         self.node(name).is_cut_off = !is_reached;
         let of = |node| if is_reached { Input::Reachable(node) } else { Input::Unreachable(node) };
         for other in self.nodes.keys().filter(|other| **other != id(name)).cloned().collect::<Vec<_>>() {
@@ -76,7 +76,7 @@ impl Nodes {
         }
     }
 
-    fn place(&mut self, names: &[&str], holders: &[&str]) {
+    pub(crate) fn place(&mut self, names: &[&str], holders: &[&str]) {
         let holders: Vec<NodeId> = holders.iter().map(|name| id(name)).collect();
         let of = |partition| if partition == key("first").partition() { holders.clone() } else { Vec::new() };
         for name in names {
@@ -84,7 +84,7 @@ impl Nodes {
         }
     }
 
-    fn input(&mut self, to: &NodeId, input: Input<()>) {
+    pub(crate) fn input(&mut self, to: &NodeId, input: Input<()>) {
         let node = self.nodes.get_mut(to).expect("one of the nodes");
         let Some(machine) = &mut node.machine else { return };
         for action in machine.handle(self.now + node.ahead, input) {
@@ -98,7 +98,7 @@ impl Nodes {
     }
 
     /// Delivers all messages and stores all batches, for this time.
-    fn run(&mut self, seconds: u64) {
+    pub(crate) fn run(&mut self, seconds: u64) {
         for _ in 0..seconds * 20 {
             self.now += Duration::from_millis(50);
             for name in self.nodes.keys().cloned().collect::<Vec<_>>() {
@@ -108,7 +108,7 @@ impl Nodes {
         }
     }
 
-    fn deliver(&mut self) -> bool {
+    pub(crate) fn deliver(&mut self) -> bool {
         let Some((from, to, message)) = self.mail.pop_front() else { return false };
         if !self.nodes[&from].is_cut_off && !self.nodes[&to].is_cut_off {
             self.input(&to, Input::Message { from, message });
@@ -126,7 +126,7 @@ impl Nodes {
         }
     }
 
-    fn store(&mut self) -> bool {
+    pub(crate) fn store(&mut self) -> bool {
         let storing = self.nodes.iter_mut().find_map(|(name, node)| {
             let Batch { dropped, entries } = node.storing.take()?;
             node.disk.retain(|(partition, _), _| !dropped.contains(partition));
@@ -144,7 +144,7 @@ impl Nodes {
         })
     }
 
-    fn ask(&mut self, at: &str, request: Request) -> Result<Answer, Failure> {
+    pub(crate) fn ask(&mut self, at: &str, request: Request) -> Result<Answer, Failure> {
         self.answer = None;
         self.input(&id(at), Input::Request(request, ()));
         self.run(5);
@@ -158,7 +158,7 @@ impl Nodes {
     }
 }
 
-fn id(name: &str) -> NodeId {
+pub(crate) fn id(name: &str) -> NodeId {
     NodeId::new(name).expect("a name")
 }
 
@@ -168,7 +168,7 @@ fn key(field: &str) -> Key {
 }
 
 /// Replaces nothing, and so need not read first.
-fn set(field: &str, value: &'static str) -> Request {
+pub(crate) fn set(field: &str, value: &'static str) -> Request {
     let (key, replaces) = (key(field), Some(Context::default()));
     Request::Set { key, value: value.into(), expires_in: None, replaces, copies: Copies::Majority }
 }
