@@ -13,12 +13,12 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Every function blocks. On Unix, new files have mode 0600. The crate defines no file format, and plain files get no
-//! checksum.
+//! Every function blocks. On Unix, new files have mode 0600. Plain files get no checksum.
 //!
 //! # Features
 //!
-//! - `redb`: `DatabaseFile`, a redb database that is created atomically, locked, and verified when it is opened.
+//! - `redb`: `DatabaseFile`, a redb database that is created atomically, locked, and verified when it is opened, and
+//!   `WriteAheadLog`, which makes small writes to one cheaper.
 //! - `sim`: the module `sim`, a simulated disk. While a thread has entered it, every function of this crate uses that
 //!   disk. Without the feature there is no such lookup.
 
@@ -30,6 +30,8 @@ mod files;
 #[cfg(feature = "sim")]
 pub mod sim;
 mod system;
+#[cfg(feature = "redb")]
+mod write_ahead;
 
 #[cfg(feature = "redb")]
 pub use database::{DatabaseError, DatabaseFile};
@@ -40,6 +42,8 @@ pub use files::{
     try_lock, write_new,
 };
 pub use system::observe_syncs;
+#[cfg(feature = "redb")]
+pub use write_ahead::WriteAheadLog;
 
 /// Compiles the example of the README.
 #[cfg(doctest)]

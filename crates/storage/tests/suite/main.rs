@@ -5,3 +5,4 @@ mod database;
 mod files;
 mod real_disk;
 mod simulated_disk;
+mod write_ahead;

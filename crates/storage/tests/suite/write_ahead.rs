@@ -1,0 +1,96 @@
+//! A write-ahead log through power losses, failed syncs and damage.
+
+use std::path::Path;
+
+use storage::sim::{Disk, SyncMode};
+use storage::{DatabaseError, WriteAheadLog};
+
+const PATH: &str = "log";
+const OWNER: u64 = 77;
+const BLOCK: usize = 4_096;
+
+/// A log of eight blocks in epoch 1.
+fn create(disk: &Disk) -> WriteAheadLog {
+    let _process = disk.mount().enter();
+    WriteAheadLog::create(Path::new(PATH), OWNER, 8 * BLOCK).unwrap();
+    let (mut log, records) = WriteAheadLog::open(Path::new(PATH), OWNER, 0).unwrap();
+    assert!(records.is_empty() && !log.append(b"too early").unwrap());
+    log.begin(1);
+    log
+}
+
+fn read(disk: &Disk, epoch: u64) -> Result<Vec<Vec<u8>>, DatabaseError> {
+    let _process = disk.mount().enter();
+    Ok(WriteAheadLog::open(Path::new(PATH), OWNER, epoch)?.1)
+}
+
+#[test]
+fn a_power_loss_keeps_every_acknowledged_record_and_shows_none_of_an_earlier_epoch() {
+    let disk = Disk::new(1);
+    let mut log = create(&disk);
+    for (epoch, sizes) in [(2, [0, 5_000, 10, 9_000]), (3, [9_000, 0, 700, 10])] {
+        log.begin(epoch);
+        let mut records = Vec::new();
+        for size in sizes {
+            records.push(vec![epoch as u8; size]);
+            let recording = disk.record();
+            assert!(log.append(records.last().unwrap()).unwrap());
+            for image in recording.crash_images(12) {
+                let found = read(&image, epoch).unwrap();
+                assert!(found == records || found == records[..records.len() - 1]);
+            }
+            disk.crash_images(4).for_each(|image| assert_eq!(read(&image, epoch).unwrap(), records));
+        }
+    }
+}
+
+#[test]
+fn a_full_log_rejects_a_record_and_a_full_disk_does_not() {
+    let disk = Disk::new(2);
+    let mut log = create(&disk);
+    disk.set_capacity(Some(disk.used_bytes()));
+    assert!(!log.append(&[1; 8 * BLOCK]).unwrap());
+    assert_eq!((0..10).filter(|_| log.append(b"one block").unwrap()).count(), 8);
+    assert_eq!(read(&disk, 1).unwrap().len(), 8);
+}
+
+#[test]
+fn nothing_follows_a_failed_sync_and_what_is_read_after_it_is_durable() {
+    for seed in 0..8 {
+        let disk = Disk::new(seed);
+        let mut log = create(&disk);
+        log.append(b"first").unwrap();
+        disk.set_sync_mode(SyncMode::Failing);
+        log.append(&[2; 3_000]).unwrap_err();
+        disk.set_sync_mode(SyncMode::Honest);
+        assert!(!log.append(b"third").unwrap());
+        let found = read(&disk, 1).unwrap();
+        disk.lose_power();
+        assert!(found[0] == b"first" && found == read(&disk, 1).unwrap());
+    }
+}
+
+#[test]
+fn damage_is_an_error_and_never_a_shorter_log() {
+    let damages: [fn(&mut Vec<u8>); 5] = [
+        |bytes| bytes[BLOCK + 33] ^= 1,
+        |bytes| bytes[2 * BLOCK..3 * BLOCK].fill(0),
+        |bytes| bytes.fill(0),
+        |bytes| bytes.truncate(2 * BLOCK),
+        |bytes| bytes[8] ^= 1,
+    ];
+    for damage in damages {
+        let disk = Disk::new(3);
+        let mut log = create(&disk);
+        (0..3).for_each(|_| assert!(log.append(b"record").unwrap()));
+        disk.corrupt(Path::new(PATH), damage).unwrap();
+        assert!(matches!(read(&disk, 1), Err(DatabaseError::Damaged { .. })));
+    }
+}
+
+#[test]
+fn a_database_that_is_older_than_its_log_is_an_error() {
+    let disk = Disk::new(4);
+    create(&disk).append(b"record").unwrap();
+    assert!(read(&disk, 0).unwrap_err().to_string().contains("its database has lost a commit"));
+}
