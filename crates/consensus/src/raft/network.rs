@@ -4,11 +4,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use netkernel::{NodeId, host};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
-use openraft::network::{Backoff, RPCOption};
+use openraft::network::{Backoff, RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
@@ -107,6 +108,20 @@ impl RaftNetworkV2<Types> for Peer {
         }
     }
 
+    fn stream_append<'s, S>(
+        &'s mut self,
+        appends: S,
+        option: RPCOption,
+    ) -> BoxFuture<
+        's,
+        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
+    >
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+    {
+        stream_append_sequential(self, piggyback_commits(appends), option)
+    }
+
     async fn vote(
         &mut self,
         request: VoteRequest<Types>,
@@ -160,6 +175,24 @@ impl RaftNetworkV2<Types> for Peer {
         let delays = std::iter::successors(Some(BACKOFF_FIRST), |delay| Some(BACKOFF_MAX.min(*delay * 2)));
         Some(Backoff::new(delays))
     }
+}
+
+/// After each commit openraft sends an append without entries, which would double the messages and delay the next entry by a round
+/// trip. This holds it back, and drops it if another append follows soon: that one carries the commit, and its response answers both.
+///
+/// A heartbeat or a probe is the only append of its stream, so it leaves at once.
+fn piggyback_commits(
+    appends: impl Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+) -> BoxStream<'static, AppendEntriesRequest<Types>> {
+    Box::pin(stream::unfold(appends.fuse(), |mut appends| async move {
+        let mut append = appends.next().await?;
+        if append.entries.is_empty()
+            && let Ok(Some(next)) = tokio::time::timeout(COMMIT_DELAY_MAX, appends.next()).await
+        {
+            append = next;
+        }
+        Some((append, appends))
+    }))
 }
 
 /// Passes a peer's request to the local replica.
@@ -230,6 +263,8 @@ fn unreachable(reason: &str) -> openraft::errors::Unreachable<Types> {
     openraft::errors::Unreachable::from_string(reason)
 }
 
+/// Followers apply an entry at most this much later than they could. No caller waits for that.
+const COMMIT_DELAY_MAX: Duration = Duration::from_millis(50);
 const BACKOFF_FIRST: Duration = Duration::from_millis(25);
 /// A replica that returns waits at most this long for its entries.
 const BACKOFF_MAX: Duration = Duration::from_millis(400);

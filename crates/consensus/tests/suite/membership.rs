@@ -34,6 +34,8 @@ async fn a_node_that_lost_its_log_returns_under_a_new_id() {
     group.start_empty(D).await;
     group.replica(A).add_learner(D, node(C)).await.unwrap();
     group.replica(A).set_voters([A, B, D].into()).await.unwrap();
+    // The change commits without D, which cannot win before it has the last entry.
+    settle().await;
     group.network().cut.insert(A);
     group.elect(D).await;
     assert_eq!(group.commands(D), ["one"]);

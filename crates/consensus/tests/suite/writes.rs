@@ -136,3 +136,23 @@ async fn a_malformed_message_is_rejected_and_the_replica_keeps_running() {
     settle().await;
     assert_eq!(group.commands(B), ["one", "two"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_travels_with_the_next_entry_and_alone_only_after_the_last() {
+    let group = Group::led_by_first(&[A, B]).await;
+    group.write(A, "renews the lease").await;
+    settle().await;
+    group.replica(A).confirm(group.replica(A).leading().unwrap()).await.unwrap();
+    group.network().requests.clear();
+    for _ in 0..3 {
+        group.write(A, "x").await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    settle().await;
+    let entries = |(_, request): &(_, Request)| match request {
+        Request::Append { entries, .. } => entries.len(),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(group.network().requests.iter().map(entries).collect::<Vec<_>>(), [1, 1, 1, 0]);
+    assert_eq!(group.commands(B).len(), 4);
+}
