@@ -101,7 +101,7 @@ impl<S: GenServer + Wire> Kind<S> {
 
     /// Deletes a key that has had no message for this long and has no reminder. Time without a leader does not count.
     ///
-    /// A different duration applies to a key from its next message on.
+    /// A new duration also applies to stored keys. With a shorter one, they may stay until the old one has passed.
     #[must_use]
     pub fn delete_after(mut self, idle: Duration) -> Self {
         self.options.delete_after = Some(idle);

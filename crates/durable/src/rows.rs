@@ -40,7 +40,7 @@ pub(crate) struct Counters {
     pub(crate) outbox_bytes: u64,
 }
 
-/// A value that is deleted at a shard time. Any such row can also be read as an `Expiring<()>`.
+/// A value that is deleted at a shard time; a state, its kind's `delete_after` later. Any such row can also be read as an `Expiring<()>`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Expiring<T> {
     pub(crate) expires_ms: Option<u64>,

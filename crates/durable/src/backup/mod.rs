@@ -31,7 +31,7 @@ const FORMAT: u32 = 1;
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Record {
-    /// `life_ms` is how long it had left before it would expire.
+    /// `life_ms` is how long it had left before its `delete_after` would begin to count.
     State {
         key: Key,
         life_ms: Option<u64>,

@@ -1,11 +1,14 @@
-//! `journal.redb`: the Raft logs and votes of all replicas on a node. One commit takes what all of them have written.
+//! The journal: the Raft logs and votes of all replicas on a node.
+//!
+//! One record of `journal.wal` takes what all replicas have written since the last flush. `journal.redb` takes those records in bulk:
+//! when the log is full, before each write to the state, and at a start. Only it is ever read.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use consensus::{Entry, Flushed, LogState, LogWrite, Position, ReplicaId, Vote};
-use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
-use storage::DatabaseFile;
+use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, TableError, WriteTransaction};
+use storage::{DatabaseError, DatabaseFile, WriteAheadLog};
 use tokio::sync::Notify;
 
 use super::health::{Broken, Health};
@@ -16,6 +19,7 @@ const ENTRIES: TableDefinition<'_, (u64, u64), &[u8]> = TableDefinition::new("en
 const VOTES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("votes");
 const PURGED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("purged");
 const FOLDER: TableDefinition<'_, (), u64> = TableDefinition::new("folder");
+const EPOCH: TableDefinition<'_, (), u64> = TableDefinition::new("epoch");
 
 pub(crate) struct Journal {
     database: Database,
@@ -24,13 +28,23 @@ pub(crate) struct Journal {
     /// Raft has a few entries of each replica in flight, which bounds it.
     queue: Mutex<Queue>,
     queued: Notify,
-    /// Keeps the commits in the order of the queue.
-    writer: Mutex<()>,
+    /// Keeps the flushes in the order of the queue.
+    writer: Mutex<Writer>,
 }
+
+struct Writer {
+    log: WriteAheadLog,
+    /// What `log` holds, and the database does not.
+    logged: Vec<Change>,
+}
+
+/// A write of a replica. `None` deletes all that the replica has written.
+type Change = (ReplicaId, Option<LogWrite>);
 
 #[derive(Default)]
 struct Queue {
-    writes: Vec<Queued>,
+    changes: Vec<Change>,
+    waiting: Vec<Flushed>,
     /// No task flushes any more, so nobody may wait for it.
     is_abandoned: bool,
 }
@@ -42,15 +56,8 @@ impl Drop for Flusher {
     fn drop(&mut self) {
         let mut queue = locked(&self.0.queue);
         queue.is_abandoned = true;
-        queue.writes.iter_mut().for_each(|queued| queued.flushed = None);
+        queue.waiting.clear();
     }
-}
-
-struct Queued {
-    replica: ReplicaId,
-    /// `None` deletes all that the replica has written.
-    write: Option<LogWrite>,
-    flushed: Option<Flushed>,
 }
 
 impl Journal {
@@ -63,30 +70,40 @@ impl Journal {
         Ok(write.commit()?)
     }
 
-    pub(super) fn new(file: DatabaseFile, database: Database, health: Health) -> Self {
-        Self {
-            database,
-            file,
-            health,
-            queue: Mutex::default(),
-            queued: Notify::new(),
-            writer: Mutex::new(()),
-        }
+    /// The id that ties the files of a folder together, and the epoch of the log. A new journal has epoch 0.
+    pub(super) fn identify(database: &Database) -> Result<(Option<u64>, u64), redb::Error> {
+        let read = database.begin_read()?;
+        let epoch = match read.open_table(EPOCH) {
+            Err(TableError::TableDoesNotExist(_)) => None,
+            table => table?.get(())?.map(|epoch| epoch.value()),
+        };
+        Ok((read.open_table(FOLDER)?.get(())?.map(|id| id.value()), epoch.unwrap_or(0)))
     }
 
-    /// The id that ties this file to its `state.redb`.
-    pub(super) fn folder(&self) -> Result<Option<u64>, Broken> {
-        self.using(|database| Ok(database.begin_read()?.open_table(FOLDER)?.get(())?.map(|id| id.value())))
+    pub(super) fn new(file: DatabaseFile, database: Database, log: WriteAheadLog, health: Health) -> Self {
+        let writer = Mutex::new(Writer { log, logged: Vec::new() });
+        Self { database, file, health, queue: Mutex::default(), queued: Notify::new(), writer }
+    }
+
+    /// Commits the records that the log held when it was opened. It blocks.
+    pub(super) fn replay(&self, records: &[Vec<u8>]) -> Result<(), Broken> {
+        let mut writer = locked(&self.writer);
+        for record in records {
+            writer.logged.extend(self.health.decode::<Vec<Change>>(record)?);
+        }
+        self.commit(&mut writer)
     }
 
     pub(super) fn push(&self, replica: ReplicaId, write: Option<LogWrite>, flushed: Option<Flushed>) {
         let mut queue = locked(&self.queue);
-        let flushed = flushed.filter(|_| !queue.is_abandoned);
-        queue.writes.push(Queued { replica, write, flushed });
+        queue.changes.push((replica, write));
+        if !queue.is_abandoned {
+            queue.waiting.extend(flushed);
+        }
         self.queued.notify_one();
     }
 
-    /// Commits what is queued, until the disk fails.
+    /// Flushes what is queued, until the disk fails.
     pub(crate) fn run(self: Arc<Self>) -> impl Future<Output = ()> + Send {
         let flusher = Flusher(self);
         async move {
@@ -101,18 +118,51 @@ impl Journal {
 
     /// When this returns, all that was pushed before is on disk. It blocks.
     pub(super) fn flush(&self) -> Result<(), Broken> {
-        let _writer = locked(&self.writer);
-        let queue = std::mem::take(&mut locked(&self.queue).writes);
+        self.flush_with(|writer, changes| {
+            if changes.is_empty() {
+                return Ok(());
+            }
+            let appended = writer.log.append(&encode(&changes));
+            let is_logged = appended.map_err(|error| self.health.fail(DatabaseError::from(error)))?;
+            writer.logged.extend(changes);
+            if is_logged { Ok(()) } else { self.commit(writer) }
+        })
+    }
+
+    /// Like [`flush`](Self::flush), and all of it can be read. It blocks.
+    pub(super) fn flush_to_database(&self) -> Result<(), Broken> {
+        self.flush_with(|writer, changes| {
+            writer.logged.extend(changes);
+            if writer.logged.is_empty() { Ok(()) } else { self.commit(writer) }
+        })
+    }
+
+    fn flush_with(
+        &self,
+        store: impl FnOnce(&mut Writer, Vec<Change>) -> Result<(), Broken>,
+    ) -> Result<(), Broken> {
+        let mut writer = locked(&self.writer);
+        let (changes, waiting) = {
+            let mut queue = locked(&self.queue);
+            (std::mem::take(&mut queue.changes), std::mem::take(&mut queue.waiting))
+        };
         self.health.check()?;
-        if queue.is_empty() {
-            return Ok(());
-        }
+        store(&mut writer, changes)?;
+        waiting.into_iter().for_each(|flushed| flushed.complete(Ok(())));
+        Ok(())
+    }
+
+    /// Moves the logged changes into the database, and empties the log.
+    fn commit(&self, writer: &mut Writer) -> Result<(), Broken> {
+        let epoch = writer.log.epoch() + 1;
         self.using(|database| {
             let transaction = database.begin_write()?;
-            write_all(&transaction, &queue)?;
+            write_all(&transaction, &writer.logged)?;
+            transaction.open_table(EPOCH)?.insert((), epoch)?;
             Ok(transaction.commit()?)
         })?;
-        queue.into_iter().filter_map(|queued| queued.flushed).for_each(|flushed| flushed.complete(Ok(())));
+        writer.logged.clear();
+        writer.log.begin(epoch);
         Ok(())
     }
 
@@ -172,9 +222,9 @@ impl Journal {
     }
 }
 
-fn write_all(transaction: &WriteTransaction, queue: &[Queued]) -> Result<(), redb::Error> {
+fn write_all(transaction: &WriteTransaction, changes: &[Change]) -> Result<(), redb::Error> {
     let mut entries = transaction.open_table(ENTRIES)?;
-    for Queued { replica: ReplicaId(id), write, .. } in queue {
+    for (ReplicaId(id), write) in changes {
         let id = *id;
         match write {
             Some(LogWrite::Append(appended)) => {

@@ -1,6 +1,6 @@
-//! The folder `durable` of a node, with two files for all of its replicas.
+//! The folder `durable` of a node, with one journal and one state for all of its replicas.
 //!
-//! `journal.redb` takes each Raft entry before it is acknowledged. `state.redb` takes the changed rows at a checkpoint. A restart
+//! The journal takes each Raft entry before it is acknowledged. `state.redb` takes the changed rows at a checkpoint. A restart
 //! begins with the state and replays the journal. Every write to the state flushes the journal first, so the journal is never the
 //! older of the two.
 //!
@@ -33,8 +33,8 @@ pub(crate) use self::layers::{Layer, View};
 use self::log::ReplicaLog;
 pub(crate) use self::machine::{Image, Machine, Rows};
 pub(crate) use self::open::{Restoring, folder_in, has_files};
-pub(crate) use self::state::Head;
 use self::state::Meta;
+pub(crate) use self::state::{FoldersSeen, Head};
 use crate::tasks::locked;
 use crate::wire::{Folder, ShardId, StoreInfo};
 
@@ -43,6 +43,8 @@ pub(crate) struct Disk {
     contents: Mutex<Contents>,
     /// A copy, for readers that must not wait for a commit.
     identity: Mutex<(Folder, Option<StoreInfo>)>,
+    /// The newest folder that each member has shown. It is stored with each commit.
+    pub(crate) seen: Mutex<FoldersSeen>,
     database: Database,
     file: DatabaseFile,
     pub(crate) journal: Arc<Journal>,
@@ -195,13 +197,14 @@ impl Disk {
         contents: &mut Contents,
         work: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>,
     ) -> Result<(), Broken> {
-        self.journal.flush()?;
+        self.journal.flush_to_database()?;
         let Contents { meta, rows } = contents;
         meta.folder.commits += 1;
         self.using(|database| {
             let write = database.begin_write()?;
             work(&write)?;
             state::write_meta(&write, meta)?;
+            state::write_seen(&write, &locked(&self.seen))?;
             write.commit()?;
             let read = database.begin_read()?;
             for (shard, rows) in rows {

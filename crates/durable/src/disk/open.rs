@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use netkernel::{NodeId, host};
 use redb::{Database, ReadableDatabase};
-use storage::{DatabaseError, DatabaseFile};
+use storage::{DatabaseError, DatabaseFile, WriteAheadLog};
 
 use super::journal::Journal;
 use super::state::{self, CURRENT_FORMAT, Head, Meta};
@@ -40,6 +40,7 @@ impl Disk {
         let disk = Arc::new(Self {
             identity: Mutex::new((meta.folder, meta.store)),
             contents: Mutex::new(Contents { meta, rows: BTreeMap::new() }),
+            seen: Mutex::default(),
             database,
             file,
             journal: Arc::new(journal),
@@ -54,6 +55,9 @@ impl Disk {
     fn load_all(self: &Arc<Self>) -> Result<Vec<Machine>, Broken> {
         let mut contents = locked(&self.contents);
         let meta = contents.meta.clone();
+        if let Some(seen) = self.using(|database| state::read_seen(&database.begin_read()?))? {
+            *locked(&self.seen) = self.health.decode(&seen)?;
+        }
         self.journal.retain(&meta.heads.values().map(|head| head.id).collect::<Vec<_>>())?;
         // This does not count as a commit, or restarts would hide that a folder was restored from a copy.
         self.using(|database| {
@@ -107,9 +111,20 @@ fn open_journal(folder: &Path, health: &Health) -> Result<(Journal, u64), OpenEr
     let initialize = |database: &Database| Journal::initialize(database, host::random());
     let opened = DatabaseFile::open(&folder.join(JOURNAL), JOURNAL_CACHE_BYTES, initialize);
     let (file, database) = opened.map_err(|error| unusable(folder, &error))?;
-    let journal = Journal::new(file, database, health.clone());
-    let id = journal.folder().map_err(|Broken| damaged(folder, health.cause()))?;
-    Ok((journal, id.ok_or_else(|| damaged(folder, format!("{JOURNAL} has no id")))?))
+    let (id, epoch) =
+        Journal::identify(&database).map_err(|error| unusable(folder, &file.classify(error)))?;
+    let id = id.ok_or_else(|| damaged(folder, format!("{JOURNAL} has no id")))?;
+    let path = folder.join(LOG);
+    if !storage::exists(&path) {
+        if epoch > 0 {
+            return Err(damaged(folder, format!("{LOG} is missing")));
+        }
+        WriteAheadLog::create(&path, id, LOG_BYTES).map_err(|error| unusable(folder, &error.into()))?;
+    }
+    let (log, records) = WriteAheadLog::open(&path, id, epoch).map_err(|error| unusable(folder, &error))?;
+    let journal = Journal::new(file, database, log, health.clone());
+    journal.replay(&records).map_err(|Broken| failed(health))?;
+    Ok((journal, id))
 }
 
 fn initialize(database: &Database, meta: &Meta) -> Result<(), redb::Error> {
@@ -148,7 +163,10 @@ fn failed(health: &Health) -> OpenError {
 }
 
 const JOURNAL: &str = "journal.redb";
+const LOG: &str = "journal.wal";
 const STATE: &str = "state.redb";
+/// Room for 256 flushes. More would lengthen the pause in which the database takes them.
+const LOG_BYTES: usize = 1 << 20;
 /// Only the last pages of each log are read again.
 const JOURNAL_CACHE_BYTES: usize = 2 << 20;
 /// The inner pages of some million keys. The system's page cache has the rest.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use consensus::{Applied, Membership, Position, ReplicaId, Term};
 use netkernel::{NodeId, host};
-use redb::{ReadTransaction, ReadableTable, TableDefinition, TableHandle, WriteTransaction};
+use redb::{ReadTransaction, ReadableTable, TableDefinition, TableError, TableHandle, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
 use super::layers::Table;
@@ -13,9 +13,10 @@ use crate::wire::{Folder, ShardId, StoreInfo, encode};
 
 const FORMAT: TableDefinition<'_, (), u32> = TableDefinition::new("format");
 const META: TableDefinition<'_, (), &[u8]> = TableDefinition::new("meta");
+const SEEN: TableDefinition<'_, (), &[u8]> = TableDefinition::new("seen");
 const ROWS_PREFIX: &str = "rows ";
 
-/// The format that this release writes. It covers both files.
+/// The format that this release writes. It covers all files of the folder.
 pub(super) const CURRENT_FORMAT: u32 = 1;
 const _: () = assert!(CURRENT_FORMAT == crate::rows::FORMAT);
 
@@ -25,6 +26,27 @@ pub(super) struct Meta {
     pub(super) folder: Folder,
     pub(super) store: Option<StoreInfo>,
     pub(super) heads: BTreeMap<ShardId, Head>,
+}
+
+/// The newest folder that each member has shown. A member that later shows an older one was restored from a copy.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct FoldersSeen(BTreeMap<NodeId, Folder>);
+
+impl FoldersSeen {
+    pub(crate) fn record(&mut self, node: &NodeId, folder: Folder) {
+        let known = self.0.entry(node.clone()).or_insert(folder);
+        if known.id != folder.id || known.commits < folder.commits {
+            *known = folder;
+        }
+    }
+
+    pub(crate) fn retain(&mut self, members: &[NodeId]) {
+        self.0.retain(|node, _| members.contains(node));
+    }
+
+    pub(crate) fn folders(&self) -> Vec<Folder> {
+        self.0.values().copied().collect()
+    }
 }
 
 /// The identity of a replica, and how far its table has come.
@@ -60,6 +82,18 @@ pub(super) fn read_format(read: &ReadTransaction) -> Result<Option<u32>, redb::E
 
 pub(super) fn read_meta(read: &ReadTransaction) -> Result<Vec<u8>, redb::Error> {
     Ok(read.open_table(META)?.get(())?.map(|meta| meta.value().to_vec()).unwrap_or_default())
+}
+
+pub(super) fn read_seen(read: &ReadTransaction) -> Result<Option<Vec<u8>>, redb::Error> {
+    match read.open_table(SEEN) {
+        Err(TableError::TableDoesNotExist(_)) => Ok(None),
+        table => Ok(table?.get(())?.map(|seen| seen.value().to_vec())),
+    }
+}
+
+pub(super) fn write_seen(write: &WriteTransaction, seen: &FoldersSeen) -> Result<(), redb::Error> {
+    write.open_table(SEEN)?.insert((), &encode(seen)[..])?;
+    Ok(())
 }
 
 pub(super) fn write_format(write: &WriteTransaction) -> Result<(), redb::Error> {

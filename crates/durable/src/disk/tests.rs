@@ -1,4 +1,4 @@
-//! The two files, on a simulated disk that loses power after every step.
+//! The files, on a simulated disk that loses power after every step.
 
 use std::io;
 use std::ops::Range;
@@ -101,6 +101,30 @@ fn a_power_loss_at_any_step_loses_nothing_that_was_flushed() {
 }
 
 #[test]
+fn a_power_loss_while_the_database_takes_a_full_log_loses_nothing() {
+    let volume = Volume::new(7);
+    let _process = volume.mount().enter();
+    let (disk, machine) = found();
+    // The vote has taken the first of 256 blocks.
+    (1..=255).for_each(|index| append(&disk, &machine, index));
+    assert_eq!(disk.journal.read(machine.rows.stored().id, 0..999).unwrap(), []);
+    assert_atomic(&volume, 255, Some(256), || append(&disk, &machine, 256));
+    assert_eq!(disk.journal.read(machine.rows.stored().id, 0..999).unwrap().len(), 256);
+    assert_atomic(&volume, 256, Some(257), || append(&disk, &machine, 257));
+}
+
+#[test]
+fn a_power_loss_during_a_restart_loses_nothing() {
+    let volume = Volume::new(8);
+    let _process = volume.mount().enter();
+    let (disk, machine) = found();
+    append(&disk, &machine, 1);
+    volume.lose_power();
+    let _restarted = volume.mount().enter();
+    assert_atomic(&volume, 1, Some(1), || drop(Disk::open(Path::new(FOLDER)).unwrap()));
+}
+
+#[test]
 fn a_power_loss_while_the_files_are_created_leaves_a_folder_that_opens() {
     let volume = Volume::new(2);
     let _process = volume.mount().enter();
@@ -111,16 +135,16 @@ fn a_power_loss_while_the_files_are_created_leaves_a_folder_that_opens() {
 
 #[test]
 fn a_missing_journal_and_a_flipped_bit_are_errors_that_name_the_cure() {
-    for file in ["journal.redb", "state.redb"].map(|name| Path::new(FOLDER).join(name)) {
+    for file in ["journal.redb", "journal.wal", "state.redb"].map(|name| Path::new(FOLDER).join(name)) {
         let volume = Volume::new(3);
         let _process = volume.mount().enter();
         let (disk, machine) = found();
         append(&disk, &machine, 1);
         disk.checkpoint().unwrap();
         drop((disk, machine));
-        match file.ends_with("journal.redb") {
-            true => storage::remove(&file).unwrap(),
-            false => volume
+        match file.ends_with("state.redb") {
+            false => storage::remove(&file).unwrap(),
+            true => volume
                 .corrupt(&file, |bytes| bytes.iter_mut().skip(4_096).step_by(64).for_each(|byte| *byte ^= 1))
                 .unwrap(),
         }

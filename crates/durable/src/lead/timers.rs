@@ -118,21 +118,20 @@ fn expire_row(lead: &Lead, state: &mut State, index: &Bytes, writes: &mut Vec<Wr
         return Ok(());
     };
     let (now_ms, key) = (state.gate.time_ms(), rows::parse_state(&row));
-    let is_in_use = match &key {
-        Some(key) if state.active.contains_key(key) => true,
-        // The program may have stopped deleting keys since this one was written.
-        Some(key)
-            if lead
-                .seat
-                .shared
-                .kind(key.kind())
-                .ok()
-                .is_none_or(|kind| kind.options().delete_after.is_none()) =>
-        {
-            true
+    let (expires_ms, is_in_use) = match &key {
+        None => (expires_ms, false),
+        // The kind's current setting decides, so a program that keeps keys longer keeps the old ones too.
+        Some(key) => {
+            match lead.seat.shared.kind(key.kind()).ok().and_then(|kind| kind.options().delete_after) {
+                None => (expires_ms, true),
+                Some(life) => {
+                    let scheduled =
+                        state.gate.first(rows::scheduled(key), &rows::end_of(&rows::scheduled(key)))?;
+                    let is_in_use = state.active.contains_key(key) || scheduled.is_some();
+                    (expires_ms.saturating_add(schedule::milliseconds(life)), is_in_use)
+                }
+            }
         }
-        Some(key) => state.gate.first(rows::scheduled(key), &rows::end_of(&rows::scheduled(key)))?.is_some(),
-        None => false,
     };
     if expires_ms >= now_ms || is_in_use {
         // A key in use is checked ever more rarely, as its expiry recedes into the past.

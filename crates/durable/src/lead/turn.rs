@@ -192,16 +192,16 @@ impl Active {
         };
         let (now_ms, life_ms) =
             (state.gate.time_ms(), loaded.kind.options().delete_after.map(schedule::milliseconds));
-        // An eighth more, so that most reads write nothing.
+        // The row records until when the key counts as used: an eighth of its life ahead, so that most reads write nothing.
         let expires_ms = life_ms.map(|life_ms| match old_expiry.flatten() {
-            Some(old_ms) if old_ms >= now_ms.saturating_add(life_ms) => old_ms,
-            _ => now_ms.saturating_add(life_ms).saturating_add(life_ms / 8),
+            Some(old_ms) if old_ms >= now_ms => old_ms,
+            _ => now_ms.saturating_add(life_ms / 8),
         });
         if *new == loaded.state && old_expiry.is_none_or(|old| old == expires_ms) {
             return old_expiry.map(|expires_ms| Expiring { expires_ms, value: () });
         }
-        if let (Some(expires_ms), None) = (expires_ms, old_expiry.flatten()) {
-            writes.push((rows::expiry(expires_ms, &row), Some(Bytes::new())));
+        if let (Some(used_ms), Some(life_ms), None) = (expires_ms, life_ms, old_expiry.flatten()) {
+            writes.push((rows::expiry(used_ms.saturating_add(life_ms), &row), Some(Bytes::new())));
         }
         writes.push((row, Some(encode(&Expiring { expires_ms, value: new }))));
         Some(Expiring { expires_ms, value: () })

@@ -6,15 +6,13 @@ use std::time::Duration;
 use netkernel::NodeId;
 use tokio::time::Instant;
 
-use crate::wire::{Claim, Folder, Hosted, Leader, Presence, ShardId};
+use crate::wire::{Claim, Hosted, Leader, Presence, ShardId};
 
 #[derive(Default)]
 pub(super) struct Peers {
     peers: BTreeMap<NodeId, Peer>,
     /// The newest claim of each shard, this node's own included, and when it was last heard.
     claims: BTreeMap<ShardId, (Claim, Instant)>,
-    /// The newest that each member has shown. It outlasts that member's restarts.
-    folders: BTreeMap<NodeId, Folder>,
     /// The members that a greeting is on its way to.
     pub(super) greeting: BTreeSet<NodeId>,
 }
@@ -34,12 +32,6 @@ pub(super) enum Standing {
 
 impl Peers {
     pub(super) fn heard(&mut self, node: &NodeId, standing: Standing) {
-        if let Standing::Open(Presence { folder, .. }) = standing {
-            let known = self.folders.entry(node.clone()).or_insert(folder);
-            if known.id != folder.id || known.commits < folder.commits {
-                *known = folder;
-            }
-        }
         self.peers.insert(node.clone(), Peer { standing, heard: Instant::now() });
     }
 
@@ -50,7 +42,6 @@ impl Peers {
 
     pub(super) fn retain(&mut self, members: &[NodeId]) {
         self.peers.retain(|node, _| members.contains(node));
-        self.folders.retain(|node, _| members.contains(node));
     }
 
     /// What a node has said recently.
@@ -74,10 +65,6 @@ impl Peers {
     pub(super) fn hosted(&self, node: &NodeId, shard: ShardId) -> Option<Hosted> {
         let Standing::Open(presence) = self.standing(node)? else { return None };
         presence.replicas.iter().find(|hosted| hosted.shard == shard).copied()
-    }
-
-    pub(super) fn folders(&self) -> Vec<Folder> {
-        self.folders.values().copied().collect()
     }
 
     /// Keeps a claim unless a newer leader is known.

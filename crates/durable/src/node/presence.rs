@@ -64,11 +64,12 @@ impl Node {
             replicas: shards.iter().map(|shard| shard.hosted()).collect(),
             claims: shards.iter().filter_map(|shard| shard.claim(&self.shared.me)).collect(),
             folder: self.disk.folder(),
-            folders_seen: locked(&self.peers).folders(),
+            folders_seen: locked(&self.disk.seen).folders(),
         }
     }
 
     fn announce(self: &Arc<Self>, members: &[NodeId]) {
+        locked(&self.disk.seen).retain(members);
         let presence = self.presence();
         let (body, mut peers, mut open) = (encode(&presence), locked(&self.peers), Vec::new());
         peers.retain(members);
@@ -117,6 +118,7 @@ impl Node {
             self.disk.health.fail("the folder was restored from a copy");
             return;
         }
+        locked(&self.disk.seen).record(from, presence.folder);
         let (claims, store) = (std::mem::take(&mut presence.claims), self.disk.store());
         let is_same_store = store.is_some() && presence.store == store;
         if is_same_store {

@@ -260,22 +260,23 @@ fn a_node_with_a_full_disk_stops_its_replicas_and_returns_by_itself() {
 }
 
 #[test]
-fn a_folder_that_was_restored_from_a_copy_takes_no_part() {
+fn a_folder_that_was_restored_from_a_copy_takes_no_part_even_after_all_nodes_were_down() {
     in_a_world(|world| async move {
-        const FILES: [&str; 2] = ["/data/durable/journal.redb", "/data/durable/state.redb"];
+        const FILES: [&str; 3] =
+            ["/data/durable/journal.redb", "/data/durable/journal.wal", "/data/durable/state.redb"];
         let (copy, starts) = (
             std::sync::Arc::new(std::sync::Mutex::new(Vec::new())),
             std::sync::Arc::new(std::sync::Mutex::new(0)),
         );
         let service = move |builder: Builder| {
-            // The fourth start is the first restart of n3, and the fifth its second.
+            // The fourth start is the first restart of n3, and the seventh its second.
             *starts.lock().unwrap() += 1;
             match *starts.lock().unwrap() {
                 4 => {
                     *copy.lock().unwrap() =
                         FILES.map(|file| storage::read(Path::new(file)).unwrap()).to_vec();
                 }
-                5 => FILES
+                7 => FILES
                     .iter()
                     .zip(&*copy.lock().unwrap())
                     .for_each(|(file, old)| storage::replace(Path::new(file), old).unwrap()),
@@ -284,15 +285,20 @@ fn a_folder_that_was_restored_from_a_copy_takes_no_part() {
             App::start(builder, |kind| kind)
         };
         let site = Site::of(&world, world.start(3, service).await?).await?;
-        for round in 0..2 {
-            world.shutdown("n3").await;
-            world.restart("n3");
-            world.run_for(3 * SECOND).await;
-            if round == 0 {
-                fill(&site, "n1").await?;
-                world.run_for(6 * SECOND).await;
-            }
+        world.shutdown("n3").await;
+        world.restart("n3");
+        for _ in 0..2 {
+            world.run_for(6 * SECOND).await;
+            site.call("n1", "filler", [Write("x".into())]).await?;
         }
+        fill(&site, "n1").await?;
+        world.run_for(6 * SECOND).await;
+        world.members().iter().for_each(|node| world.crash(node));
+        for node in world.members() {
+            world.restart(&node);
+            world.run_for(SECOND).await;
+        }
+        world.run_for(3 * SECOND).await;
         let findings = site.findings("n3").await;
         assert!(findings.contains("restored-folder"), "{findings}");
         assert_filled(&site, "n3").await;
