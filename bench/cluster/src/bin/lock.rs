@@ -1,137 +1,78 @@
 //! Measures locks beside etcd: `cargo xtask bench lock`.
 //!
-//! Three voters of one process keep their state in files of their own on one disk, and a fourth node asks them for locks. `etcd`
-//! is taken from PATH: three members, each in a process of its own, on the same disk.
+//! Three voters run in processes of their own, and a fourth node in this process takes locks. A call takes a lock and releases it.
 
-#[path = "../peers.rs"]
-#[expect(dead_code, reason = "the figures of tables use the rest of it")]
-mod peers;
-
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use clusterluck::Cluster;
 use clusterluck::lock::Locks;
-use clusterluck::netkernel::Cookie;
-use tokio::sync::Mutex;
-use tokio::task::JoinSet;
-use tokio::time::Instant;
+use clusterluck_bench_cluster::etcd::{self, Etcd};
+use clusterluck_bench_cluster::load::{self, Call, Figures, ROUND, Until, row, run};
+use clusterluck_bench_cluster::nodes::{self, Layer, Nodes, VOTERS};
+use clusterluck_bench_cluster::process::Process;
+use clusterluck_bench_cluster::{CALLERS, Failure};
+use tokio::time::{Instant, sleep};
 
-use peers::{Connection, Peer, base64, text};
-
-type Failure = Box<dyn std::error::Error + Send + Sync>;
-
-/// `pair` gets the lock of this number, releases it, and says how long it took to get it.
-async fn measure<F>(name: &str, pair: impl Fn(usize) -> F + Clone + Send + 'static) -> Result<(), Failure>
-where
-    F: Future<Output = Result<Duration, Failure>> + Send + 'static,
-{
-    let mut times = Vec::new();
-    for _ in 0..ALONE {
-        times.push(pair(0).await?);
-    }
-    times.sort_unstable();
-    let (begun, mut holders) = (Instant::now(), JoinSet::new());
-    for holder in 0..CLIENTS {
-        let pair = pair.clone();
-        holders.spawn(async move {
-            let mut pairs = 0_u32;
-            while begun.elapsed() < TOGETHER {
-                pair(holder).await?;
-                pairs += 1;
+#[tokio::main]
+async fn main() -> Result<(), Failure> {
+    nodes::serve_if_node().await?;
+    let mut nodes = Nodes::start(VOTERS.len(), Layer::Locks)?;
+    let caller = nodes.caller().await?;
+    let locks = caller.locks(VOTERS).await?;
+    let pair = move |call| our_pair(locks.clone(), call);
+    load::print_header();
+    let ours = rows("clusterluck", &nodes.processes, pair.clone()).await?;
+    for is_killed in [false, true] {
+        // One of the three leads when it stops, because no restarted voter takes over before that.
+        let mut slowest = Duration::ZERO;
+        for index in 0..VOTERS.len() {
+            let load = tokio::spawn(run(1, Until::Elapsed(ROUND), pair.clone()));
+            sleep(ROUND / 4).await;
+            if is_killed {
+                nodes.processes[index].0.kill()?;
             }
-            Ok::<_, Failure>(pairs)
-        });
+            nodes.stop(index)?;
+            slowest = load.await??.into_iter().map(|(_, latency)| latency).fold(slowest, Duration::max);
+            nodes.restart(index)?;
+        }
+        let fault = if is_killed { "is killed" } else { "shuts down" };
+        println!("each voter {fault} in turn: the slowest call takes {slowest:.0?}");
     }
-    let mut pairs = 0;
-    while let Some(ended) = holders.join_next().await {
-        pairs += ended??;
-    }
-    let (alone, together) = (times[ALONE / 2], f64::from(pairs) / begun.elapsed().as_secs_f64());
-    println!("{name:<20} {alone:>12.2?} {together:>12.0}/s");
+    drop((caller, nodes));
+    let theirs = async {
+        let etcd = Etcd::start().await?;
+        let client = etcd.client.clone();
+        rows("etcd", &etcd.members, move |call| their_pair(client.clone(), call)).await
+    };
+    load::compare("etcd", ours, theirs.await);
     Ok(())
 }
 
-async fn start(
-    cookie: &Cookie,
-    folder: &Path,
-    id: &str,
-    first: Option<&Cluster>,
-) -> Result<Cluster, Failure> {
-    let builder = Cluster::builder(id).cookie(cookie.clone()).data_dir(folder.join(id));
-    Ok(match first {
-        Some(first) => {
-            builder.meet(first.address().to_string()).start_joined(Duration::from_secs(10)).await?
-        }
-        None => builder.start().await?,
-    })
+/// `pair` returns how long it took to get its lock. That is the latency that is compared.
+async fn rows<F: Future<Output = Result<Duration, Failure>> + Send>(
+    name: &str,
+    servers: &[Process],
+    pair: impl Fn(Call) -> F + Clone + Send + 'static,
+) -> Result<[Figures; 2], Failure> {
+    let alone = row(&format!("{name}, one holder"), 1, servers, pair.clone()).await?;
+    let mut waits = run(1, Until::Elapsed(ROUND), pair.clone()).await?;
+    waits.sort_unstable();
+    let (median, _) = waits[waits.len() / 2];
+    println!("  until it has the lock: {median:.2?}");
+    Ok([Figures { median, ..alone }, row(&format!("{name}, 64 holders"), CALLERS, servers, pair).await?])
 }
 
-async fn ours(locks: Locks, holder: usize) -> Result<Duration, Failure> {
-    let begun = Instant::now();
-    let lock = locks.write(format!("lock:{holder}")).await?;
-    let waited = begun.elapsed();
+async fn our_pair(locks: Locks, Call { caller, .. }: Call) -> Result<Duration, Failure> {
+    let began = Instant::now();
+    let lock = locks.write(format!("lock:{caller}")).await?;
+    let waited = began.elapsed();
     lock.release().await?;
     Ok(waited)
 }
 
-/// etcd's own locks, by a connection for each holder and one lease for all.
-struct Etcd {
-    connections: Vec<Mutex<Connection>>,
-    lease: String,
-    _members: Vec<Peer>,
+async fn their_pair(etcd: etcd::Client, Call { caller, .. }: Call) -> Result<Duration, Failure> {
+    let began = Instant::now();
+    let key = etcd.lock(&format!("lock:{caller}")).await?;
+    let waited = began.elapsed();
+    etcd.unlock(&key).await?;
+    Ok(waited)
 }
-
-impl Etcd {
-    async fn start() -> Result<Self, Failure> {
-        let members = Peer::etcd(VOTERS.len()).await?;
-        let leader = Peer::etcd_leader(&members).await?;
-        let granted = leader.connect().await?.http("lease/grant", r#"{"TTL":"3600"}"#).await?;
-        let mut connections = Vec::new();
-        for _ in 0..CLIENTS {
-            connections.push(Mutex::new(leader.connect().await?));
-        }
-        Ok(Self { connections, lease: text(&granted, "ID")?.to_owned(), _members: members })
-    }
-
-    async fn pair(self: Arc<Self>, holder: usize) -> Result<Duration, Failure> {
-        let mut connection = self.connections[holder].lock().await;
-        let (begun, name) = (Instant::now(), base64(&format!("lock:{holder}")));
-        let ask = format!(r#"{{"name":"{name}","lease":"{}"}}"#, self.lease);
-        let locked = connection.http("lock/lock", &ask).await?;
-        let waited = begun.elapsed();
-        connection.http("lock/unlock", &format!(r#"{{"key":"{}"}}"#, text(&locked, "key")?)).await?;
-        Ok(waited)
-    }
-}
-
-#[tokio::main]
-async fn main() -> Result<(), Failure> {
-    let (cookie, folder) = (Cookie::generate()?, tempfile::tempdir()?);
-    let mut nodes: Vec<Cluster> = Vec::new();
-    for id in [&VOTERS[..], &["holder"]].concat() {
-        let node = start(&cookie, folder.path(), id, nodes.first()).await?;
-        nodes.push(node);
-    }
-    let (_a, _b, _c, locks) = tokio::try_join!(
-        nodes[0].locks(VOTERS),
-        nodes[1].locks(VOTERS),
-        nodes[2].locks(VOTERS),
-        nodes[3].locks(VOTERS)
-    )?;
-    println!("                     a lock alone   64 holders");
-    measure("clusterluck", move |holder| ours(locks.clone(), holder)).await?;
-    match Etcd::start().await.map(Arc::new) {
-        Ok(etcd) => measure("etcd, over HTTP", move |holder| Arc::clone(&etcd).pair(holder)).await,
-        Err(why) => {
-            println!("{why}");
-            Ok(())
-        }
-    }
-}
-
-const VOTERS: [&str; 3] = ["ash", "birch", "cedar"];
-const CLIENTS: usize = 64;
-const ALONE: usize = 300;
-const TOGETHER: Duration = Duration::from_secs(5);

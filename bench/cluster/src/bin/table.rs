@@ -1,148 +1,109 @@
-//! Measures tables beside redis and etcd: `cargo xtask bench table`.
+//! Measures tables beside etcd and redis: `cargo xtask bench table`.
 //!
-//! Three nodes of one process have three copies, each in a file of its own on one disk. `redis-server` with `appendfsync always`
-//! and `etcd` are taken from PATH. Each of them has one copy, on the same disk.
+//! Three replicas run in processes of their own, and a node without a replica in this process reads and writes. etcd has three
+//! members. redis has one copy.
 
-#[path = "../peers.rs"]
-#[expect(dead_code, reason = "the figures of locks use the rest of it")]
-mod peers;
-
-use std::future::Future;
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use clusterluck::netkernel::Cookie;
+use clusterluck::genserver;
 use clusterluck::table::{Table, Tables};
-use clusterluck::{Cluster, genserver};
-use tokio::sync::Mutex;
-use tokio::task::JoinSet;
-use tokio::time::Instant;
+use clusterluck_bench_cluster::counter::random_key;
+use clusterluck_bench_cluster::etcd::Etcd;
+use clusterluck_bench_cluster::load::{self, Call, Figures, Until, row, run};
+use clusterluck_bench_cluster::nodes::{self, Layer, Nodes, TABLE};
+use clusterluck_bench_cluster::process::Process;
+use clusterluck_bench_cluster::redis::Redis;
+use clusterluck_bench_cluster::{CALLERS, Failure, VALUE_BYTES};
+use tokio::time::{Instant, sleep};
 
-use peers::{Peer, VALUE_BYTES};
-
-type Failure = Box<dyn std::error::Error + Send + Sync>;
-
-async fn start(
-    cookie: &Cookie,
-    folder: &Path,
-    id: &str,
-    first: Option<&Cluster>,
-) -> Result<Cluster, Failure> {
-    let builder = Cluster::builder(id).cookie(cookie.clone()).data_dir(folder.join(id));
-    Ok(match first {
-        Some(first) => {
-            builder.meet(first.address().to_string()).start_joined(Duration::from_secs(10)).await?
-        }
-        None => builder.start().await?,
-    })
-}
-
-/// The median time of one operation after the other.
-async fn alone<F: Future<Output = Result<(), Failure>>>(
-    mut operation: impl FnMut(usize) -> F,
-) -> Result<Duration, Failure> {
-    let mut times = Vec::new();
-    for number in 0..ALONE {
-        let begun = Instant::now();
-        operation(number).await?;
-        times.push(begun.elapsed());
-    }
-    times.sort_unstable();
-    Ok(times[times.len() / 2])
-}
-
-/// How many operations a second so many clients carry out.
-async fn together<F: Future<Output = Result<(), Failure>> + Send + 'static>(
-    count: usize,
-    operation: impl Fn(usize) -> F + Clone + Send + 'static,
-) -> Result<f64, Failure> {
-    let begun = Instant::now();
-    let mut clients = JoinSet::new();
-    for client in 0..CLIENTS {
-        let operation = operation.clone();
-        clients.spawn(async move {
-            for number in (client..count).step_by(CLIENTS) {
-                operation(number).await?;
-            }
-            Ok::<_, Failure>(())
-        });
-    }
-    while let Some(ended) = clients.join_next().await {
-        ended??;
-    }
-    Ok(count as f64 / begun.elapsed().as_secs_f64())
-}
-
-fn set(table: &Table<String>, number: usize) -> impl Future<Output = Result<(), Failure>> + Send + use<> {
-    let setting = table.set(format!("key:{number}"), "x".repeat(VALUE_BYTES));
-    async move { Ok(setting.await?) }
-}
-
-fn get(table: &Table<String>, number: usize) -> impl Future<Output = Result<(), Failure>> + Send + use<> {
-    let getting = table.get(format!("key:{}", number % KEYS));
-    async move { getting.await?.map(drop).ok_or_else(|| "a key is gone".into()) }
-}
-
-async fn beside_peers(table: &Table<String>) -> Result<(), Failure> {
-    println!("                     a write alone   64 writers   64 readers   copies");
-    let line = |name: &str, write: Duration, writes: f64, reads: f64, copies: usize| {
-        println!("{name:<20} {write:>13.2?} {writes:>10.0}/s {reads:>10.0}/s {copies:>8}");
-    };
-    let write = alone(|number| set(table, number)).await?;
+#[tokio::main]
+async fn main() -> Result<(), Failure> {
+    nodes::serve_if_node().await?;
+    // First, because memory that other parts have freed would be used again, and not be counted. Kept, because freeing a
+    // million keys would slow down what is measured next.
+    let _sized = by_size().await?;
+    let mut nodes = Nodes::start(3, Layer::Table)?;
+    let caller = nodes.caller().await?;
+    let table = caller.table::<String>(TABLE).open().await?;
     let (writing, reading) = (table.clone(), table.clone());
-    let writes = together(KEYS, move |number| set(&writing, number)).await?;
-    let reads = together(READS, move |number| get(&reading, number)).await?;
-    line("clusterluck", write, writes, reads, 3);
-    for peer in [Peer::redis().await, Peer::etcd(1).await.map(|mut members| members.remove(0))] {
-        let peer = match peer {
-            Ok(peer) => peer,
-            Err(why) => {
-                println!("{why}");
-                continue;
-            }
-        };
-        let mut clients = Vec::new();
-        for _ in 0..CLIENTS {
-            clients.push(Mutex::new(peer.connect().await?));
-        }
-        let clients: Arc<[_]> = clients.into();
-        let write = alone(|number| peers::set(&clients, number)).await?;
-        let (writing, reading) = (clients.clone(), clients.clone());
-        let writes = together(KEYS, move |number| peers::set(&writing, number)).await?;
-        let reads = together(READS, move |number| peers::get(&reading, number, number % KEYS)).await?;
-        line(peer.name, write, writes, reads, 1);
-    }
+    load::print_header();
+    let (write, read) = (move |_, key| set(&writing, key, "x"), move |_, key| get(&reading, key));
+    let ours = rows("clusterluck", &nodes.processes, write, read).await?;
+    catch_up(&mut nodes, &table).await?;
+    drop((table, caller, nodes));
+    load::compare("etcd", ours, etcd().await);
+    load::compare("redis", ours, redis().await);
     Ok(())
 }
 
-/// One node is away while keys change.
-async fn comes_back(
-    cookie: &Cookie,
-    folder: &Path,
-    nodes: &mut Vec<Cluster>,
+/// `write` and `read` take the number of a caller, and a key. Returns the figures of the writes.
+async fn rows<W, R>(
+    name: &str,
+    servers: &[Process],
+    write: impl Fn(usize, String) -> W + Clone + Send + 'static,
+    read: impl Fn(usize, String) -> R + Clone + Send + 'static,
+) -> Result<[Figures; 2], Failure>
+where
+    W: Future<Output = Result<(), Failure>> + Send,
+    R: Future<Output = Result<(), Failure>> + Send,
+{
+    let fill = write.clone();
+    run(CALLERS, Until::Calls(KEYS), move |Call { caller, number }| fill(caller, number.to_string())).await?;
+    let write = move |call: Call| write(call.caller, random_key(KEYS));
+    let alone = row(&format!("{name}, one writer"), 1, servers, write.clone()).await?;
+    let together = row(&format!("{name}, 64 writers"), CALLERS, servers, write).await?;
+    row(&format!("{name}, 64 readers"), CALLERS, servers, move |call| read(call.caller, random_key(KEYS)))
+        .await?;
+    Ok([alone, together])
+}
+
+async fn etcd() -> Result<[Figures; 2], Failure> {
+    let etcd = Etcd::start().await?;
+    let (writing, reading) = (etcd.client.clone(), etcd.client.clone());
+    rows(
+        "etcd",
+        &etcd.members,
+        move |_, key| writing.clone().put(key),
+        move |_, key| reading.clone().get(key),
+    )
+    .await
+}
+
+async fn redis() -> Result<[Figures; 2], Failure> {
+    let redis = Redis::start().await?;
+    let (writing, reading) = (redis.client.clone(), redis.client.clone());
+    let write =
+        move |caller, key| writing.clone().command(caller, vec!["SET".into(), key, "x".repeat(VALUE_BYTES)]);
+    let read = move |caller, key| reading.clone().command(caller, vec!["GET".into(), key]);
+    rows("redis, one copy", &redis.server, write, read).await
+}
+
+fn set(
     table: &Table<String>,
-) -> Result<(), Failure> {
-    let away = nodes.pop().ok_or("there are three")?;
-    away.shutdown(Duration::from_secs(10)).await;
+    key: String,
+    letter: &str,
+) -> impl Future<Output = Result<(), Failure>> + Send + use<> {
+    let setting = table.set(key, letter.repeat(VALUE_BYTES));
+    async move { Ok(setting.await?) }
+}
+
+fn get(table: &Table<String>, key: String) -> impl Future<Output = Result<(), Failure>> + Send + use<> {
+    let getting = table.get(key);
+    async move { getting.await?.map(drop).ok_or_else(|| "a key is gone".into()) }
+}
+
+/// One node is down while all keys change.
+async fn catch_up(nodes: &mut Nodes, table: &Table<String>) -> Result<(), Failure> {
+    nodes.stop(2)?;
     let writing = table.clone();
-    // Copies are compared by their values, so these have to be other values than the node has.
-    let change = move |number| {
-        let setting = writing.set(format!("key:{number}"), "y".repeat(VALUE_BYTES));
-        async move { Ok(setting.await?) }
-    };
-    together(KEYS, change).await?;
-    let back = start(cookie, folder, "cedar", nodes.first()).await?;
-    let begun = Instant::now();
-    let _copy = back.table::<String>("figures").open().await?;
+    // Replicas are compared by their values, so these have to differ from the old ones.
+    run(CALLERS, Until::Calls(KEYS), move |call| set(&writing, call.number.to_string(), "y")).await?;
+    let began = Instant::now();
+    nodes.restart(2)?;
     while !table.compare().await.is_equal() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        sleep(Duration::from_millis(5)).await;
     }
-    println!(
-        "away while {KEYS} keys changed: all copies equal {:.2?} after it was back, wanted ≤ 1 s",
-        begun.elapsed()
-    );
-    nodes.push(back);
+    println!("a node misses {KEYS} writes: all replicas are equal {:.2?} after its restart", began.elapsed());
     Ok(())
 }
 
@@ -152,15 +113,20 @@ async fn by_size() -> Result<Vec<Tables>, Failure> {
     for keys in [10_000, 1_000_000] {
         let tables = Tables::new(genserver::System::local(), None);
         let table = tables.table::<String>("sized").open().await?;
-        let before = resident_bytes()?;
-        let writing = table.clone();
-        let writes = together(keys, move |number| set(&writing, number)).await?;
-        let bytes = resident_bytes()?.saturating_sub(before) / keys;
-        let reading = table.clone();
-        let reads = together(READS, move |number| get(&reading, number)).await?;
-        let (write, read) = (1e6 / writes, 1e6 / reads);
+        let (before, began) = (resident_bytes()?, Instant::now());
+        // In batches, so that the latencies that `run` returns do not count as memory.
+        for first in (0..keys).step_by(KEYS) {
+            let table = table.clone();
+            run(CALLERS, Until::Calls(KEYS), move |call| set(&table, (first + call.number).to_string(), "x"))
+                .await?;
+        }
+        let (write, bytes) =
+            (began.elapsed().div_f64(keys as f64), resident_bytes()?.saturating_sub(before) / keys);
+        let began = Instant::now();
+        run(CALLERS, Until::Calls(READS), move |_| get(&table, random_key(keys))).await?;
+        let read = began.elapsed().div_f64(READS as f64);
         println!(
-            "{keys:>9} keys of {VALUE_BYTES} B in memory: {bytes} B, {write:.1} µs a write and {read:.1} µs a read"
+            "{keys:>9} keys of {VALUE_BYTES} B in memory: {bytes} B, {write:.1?} a write and {read:.1?} a read"
         );
         measured.push(tables);
     }
@@ -174,27 +140,5 @@ fn resident_bytes() -> Result<usize, Failure> {
     Ok(pages * 4_096)
 }
 
-#[tokio::main]
-async fn main() -> Result<(), Failure> {
-    // First, because memory that other parts have freed would be used again, and not be counted. Kept, because freeing a
-    // million keys would slow down what is measured next.
-    let _sized = by_size().await?;
-    let (cookie, folder) = (Cookie::generate()?, tempfile::tempdir()?);
-    let mut nodes: Vec<Cluster> = Vec::new();
-    for id in ["ash", "birch", "cedar"] {
-        let node = start(&cookie, folder.path(), id, nodes.first()).await?;
-        nodes.push(node);
-    }
-    let mut tables = Vec::new();
-    for node in &nodes {
-        node.gossip().watch().until(|view| view.ring().len() == 3).await.ok_or("a node has stopped")?;
-        tables.push(node.table::<String>("figures").open().await?);
-    }
-    beside_peers(&tables[0]).await?;
-    comes_back(&cookie, folder.path(), &mut nodes, &tables[0]).await
-}
-
-const CLIENTS: usize = 64;
-const ALONE: usize = 300;
 const KEYS: usize = 10_000;
 const READS: usize = 50_000;

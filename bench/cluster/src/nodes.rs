@@ -1,0 +1,138 @@
+//! A cluster whose nodes are child processes of the benchmark.
+
+use std::io::{BufRead, BufReader, Read};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use clusterluck::netkernel::Cookie;
+use clusterluck::{Builder, Client, Cluster};
+use tempfile::TempDir;
+use tokio::task::block_in_place;
+use tokio::time::{Instant, sleep};
+
+use crate::counter::{Counter, KIND};
+use crate::process::Process;
+use crate::{Failure, PATIENCE};
+
+pub const TABLE: &str = "values";
+pub const VOTERS: [&str; 3] = ["n0", "n1", "n2"];
+
+/// What the nodes run.
+#[derive(Clone, Copy)]
+pub enum Layer {
+    Durable { shards: u16 },
+    Locks,
+    Table,
+}
+
+pub struct Nodes {
+    pub processes: Vec<Process>,
+    addresses: Vec<String>,
+    layer: Layer,
+    folder: TempDir,
+}
+
+impl Nodes {
+    /// Returns when all are ready.
+    pub fn start(count: usize, layer: Layer) -> Result<Self, Failure> {
+        let mut nodes =
+            Self { processes: Vec::new(), addresses: Vec::new(), layer, folder: tempfile::tempdir()? };
+        Cookie::generate()?.write_new_file(&nodes.cookie())?;
+        for index in 0..count {
+            let (process, address) = nodes.spawn(index, nodes.addresses.first())?;
+            nodes.processes.push(process);
+            nodes.addresses.push(address);
+        }
+        nodes.processes.iter_mut().try_for_each(|process| read_line(process).map(drop))?;
+        Ok(nodes)
+    }
+
+    pub async fn client(&self) -> Result<Client, Failure> {
+        Ok(Client::builder().cookie_file(self.cookie()).seed(&self.addresses[0]).connect().await?)
+    }
+
+    /// A member in this process that stores nothing, for the layers that a client cannot use.
+    pub async fn caller(&self) -> Result<Cluster, Failure> {
+        let builder = builder("caller", self.folder.path()).weight(0).meet(&self.addresses[0]);
+        Ok(builder.start_joined(PATIENCE).await?)
+    }
+
+    /// Shuts a node down, unless it was killed.
+    pub fn stop(&mut self, index: usize) -> Result<(), Failure> {
+        let child = &mut self.processes[index].0;
+        drop(child.stdin.take());
+        block_in_place(|| child.wait())?;
+        Ok(())
+    }
+
+    /// Starts a stopped node, and returns how long it took to become ready.
+    pub fn restart(&mut self, index: usize) -> Result<Duration, Failure> {
+        let (began, seed) = (Instant::now(), &self.addresses[(index + 1) % self.addresses.len()]);
+        (self.processes[index], self.addresses[index]) = self.spawn(index, Some(seed))?;
+        read_line(&mut self.processes[index])?;
+        Ok(began.elapsed())
+    }
+
+    pub fn data_dir(&self, index: usize) -> PathBuf {
+        self.folder.path().join(format!("n{index}"))
+    }
+
+    fn cookie(&self) -> PathBuf {
+        self.folder.path().join("cookie")
+    }
+
+    fn spawn(&self, index: usize, seed: Option<&String>) -> Result<(Process, String), Failure> {
+        let layer = match self.layer {
+            Layer::Durable { shards } => shards.to_string(),
+            Layer::Locks => "locks".to_owned(),
+            Layer::Table => "table".to_owned(),
+        };
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["node", &format!("n{index}"), &layer]).arg(self.folder.path()).args(seed);
+        let mut process = Process(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
+        let address = read_line(&mut process)?;
+        Ok((process, address))
+    }
+}
+
+/// Reads without a buffer that would swallow the next line.
+fn read_line(process: &mut Process) -> Result<String, Failure> {
+    let output = process.0.stdout.as_mut().ok_or("a node has an output")?;
+    Ok(block_in_place(|| BufReader::with_capacity(1, output).lines().next())
+        .ok_or("a node did not start")??)
+}
+
+fn builder(id: &str, folder: &Path) -> Builder {
+    Cluster::builder(id).cookie_file(folder.join("cookie")).data_dir(folder.join(id))
+}
+
+/// Runs a node and exits, if this process was started as one. Each benchmark calls it first.
+///
+/// A node prints its address, then an empty line when it is ready. It stops when its input ends.
+pub async fn serve_if_node() -> Result<(), Failure> {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let [role, id, layer, folder, seed @ ..] = &arguments[..] else { return Ok(()) };
+    if role != "node" {
+        return Ok(());
+    }
+    let cluster = seed.iter().fold(builder(id, Path::new(folder)), Builder::meet).start().await?;
+    println!("{}", cluster.address());
+    let mut kept = (None, None);
+    match layer.as_str() {
+        "locks" => kept.0 = Some(cluster.locks(VOTERS).await?),
+        "table" => kept.1 = Some(cluster.table::<String>(TABLE).open().await?),
+        shards => {
+            let store = cluster.durable().founder(VOTERS[0]).shards(shards.parse()?).open().await?;
+            store.spawn(KIND, |_: &str| Counter::default())?;
+            store.ready(PATIENCE).await?;
+        }
+    }
+    while !cluster.health().await.obstacles.is_empty() {
+        sleep(Duration::from_millis(50)).await;
+    }
+    println!();
+    tokio::task::spawn_blocking(|| std::io::stdin().read_to_end(&mut Vec::new())).await??;
+    cluster.shutdown(PATIENCE).await;
+    std::process::exit(0)
+}
