@@ -41,8 +41,8 @@ async fn no_runbook_loses_a_write_or_a_lock() {
     }
     let place = Place::new();
     let voters: Vec<String> = ["a", "b", "c"].map(String::from).into();
-    let program =
-        declared("load", &place.cookie().display().to_string(), &voters).weight(0).start().await.unwrap();
+    let program = declared("load", &place.cookie().display().to_string(), &voters).weight(0);
+    let program = program.data_dir(place.path().join("load")).start().await.unwrap();
     let mut site = Site { place: &place, nodes: Vec::new(), voters, seed: program.address().to_string() };
     for id in ["a", "b", "c"] {
         site.add(id).await;
@@ -59,7 +59,10 @@ async fn no_runbook_loses_a_write_or_a_lock() {
     ] {
         let load = Load::start(&program, format!("{runbook:?}"), counters).await;
         site.follow(runbook).await;
+        let registered = Arc::clone(&load.registered);
         let (written, unreadable, counted) = load.finish().await;
+        let registered = std::mem::take(&mut *registered.lock().unwrap());
+        assert_registered(&program, registered, runbook).await;
         counters = counted;
         eprintln!("{runbook:?}: {} writes; a key was unreadable for {unreadable:?} at most", written.len());
         let table = program.table::<u64>(TABLE).open().await.unwrap();
@@ -91,6 +94,15 @@ async fn no_runbook_loses_a_write_or_a_lock() {
     }
     eventually("doctor finds nothing", async || site.nodes[0].run(&["doctor", "--strict"]).await.success)
         .await;
+}
+
+/// The registers have their last acknowledged values.
+async fn assert_registered(program: &Cluster, registered: BTreeMap<String, u64>, runbook: Runbook) {
+    let registers = program.durable().caller().registers::<u64>(TABLE);
+    for (key, value) in registered {
+        let found = registers.get(&key).timeout(PATIENCE).await.unwrap().into_value();
+        assert_eq!(found, Some(value), "{runbook:?} has lost the register {key}");
+    }
 }
 
 /// The nodes, and the operator who runs commands on them.
@@ -193,7 +205,7 @@ impl Site<'_> {
 
 /// A node with every layer.
 fn declared(id: &str, cookie: &str, voters: &[String]) -> Builder {
-    let builder = Cluster::builder(id).cookie_file(cookie).table::<u64>(TABLE).locks(voters);
+    let builder = Cluster::builder(id).cookie_file(cookie).table::<u64>(TABLE).locks(voters).durable("a");
     builder.keyed(KIND, |_: &str| Counter::default()).names()
 }
 
@@ -223,11 +235,12 @@ async fn serve(settings: &str) {
     std::process::exit(0);
 }
 
-/// Writes and reads the table, and counts on keyed servers.
+/// Writes and reads the table, writes durable registers, and counts on keyed servers.
 struct Load {
     running: watch::Sender<()>,
     tasks: JoinSet<()>,
     written: Arc<Mutex<Vec<(String, u64)>>>,
+    registered: Arc<Mutex<BTreeMap<String, u64>>>,
     unreadable: Arc<Mutex<Duration>>,
     counters: Arc<Mutex<Counters>>,
 }
@@ -252,9 +265,23 @@ impl Load {
             running: watch::Sender::new(()),
             tasks: JoinSet::new(),
             written: Arc::new(Mutex::new(before.clone())),
+            registered: Arc::default(),
             unreadable: Arc::default(),
             counters: Arc::new(Mutex::new(counters)),
         };
+        let (registers, name) = (program.durable().caller().registers::<u64>(TABLE), prefix.clone());
+        let (registered, unreadable) = (Arc::clone(&load.registered), Arc::clone(&load.unreadable));
+        load.repeat(move |number| {
+            let (registers, key) = (registers.clone(), format!("{name}:{number}"));
+            let (registered, unreadable) = (Arc::clone(&registered), Arc::clone(&unreadable));
+            async move {
+                let asked = Instant::now();
+                registers.set(&key, number).if_absent().timeout(PATIENCE).await.unwrap();
+                registered.lock().unwrap().insert(key, number);
+                let mut longest = unreadable.lock().unwrap();
+                *longest = asked.elapsed().max(*longest);
+            }
+        });
         let (writer, written) = (table.clone(), Arc::clone(&load.written));
         load.repeat(move |number| {
             let (table, written, key) = (writer.clone(), Arc::clone(&written), format!("{prefix}:{number}"));
