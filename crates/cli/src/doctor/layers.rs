@@ -9,7 +9,7 @@ use crate::render::text::listed;
 use crate::survey::Survey;
 
 /// The codes that only nodes report. A code of a later release is shown as `other`.
-pub(super) const CODES: [&str; 15] = [
+pub(super) const CODES: [&str; 16] = [
     "cannot-open",
     "opening",
     "unresponsive",
@@ -17,6 +17,7 @@ pub(super) const CODES: [&str; 15] = [
     "disk-full",
     "no-leader",
     "voter-absent",
+    "voter-stopped",
     "tokens-restarted",
     "not-joined",
     "not-founded",

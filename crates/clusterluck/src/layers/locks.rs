@@ -108,7 +108,9 @@ impl LockLayer {
             status.findings.push(Finding::new(code, severity, SUBJECT, problem, advice));
         };
         let own = leader.iter().flat_map(|leader| &leader.voters).find(|voter| voter.node == self.me);
+        let has_stopped = voters.contains(&self.me) && self.service.has_stopped();
         let state = match (&error, &leader, own.and_then(|own| own.behind)) {
+            _ if has_stopped => ReplicaState::Failed,
             (Some(_), ..) => ReplicaState::Failed,
             (None, None, _) => ReplicaState::NoLeader,
             (None, Some(_), Some(0..=BEHIND_MAX)) => ReplicaState::Serving,
@@ -120,6 +122,13 @@ impl LockLayer {
                 Severity::NotReady,
                 format!("cannot be opened: {error}"),
                 "then restart the node",
+            );
+        } else if has_stopped {
+            report(
+                "voter-stopped",
+                Severity::NotReady,
+                "has a voter here that has stopped".to_owned(),
+                RESTART_VOTER,
             );
         } else if leader.is_none() {
             report("no-leader", Severity::Fault, "reaches no leader".to_owned(), NO_LEADER);
@@ -299,4 +308,5 @@ const LEADER_WITHIN: Duration = Duration::from_millis(1_500);
 const NO_LEADER: &str = "start a majority of the voters, and check connectivity between them; if most have lost their disks, run `clusterluck locks --recover --voters <voters>`";
 const REPLACE_VOTER: &str = "move its vote: `clusterluck locks --replace <voter> <member>`";
 const START_VOTER: &str = "check its log and its disk, and restart it with the locks open";
+const RESTART_VOTER: &str = "its log has the cause: free space or repair the disk, and restart the node";
 const TOKENS_RESTARTED: &str = "these keys reject every write: raise the tokens with `clusterluck locks --recover --voters <voters> --above <token>`";

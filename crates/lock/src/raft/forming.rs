@@ -27,7 +27,7 @@ impl Voter {
     }
 
     /// The answer of a voter that has stopped.
-    pub(super) fn failure(&self) -> Option<Reply> {
+    pub(crate) fn failure(&self) -> Option<Reply> {
         let failed = || {
             Reply::Failed(format!("the voter of `{}` has stopped: check its log, and restart it", self.node))
         };

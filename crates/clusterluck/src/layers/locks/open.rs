@@ -63,9 +63,11 @@ impl OpenLocks {
         let absent = |view: &View| -> Vec<NodeId> {
             voters.ids().iter().filter(|voter| view.member(voter).is_none()).cloned().collect()
         };
-        // A majority is enough: a voter that was removed must not keep the others from restarting.
+        // A majority is enough: a voter that was removed must not keep the others from restarting. A voter with a file
+        // waits for nobody, because the voters may have changed since this list was configured.
         let mut views = layer.gossip.watch();
-        let has_majority = views.until(|view| absent(view).len() <= voters.ids().len() / 2);
+        let has_file = layer.service.has_file();
+        let has_majority = views.until(|view| has_file || absent(view).len() <= voters.ids().len() / 2);
         if tokio::time::timeout(self.within, has_majority).await.is_err()
             && let Some(voter) = absent(&layer.gossip.view()).into_iter().next()
         {

@@ -62,6 +62,21 @@ async fn a_voter_that_does_not_vote_and_a_lost_quorum_are_found() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_voter_votes_after_a_restart_with_a_list_that_names_only_removed_members() {
+    let site = Site::new();
+    let mut nodes = start(["a", "b"].map(|id| site.on_disk(id).locks(["a"]))).await;
+    let before = nodes[1].locks(["a"]).await.unwrap().write("ada").await.unwrap().token();
+    run(&nodes[0], &control::SetVoters { voters: vec!["b".to_owned()] }).await.unwrap();
+    nodes[0].leave(false).await.unwrap();
+    eventually("a has left", || async { nodes[1].view().members().len() == 1 }).await;
+    for node in nodes.drain(..) {
+        node.shutdown(10 * SECOND).await;
+    }
+    let node = site.on_disk("b").locks(["a"]).start().await.unwrap();
+    assert!(node.locks(["a"]).await.unwrap().write("bob").await.unwrap().token() > before);
+}
+
+#[tokio::test(start_paused = true)]
 async fn tokens_that_restarted_below_a_fence_are_found_and_raised() {
     let site = Site::new();
     let alone =

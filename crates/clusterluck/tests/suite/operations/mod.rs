@@ -8,8 +8,8 @@ mod findings;
 mod races;
 mod readiness;
 
-use std::cell::OnceCell;
 use std::future::Future;
+use std::sync::OnceLock;
 
 use clusterluck::control::{self, ClientError, Command, Departure, Risk, Risks};
 use clusterluck::genserver::{
@@ -72,7 +72,7 @@ async fn ready(node: &Cluster) {
 
 /// Waits for a finding on a node, and returns it as text.
 async fn finding(node: &Cluster, code: &str) -> String {
-    let found = OnceCell::new();
+    let found = OnceLock::new();
     eventually(&format!("{} reports {code}", node.id()), || async {
         let finding = node.health().await.findings.into_iter().find(|finding| finding.code == code);
         finding.is_some_and(|finding| found.set(finding.to_string()).is_ok())

@@ -1,4 +1,4 @@
-//! Leaves that race with each other or with a fault. They run in the simulation, where a seed decides the interleaving.
+//! Operations that race with each other or with a fault. They run in the simulation, where a seed decides the interleaving.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,4 +133,31 @@ fn a_drain_that_a_full_disk_keeps_from_being_undone_is_undone_after_the_repair()
         Ok(nodes.on("n1", serves_every_key).await?)
     });
     simulation.self_check(0).run(0..1);
+}
+
+#[test]
+fn a_voter_whose_disk_fails_is_not_ready_until_it_has_restarted() {
+    let test = |world: World| async move {
+        const VOTERS: [&str; 3] = ["n1", "n2", "n3"];
+        let nodes =
+            world.start(3, |builder: Builder| async { Ok(builder.locks(VOTERS).start().await?) }).await?;
+        nodes.on("n2", |node| async move { ready(&node).await }).await?;
+        world.fail_syncs("n2");
+        nodes
+            .on(
+                "n1",
+                |node| async move { sim::Result::Ok(node.locks(VOTERS).await?.write("a").await.map(drop)?) },
+            )
+            .await??;
+        let stopped =
+            |node: Arc<Cluster>| async move { (finding(&node, "voter-stopped").await, node.health().await) };
+        let (found, health) = nodes.on("n2", stopped).await?;
+        assert_eq!(health.obstacles, [found]);
+        world.repair_disk("n2");
+        world.shutdown("n2").await;
+        world.restart("n2");
+        world.run_for(SECOND).await;
+        Ok(nodes.on("n2", |node| async move { ready(&node).await }).await?)
+    };
+    Simulation::new(test).self_check(0).run(0..1);
 }
