@@ -42,6 +42,7 @@ impl Moves {
                 let replicas = match dataset.replication {
                     Replication::Ring { replicas } if replicas > 0 => replicas as usize,
                     Replication::Single => 1,
+                    Replication::Shards => dataset.replica_sets.first().map_or(1, |set| set.nodes.len()),
                     _ => continue,
                 };
                 let [keys, bytes] = stored.entry((dataset.subject, replicas)).or_default();
@@ -112,9 +113,14 @@ pub(super) async fn risks(session: &Session, steps: &[Step]) -> Result<Vec<Risk>
     Ok(risks)
 }
 
-/// Whether a member of any release answers, and has tables, keyed servers or a vote.
+/// Whether a member of any release answers, and keeps data in any layer.
 async fn keeps_data(session: &Session, id: &str) -> bool {
-    let metrics = session.ask_on(Some(Recipient::Node(id.to_owned())), &control::Metrics {}).await;
+    let member = || Some(Recipient::Node(id.to_owned()));
+    if let Ok(status) = session.ask_on(member(), &control::Status {}).await {
+        return !status.datasets.is_empty();
+    }
+    // A release without that command has only these layers, and shows them in its metrics.
+    let metrics = session.ask_on(member(), &control::Metrics {}).await;
     let layers = ["clusterluck_table_", "clusterluck_keyed_", "clusterluck_lock_"];
     metrics.iter().flatten().any(|metric| layers.iter().any(|layer| metric.name.starts_with(layer)))
 }

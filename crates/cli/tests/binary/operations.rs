@@ -136,17 +136,25 @@ async fn a_plan_says_how_much_data_moves_and_a_forced_leave_how_much_may_be_lost
 
 #[tokio::test]
 async fn a_plan_does_not_remove_two_stopped_members_that_may_have_data() {
-    let place = Place::new();
-    let one = place.node("n1", &["--table", "t"]).await;
-    for id in ["n2", "n3"] {
-        let node = joined(&place, id, &one, &["--table", "t"]).await;
-        node.signal(Signal::TERM);
-        node.ended().await;
+    for layer in [["--table", "t"], ["--durable", "n1"]] {
+        let place = Place::new();
+        let folders = ["n1", "n2", "n3"].map(|id| place.path().join(id).display().to_string());
+        let options = |node: usize| [layer[0], layer[1], "--data-dir", &folders[node]];
+        let one = place.node("n1", &options(0)).await;
+        if layer[0] == "--durable" {
+            let is_founded = async || one.run(&["durable"]).await.document()["data"]["shards"][0].is_object();
+            eventually("the store is founded", is_founded).await;
+        }
+        for (index, id) in [(1, "n2"), (2, "n3")] {
+            let node = joined(&place, id, &one, &options(index)).await;
+            node.signal(Signal::TERM);
+            node.ended().await;
+        }
+        let plan = place.path().join("plan").display().to_string();
+        one.data(&["ring", "plan", "--remove=n2", "--remove=n3", "-o", &plan]).await;
+        assert!(one.run(&["ring", "commit", &plan]).await.failure().contains("its data is not known"));
+        assert_eq!(one.data(&["has", "n2"]).await, true);
     }
-    let plan = place.path().join("plan").display().to_string();
-    one.data(&["ring", "plan", "--remove=n2", "--remove=n3", "-o", &plan]).await;
-    assert!(one.run(&["ring", "commit", &plan]).await.failure().contains("its data is not known"));
-    assert_eq!(one.data(&["has", "n2"]).await, true);
 }
 
 #[tokio::test]
