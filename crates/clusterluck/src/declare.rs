@@ -67,8 +67,28 @@ impl Builder {
     /// unless it can open the store. [`Cluster::durable`] then opens a handle of it.
     #[cfg(feature = "durable")]
     pub fn durable(self, founder: impl AsRef<str>) -> Self {
+        self.durable_with(founder, |open| open)
+    }
+
+    /// Declares the durable store with settings of its own: `.durable_with("ash", |store| store.shards(64))`.
+    #[cfg(feature = "durable")]
+    pub fn durable_with(
+        self,
+        founder: impl AsRef<str>,
+        settings: impl FnOnce(crate::OpenDurable) -> crate::OpenDurable + Send + 'static,
+    ) -> Self {
         let founder = founder.as_ref().to_owned();
-        self.declare(|cluster| async move { Ok(cluster.durable().founder(founder).open().await.map(drop)?) })
+        self.declare(|cluster| async move {
+            Ok(settings(cluster.durable().founder(founder)).open().await.map(drop)?)
+        })
+    }
+
+    /// Declares a kind of durable servers, as [`Store::spawn`](durable::Store::spawn) does on a running node. The store must be
+    /// [declared](Self::durable) or opened too, and its [`kind`](durable::Caller::kind) then calls them.
+    #[cfg(feature = "durable")]
+    pub fn durable_kind<S: GenServer + Wire>(self, kind: &str, how: impl Into<durable::Kind<S>>) -> Self {
+        let (kind, how) = (kind.to_owned(), how.into());
+        self.declare(|cluster| async move { Ok(cluster.layers().durable.service.declare(&kind, how)?) })
     }
 
     /// Declares the voters on locks, the same on every node. If this node is one of them, it votes from its start on, and is not

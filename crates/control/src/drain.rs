@@ -164,20 +164,43 @@ impl Drain {
 
     /// Waits for as long as the hand-over makes progress.
     async fn wait_for_layers(&self) -> Result<(), LeaveError> {
-        let (mut least, mut progressed) = (u64::MAX, Instant::now());
+        let mut progress = Progress::new();
         loop {
             let remaining = self.node.remaining();
             if remaining.is_empty() {
                 return Ok(());
             }
             let count = remaining.iter().map(|remaining| remaining.count).sum();
-            if count < least {
-                (least, progressed) = (count, Instant::now());
-            } else if progressed.elapsed() >= STALLED_AFTER {
+            let moved = self.node.layers.iter().map(|layer| layer.progress()).fold(0, u64::wrapping_add);
+            if progress.has_stalled(count, moved) {
                 return Err(not_handed_over(&remaining));
             }
             tokio::time::sleep(POLL_EVERY).await;
         }
+    }
+}
+
+/// When a hand-over last advanced.
+struct Progress {
+    least_remaining: u64,
+    moved: u64,
+    advanced: Instant,
+}
+
+impl Progress {
+    fn new() -> Self {
+        Self { least_remaining: u64::MAX, moved: 0, advanced: Instant::now() }
+    }
+
+    fn has_stalled(&mut self, remaining: u64, moved: u64) -> bool {
+        if remaining < self.least_remaining || moved != self.moved {
+            *self = Self {
+                least_remaining: remaining.min(self.least_remaining),
+                moved,
+                advanced: Instant::now(),
+            };
+        }
+        self.advanced.elapsed() >= STALLED_AFTER
     }
 }
 
@@ -291,3 +314,17 @@ const ANNOUNCED_WITHIN: Duration = Duration::from_secs(2);
 const UNDONE_WITHIN: Duration = Duration::from_millis(500);
 /// Users filter the log of a node by `clusterluck`.
 const LOG: &str = "clusterluck::drain";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hand_over_has_stalled_only_if_less_never_remains_and_nothing_moves() {
+        let mut progress = Progress::new();
+        for (remaining, moved, has_stalled) in [(5, 0, false), (5, 1, false), (4, 1, false), (6, 1, true)] {
+            tokio::time::advance(STALLED_AFTER).await;
+            assert_eq!(progress.has_stalled(remaining, moved), has_stalled, "{remaining}, {moved}");
+        }
+    }
+}

@@ -33,6 +33,12 @@ pub trait Layer: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// A counter that changes while data moves, for a layer whose [`remaining`](Self::remaining) units are large. A drain fails only
+    /// if neither has changed for a while.
+    fn progress(&self) -> u64 {
+        0
+    }
+
     /// The first half of a graceful stop, before the gen_servers stop. The other members know that this node is draining.
     fn hand_over(&self, _within: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async {})

@@ -155,7 +155,7 @@ pub enum OpenError {
     /// The node has shut down.
     #[error("the node has shut down")]
     Stopped,
-    /// A setting is out of range.
+    /// A setting is out of range, or differs from that of the open store.
     #[error("{reason}")]
     Settings {
         /// Which setting, and its range.

@@ -101,7 +101,8 @@ impl<S: GenServer + Wire> Kind<S> {
 
     /// Deletes a key that has had no message for this long and has no reminder. Time without a leader does not count.
     ///
-    /// A new duration also applies to stored keys. With a shorter one, they may stay until the old one has passed.
+    /// A longer duration applies to stored keys at once. A shorter one may apply only when the old one has passed. A key that was
+    /// stored without any duration stays until its next message.
     #[must_use]
     pub fn delete_after(mut self, idle: Duration) -> Self {
         self.options.delete_after = Some(idle);

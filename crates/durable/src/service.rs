@@ -8,15 +8,15 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use genserver::System;
+use genserver::{GenServer, System, Wire};
 use groups::Groups;
-use keyed::Owners;
+use keyed::{Key, Owners};
 use netkernel::{Dispatch, Net, NodeId, Peer, Refusal, Responder, Role, ServerName};
 use tokio::sync::{OnceCell, mpsc};
 
 use crate::disk::{self, Disk};
 use crate::effects::Publication;
-use crate::error::{Error, OpenError};
+use crate::error::{Error, OpenError, SpawnError};
 use crate::kind::{AnyKind, Kind};
 use crate::node::Node;
 use crate::registers::{KIND_PREFIX, Register};
@@ -57,9 +57,15 @@ pub(crate) struct Shared {
     groups: Groups,
     folder: Option<PathBuf>,
     phase: Mutex<Phase>,
-    /// Set by the first `open` that succeeds. When it is full, publications are dropped and counted.
-    publications: OnceCell<mpsc::Sender<Publication>>,
+    /// Set by the first `open` that succeeds.
+    opened: OnceCell<Opened>,
     tasks: Tasks,
+}
+
+struct Opened {
+    settings: Settings,
+    /// When it is full, publications are dropped and counted.
+    publications: mpsc::Sender<Publication>,
 }
 
 #[derive(Default)]
@@ -96,7 +102,7 @@ impl Service {
             groups,
             folder: data_dir.as_deref().map(disk::folder_in),
             phase: Mutex::new(Phase::Closed),
-            publications: OnceCell::new(),
+            opened: OnceCell::new(),
             tasks: Tasks::new(),
         }))
     }
@@ -114,7 +120,7 @@ impl Service {
     }
 
     /// Opens this node's files, so that it keeps replicas. It does not wait for other nodes. If the store is open already, the
-    /// settings of that call stay.
+    /// settings of that call stay, and other shards or another replication factor are an error.
     ///
     /// # Errors
     ///
@@ -135,16 +141,25 @@ impl Service {
                 }
             });
             shared.tasks.spawn(Arc::clone(shared).supervise(node, settings.clone()));
-            Ok::<_, OpenError>(sender)
+            Ok::<_, OpenError>(Opened { settings: settings.clone(), publications: sender })
         };
-        shared.publications.get_or_try_init(start).await?;
+        settings.check_against(&shared.opened.get_or_try_init(start).await?.settings)?;
         Ok(Store::new(Arc::clone(shared)))
+    }
+
+    /// As [`Store::spawn`], but the store may be opened later.
+    ///
+    /// # Errors
+    ///
+    /// [`SpawnError`]
+    pub fn declare<S: GenServer + Wire>(&self, kind: &str, how: Kind<S>) -> Result<(), SpawnError> {
+        self.0.add_kind(kind, Arc::new(how))
     }
 
     /// The store, if a program has opened it on this node.
     #[must_use]
     pub fn store(&self) -> Option<Store> {
-        self.0.publications.initialized().then(|| Store::new(Arc::clone(&self.0)))
+        self.0.opened.initialized().then(|| Store::new(Arc::clone(&self.0)))
     }
 
     /// Whether a program has spawned this kind on this node.
@@ -264,6 +279,18 @@ impl Shared {
         }
     }
 
+    pub(crate) fn add_kind(&self, kind: &str, how: Arc<dyn AnyKind>) -> Result<(), SpawnError> {
+        if kind.starts_with(KIND_PREFIX) || Key::new(kind, "any").is_err() {
+            return Err(SpawnError::Name { kind: kind.to_owned() });
+        }
+        let mut kinds = locked(&self.kinds);
+        if kinds.contains_key(kind) {
+            return Err(SpawnError::AlreadySpawned { kind: kind.to_owned() });
+        }
+        kinds.insert(kind.to_owned(), how);
+        Ok(())
+    }
+
     pub(crate) fn kind(&self, kind: &str) -> Result<Arc<dyn AnyKind>, Error> {
         if kind.starts_with(KIND_PREFIX) {
             return Ok(Arc::clone(&self.registers));
@@ -273,7 +300,7 @@ impl Shared {
     }
 
     pub(crate) fn publish(&self, publication: Publication) {
-        if self.publications.get().is_none_or(|queue| queue.try_send(publication).is_err()) {
+        if self.opened.get().is_none_or(|opened| opened.publications.try_send(publication).is_err()) {
             self.counts.dropped_publications.fetch_add(1, Ordering::Relaxed);
         }
     }

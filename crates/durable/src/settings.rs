@@ -27,6 +27,8 @@ pub struct Settings {
     pub(crate) is_founder: bool,
     pub(crate) shards: u16,
     pub(crate) copies: u8,
+    /// Whether the program has set `shards` or `copies`.
+    is_chosen: bool,
     pub(crate) journal_bytes: u64,
     pub(crate) rules: Rules,
 }
@@ -37,6 +39,7 @@ impl Default for Settings {
             is_founder: false,
             shards: 16,
             copies: 3,
+            is_chosen: false,
             journal_bytes: JOURNAL_BYTES,
             rules: Rules::default(),
         }
@@ -54,14 +57,14 @@ impl Settings {
     /// The number of shards: a power of two from 1 to 256. Default 16. Take 64 for a cluster that will outgrow eight nodes.
     #[must_use]
     pub fn shards(mut self, shards: u16) -> Self {
-        self.shards = shards;
+        (self.shards, self.is_chosen) = (shards, true);
         self
     }
 
     /// The replication factor: 1, 3 or 5. Default 3.
     #[must_use]
     pub fn copies(mut self, copies: u8) -> Self {
-        self.copies = copies;
+        (self.copies, self.is_chosen) = (copies, true);
         self
     }
 
@@ -78,6 +81,18 @@ impl Settings {
     pub fn without(mut self, rule: impl Into<Option<Rule>>) -> Self {
         self.rules = Rules::without(rule);
         self
+    }
+
+    /// A second `open` must not seem to have changed what the first has set.
+    pub(crate) fn check_against(&self, first: &Self) -> Result<(), OpenError> {
+        let Self { shards, copies, .. } = *first;
+        if !self.is_chosen || (self.shards, self.copies) == (shards, copies) {
+            return Ok(());
+        }
+        let reason = format!(
+            "the durable store is already open with {shards} shards and {copies} replicas: set them where it is first opened or declared"
+        );
+        Err(OpenError::Settings { reason })
     }
 
     pub(crate) fn check(&self) -> Result<(), OpenError> {

@@ -15,6 +15,8 @@ pub struct Status {
     pub copies: u8,
     /// All shards, in order.
     pub shards: Vec<ShardStatus>,
+    /// The pages of snapshots that the running members have received. It changes while a replica is being filled.
+    pub pages_copied: u64,
     /// What is wrong.
     pub problems: Vec<Problem>,
     /// What this node has counted since it started.
@@ -88,7 +90,7 @@ pub enum Problem {
         /// The nodes.
         nodes: Vec<NodeId>,
     },
-    /// Other nodes run a kind that this one lacks, so its keys fail where this node leads.
+    /// Other nodes run a kind that this one lacks, so it leads a shard only if no replica that has all kinds can. That kind's keys then fail.
     MissingKind {
         /// The kind.
         kind: String,

@@ -4,17 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use genserver::{GenServer, System, Wire};
-use keyed::{Key, Owners};
+use keyed::Owners;
 
 use crate::address::Durable;
 use crate::backup::Backup;
 use crate::error::{Error, SpawnError};
 use crate::kind::Kind;
 use crate::node::Recovery;
-use crate::registers::{KIND_PREFIX, Registers};
+use crate::registers::Registers;
 use crate::router::Router;
 use crate::service::Shared;
-use crate::tasks::locked;
 use crate::wire::{Operation, Page};
 
 /// Calls a cluster's durable store, from a member or from outside. Cloning is cheap.
@@ -96,15 +95,7 @@ impl Store {
         kind: &str,
         how: impl Into<Kind<S>>,
     ) -> Result<Durable<S>, SpawnError> {
-        if kind.starts_with(KIND_PREFIX) || Key::new(kind, "any").is_err() {
-            return Err(SpawnError::Name { kind: kind.to_owned() });
-        }
-        let how = Arc::new(how.into());
-        let mut kinds = locked(&self.shared.kinds);
-        if kinds.contains_key(kind) {
-            return Err(SpawnError::AlreadySpawned { kind: kind.to_owned() });
-        }
-        kinds.insert(kind.to_owned(), how);
+        self.shared.add_kind(kind, Arc::new(how.into()))?;
         Ok(self.caller.kind(kind))
     }
 

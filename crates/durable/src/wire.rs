@@ -169,6 +169,8 @@ pub(crate) struct Presence {
     pub(crate) folder: Folder,
     /// The folders of the other nodes, as the sender has last seen them.
     pub(crate) folders_seen: Vec<Folder>,
+    /// The pages of snapshots that the sender has stored since it opened its files.
+    pub(crate) pages_staged: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

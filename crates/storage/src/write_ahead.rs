@@ -12,7 +12,7 @@ use crate::files::{fill, replace, sync_parent};
 /// A file of fixed size that holds the records which its database has not committed yet.
 ///
 /// A commit of redb writes several scattered pages. An append here overwrites blocks that already exist, so its sync writes
-/// no metadata, and a full disk does not fail it.
+/// no metadata, except on file systems that copy on write.
 ///
 /// Records belong to an *epoch*, a counter that the owner keeps in its database. When the log is full, and after it is opened,
 /// the owner commits the records together with the next epoch, and then calls [`begin`](Self::begin). The database's lock

@@ -79,6 +79,10 @@ impl Layer for DurableLayer {
             .collect()
     }
 
+    fn progress(&self) -> u64 {
+        self.service.status().map_or(0, |status| status.pages_copied)
+    }
+
     fn hand_over(&self, within: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if !self.service.hand_over(within.min(HAND_OVER_MAX)).await {

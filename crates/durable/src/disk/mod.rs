@@ -191,6 +191,17 @@ impl Disk {
         })
     }
 
+    /// Stores [`seen`](Self::seen) on an idle node. It does not count as a commit, or two nodes would answer each other's for ever.
+    pub(crate) fn store_seen(&self) -> Result<(), Broken> {
+        let _contents = locked(&self.contents);
+        self.health.check()?;
+        self.using(|database| {
+            let write = database.begin_write()?;
+            state::write_seen(&write, &mut locked(&self.seen))?;
+            Ok(write.commit()?)
+        })
+    }
+
     /// Commits `work` together with the meta data, and moves all readers to the new transaction.
     fn commit(
         &self,
@@ -204,7 +215,7 @@ impl Disk {
             let write = database.begin_write()?;
             work(&write)?;
             state::write_meta(&write, meta)?;
-            state::write_seen(&write, &locked(&self.seen))?;
+            state::write_seen(&write, &mut locked(&self.seen))?;
             write.commit()?;
             let read = database.begin_read()?;
             for (shard, rows) in rows {

@@ -28,7 +28,8 @@ impl Disk {
     /// Verifies the files, or creates them, and loads every replica.
     pub(crate) fn open(folder: &Path) -> Result<(Arc<Self>, Vec<Machine>), OpenError> {
         let health = Health::new();
-        let (journal, id) = open_journal(folder, &health)?;
+        let journal = JournalFile::open(folder)?;
+        let id = journal.id;
         let empty = Meta { folder: Folder { id, commits: 0 }, store: None, heads: BTreeMap::new() };
         let opened =
             DatabaseFile::open(&folder.join(STATE), STATE_CACHE_BYTES, |new| initialize(new, &empty));
@@ -37,6 +38,8 @@ impl Disk {
         if meta.folder.id != id {
             return Err(damaged(folder, format!("{JOURNAL} is missing, or does not belong to {STATE}")));
         }
+        // Only now that the format is known.
+        let journal = journal.replay(folder, &health)?;
         let disk = Arc::new(Self {
             identity: Mutex::new((meta.folder, meta.store)),
             contents: Mutex::new(Contents { meta, rows: BTreeMap::new() }),
@@ -62,6 +65,7 @@ impl Disk {
         // This does not count as a commit, or restarts would hide that a folder was restored from a copy.
         self.using(|database| {
             let write = database.begin_write()?;
+            state::write_format(&write)?;
             state::delete_orphans(&write, &meta)?;
             Ok(write.commit()?)
         })?;
@@ -83,9 +87,9 @@ impl Restoring<'_> {
         store: StoreInfo,
         fill: impl FnOnce(&Restoring<'_>) -> Result<bool, redb::Error>,
     ) -> Result<(), OpenError> {
-        let (_journal, id) = open_journal(folder, &Health::new())?;
+        let journal = JournalFile::open(folder)?;
         let heads = (0..store.shards).map(|shard| (shard, Head::founding(0, node))).collect();
-        let meta = Meta { folder: Folder { id, commits: 0 }, store: Some(store), heads };
+        let meta = Meta { folder: Folder { id: journal.id, commits: 0 }, store: Some(store), heads };
         let created = DatabaseFile::open(&folder.join(STATE), STATE_CACHE_BYTES, |database| {
             initialize(database, &meta)?;
             match fill(&Restoring { database, heads: &meta.heads })? {
@@ -106,25 +110,40 @@ impl Restoring<'_> {
 }
 
 /// The journal is created first. So a state file without its journal is damage, and a journal alone is no more than an empty folder.
-fn open_journal(folder: &Path, health: &Health) -> Result<(Journal, u64), OpenError> {
-    storage::create_dir_all(folder).map_err(|error| OpenError::Disk { reason: error.to_string() })?;
-    let initialize = |database: &Database| Journal::initialize(database, host::random());
-    let opened = DatabaseFile::open(&folder.join(JOURNAL), JOURNAL_CACHE_BYTES, initialize);
-    let (file, database) = opened.map_err(|error| unusable(folder, &error))?;
-    let (id, epoch) =
-        Journal::identify(&database).map_err(|error| unusable(folder, &file.classify(error)))?;
-    let id = id.ok_or_else(|| damaged(folder, format!("{JOURNAL} has no id")))?;
-    let path = folder.join(LOG);
-    if !storage::exists(&path) {
-        if epoch > 0 {
-            return Err(damaged(folder, format!("{LOG} is missing")));
-        }
-        WriteAheadLog::create(&path, id, LOG_BYTES).map_err(|error| unusable(folder, &error.into()))?;
+struct JournalFile {
+    file: DatabaseFile,
+    database: Database,
+    id: u64,
+    epoch: u64,
+}
+
+impl JournalFile {
+    /// Its lock protects the whole folder.
+    fn open(folder: &Path) -> Result<Self, OpenError> {
+        storage::create_dir_all(folder).map_err(|error| OpenError::Disk { reason: error.to_string() })?;
+        let initialize = |database: &Database| Journal::initialize(database, host::random());
+        let opened = DatabaseFile::open(&folder.join(JOURNAL), JOURNAL_CACHE_BYTES, initialize);
+        let (file, database) = opened.map_err(|error| unusable(folder, &error))?;
+        let (id, epoch) =
+            Journal::identify(&database).map_err(|error| unusable(folder, &file.classify(error)))?;
+        let id = id.ok_or_else(|| damaged(folder, format!("{JOURNAL} has no id")))?;
+        Ok(Self { file, database, id, epoch })
     }
-    let (log, records) = WriteAheadLog::open(&path, id, epoch).map_err(|error| unusable(folder, &error))?;
-    let journal = Journal::new(file, database, log, health.clone());
-    journal.replay(&records).map_err(|Broken| failed(health))?;
-    Ok((journal, id))
+
+    fn replay(self, folder: &Path, health: &Health) -> Result<Journal, OpenError> {
+        let (Self { file, database, id, epoch }, path) = (self, folder.join(LOG));
+        if !storage::exists(&path) {
+            if epoch > 0 {
+                return Err(damaged(folder, format!("{LOG} is missing")));
+            }
+            WriteAheadLog::create(&path, id, LOG_BYTES).map_err(|error| unusable(folder, &error.into()))?;
+        }
+        let (log, records) =
+            WriteAheadLog::open(&path, id, epoch).map_err(|error| unusable(folder, &error))?;
+        let journal = Journal::new(file, database, log, health.clone());
+        journal.replay(&records).map_err(|Broken| failed(health))?;
+        Ok(journal)
+    }
 }
 
 fn initialize(database: &Database, meta: &Meta) -> Result<(), redb::Error> {

@@ -16,9 +16,9 @@ const META: TableDefinition<'_, (), &[u8]> = TableDefinition::new("meta");
 const SEEN: TableDefinition<'_, (), &[u8]> = TableDefinition::new("seen");
 const ROWS_PREFIX: &str = "rows ";
 
-/// The format that this release writes. It covers all files of the folder.
-pub(super) const CURRENT_FORMAT: u32 = 1;
-const _: () = assert!(CURRENT_FORMAT == crate::rows::FORMAT);
+/// The format that this release writes. It covers all files of the folder, and the [rows](crate::rows). Format 1 has no
+/// `journal.wal`, and is upgraded when it is opened.
+pub(super) const CURRENT_FORMAT: u32 = 2;
 
 /// All that the file holds besides rows.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -30,22 +30,28 @@ pub(super) struct Meta {
 
 /// The newest folder that each member has shown. A member that later shows an older one was restored from a copy.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct FoldersSeen(BTreeMap<NodeId, Folder>);
+pub(crate) struct FoldersSeen {
+    folders: BTreeMap<NodeId, Folder>,
+    /// Since it was stored.
+    #[serde(skip)]
+    pub(crate) has_changed: bool,
+}
 
 impl FoldersSeen {
     pub(crate) fn record(&mut self, node: &NodeId, folder: Folder) {
-        let known = self.0.entry(node.clone()).or_insert(folder);
-        if known.id != folder.id || known.commits < folder.commits {
-            *known = folder;
+        if self.folders.get(node).is_none_or(|known| known.id != folder.id || known.commits < folder.commits)
+        {
+            self.folders.insert(node.clone(), folder);
+            self.has_changed = true;
         }
     }
 
     pub(crate) fn retain(&mut self, members: &[NodeId]) {
-        self.0.retain(|node, _| members.contains(node));
+        self.folders.retain(|node, _| members.contains(node));
     }
 
     pub(crate) fn folders(&self) -> Vec<Folder> {
-        self.0.values().copied().collect()
+        self.folders.values().copied().collect()
     }
 }
 
@@ -91,7 +97,8 @@ pub(super) fn read_seen(read: &ReadTransaction) -> Result<Option<Vec<u8>>, redb:
     }
 }
 
-pub(super) fn write_seen(write: &WriteTransaction, seen: &FoldersSeen) -> Result<(), redb::Error> {
+pub(super) fn write_seen(write: &WriteTransaction, seen: &mut FoldersSeen) -> Result<(), redb::Error> {
+    seen.has_changed = false;
     write.open_table(SEEN)?.insert((), &encode(seen)[..])?;
     Ok(())
 }

@@ -158,6 +158,19 @@ fn a_missing_journal_and_a_flipped_bit_are_errors_that_name_the_cure() {
 }
 
 #[test]
+fn a_newer_format_is_reported_before_its_log_is_read() {
+    let volume = Volume::new(9);
+    let _process = volume.mount().enter();
+    let (disk, machine) = found();
+    let write = disk.database.begin_write().unwrap();
+    write.open_table(redb::TableDefinition::<(), u32>::new("format")).unwrap().insert((), 99).unwrap();
+    write.commit().unwrap();
+    drop((disk, machine));
+    storage::replace(&Path::new(FOLDER).join("journal.wal"), b"unknown").unwrap();
+    assert!(matches!(Disk::open(Path::new(FOLDER)), Err(OpenError::NewerFormat { format: 99, .. })));
+}
+
+#[test]
 fn a_replica_that_has_accepted_a_later_membership_is_not_deleted_by_an_old_claim() {
     let volume = Volume::new(4);
     let _process = volume.mount().enter();

@@ -158,6 +158,7 @@ impl Node {
         let (disk, table) = (Arc::clone(&self.disk), staging.table);
         self.disk.health.blocking(move || disk.stage(table, &rows)).await?;
         staging.pages += 1;
+        self.pages_staged.fetch_add(1, Ordering::Relaxed);
         Ok(true)
     }
 

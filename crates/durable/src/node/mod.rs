@@ -10,7 +10,7 @@ mod shard;
 mod transport;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -48,6 +48,7 @@ pub(crate) struct Node {
     news: Notify,
     is_stopping: AtomicBool,
     is_restored: AtomicBool,
+    pages_staged: AtomicU64,
 }
 
 impl Node {
@@ -70,6 +71,7 @@ impl Node {
             news: Notify::new(),
             is_stopping: AtomicBool::new(false),
             is_restored: AtomicBool::new(false),
+            pages_staged: AtomicU64::new(0),
         });
         // A start that is cancelled must leave no replica running, and no file locked.
         let unfinished = node.tasks.guard();
@@ -170,6 +172,9 @@ impl Node {
                 for shard in shards {
                     shard.compact(budget).await;
                 }
+            } else if locked(&self.disk.seen).has_changed {
+                let disk = Arc::clone(&self.disk);
+                self.disk.health.blocking(move || disk.store_seen()).await?;
             }
         }
     }

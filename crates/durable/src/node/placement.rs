@@ -19,6 +19,8 @@ pub(super) struct Layout {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Present {
     pub(super) is_stopping: bool,
+    /// Other members run a kind of servers that this one does not.
+    pub(super) lacks_kind: bool,
     pub(super) replicas: BTreeMap<ShardId, ReplicaId>,
 }
 
@@ -65,6 +67,9 @@ impl Placement<'_> {
         others.sort_by_key(|id| (!self.is_alive(*id), *id != leader));
         let missing = self.copies.min(voters.len()).saturating_sub(keep.len() + new.len());
         keep.extend(others.drain(..missing.min(others.len())));
+        // Any node can store a kind's keys, but only one that runs it can serve them.
+        let present = |id: &ReplicaId| self.layout.present.get(&self.membership.nodes[id]);
+        keep.sort_by_key(|id| present(id).is_some_and(|present| present.lacks_kind));
 
         let is_fit = |id: &ReplicaId| self.is_alive(*id) && self.is_available(&self.membership.nodes[id]);
         if !is_fit(&leader) {
@@ -118,7 +123,7 @@ mod tests {
     use super::*;
 
     /// Nodes are letters, and the replica on `a` has the id 1. In `present`, an upper-case node has no replica, and `!` follows one
-    /// that is stopping. The leader is `a`.
+    /// that is stopping, and `?` one that lacks a kind. The leader is `a`.
     fn step(preferred: &str, present: &str, voters: &str, learners: &str) -> Step {
         let node = |letter: char| NodeId::new(letter.to_ascii_lowercase().to_string()).unwrap();
         let mut layout = Layout {
@@ -128,7 +133,8 @@ mod tests {
         for letter in present.chars().filter(char::is_ascii_alphabetic) {
             let replicas = letter.is_lowercase().then(|| (0, id(letter))).into_iter().collect();
             let is_stopping = present.contains(&format!("{letter}!"));
-            layout.present.insert(node(letter), Present { is_stopping, replicas });
+            let lacks_kind = present.contains(&format!("{letter}?"));
+            layout.present.insert(node(letter), Present { is_stopping, lacks_kind, replicas });
         }
         let nodes = voters.chars().chain(learners.chars()).map(|letter| (id(letter), node(letter))).collect();
         let membership = Membership { voters: vec![ids(voters)], nodes };
@@ -191,6 +197,13 @@ mod tests {
         assert_eq!(step("cba", "abc!", "abc", ""), Step::HandOver(ids("b")));
         assert_eq!(step("abc", "a!bc", "abc", ""), Step::HandOver(ids("bc")));
         assert_eq!(step("abc", "a!", "abc", ""), Step::Rest);
+    }
+
+    #[test]
+    fn a_node_that_lacks_a_kind_leads_only_if_no_other_can() {
+        assert_eq!(step("abc", "a?b?c", "abc", ""), Step::HandOver(ids("c")));
+        assert_eq!(step("bac", "ab?c", "abc", ""), Step::Rest);
+        assert_eq!(step("abc", "a?b?", "abc", ""), Step::Rest);
     }
 
     #[test]

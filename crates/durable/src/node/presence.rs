@@ -1,6 +1,6 @@
 //! The one message that a node sends to each other, and what follows from it: founding, elections and deleted replicas.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::peers::{ROUND, SILENCE, Standing};
 use super::placement::{Layout, Present};
 use crate::disk::{Broken, Head};
 use crate::tasks::locked;
-use crate::wire::{Claim, Greeting, Presence, Reply, Request, ShardId, StoreInfo, encode};
+use crate::wire::{Claim, Greeting, Hosted, Presence, Reply, Request, ShardId, StoreInfo, encode};
 
 /// Tells the members of this node twice a second, and when it has news.
 pub(super) async fn run(node: Arc<Node>) {
@@ -65,6 +65,7 @@ impl Node {
             claims: shards.iter().filter_map(|shard| shard.claim(&self.shared.me)).collect(),
             folder: self.disk.folder(),
             folders_seen: locked(&self.disk.seen).folders(),
+            pages_staged: self.pages_staged.load(Ordering::Relaxed),
         }
     }
 
@@ -213,25 +214,21 @@ impl Node {
 
     pub(super) fn update_layout(&self, members: &[NodeId]) {
         let Some(store) = self.disk.store() else { return };
-        let present = |is_stopping, replicas: &mut dyn Iterator<Item = crate::wire::Hosted>| Present {
+        let own_kinds: Vec<String> = locked(&self.shared.kinds).keys().cloned().collect();
+        let own_replicas: Vec<Hosted> = self.shards().iter().map(|shard| shard.hosted()).collect();
+        let (preferences, peers) = (self.shared.topology.preferences(store.shards), locked(&self.peers));
+        let others: Vec<_> =
+            peers.open().filter(|(node, peer)| peer.store == Some(store) && members.contains(node)).collect();
+        let kinds: BTreeSet<_> = others.iter().flat_map(|(_, peer)| &peer.kinds).chain(&own_kinds).collect();
+        let present = |is_stopping, own: &[String], replicas: &[Hosted]| Present {
             is_stopping,
-            replicas: replicas.map(|hosted| (hosted.shard, hosted.id)).collect(),
+            lacks_kind: own.len() < kinds.len(),
+            replicas: replicas.iter().map(|hosted| (hosted.shard, hosted.id)).collect(),
         };
-        let own = present(
-            self.is_stopping.load(Ordering::Relaxed),
-            &mut self.shards().iter().map(|shard| shard.hosted()),
-        );
-        let mut layout = Layout {
-            preferences: self.shared.topology.preferences(store.shards),
-            present: BTreeMap::from([(self.shared.me.clone(), own)]),
-        };
-        let peers = locked(&self.peers);
-        for (node, presence) in
-            peers.open().filter(|(node, presence)| presence.store == Some(store) && members.contains(node))
-        {
-            layout
-                .present
-                .insert(node.clone(), present(presence.is_stopping, &mut presence.replicas.iter().copied()));
+        let own = present(self.is_stopping.load(Ordering::Relaxed), &own_kinds, &own_replicas);
+        let mut layout = Layout { preferences, present: BTreeMap::from([(self.shared.me.clone(), own)]) };
+        for (node, peer) in &others {
+            layout.present.insert((*node).clone(), present(peer.is_stopping, &peer.kinds, &peer.replicas));
         }
         drop(peers);
         if **self.layout.borrow() != layout {

@@ -1,6 +1,7 @@
 //! The store as one node sees it, for readiness and operators.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use super::Node;
 use super::peers::Peers;
@@ -36,6 +37,9 @@ impl Node {
         status.shards = local.iter().map(shard).collect();
         let (same, other): (Vec<_>, Vec<_>) =
             peers.open().partition(|(_, peer)| peer.store.is_none_or(|other| other == store));
+        let own_pages = self.pages_staged.load(Ordering::Relaxed);
+        status.pages_copied =
+            same.iter().map(|(_, peer)| peer.pages_staged).fold(own_pages, u64::wrapping_add);
         if !other.is_empty() {
             status.problems.push(Problem::OtherStore {
                 nodes: other.into_iter().map(|(node, _)| node.clone()).collect(),

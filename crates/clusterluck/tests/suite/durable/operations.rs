@@ -165,6 +165,11 @@ fn serves_alone(without: Option<Rule>) -> bool {
                 Ok(_) => served.store(true, Ordering::Relaxed),
                 Err(error) => {
                     assert!(error.to_string().contains("takes calls when it has 3 replicas"), "{error}");
+                    let health = nodes.on("n1", |cluster| async move { cluster.health().await }).await?;
+                    assert!(
+                        health.findings.iter().any(|finding| finding.code == "not-replicated"),
+                        "{health:?}"
+                    );
                 }
             }
             Ok(())
@@ -197,14 +202,37 @@ fn a_founder_that_has_lost_its_disk_founds_nothing_while_the_others_are_down() {
 }
 
 #[test]
-fn a_kind_that_one_node_lacks_is_a_finding() {
+fn a_kind_that_other_nodes_lack_is_a_finding_and_is_served_by_the_node_that_has_it() {
     on_nodes(3, |site| async move {
         site.on("n1", |app| async move { app.store.spawn("extra", |_: &str| Notebook::default()).map(drop) })
             .await??;
         site.world.run_for(SECOND).await;
         let findings = site.findings("n2").await;
         assert!(findings.contains("kind-missing: the durable store lacks the kind `extra`"), "{findings}");
+        for key in KEYS {
+            let call = move |app: std::sync::Arc<App>| async move {
+                app.store.kind::<Notebook>("extra").key(key).call(super::notebook::write(key)).await
+            };
+            assert_eq!(site.on("n2", call).await??, [key]);
+        }
+        fill(&site, "n2").await?;
         Ok(())
+    });
+}
+
+#[test]
+fn a_declared_store_has_its_kinds_and_rejects_other_settings() {
+    in_a_world(|world| async move {
+        let service = |builder: Builder| async {
+            let builder = builder.durable_kind(KIND, |_: &str| Notebook::default());
+            let cluster = builder.durable_with("n1", |store| store.shards(2)).start().await?;
+            let refused = cluster.durable().shards(64).open().await.unwrap_err();
+            assert!(refused.to_string().contains("already open with 2 shards and 3 replicas"), "{refused}");
+            let store = cluster.durable().open().await?;
+            Ok(App { notes: store.kind(KIND), cluster, store })
+        };
+        let site = Site::of(&world, world.start(1, service).await?).await?;
+        Ok(fill(&site, "n1").await?)
     });
 }
 
@@ -287,12 +315,10 @@ fn a_folder_that_was_restored_from_a_copy_takes_no_part_even_after_all_nodes_wer
         let site = Site::of(&world, world.start(3, service).await?).await?;
         world.shutdown("n3").await;
         world.restart("n3");
-        for _ in 0..2 {
-            world.run_for(6 * SECOND).await;
-            site.call("n1", "filler", [Write("x".into())]).await?;
-        }
+        world.run_for(3 * SECOND).await;
         fill(&site, "n1").await?;
-        world.run_for(6 * SECOND).await;
+        // One period for its checkpoint, and one for the others to store that they have seen it.
+        world.run_for(11 * SECOND).await;
         world.members().iter().for_each(|node| world.crash(node));
         for node in world.members() {
             world.restart(&node);
