@@ -37,7 +37,7 @@ async fn numbers(place: &Place, ports: &[String]) -> (Client, Registers<u64>) {
 }
 
 /// Reads that a loaded machine lets time out are retried.
-async fn read(numbers: &Registers<u64>, key: &str) -> Option<u64> {
+pub(crate) async fn read(numbers: &Registers<u64>, key: &str) -> Option<u64> {
     loop {
         match numbers.get(key).await {
             Err(Error::Unavailable { .. } | Error::Unknown { .. }) => {}

@@ -49,6 +49,9 @@ async fn no_runbook_loses_a_write_or_a_lock() {
     }
     let locks = in_time(program.locks(&site.voters).lease(LEASE).into_future()).await.unwrap();
     let held = locks.write("held").await.unwrap();
+    let named = program.servers().spawn_unnamed(Counter::default()).await.unwrap();
+    program.names().unwrap().register(KIND, &named).await.unwrap();
+    program.groups().join(KIND, &named).unwrap();
     let mut counters = Counters::default();
     for runbook in [
         Runbook::RestartWithDisks,
@@ -82,6 +85,13 @@ async fn no_runbook_loses_a_write_or_a_lock() {
             "{runbook:?}: {:?}",
             counters.lost
         );
+        let names = program.names().unwrap();
+        let is_found = async || matches!(names.whereis::<Counter>(KIND).await, Ok(Some(_)));
+        eventually("the name is found", is_found).await;
+        for node in &site.nodes {
+            let knows_group = async || node.data(&["groups"]).await.to_string().contains(KIND);
+            eventually("every node knows the group", knows_group).await;
+        }
         assert!(held.is_held(), "{runbook:?} has lost a lock");
         let next = locks.write("next").within(PATIENCE).await.unwrap();
         assert!(next.token() > held.token(), "{runbook:?} has restarted the tokens");
@@ -100,7 +110,7 @@ async fn no_runbook_loses_a_write_or_a_lock() {
 async fn assert_registered(program: &Cluster, registered: BTreeMap<String, u64>, runbook: Runbook) {
     let registers = program.durable().caller().registers::<u64>(TABLE);
     for (key, value) in registered {
-        let found = registers.get(&key).timeout(PATIENCE).await.unwrap().into_value();
+        let found = in_time(crate::durable::read(&registers, &key)).await;
         assert_eq!(found, Some(value), "{runbook:?} has lost the register {key}");
     }
 }
