@@ -11,12 +11,8 @@ use thiserror::Error;
 /// |---|---|---|---|
 /// | suits | one network, responsive hosts | round trips up to 400 ms, lossy links | hosts that stall for seconds |
 /// | probe interval / timeout | 1 s / 500 ms | 2 s / 1.2 s | 1 s / 500 ms |
-/// | mean time until all of 10 / 100 nodes detect a paused host | 4.4 s / 6.3 s | 9.4 s / 12.1 s | 7.0 s / 11.8 s |
-/// | pauses marked down, with one pause of 1 to 10 s every 5 s among 100 hosts | 65 of 173 | | 0 of 181 |
-/// | false suspicions in 15 minutes, 100 hosts, round trips of 100 to 400 ms, 2 % loss | 22 | 0 | |
 ///
-/// These results are simulated, with three seeds each: `cargo xtask sim --liveness --nodes 100 --runs 3`. Live hosts were
-/// marked down only under such frequent pauses.
+/// The crate's README compares their simulated detection times and false positives.
 ///
 /// ```
 /// use std::time::Duration;
