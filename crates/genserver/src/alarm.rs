@@ -1,7 +1,7 @@
 //! A timer that any thread can set, and one task waits for.
 //!
-//! To wake the task, so that it sets a timer of its own, would not do. A task that is woken waits where only the thread that
-//! woke it takes tasks from, and a handler that blocks its thread would keep it there.
+//! Waking the task to set its own timer would not work. A woken task enters the waking thread's private slot, where a handler
+//! that blocks that thread would trap it.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -75,7 +75,7 @@ impl State {
         if sleep.deadline() != at {
             sleep.as_mut().reset(at);
         }
-        // Whoever sets it may have used up its turn, which is no reason not to register.
+        // The caller may have exhausted its cooperative budget, but the waker must still be registered.
         pin!(unconstrained(sleep.as_mut())).poll(&mut Context::from_waker(waker)).map(|()| at)
     }
 }

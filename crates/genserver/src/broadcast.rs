@@ -1,4 +1,4 @@
-//! One message for many servers of any types: for a layer above that knows who they are.
+//! One message for many servers of any types, for a higher layer that knows the recipients.
 
 use std::fmt;
 
@@ -54,13 +54,13 @@ impl Broadcast {
         encoded.map(Self).map_err(|_| CastFailure::Encode { tag: M::TAG, version: M::VERSION })
     }
 
-    /// A message that came from another node, as [`into_bytes`](Self::into_bytes) gave it there. Nothing is checked now.
+    /// Wraps the result of [`into_bytes`](Self::into_bytes) on another node, without validating it.
     #[must_use]
     pub fn from_bytes(bytes: Bytes) -> Self {
         Self(bytes)
     }
 
-    /// The message as it travels.
+    /// The encoded message.
     #[must_use]
     pub fn into_bytes(self) -> Bytes {
         self.0
@@ -80,7 +80,7 @@ impl Broadcast {
         is_ours.then(|| body::decode(system, message).ok())?
     }
 
-    /// Puts the message into the mailbox of the server that has this [number](Pid::number) in this run of the node.
+    /// Delivers the message to the local server with this [number](Pid::number) in the node's current incarnation.
     ///
     /// # Errors
     ///

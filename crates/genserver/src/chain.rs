@@ -1,8 +1,8 @@
-//! Who waits for whom: how a call that would wait for itself is found before anyone blocks.
+//! Cycle detection: rejects a call that would deadlock, before it blocks.
 //!
-//! A server that calls from within a handler waits for the answer, and so does whoever called it. Each call
-//! carries the servers that now wait for it, oldest first; a call *to* one of them could never be answered and is
-//! refused. Calls that cross (A calls B while B calls A) share no chain and end by their deadlines.
+//! A handler that makes a call waits for the reply, and so do its callers. Each call carries these waiting servers, oldest first.
+//! A call *to* one of them could never be answered, and is rejected. Crossing calls (A calls B while B calls A) share no chain,
+//! and time out.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -51,17 +51,17 @@ impl Chain {
         (!links.is_empty()).then(|| Arc::new(Self::encoded(Held::of(body, links))))
     }
 
-    /// Nobody waits for the call any more.
+    /// Marks the call as answered.
     pub(crate) fn answer(&self) {
         self.answered.store(true, Ordering::Release);
     }
 
-    /// Those who wait, none once the call is answered.
+    /// The waiting servers. Empty once the call is answered.
     pub(crate) fn waiting(&self) -> &[Pid] {
         if self.answered.load(Ordering::Acquire) { &[] } else { self.links.read() }
     }
 
-    /// The circle a call to `target` would close.
+    /// The cycle that a call to `target` would close.
     pub(crate) fn circle(&self, target: &Pid) -> Option<Path> {
         match &self.links {
             Links::Encoded(links, _) if !read(links).any(|link| link.is(target)) => None,
@@ -74,7 +74,7 @@ impl Links {
     fn read(&self) -> &[Pid] {
         match self {
             Self::Read(links) => links,
-            // What is no server, as only a faulty node sends it, waits for nothing.
+            // Malformed links, which only a faulty node sends, are ignored.
             Self::Encoded(links, pids) => pids.get_or_init(|| read(links).filter_map(Link::pid).collect()),
         }
     }
@@ -127,7 +127,7 @@ impl<'a> Link<'a> {
     }
 }
 
-/// The circle that a call to `target` would close for the servers that wait for it.
+/// The cycle that a call to `target` would close among the waiting servers.
 pub(crate) fn circle(waiting: &[Pid], target: &Pid) -> Option<Path> {
     let start = waiting.iter().position(|link| link == target)?;
     let mut path = waiting[start..].to_vec();
@@ -135,7 +135,7 @@ pub(crate) fn circle(waiting: &[Pid], target: &Pid) -> Option<Path> {
     Some(Path(path))
 }
 
-/// The servers a call would have gone round, the first and the last the same.
+/// The servers of a call cycle. The first and the last are the same.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Path(pub(crate) Vec<Pid>);
 
@@ -157,6 +157,5 @@ impl fmt::Display for Path {
     }
 }
 
-/// The longest chain that is carried; of a longer one the oldest are forgotten, and a circle through them is
-/// ended by its deadline.
+/// The maximum chain length. Older links are dropped, and a cycle through them ends by timeout.
 pub(crate) const LINKS_MAX: usize = 32;

@@ -29,54 +29,53 @@ impl Config {
         }
     }
 
-    /// How many messages a server's mailbox holds. Default 1,024; zero counts as one.
+    /// Sets the capacity of each mailbox, in messages. Default 1,024; zero counts as one.
     #[must_use]
     pub fn mailbox_messages(mut self, messages: usize) -> Self {
         self.mailbox_messages = messages.max(1);
         self
     }
 
-    /// How many bytes of messages from other nodes a server's mailbox holds on to. Default 8 MiB; one message is
-    /// accepted while any are left.
+    /// Sets the capacity of each mailbox, in bytes of remote messages. Default 8 MiB. A message is accepted while any capacity
+    /// remains.
     #[must_use]
     pub fn mailbox_bytes(mut self, bytes: usize) -> Self {
         self.mailbox_bytes = i64::try_from(bytes).unwrap_or(i64::MAX).max(1);
         self
     }
 
-    /// How long a call waits for its answer, and a cast for room, unless told otherwise. Default 5 s.
+    /// Sets the default timeout of calls, and of casts that wait for capacity. Default 5 s.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// How long a server's `init` may take. Default 30 s.
+    /// Sets the timeout of a server's `init`. Default 30 s.
     #[must_use]
     pub fn start_timeout(mut self, timeout: Duration) -> Self {
         self.start_timeout = timeout;
         self
     }
 
-    /// How long a handler may keep its server before a warning is logged. Default 1 s.
+    /// Sets how long a handler may run before a warning is logged. Default 1 s.
     #[must_use]
     pub fn slow_handler(mut self, after: Duration) -> Self {
         self.slow_handler = after;
         self
     }
 
-    /// How many tasks of one server ([`Cx::spawn`](crate::Cx::spawn), [`Cx::cast_when`](crate::Cx::cast_when)) may
-    /// run before it takes no more messages until one ends. Default 1,024; zero counts as one.
+    /// Limits a server's concurrent tasks ([`Cx::spawn`](crate::Cx::spawn), [`Cx::cast_when`](crate::Cx::cast_when)). At the
+    /// limit, the server handles no messages until a task ends. Default 1,024; zero counts as one.
     #[must_use]
     pub fn tasks_max(mut self, tasks: usize) -> Self {
         self.tasks_max = tasks.max(1);
         self
     }
 
-    /// The largest reply that this node's kernel sends: its
-    /// [`message_bytes_max`](netkernel::Builder::message_bytes_max), 4 MiB unless that was set. The caller of a larger one
-    /// gets [`Reply`](crate::CallError::Reply), carried out. Default: not limited here; the kernel drops what is too large
-    /// for it, and the caller gets [`NoReply`](crate::CallError::NoReply).
+    /// Sets the maximum reply size. Use the kernel's [`message_bytes_max`](netkernel::Builder::message_bytes_max), 4 MiB by
+    /// default. A larger reply causes [`Reply`](crate::CallError::Reply), which counts as executed. By default there is no limit
+    /// here: the kernel drops an oversized reply, and the caller gets [`NoReply`](crate::CallError::NoReply).
     #[must_use]
     pub fn reply_bytes_max(mut self, bytes: usize) -> Self {
         self.reply_bytes_max = bytes;
@@ -97,9 +96,9 @@ const MAILBOX_MESSAGES: usize = 1_024;
 const MAILBOX_BYTES: i64 = 8 << 20;
 /// As in Erlang.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Long enough to open a database, short enough that a supervisor is not stuck for good.
+/// Long enough to open a database, short enough that a supervisor does not hang.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// A fifth of the default timeout: the first callers are about to give up.
+/// A fifth of the default timeout: the first callers are about to time out.
 const SLOW_HANDLER: Duration = Duration::from_secs(1);
 /// As many as the mailbox holds.
 const TASKS_MAX: usize = 1_024;

@@ -1,9 +1,8 @@
 //! Deadlines by the million: one sleeping task instead of a timer for each call.
 //!
-//! Almost every call is answered long before its deadline. So a call only leaves a note of it in a list, and
-//! forgets the note; whoever finds the list grown to twice what was alive throws the dead notes away. The sweeper
-//! sleeps until the earliest deadline it has been told of, which with one timeout for most calls is as good as
-//! never.
+//! Almost every call is answered long before its deadline. A call therefore only appends an entry to a list, and never removes
+//! it. Dead entries are purged when the list reaches twice its last live size. The sweeper sleeps until the earliest deadline,
+//! which rarely changes because most calls share one timeout.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,13 +14,13 @@ use tokio::time::Instant;
 use crate::alarm::Alarm;
 use crate::lock::Lock;
 
-/// Something that has to be told when a time has come.
+/// The receiver of a deadline's expiry.
 pub(crate) trait Expire: Send + Sync {
-    /// The time has come. Gives the next time to be told, if any.
+    /// Called at the deadline. Returns the next deadline, if any.
     fn expire(&self, now: Instant) -> Option<Instant>;
 }
 
-/// A year: what no limit means where there has to be one. Tokio's timers end before `Instant` does.
+/// A year stands in for no limit. Tokio's timers have a shorter range than `Instant`.
 pub(crate) const FOREVER: Duration = Duration::from_secs(60 * 60 * 24 * 365);
 
 /// All deadlines of a system.
@@ -32,7 +31,7 @@ pub(crate) struct Deadlines {
 
 struct Shard {
     notes: Vec<Note>,
-    /// How many notes make it worth looking for dead ones.
+    /// The list size that triggers a purge.
     tidy_at: usize,
     /// No note here is due before this.
     earliest: Option<Instant>,
@@ -55,7 +54,7 @@ impl Deadlines {
         Self { shards: std::array::from_fn(|_| shard()), alarm: Alarm::default() }
     }
 
-    /// Tells `whom`, if it still lives then, at `due` or up to a millisecond after.
+    /// Notifies `whom`, if it is still alive, at `due` or up to a millisecond later.
     pub(crate) fn add(&self, due: Instant, whom: Weak<dyn Expire>) {
         let mut shard = self.shards[home()].locked();
         shard.notes.push(Note { due, whom });
@@ -70,7 +69,7 @@ impl Deadlines {
         }
     }
 
-    /// Tells all that are due, for as long as it is polled.
+    /// Fires expired deadlines, for as long as it is polled.
     pub(crate) async fn sweep(&self) {
         loop {
             if let Some(next) = self.expire(Instant::now()) {
@@ -80,7 +79,7 @@ impl Deadlines {
         }
     }
 
-    /// Tells those that are due and gives the time of the next.
+    /// Fires the expired deadlines, and returns the next.
     fn expire(&self, now: Instant) -> Option<Instant> {
         self.shards.iter().filter_map(|shard| expire_shard(shard, now)).min()
     }
@@ -127,7 +126,7 @@ fn home() -> usize {
 
 /// More than the worker threads of most runtimes.
 const SHARDS: usize = 16;
-/// Notes that are not worth looking through.
+/// Shorter lists are not worth purging.
 const TIDY_MIN: usize = 64;
 
 #[cfg(test)]

@@ -11,16 +11,16 @@ pub enum Exit {
     /// A handler returned [`Outcome::Stop`](crate::Outcome::Stop).
     #[error("it stopped")]
     Normal,
-    /// It was asked to stop and had time to finish.
+    /// It stopped gracefully on request.
     #[error("it was shut down")]
     Shutdown,
-    /// It was ended at once: `terminate` did not run.
+    /// It was killed: `terminate` did not run.
     #[error("it was killed")]
     Killed,
     /// A handler returned [`Outcome::Fail`](crate::Outcome::Fail).
     #[error("it failed: {reason}")]
     Failed {
-        /// What the handler said, its first 1,024 bytes.
+        /// The handler's reason, truncated to 1,024 bytes.
         reason: String,
     },
     /// A handler panicked: `terminate` did not run, and the state is gone.
@@ -32,8 +32,7 @@ pub enum Exit {
 }
 
 impl Exit {
-    /// Whether something went wrong: what makes a supervisor restart a
-    /// [transient](crate::Restart::Transient) child.
+    /// Whether the exit is a failure, after which a supervisor restarts a [transient](crate::Restart::Transient) child.
     #[must_use]
     pub fn is_failure(&self) -> bool {
         !matches!(self, Self::Normal | Self::Shutdown)
@@ -50,30 +49,30 @@ impl Exit {
     }
 }
 
-/// What of a text goes into an exit.
+/// Truncates a text for an exit reason.
 fn shortened(text: &str) -> String {
     let mut ends = (0..=text.len().min(TEXT_BYTES_MAX)).rev();
     let end = ends.find(|&end| text.is_char_boundary(end)).expect("the start is one");
     text[..end].to_owned()
 }
 
-/// What is left of a server, as [`Spawn::on_end`](crate::Spawn::on_end) gives it.
+/// The result of a server that has ended, as passed to [`Spawn::on_end`](crate::Spawn::on_end).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Ended<S> {
     /// The server's state if it was [reclaimed](crate::LocalAddr::reclaim), or else how it ended.
     pub state: Result<S, Exit>,
-    /// How many messages it has handled.
+    /// The number of messages handled.
     pub handled: u64,
 }
 
 /// How to stop a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
-    /// New messages are refused as [`Draining`](crate::CallError::Draining), those already accepted are handled,
-    /// then `terminate` runs. When the time is up, what is left is ended as by `Now`.
+    /// Rejects new messages as [`Draining`](crate::CallError::Draining), handles the accepted ones, and runs `terminate`. At the
+    /// timeout it falls back to `Now`.
     Graceful {
-        /// How long it may take.
+        /// The timeout.
         within: Duration,
     },
     /// The running handler is dropped where it awaits, messages that wait are refused, and `terminate` does not
@@ -89,7 +88,7 @@ impl Stop {
     }
 }
 
-/// Exits travel to other nodes, where they have to fit into a message; what a handler says may hold anything.
+/// Exits must fit a message to another node, and a handler's reason may have any length.
 const TEXT_BYTES_MAX: usize = 1_024;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Where the servers of a key are.
+//! Key placement.
 
 use netkernel::NodeId;
 
@@ -6,30 +6,29 @@ use crate::address::Addr;
 use crate::server::GenServer;
 use crate::system::System;
 
-/// Which nodes answer for a key: what this layer wants to know of whoever places keys. The umbrella crate answers it
-/// from the hash ring.
+/// Maps keys to nodes. The umbrella crate implements it with the hash ring.
 ///
-/// Answers come from what is known on this node, at once, and may be out of date a moment later: the node that is
-/// asked may know better, and says [`NotOwner`](crate::CallError::NotOwner).
+/// Answers come from this node's view without waiting, and may be stale. The called node may then reply with
+/// [`NotOwner`](crate::CallError::NotOwner).
 ///
 /// Implementations are tested by [`testing::locate`](crate::testing::locate).
 pub trait Locate: Send + Sync {
-    /// Up to `count` different nodes for `key`, the owner first, then those that stand in for it, in order. A longer
-    /// answer begins with the shorter one.
+    /// Up to `count` distinct nodes for `key`: the owner, then its replicas in order. A shorter answer is a prefix of a longer
+    /// one.
     fn locate(&self, key: &[u8], count: usize) -> Located;
 }
 
-/// Where a key is.
+/// The placement of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Located {
-    /// The owner first; none if nobody answers for any key.
+    /// The owner first. Empty if no node owns any key.
     pub nodes: Vec<NodeId>,
     /// Identifies the placement of all keys: nodes whose layouts are equal place every key alike.
     pub layout: [u8; 32],
 }
 
 impl Located {
-    /// The node that answers for the key.
+    /// The key's owner.
     #[must_use]
     pub fn owner(&self) -> Option<&NodeId> {
         self.nodes.first()
@@ -37,7 +36,7 @@ impl Located {
 }
 
 impl System {
-    /// The servers named `name` on the nodes of a key, up to `count`, the owner's first: ask them in turn.
+    /// The servers named `name` on up to `count` of a key's nodes, in failover order, starting with the owner.
     ///
     /// ```
     /// # use genserver::*;

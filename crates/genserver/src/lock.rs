@@ -4,7 +4,7 @@ use std::sync::PoisonError;
 
 use crate::sync::{Mutex, MutexGuard};
 
-/// Nothing of a user's runs under this crate's locks, so what they guard is whole even after a panic.
+/// No user code runs under this crate's locks, so their data stays consistent after a panic.
 pub(crate) trait Lock<T> {
     fn locked(&self) -> MutexGuard<'_, T>;
 }

@@ -1,9 +1,8 @@
-//! A server's mailbox: bounded, taken over whole by the server, with a lane for what the system says.
+//! A server's bounded mailbox, with a priority lane for system messages.
 //!
-//! Senders append under a lock; the server swaps the whole queue for its empty one, so both ends touch the lock
-//! rarely. Room is counted from acceptance to the moment a handler begins, and given back in batches: whenever a
-//! handler suspends, and at least once in some dozens of messages. The system lane needs no limit of its own: it
-//! holds one entry at most for each monitor, timer and task the server has.
+//! Senders append under a lock. The server swaps the whole queue for its empty one, so both ends lock rarely. A message uses
+//! capacity from acceptance until its handler starts. Capacity is released in batches: whenever a handler suspends, and at least
+//! every few dozen messages. The system lane needs no limit, because it holds at most one entry per monitor, timer and task.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -33,7 +32,7 @@ struct State<S> {
     room: Room,
     /// Senders that wait for room, in the order they came. Never any while there is room.
     waiting: VecDeque<Arc<Seat>>,
-    /// Of the networks that hold messages of other nodes for want of room: one entry each.
+    /// One waker per network that buffers remote messages for this full mailbox.
     links: Vec<Waker>,
     intake: Intake,
     signals: Signals,
@@ -128,7 +127,7 @@ impl<S: GenServer> Mailbox<S> {
         Ok(())
     }
 
-    /// Accepts what the system says, unless the server has ended.
+    /// Accepts a system message, unless the server has ended.
     pub(crate) fn push_system(&self, letter: Letter<S>) -> Result<(), Letter<S>> {
         let mut state = self.state.locked();
         if matches!(state.intake, Intake::Closed(_)) {
@@ -171,14 +170,14 @@ impl<S: GenServer> Mailbox<S> {
         Ok(seat)
     }
 
-    /// Gives room back, to those who wait for it first.
+    /// Releases capacity, first to waiting senders.
     pub(crate) fn release(&self, room: Room) {
         let granted = self.state.locked().release(room);
         wake(granted);
     }
 
-    /// The server takes what there is, or else sleeps until there is something; without a waker it stays awake. `ready`
-    /// tells whether it may take ordinary messages now.
+    /// Takes all queued messages, or registers the waker, if there is one. `ready` says whether the server may handle ordinary
+    /// messages now.
     pub(crate) fn poll_take(&self, waker: Option<&Waker>, taken: &mut Taken<S>, ready: bool) -> Poll<()> {
         let mut guard = self.state.locked();
         let state = &mut *guard;
@@ -257,7 +256,7 @@ impl<S: GenServer> Mailbox<S> {
         wake(sleeper);
     }
 
-    /// A channel that tells when the server next has nothing to do; dropped when it ends.
+    /// A channel that fires when the server is next idle. It is dropped when the server ends.
     pub(crate) fn when_idle(&self) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.locked();
@@ -273,7 +272,7 @@ impl<S: GenServer> Mailbox<S> {
         receiver
     }
 
-    /// Accepts nothing any more. Gives what had been accepted, for the first who asks.
+    /// Closes the mailbox. The first call returns the accepted messages.
     pub(crate) fn close(&self, exit: &Exit) -> Vec<Letter<S>> {
         let mut state = self.state.locked();
         if !matches!(state.intake, Intake::Closed(_)) {
@@ -291,8 +290,7 @@ impl<S: GenServer> Mailbox<S> {
         system.into_iter().chain(queue.into_iter().map(|queued| queued.letter)).collect()
     }
 
-    /// Messages accepted and not yet begun, and those who wait for room. None when the server has ended: what waited
-    /// then was refused.
+    /// The number of used or reserved slots. Zero after the server has ended, because all were rejected then.
     pub(crate) fn depth(&self, capacity: usize) -> usize {
         let state = self.state.locked();
         match state.intake {
@@ -316,7 +314,7 @@ impl<S> State<S> {
         self.sleeper.take_if(|sleeper| !sleeper.handling).map(|sleeper| sleeper.waker)
     }
 
-    /// Adds room and gives of it to those who wait.
+    /// Adds capacity, and grants it to waiting senders.
     fn release(&mut self, room: Room) -> Vec<Waker> {
         self.room.messages += room.messages;
         self.room.bytes += room.bytes;

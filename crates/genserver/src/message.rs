@@ -1,4 +1,4 @@
-//! What is sent to a server, and what a handler says when it is done.
+//! Message traits, and a handler's outcome.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
     note = "write `impl Request for {Self} {{ type Reply = …; }}`"
 )]
 pub trait Request: Send + 'static {
-    /// What the caller gets. Errors of the application belong here, as a `Result`.
+    /// The reply type. Use a `Result` for application errors.
     type Reply: Send + 'static;
 }
 
@@ -35,10 +35,10 @@ pub trait Request: Send + 'static {
     note = "a server that is certainly on this node takes any message: use its `LocalAddr`"
 )]
 pub trait Wire: Serialize + DeserializeOwned + Send + 'static {
-    /// What other nodes know the message by: 1 to 64 bytes, unique among the messages of one server.
+    /// The message's name on the wire: 1 to 64 bytes, unique among one server's messages.
     const TAG: &'static str;
 
-    /// Which shape of the message this is.
+    /// The version of the message's layout.
     const VERSION: u16 = 1;
 
     /// Set by `#[clusterluck::server]`: the fields are these arguments of a method, so JSON may give them in several forms.
@@ -65,20 +65,19 @@ plain! {
     "bytes" Vec<u8>,
 }
 
-/// What a handler says when it is done.
+/// A handler's result: whether the server continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// Go on to the next message.
+    /// Continue with the next message.
     Continue,
-    /// Stop, as intended: messages that wait are refused, `terminate` runs, [`Exit::Normal`](crate::Exit::Normal).
+    /// Stop normally: queued messages are rejected, and `terminate` runs with [`Exit::Normal`](crate::Exit::Normal).
     Stop,
-    /// Stop because something is wrong: as `Stop`, but a supervisor counts it as a failure,
-    /// [`Exit::Failed`](crate::Exit::Failed).
+    /// Like `Stop`, but with [`Exit::Failed`](crate::Exit::Failed), which a supervisor counts as a failure.
     Fail(String),
 }
 
 impl Outcome {
-    /// [`Outcome::Fail`] with what `reason` says.
+    /// [`Outcome::Fail`] with the text of `reason`.
     pub fn fail(reason: impl fmt::Display) -> Self {
         Self::Fail(reason.to_string())
     }

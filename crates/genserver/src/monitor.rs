@@ -15,37 +15,37 @@ use crate::remote::monitors::ServerKey;
 use crate::server::GenServer;
 use crate::system::System;
 
-/// What the system tells a server.
+/// A system message to a server.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Info {
-    /// A [monitored](crate::Cx::monitor) server has ended, or is out of reach.
+    /// A [monitored](crate::Cx::monitor) server has ended, or is unreachable.
     Down(Down),
-    /// A node is connected. After [`Cx::watch_nodes`](crate::Cx::watch_nodes).
+    /// A node connected. Requires [`Cx::watch_nodes`](crate::Cx::watch_nodes).
     NodeUp {
         /// Its id.
         node: NodeId,
-        /// Which run of it.
+        /// Its incarnation.
         incarnation: Incarnation,
     },
-    /// A node is not connected any more. After [`Cx::watch_nodes`](crate::Cx::watch_nodes).
+    /// A node disconnected. Requires [`Cx::watch_nodes`](crate::Cx::watch_nodes).
     NodeDown {
         /// Its id.
         node: NodeId,
-        /// Which run of it.
+        /// Its incarnation.
         incarnation: Incarnation,
     },
 }
 
-/// The end of what a monitor watched.
+/// A monitor's notification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Down {
-    /// Which monitor: what [`Cx::monitor`](crate::Cx::monitor) returned.
+    /// The reference that [`Cx::monitor`](crate::Cx::monitor) returned.
     pub monitor: MonitorRef,
     /// The server; `None` if the monitor never reached one.
     pub pid: Option<Pid>,
-    /// Why.
+    /// The reason.
     pub reason: DownReason,
 }
 
@@ -59,8 +59,7 @@ pub enum DownReason {
     /// There was no such server when the monitor was set up.
     #[error("there is no such server")]
     NoProc,
-    /// The session with its node was lost, or there was none, or the node takes no more monitors: the server may well
-    /// live.
+    /// There is no session with its node, or that node is at its monitor limit. The server may still be running.
     #[error("there is no connection to its node")]
     NoConnection,
 }
@@ -69,7 +68,7 @@ pub enum DownReason {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MonitorRef(pub(crate) u64);
 
-/// What can be monitored: a [`LocalAddr`] or an [`Addr`].
+/// A target of a monitor: a [`LocalAddr`] or an [`Addr`].
 pub trait Watch: sealed::Sealed {
     #[doc(hidden)]
     fn subject(&self) -> Subject;
@@ -111,11 +110,11 @@ pub(crate) enum Place {
     Nowhere,
 }
 
-/// Who wants to know of a server's end.
+/// A subscriber to a server's exit.
 pub(crate) enum Watcher {
     /// A server of this system.
     Server(Weak<dyn AnyProcess>),
-    /// Somebody who waits for it.
+    /// A task that awaits the exit.
     Waiting(oneshot::Sender<Exit>),
     /// A server of another node, by the number of its monitor there.
     Remote { node: NodeId, monitor: u64 },
@@ -141,7 +140,7 @@ pub(crate) fn down(monitor: u64, pid: Option<Pid>, reason: DownReason) -> Info {
     Info::Down(Down { monitor: MonitorRef(monitor), pid, reason })
 }
 
-/// Tells a server which nodes come and go, one event at a time; what changes meanwhile is summed up.
+/// Notifies a server of node connections and disconnections, one event at a time. Changes in between are coalesced.
 pub(crate) async fn watch_nodes<S: GenServer>(net: Arc<dyn Net>, process: Arc<Process<S>>) {
     let mut events = net.events();
     let mut told = BTreeMap::new();
@@ -171,7 +170,7 @@ fn nodes(net: &dyn Net) -> BTreeMap<NodeId, Incarnation> {
     connected.filter_map(|peer| Some((peer.id, peer.incarnation?))).collect()
 }
 
-/// Makes `told` what `now` is, and gives what to tell for that.
+/// Updates `told` to `now`, and returns the events for the difference.
 fn changes(told: &mut BTreeMap<NodeId, Incarnation>, now: BTreeMap<NodeId, Incarnation>) -> Vec<Info> {
     let was = std::mem::replace(told, now);
     let gone = was.iter().filter(|(node, incarnation)| told.get(*node) != Some(*incarnation));

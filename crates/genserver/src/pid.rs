@@ -1,4 +1,4 @@
-//! Which server is meant, for good: a number that is never used again.
+//! Server identities, which are never reused.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -7,10 +7,9 @@ use std::sync::Arc;
 use netkernel::{Incarnation, NodeId, ServerName};
 use serde::{Deserialize, Serialize};
 
-/// The identity of one server: its node, the run of that node, and a number never used twice in it.
+/// The identity of one server: its node, the node's incarnation, and a number that is unique within that.
 ///
-/// A server that is started again, by a supervisor or under the same name, is another one. Cloning costs one
-/// reference count.
+/// A restarted server gets a new identity, even under the same name. Cloning costs one reference count.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Pid(Arc<Parts>);
 
@@ -23,7 +22,7 @@ struct Parts {
 }
 
 impl Pid {
-    /// The bits of a number that count; those above tell runs of a node apart.
+    /// The counter's bits. The higher bits distinguish a node's incarnations.
     pub(crate) const NUMBER_BITS: u32 = 40;
 
     pub(crate) fn new(node: NodeId, incarnation: Incarnation, number: u64, name: Option<ServerName>) -> Self {
@@ -36,13 +35,13 @@ impl Pid {
         &self.0.node
     }
 
-    /// Which run of that node.
+    /// The node's incarnation.
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.0.incarnation
     }
 
-    /// Its number in that run.
+    /// Its number within that incarnation.
     #[must_use]
     pub fn number(&self) -> u64 {
         self.0.number

@@ -1,7 +1,7 @@
-//! Looks at the servers that are at work, every so often.
+//! Samples busy servers periodically.
 //!
-//! A handler that awaits says so itself. One that blocks its thread can only be seen by somebody else: so a server that
-//! begins a message after a rest puts itself on a list, and is looked at in the next round.
+//! A handler that awaits reports itself. One that blocks its thread can only be observed from outside. A server that starts a
+//! message after being idle therefore registers for the next round of sampling.
 
 use std::sync::{Mutex, Weak};
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub(crate) trait Look: Send + Sync {
     fn look(&self, now: Instant);
 }
 
-/// Who is to be looked at next.
+/// The servers to sample next.
 pub(crate) struct Rounds {
     at_work: Mutex<AtWork>,
     next: Alarm,
@@ -28,7 +28,7 @@ pub(crate) struct Rounds {
 #[derive(Default)]
 struct AtWork {
     servers: Vec<Weak<dyn Look>>,
-    /// How many make it worth looking for those that have ended: they would keep their memory until the round.
+    /// The list size that triggers a purge of ended servers, which would otherwise keep their memory until the round.
     tidy_at: usize,
 }
 
@@ -51,7 +51,7 @@ impl Rounds {
         }
     }
 
-    /// Goes round for as long as it is polled; rests while nobody is at work.
+    /// Runs rounds for as long as it is polled, and sleeps while all servers are idle.
     pub(crate) async fn go(&self) {
         loop {
             let due = self.next.rings().await;
@@ -71,5 +71,5 @@ impl Rounds {
     }
 }
 
-/// Servers that are not worth looking through.
+/// Shorter lists are not worth purging.
 const TIDY_MIN: usize = 64;

@@ -8,7 +8,7 @@ use crate::deadline::Expire;
 use crate::lock::Lock;
 use crate::sync::Mutex;
 
-/// One place, which ends once: with room, too late, with the mailbox, or because its sender left.
+/// A waiting sender's place. It resolves once: by admission, timeout, closing or cancellation.
 #[derive(Default)]
 pub(crate) struct Seat {
     state: Mutex<State>,
@@ -40,8 +40,7 @@ impl Seat {
         matches!(*self.state.locked(), State::Fresh | State::Waiting(_))
     }
 
-    /// Gives room to the sender, whose waker this returns, if it has one yet. `None` if nobody waits any more: the
-    /// room is still to be given.
+    /// Admits the sender, and returns its waker if it has one. `None` if the sender has left, so the capacity is still free.
     pub(crate) fn grant(&self) -> Option<Option<Waker>> {
         self.end(Admitted::Room)
     }

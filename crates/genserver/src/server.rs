@@ -9,7 +9,7 @@ use crate::monitor::Info;
 use crate::reply::ReplyTo;
 use crate::routes::Routes;
 
-/// Why a server refuses to start: any error.
+/// Any error that prevents a server from starting.
 pub type InitError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A server: a state, and handlers that run one at a time on it.
@@ -29,7 +29,7 @@ pub type InitError = Box<dyn std::error::Error + Send + Sync>;
 ///                                                 └── panic ─────────────────────▶ Exit
 /// ```
 ///
-/// All methods are written as plain `async fn`, and all may be left out. While one handler awaits, no other runs: what takes long belongs in
+/// All methods are optional, and are written as plain `async fn`. While one handler awaits, no other runs. Move slow work into
 /// [`Cx::spawn`] or [`Cx::cast_when`].
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a server",
@@ -37,25 +37,24 @@ pub type InitError = Box<dyn std::error::Error + Send + Sync>;
     note = "write `#[clusterluck::server]` above `impl {Self}`, or implement `GenServer` by hand"
 )]
 pub trait GenServer: Sized + Send + 'static {
-    /// Prepares the server: the place to start timers and monitors, and to refuse to start. The name is registered
-    /// already; messages wait until this is done.
+    /// Initialises the server. Start timers and monitors here. The name is already registered, and messages wait until this
+    /// returns.
     ///
     /// # Errors
     ///
-    /// Whatever keeps the server from starting; whoever starts it gets it as
-    /// [`StartError::Init`](crate::StartError::Init). `terminate` does not run then.
+    /// An error aborts the start, and is returned as [`StartError::Init`](crate::StartError::Init). `terminate` does not run.
     fn init(&mut self, cx: &mut Cx<Self>) -> impl Future<Output = Result<(), InitError>> + Send {
         let _ = cx;
         async { Ok(()) }
     }
 
-    /// Lists the messages other nodes may send. Whatever is not listed is refused as
-    /// [`Unsupported`](crate::CallError::Unsupported), from this node's [`Addr`](crate::Addr)s too.
+    /// Lists the messages that other nodes may send. Others are rejected as [`Unsupported`](crate::CallError::Unsupported), even
+    /// from a local [`Addr`](crate::Addr).
     fn routes(routes: &mut Routes<Self>) {
         let _ = routes;
     }
 
-    /// Handles what the system tells the server: a monitored server is down, a node came or went.
+    /// Handles a system message: a monitored server is down, or a node connected or disconnected.
     fn info(&mut self, info: Info, cx: &mut Cx<Self>) -> impl Future<Output = Outcome> + Send {
         let _ = (info, cx);
         async { Outcome::Continue }
@@ -84,7 +83,7 @@ pub trait HandleCall<M: Request>: GenServer {
     ) -> impl Future<Output = Outcome> + Send;
 }
 
-/// Takes casts of `M`.
+/// Handles casts of `M`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` does not handle casts of `{M}`",
     label = "no handler for `{M}`",

@@ -1,4 +1,4 @@
-//! Where a local call and its answer meet.
+//! The reply slot of a local call.
 
 use std::task::{Context, Poll, Waker};
 
@@ -9,8 +9,7 @@ use crate::error::{CallError, Stage};
 use crate::lock::Lock;
 use crate::sync::Mutex;
 
-/// One call's place for its answer. It is filled once, by whoever is first: the handler, the deadline, or the
-/// caller who leaves.
+/// One call's reply slot. It is filled once, by the first of the handler, the deadline and the caller's cancellation.
 pub(crate) struct Slot<R> {
     state: Mutex<State<R>>,
 }
@@ -45,7 +44,7 @@ impl<R> Slot<R> {
         Self { state: Mutex::new(State { progress: Progress::Queued, caller: Some(caller), handler: None }) }
     }
 
-    /// The handler begins. False if nobody waits any more; then it must not.
+    /// Marks the handler as started. False if the caller has left, in which case it must not run.
     pub(crate) fn begin(&self) -> bool {
         let mut state = self.state.locked();
         let queued = matches!(state.progress, Progress::Queued);
@@ -55,7 +54,7 @@ impl<R> Slot<R> {
         queued
     }
 
-    /// The handler answers. An answer nobody waits for is dropped.
+    /// Stores the reply, or drops it if the caller has left.
     pub(crate) fn answer(&self, reply: R) {
         self.end(|_stage| Ok(reply));
     }
@@ -102,7 +101,7 @@ impl<R> Slot<R> {
         }
     }
 
-    /// That nobody waits any more, for the handler.
+    /// Polls for the caller's departure, on behalf of the handler.
     pub(crate) fn poll_over(&self, context: &mut Context<'_>) -> Poll<()> {
         let mut state = self.state.locked();
         if state.progress.stage().is_none() {

@@ -1,4 +1,4 @@
-//! Where the byte stream of a call is put by its server, and found by its caller.
+//! Passes a call's byte stream from the server to the caller.
 
 use std::sync::Arc;
 

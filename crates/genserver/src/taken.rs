@@ -1,13 +1,13 @@
-//! What passes through a mailbox: messages with the room they take, and the server's side of them.
+//! Queued messages, their capacity accounting, and the server's side of the mailbox.
 
 use std::collections::VecDeque;
 
 use crate::envelope::Letter;
 
-/// What waits for the server to begin it.
+/// A queued entry.
 pub(crate) struct Queued<S> {
     pub(crate) letter: Letter<S>,
-    /// What it takes: one message, or several that came together.
+    /// The capacity that it uses: one message, or a batch.
     pub(crate) room: Room,
 }
 
@@ -36,7 +36,7 @@ impl Room {
     }
 }
 
-/// What was asked of the server from outside.
+/// External requests to the server.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Signals {
     pub(crate) paused: bool,
@@ -50,20 +50,20 @@ pub(crate) enum Urgency {
 }
 
 impl Signals {
-    /// Whether the server may begin ordinary messages. Whoever stops drains, paused or not.
+    /// Whether the server may start ordinary messages. A stopping server drains, even if paused.
     pub(crate) fn may_take(self, ready: bool) -> bool {
         (ready && !self.paused) || self.stop.is_some()
     }
 }
 
-/// The server's side: what it has taken and not yet begun.
+/// The server's side: messages taken from the mailbox and not yet started.
 pub(crate) struct Taken<S> {
     pub(crate) system: VecDeque<Letter<S>>,
     pub(crate) batch: VecDeque<Queued<S>>,
     /// Several had come since it last looked.
     pub(crate) crowded: bool,
     pub(crate) begun: Room,
-    /// What the letter in the server's hands still holds.
+    /// The capacity that the current letter still holds.
     rest: Room,
     pub(crate) signals: Signals,
 }
@@ -80,7 +80,7 @@ impl<S> Taken<S> {
         }
     }
 
-    /// What to begin next: what the system says comes first.
+    /// The next message. System messages come first.
     pub(crate) fn pop(&mut self, ready: bool) -> Option<Letter<S>> {
         if let Some(letter) = self.system.pop_front() {
             return Some(letter);

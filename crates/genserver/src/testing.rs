@@ -1,5 +1,5 @@
-//! Conformance suites: what every implementation of the crate's traits has to do, as functions that panic where one
-//! does not. And [`Gated`], a server for the suite of [`Dispatch`](netkernel::Dispatch).
+//! Conformance suites for the crate's traits, which panic on a violation. [`Gated`] is a server for the suite of
+//! [`Dispatch`](netkernel::Dispatch).
 
 mod gated;
 
@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 
 use crate::locate::Locate;
 
-/// A [`Locate`] answers the same for the same key, gives different nodes, never more than were asked for, and its
-/// longer answers begin with the shorter ones.
+/// Checks that a [`Locate`] is deterministic, returns distinct nodes and no more than requested, and that shorter answers are
+/// prefixes of longer ones.
 ///
 /// # Panics
 ///
-/// Where the implementation does not conform.
+/// If the implementation does not conform.
 pub fn locate(locate: &dyn Locate) {
     let layout = locate.locate(b"", 1).layout;
     for number in 0..200_u32 {

@@ -188,7 +188,7 @@ impl Builder {
         self
     }
 
-    /// How long a leave waits for acknowledgement. Default 5 s.
+    /// Sets how long a leave waits for acknowledgement. Default 5 s.
     pub fn leave_within(mut self, limit: Duration) -> Self {
         self.config.leave_within = limit;
         self

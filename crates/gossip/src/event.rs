@@ -25,7 +25,7 @@ pub enum Event {
     MemberUp {
         /// The member.
         id: NodeId,
-        /// Where it is reached.
+        /// Its address.
         address: Address,
         /// Its current incarnation.
         incarnation: Incarnation,
@@ -49,14 +49,14 @@ pub enum Event {
     /// This node sees at least half of the pre-outage ring as down. It still accepts changes, so an application that must not
     /// do so has to stop itself.
     MinorityPartition {
-        /// How many of the members are not down, this node included.
+        /// The number of members that are not down, including this node.
         reachable: usize,
         /// How many members there were.
         members: usize,
     },
     /// A majority of the ring is reachable again.
     MajorityReachable {
-        /// How many of the members are not down, this node included.
+        /// The number of members that are not down, including this node.
         reachable: usize,
         /// How many members there were when the outage began; none if it is over.
         members: usize,

@@ -79,7 +79,7 @@ impl View {
 pub struct Member {
     /// Its id.
     pub id: NodeId,
-    /// Where it is reached.
+    /// Its address.
     pub address: Address,
     /// Its points on the ring; 0 is a member that owns nothing.
     pub weight: u32,
@@ -131,7 +131,7 @@ pub enum Status {
 pub struct RingMember {
     /// The member's id, which decides its place on the ring.
     pub id: NodeId,
-    /// Where it is reached.
+    /// Its address.
     pub address: Address,
 }
 

@@ -1,4 +1,4 @@
-//! What can go wrong, by operation.
+//! Errors, by operation.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,28 +10,28 @@ use thiserror::Error;
 
 use crate::proto::Kind;
 
-/// Why there is no session. What was started on this node goes on, so that the other voters find it: open again.
+/// Why no session was opened. A voter that was started keeps running, so that the others can find it. Retry the open.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// The session's time is too short to be renewed, or so long that the locks of a dead process stay for ages.
+    /// The lease is too short to renew, or so long that a dead process would block its locks.
     #[error("a lease of {lease:?} is not from 1 s to 1 h: 10 s suits most")]
     Lease {
-        /// What was given.
+        /// The requested lease.
         lease: Duration,
     },
-    /// Another node was started with other voters, or the group has others by now.
+    /// Another node was started with other voters, or the voters have changed.
     #[error(
         "`{node}` has the voters {}, and this node was given {}: name the same on every node",
         names(voters),
         names(given)
     )]
     OtherVoters {
-        /// Who says so.
+        /// The node that reported it.
         node: NodeId,
         /// Its voters.
         voters: BTreeSet<NodeId>,
-        /// Those given here.
+        /// The voters configured here.
         given: BTreeSet<NodeId>,
     },
     /// This voter cannot open its file.
@@ -39,13 +39,13 @@ pub enum OpenError {
     Disk {
         /// The file.
         path: String,
-        /// What is wrong.
+        /// The cause.
         source: io::Error,
     },
-    /// There is no room for another session.
+    /// The state is too large for another session.
     #[error("the voters have no room for another session: release locks that nobody needs")]
     Full,
-    /// No majority of the voters has answered.
+    /// No quorum of the voters answered.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
     /// This voter's file failed verification. None of it was used, and this node does not vote.
@@ -60,33 +60,33 @@ pub enum OpenError {
     },
 }
 
-/// Why a lock was not given.
+/// Why a lock was not granted.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum LockError {
-    /// No lock can have the name.
+    /// The name is invalid.
     #[error("no lock can have this name: {0}")]
     Name(#[from] NameError),
-    /// Others hold it. The request was taken back.
+    /// Others hold the lock. The request was withdrawn.
     #[error("{}: `clusterluck locks {name}` shows who", held(name, *within))]
     Held {
         /// Its name.
         name: String,
-        /// How long it was waited for: not at all, if it was asked for [at once](crate::Acquire::at_once).
+        /// The time waited. Zero for a request made [at once](crate::Acquire::at_once).
         within: Duration,
     },
-    /// The name is in use as something else.
+    /// The name is in use as another kind of lock.
     #[error("`{name}` is in use as {kind}: ask for it in the same way everywhere, or take another name")]
     InUseAs {
         /// The name.
         name: String,
-        /// What it is at present.
+        /// Its current kind.
         kind: Kind,
     },
-    /// There is no room for another request.
+    /// The state is too large for another request.
     #[error("the voters have no room for more locks: over 30,000 are held or waited for")]
     Full,
-    /// No majority of the voters has answered. The request was taken back.
+    /// No quorum of the voters answered. The request was withdrawn.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
 }
@@ -95,7 +95,7 @@ pub enum LockError {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ReleaseError {
-    /// It was not held any more: its session had ended, or an operator has released it. Others may have had it since.
+    /// The lock was already lost: its session ended, or an operator released it. Others may have held it since.
     #[error("`{name}` was lost before it was released: others may have had it since token {token}")]
     Lost {
         /// Its name.
@@ -111,10 +111,10 @@ pub enum ReleaseError {
         /// The token given.
         token: u64,
     },
-    /// No lock can have the name.
+    /// The name is invalid.
     #[error("no lock can have this name: {0}")]
     Name(#[from] NameError),
-    /// No majority of the voters has answered. This node goes on trying; the lock is free when its session ends at the latest.
+    /// No quorum of the voters answered. This node keeps retrying. At the latest, the lock is freed when its session ends.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
 }
@@ -123,21 +123,21 @@ pub enum ReleaseError {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ReplaceError {
-    /// The one to be replaced does not vote.
+    /// The node to replace is not a voter.
     #[error("`{old}` does not vote: the voters are {}", names(voters))]
     NoVoter {
-        /// Which was given.
+        /// That node.
         old: NodeId,
         /// The voters.
         voters: BTreeSet<NodeId>,
     },
-    /// The voters refuse.
+    /// The voters rejected the change.
     #[error("the voters stay as they are: {why}")]
     Refused {
-        /// What they say.
+        /// The reason.
         why: String,
     },
-    /// No majority of the voters has answered. They may have been changed.
+    /// No quorum of the voters answered. The voters may have been changed.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
 }
@@ -204,7 +204,7 @@ pub enum RecoverError {
         /// Where they would have to continue.
         token: u64,
     },
-    /// The recovery has begun and has not ended. The old voters may grant nothing any more.
+    /// The recovery started but did not finish. The old voters may be unable to grant locks.
     #[error("the recovery was interrupted ({why}): run it again")]
     Interrupted {
         /// The reason.
@@ -212,14 +212,14 @@ pub enum RecoverError {
     },
 }
 
-/// No majority of the voters has answered in time.
+/// No quorum of the voters answered in time.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("no leader of the voters has answered within {within:?}: {why}")]
 #[non_exhaustive]
 pub struct Unavailable {
-    /// How long they were asked.
+    /// The timeout.
     pub within: Duration,
-    /// What each of them said, or why it did not answer.
+    /// Each voter's answer, or why it did not answer.
     pub why: String,
 }
 

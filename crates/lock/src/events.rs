@@ -1,27 +1,27 @@
-//! What happens to the locks of a session.
+//! A session's events.
 
 use thiserror::Error;
 use tokio::sync::broadcast;
 
-/// A change of what a session holds.
+/// A change in a session's locks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
-    /// It has got a lock.
+    /// A lock was granted.
     Granted {
         /// The lock's name.
         name: String,
         /// Its token.
         token: u64,
     },
-    /// It has given a lock back.
+    /// The session released a lock.
     Released {
         /// The lock's name.
         name: String,
         /// Its token.
         token: u64,
     },
-    /// It holds a lock no more, and did not give it back: the lease is over, or an operator has released the lock.
+    /// A lock was lost: the lease expired, or an operator released it.
     Lost {
         /// The lock's name.
         name: String,
@@ -30,7 +30,7 @@ pub enum Event {
     },
 }
 
-/// A stream of [`Event`]s of one session. A reader that falls more than 1,024 behind is told how many it missed.
+/// A stream of one session's [`Event`]s. A reader that lags by more than 1,024 receives the number that it missed.
 #[derive(Debug)]
 pub struct Events(pub(crate) broadcast::Receiver<Event>);
 
@@ -43,7 +43,7 @@ impl Events {
     ///
     /// # Cancel safety
     ///
-    /// Dropped before it completes, it has taken no event.
+    /// It is cancel safe: no event is lost.
     pub async fn recv(&mut self) -> Result<Option<Event>, MissedEvents> {
         match self.0.recv().await {
             Ok(event) => Ok(Some(event)),
@@ -57,7 +57,7 @@ impl Events {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("{count} events were missed")]
 pub struct MissedEvents {
-    /// How many were overwritten for this reader.
+    /// The number of missed events.
     pub count: u64,
 }
 

@@ -1,5 +1,4 @@
-//! Locks and semaphores that are safe to build on: three or five voters agree on who holds what, and each grant has a fencing
-//! token.
+//! Distributed locks and semaphores. Three or five voters agree on the holders by Raft, and each grant has a fencing token.
 //!
 //! ```
 //! # use std::{sync::Arc, time::Duration};
@@ -26,34 +25,34 @@
 //!
 //! The umbrella crate `clusterluck` opens them as `cluster.locks(["ash", "birch", "cedar"])`.
 //!
-//! # What is promised
+//! # Guarantees
 //!
 //! | | |
 //! |---|---|
-//! | exclusion | a name has one writer or any number of readers, a semaphore as many holders as slots. This holds while the rates of the machines' clocks differ by less than 1 % |
-//! | tokens | rise with each grant, over all names, also through a [change of voters](Locks::set_voters) and a [recovery](Service::recover) |
-//! | a holder that was paused | may go on for a moment after it lost its lock. The thing it writes to refuses it, if that checks the token |
-//! | a partition | the side without a majority grants and renews nothing. Its holders learn of it by [`Lock::lost`] before others get their locks |
-//! | a holder that dies | has its locks until its lease is over, 10 s by default |
-//! | a voter that dies | changes nothing for holders. If it led, another is elected within 1 s |
-//! | who waits | gets its turn in the order of asking. A reader does not overtake a writer |
-//! | never | exclusion of effects that check no token |
+//! | mutual exclusion | a name has one writer or any number of readers, and a semaphore one holder per slot. This assumes that clock rates differ by less than 1 % |
+//! | tokens | increase with each grant, across all names, [voter changes](Locks::set_voters) and a [recovery](Service::recover) |
+//! | a paused holder | may continue briefly after losing its lock. A resource that checks the token rejects it |
+//! | a partition | the side without a quorum grants and renews nothing. [`Lock::lost`] notifies its holders before others get their locks |
+//! | a crashed holder | keeps its locks until its lease expires, 10 s by default |
+//! | a crashed voter | does not affect holders. A failed leader is replaced within 1 s |
+//! | fairness | waiters are served in FIFO order. A reader does not overtake a writer |
+//! | not guaranteed | exclusion of effects that check no token |
 //!
 //! # Limits
 //!
 //! | | |
 //! |---|---|
 //! | a name | 1 to 255 bytes, not beginning with `$` |
-//! | held and waited for | over 30,000 locks at once, with names of ten bytes. A free lock costs nothing |
+//! | capacity | over 30,000 held or awaited locks, with names of ten bytes. A free lock costs nothing |
 //! | a lease | 1 s to 1 h |
 //! | a round trip between voters | under 750 ms |
 //!
 //! # Module map
 //!
 //! - [`Service`]: this layer on a node. `raft` is its voter, a [`consensus::Replica`] on the mesh.
-//! - [`Locks`]: a session of a process. [`Acquire`]: a lock to be waited for. [`Lock`]: one that is held.
-//! - [`Status`]: who votes, holds and waits.
-//! - [`design`]: why it works as it does. [`proto`]: the pure core, which decides who holds what and for how long.
+//! - [`Locks`]: a process's session. [`Acquire`]: a request for a lock. [`Lock`]: a held lock.
+//! - [`Status`]: voters, holders and waiters.
+//! - [`design`]: the rationale. [`proto`]: the pure core, which decides grants and leases.
 #![cfg_attr(feature = "sim", doc = "- [`sim`]: the simulator of the core, and its oracle.")]
 #![cfg_attr(
     not(feature = "sim"),

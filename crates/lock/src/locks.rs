@@ -15,17 +15,17 @@ use crate::status::Status;
 use crate::tasks::Tasks;
 use crate::voters::Voters;
 
-/// A session with the voters, by which this process holds locks. Clones are the same.
+/// This process's session with the voters, through which it holds locks. Clones share the session.
 ///
 /// It is closed, and its locks are released, when the last clone and the last [`Lock`](crate::Lock) of it are dropped.
 #[derive(Debug, Clone)]
 pub struct Locks(Arc<Handle>);
 
-/// What keeps a session open.
+/// Keeps a session open.
 #[derive(Debug)]
 pub(crate) struct Handle {
     pub(crate) session: Arc<Session>,
-    /// Of the node: they go on when the session's own have stopped.
+    /// The node's tasks, which outlive the session's.
     pub(crate) tasks: Tasks,
 }
 
@@ -41,7 +41,7 @@ impl Locks {
         Self(Arc::new(Handle { session, tasks }))
     }
 
-    /// Asks for a lock that nobody else holds at the same time.
+    /// Requests an exclusive lock.
     ///
     /// ```no_run
     /// # async fn f(locks: lock::Locks) -> Result<(), Box<dyn std::error::Error>> {
@@ -55,14 +55,13 @@ impl Locks {
         self.acquire(name, Mode::Write)
     }
 
-    /// Asks for a lock that any number of readers hold at the same time, and no writer. A reader waits behind a writer that
-    /// came first.
+    /// Requests a shared lock, which excludes only writers. A reader waits behind an earlier writer.
     pub fn read(&self, name: impl Into<String>) -> Acquire {
         self.acquire(name, Mode::Read)
     }
 
-    /// Asks for one slot of a semaphore that has `of`. The semaphore is there while anyone holds a slot or waits for one, and
-    /// all say the same `of`.
+    /// Requests one slot of a semaphore with `of` slots. The semaphore exists while a slot is held or awaited. All callers must
+    /// pass the same `of`.
     pub fn slot(&self, name: impl Into<String>, of: NonZeroU32) -> Acquire {
         self.acquire(name, Mode::Slot(of))
     }
@@ -71,13 +70,13 @@ impl Locks {
         Acquire { handle: Arc::clone(&self.0), name: name.into(), mode, within: Some(WITHIN) }
     }
 
-    /// What happens to the locks of this session from now on.
+    /// Subscribes to this session's future events.
     #[must_use]
     pub fn events(&self) -> Events {
         Events(self.0.session.events.subscribe())
     }
 
-    /// Who votes, who holds and who waits: for all names, or one.
+    /// Lists the voters, holders and waiters, for all names or one.
     ///
     /// # Errors
     ///
@@ -86,8 +85,8 @@ impl Locks {
         self.0.session.route.status(name).await
     }
 
-    /// Releases somebody's lock by its token, for a holder that hangs and still renews its session. The holder learns of it
-    /// with its next renewal, and may write until then: [fence](crate::Lock::token) what it writes to.
+    /// Forcibly releases a lock by its token. Use it for a holder that hangs but still renews its session. The holder finds out
+    /// at its next renewal and may write until then, so [fence](crate::Lock::token) its writes.
     ///
     /// # Errors
     ///
@@ -96,8 +95,8 @@ impl Locks {
         self.0.session.route.release(name, token).await
     }
 
-    /// Puts one voter in the place of another. Locks stay held. Name the new voters on every node from the next start on; the
-    /// old list is understood until then.
+    /// Replaces one voter. Locks stay held. Configure the new voters on every node for its next start. The old list is accepted
+    /// until then.
     ///
     /// # Errors
     ///
@@ -108,7 +107,7 @@ impl Locks {
 
     /// Makes exactly these nodes the voters. Locks stay held. Each of the nodes must be running, with the locks open.
     ///
-    /// Name the new voters on every node from its next start on. The last 16 lists are understood until then.
+    /// Configure the new voters on every node for its next start. The last 16 lists are accepted until then.
     ///
     /// # Errors
     ///
@@ -118,6 +117,6 @@ impl Locks {
     }
 }
 
-/// How long a lock is waited for, if nothing was said.
+/// The default timeout for acquiring a lock.
 const WITHIN: Duration = Duration::from_secs(30);
 pub(crate) const CLOSED_WITHIN: Duration = Duration::from_secs(2);

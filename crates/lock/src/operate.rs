@@ -1,4 +1,4 @@
-//! What operators ask the leader for.
+//! Operators' requests to the leader.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::wire::{Message, Reply};
 
 impl Route {
     pub(crate) async fn status(&self, name: Option<&str>) -> Result<Status, Unavailable> {
-        // No lock has a name that cannot be one.
+        // An invalid name matches no lock.
         let name = name.map(|name| ServerName::new(name).unwrap_or_else(|_| crate::server_name()));
         match self.ask(&Message::Status { name }, WITHIN, ONCE).await? {
             (_, Reply::Status(status)) => Ok(status),

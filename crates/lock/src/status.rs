@@ -1,4 +1,4 @@
-//! Who votes, who leads, who holds and who waits.
+//! The voters, leader, holders and waiters.
 
 use std::num::NonZeroU32;
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Status {
-    /// The voter that answers for all.
+    /// The current leader.
     pub leader: NodeId,
     /// The voters, ordered by node.
     pub voters: Vec<VoterStatus>,
@@ -19,7 +19,7 @@ pub struct Status {
     pub last_token: u64,
     /// The names that are held or waited for, in order: 500 at most.
     pub names: Vec<NameStatus>,
-    /// How many there are.
+    /// The total number of such names.
     pub names_total: u64,
 }
 
@@ -29,7 +29,7 @@ pub struct Status {
 pub struct VoterStatus {
     /// Its node.
     pub node: NodeId,
-    /// How many entries of the log it lacks; `None` while it does not answer, or has lost its disk and is yet to be sent all.
+    /// Its lag in log entries. `None` if it does not answer, or is still catching up after a disk loss.
     pub behind: Option<u64>,
 }
 
@@ -39,15 +39,15 @@ pub struct VoterStatus {
 pub struct NameStatus {
     /// The name.
     pub name: String,
-    /// How many slots it has, if it is a semaphore.
+    /// The number of slots, if it is a semaphore.
     pub slots: Option<NonZeroU32>,
-    /// The holders, in the order of their tokens: 10 at most, or 5,000 if this name alone was asked for.
+    /// The holders, in token order: at most 10, or 5,000 if only this name was requested.
     pub holders: Vec<HolderStatus>,
-    /// How many there are.
+    /// The total number of holders.
     pub holders_total: u64,
-    /// Those who wait, in the order of their turns: as many at most.
+    /// The waiters, in queue order, with the same limit.
     pub waiting: Vec<WaiterStatus>,
-    /// How many there are.
+    /// The total number of waiters.
     pub waiting_total: u64,
 }
 
@@ -55,7 +55,7 @@ pub struct NameStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct HolderStatus {
-    /// Where its process runs.
+    /// Its process's node.
     pub node: NodeId,
     /// `read`, `write` or `slot`.
     pub mode: String,
@@ -63,11 +63,11 @@ pub struct HolderStatus {
     pub token: u64,
 }
 
-/// Somebody who waits for a lock.
+/// A waiter for a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct WaiterStatus {
-    /// Where its process runs.
+    /// Its process's node.
     pub node: NodeId,
     /// `read`, `write` or `slot`.
     pub mode: String,

@@ -1,11 +1,11 @@
-//! Which nodes vote.
+//! The set of voters.
 
 use std::collections::BTreeSet;
 
 use netkernel::{NameError, NodeId};
 use thiserror::Error;
 
-/// The nodes that agree on who holds what: three or five, or one for a node that has no others yet.
+/// The nodes that vote on locks: three or five, or one for a single node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Voters(BTreeSet<NodeId>);
 
@@ -16,27 +16,27 @@ pub enum VotersError {
     /// There are two, four or too many.
     #[error("{voters} voters were named: name three, or five to survive two failures")]
     Count {
-        /// How many were named.
+        /// The number of nodes named.
         voters: usize,
     },
     /// One was named twice.
     #[error("`{voter}` was named twice: name three or five different nodes")]
     Twice {
-        /// Which.
+        /// That node.
         voter: NodeId,
     },
-    /// No node can have this id.
+    /// An id is invalid.
     #[error("`{voter}` cannot be a node's id: {source}")]
     Id {
-        /// What was given.
+        /// That id.
         voter: String,
-        /// What is wrong with it.
+        /// The cause.
         source: NameError,
     },
 }
 
 impl Voters {
-    /// Checks the list of voters, which is the same on every node.
+    /// Validates the list of voters, which must match on all nodes.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! What nodes send each other: bodies of calls to the system server `$locks`, and their replies.
+//! The wire format: calls to the system server `$locks`, and their replies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,19 +31,19 @@ pub(crate) enum Message {
     Open { session: SessionId, lease_ms: u64, voters: BTreeSet<NodeId> },
     /// Asks for a lock. The answer may take as long as the call.
     Ask(Ask),
-    /// Gives a lock back.
+    /// Releases a lock.
     Release { name: ServerName, token: Token },
-    /// Takes a request back.
+    /// Withdraws a request.
     Withdraw { session: SessionId, request: RequestId },
     /// Ends a session.
     Close { session: SessionId },
     /// Renews a session.
     Renew { session: SessionId },
-    /// Who holds what: all names, or one.
+    /// Requests the status of all names, or one.
     Status { name: Option<ServerName> },
-    /// Puts one voter in the place of another.
+    /// Replaces one voter.
     Replace { old: NodeId, new: NodeId },
-    /// From the leader: the voter of this number lacks what it had.
+    /// From the leader: this voter lacks entries that it had acknowledged.
     Forgot { voter: u64 },
     /// Makes exactly these nodes the voters.
     SetVoters { voters: BTreeSet<NodeId> },
@@ -76,9 +76,9 @@ pub(crate) enum Reply {
     Standing(Standing),
     /// To requests that change something.
     Outcome(Outcome),
-    /// To a renewal: what the session holds, and who votes now.
+    /// To a renewal: the session's grants, and the current voters.
     Renewed { grants: Vec<Grant>, voters: BTreeSet<NodeId> },
-    /// Who holds what.
+    /// To a status request.
     Status(Status),
     /// This voter does not lead. Another may.
     Elsewhere { leader: Option<NodeId>, voters: BTreeSet<NodeId> },
@@ -86,7 +86,7 @@ pub(crate) enum Reply {
     Forming(Obstacle),
     /// The group has these voters, and the caller named others.
     OtherVoters(BTreeSet<NodeId>),
-    /// What was asked for cannot be done now.
+    /// The request cannot be executed now.
     Failed(String),
     /// A change to these voters is under way.
     Changing(BTreeSet<NodeId>),
@@ -96,7 +96,7 @@ pub(crate) enum Reply {
     Survey(Box<Survey>),
 }
 
-/// What a voter says of itself to another.
+/// A voter's bootstrap state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Standing {
     /// Its number.

@@ -16,8 +16,7 @@ use crate::error::{CallError, Refusal, Stage};
 use crate::node::NodeId;
 use crate::stream::ByteStream;
 
-/// What identifies a call: minted by the calling kernel and never used twice in its life, so that a late reply
-/// cannot reach another call.
+/// A call's id. The calling kernel never reuses one, so a late reply cannot reach another call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct CallId(pub(crate) u64);
 
@@ -45,7 +44,7 @@ enum State {
 /// Cancels a call: dequeues it, notifies the peer, and reports how far it got.
 pub(crate) type Abandon = Box<dyn FnOnce() -> Stage + Send + Sync>;
 
-/// What a call ends with.
+/// A call's result.
 pub(crate) type Outcome = Result<Reply, CallError>;
 
 /// Where the outcome of a call is put.
@@ -242,7 +241,7 @@ impl ReplyHere {
         }
     }
 
-    /// Whether it has an outcome, or nobody waits for one.
+    /// Whether it has finished or was cancelled.
     #[cfg(feature = "test-util")]
     pub(crate) fn is_over(&self) -> bool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().is_none_or(ReplySlot::is_closed)

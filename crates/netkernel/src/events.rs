@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use crate::net::PeerEvent;
 
-/// A stream of [`PeerEvent`]s. A reader that falls more than 1,024 events behind is told how many it missed.
+/// A stream of [`PeerEvent`]s. A reader that lags by more than 1,024 events receives the number that it missed.
 pub struct PeerEvents {
     shared: Arc<Shared>,
     reader: u64,
@@ -26,7 +26,7 @@ pub struct Lagged {
     pub missed: u64,
 }
 
-/// The writing end: events go to everyone who has subscribed before. Dropped, it is closed.
+/// The writing end. Events go to all current subscribers. Dropping it closes the log.
 pub(crate) struct EventLog {
     shared: Arc<Shared>,
 }

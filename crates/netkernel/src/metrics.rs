@@ -42,8 +42,7 @@ impl<'a> Labels<'a> {
         Self { node, peer: None }
     }
 
-    /// The labels of a peer. Clients come and go under ever new ids, and a facade keeps every label for good. So all peers of
-    /// their role share one.
+    /// A peer's labels. Clients keep using new ids, and a facade never frees a label, so all peers of their role share one.
     pub(crate) fn of_peer(node: &'a NodeId, peer: &'a NodeId, role: Role) -> Self {
         let peer = match role {
             Role::Node => peer.as_str(),

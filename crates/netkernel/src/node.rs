@@ -133,7 +133,7 @@ struct Parts {
     port: u16,
 }
 
-/// What comes from elsewhere is checked like what is made here: it is shown in logs and on terminals.
+/// Remote input is validated like local input, because it appears in logs and on terminals.
 impl TryFrom<Parts> for Address {
     type Error = AddressError;
 
@@ -216,7 +216,7 @@ pub struct Incarnation(pub u64);
 pub struct Node {
     /// Its name.
     pub id: NodeId,
-    /// Where others reach it.
+    /// Its advertised address.
     pub address: Address,
     /// Its incarnation.
     pub incarnation: Incarnation,

@@ -42,7 +42,7 @@ pub async fn transport(transport: &dyn Transport, listen: &Address) {
     assert_ne!(address.port(), 0, "a listener knows its port");
     assert!(transport.bind(&address).await.is_err(), "a port in use was given twice");
     {
-        // Cancel safety: an accept that was given up takes no connection with it.
+        // Cancel safety: a cancelled accept loses no connection.
         let accepting = listener.accept();
         crate::host::select! {
             biased;

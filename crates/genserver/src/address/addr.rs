@@ -1,4 +1,4 @@
-//! Servers anywhere.
+//! Addresses of local or remote servers.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -23,12 +23,11 @@ use crate::scope;
 use crate::server::{GenServer, HandleCall, HandleCast};
 use crate::system::{DIRECT, System};
 
-/// A server that may be anywhere: by node and name, from [`System::addr`], or one instance, from
-/// [`LocalAddr::addr`](crate::LocalAddr::addr). Messages have to be [`Wire`] and [routed](crate::Routes), wherever
-/// the server is; they are encoded only if it is not here.
+/// The address of a local or remote server: by node and name, from [`System::addr`], or of one instance, from
+/// [`LocalAddr::addr`](crate::LocalAddr::addr). Messages must be [`Wire`] and [routed](crate::Routes), but are encoded only for a
+/// remote server.
 ///
-/// It can be sent in messages: an address that is read from a message belongs to the system it was received by.
-/// Cloning costs one reference count.
+/// An address can be sent in messages, and then belongs to the receiving system. Cloning costs one reference count.
 pub struct Addr<S>(Arc<Destination>, PhantomData<fn(S)>);
 
 /// Where the server of an address is.
@@ -61,7 +60,7 @@ impl<S: GenServer> Addr<S> {
         &self.0.node
     }
 
-    /// Sends a request and waits for its reply. On this node, the server is looked up now.
+    /// Sends a request and waits for its reply. A local server is looked up immediately.
     ///
     /// A message that has no wire identity is refused by the compiler:
     ///
@@ -89,7 +88,7 @@ impl<S: GenServer> Addr<S> {
                 Call::failed(CallError::Unsupported { tag: M::TAG.to_owned(), version: M::VERSION })
             }
             Whereabouts::Here(process) => {
-                // It goes as it is; the log tells whoever tries it on one node that others would not read it.
+                // Sent anyway, but logged, so that a single-node test shows that other nodes could not decode it.
                 let _reported = body::check_whole(M::TAG, &message);
                 Call::here(process, message)
             }
@@ -98,8 +97,7 @@ impl<S: GenServer> Addr<S> {
         }
     }
 
-    /// Sends a message, waiting for room in the mailbox or in the queue towards its node. On this node, the server
-    /// is looked up now.
+    /// Sends a message, waiting for capacity in the mailbox or in the link's queue. A local server is looked up immediately.
     pub fn cast<M>(&self, message: M) -> Cast<M>
     where
         S: HandleCast<M>,
@@ -111,7 +109,7 @@ impl<S: GenServer> Addr<S> {
                 failed(CastFailure::Unsupported { tag: M::TAG, version: M::VERSION }, message)
             }
             Whereabouts::Here(process) => {
-                // It goes as it is; the log tells whoever tries it on one node that others would not read it.
+                // Sent anyway, but logged, so that a single-node test shows that other nodes could not decode it.
                 let _reported = body::check_whole(M::TAG, &message);
                 Cast::here(process, message)
             }
@@ -123,7 +121,7 @@ impl<S: GenServer> Addr<S> {
         }
     }
 
-    /// Sends a message if there is room in the mailbox or in the queue towards its node.
+    /// Sends a message if the mailbox or the link's queue has capacity.
     ///
     /// # Errors
     ///
@@ -205,7 +203,7 @@ impl<S> fmt::Display for Addr<S> {
     }
 }
 
-/// What travels of an address.
+/// The wire form of an address.
 #[derive(Serialize, Deserialize)]
 enum Portable {
     Named { node: NodeId, name: String },

@@ -1,4 +1,4 @@
-//! A server that is not known to be here: how its node is reached, and what the node's answers mean.
+//! Sending to a possibly remote server, and mapping the network's errors.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -87,7 +87,7 @@ impl Outgoing<'_> {
     }
 }
 
-/// Why a message cannot go.
+/// Why a message cannot be sent.
 #[derive(Clone, Copy)]
 pub(crate) enum Unsendable {
     NoProc,
@@ -139,7 +139,7 @@ impl Destination {
         CallError::NoProc { node: self.node.clone(), name: self.label().into_owned() }
     }
 
-    /// What a call ends with that could not go.
+    /// The error of a call that could not be sent.
     pub(crate) fn unsendable<M>(&self, why: Unsendable, writer: &Writer<M>) -> CallError {
         match why {
             Unsendable::NoProc => self.no_proc(),
@@ -148,7 +148,7 @@ impl Destination {
         }
     }
 
-    /// What a call ends with that the network ended.
+    /// The error of a call that failed in the network.
     pub(crate) fn call_error(&self, error: netkernel::CallError) -> CallError {
         use netkernel::CallError as Net;
         let node = self.node.clone();
@@ -166,7 +166,7 @@ impl Destination {
         }
     }
 
-    /// Why a cast did not go.
+    /// The error of a cast that could not be sent.
     pub(crate) fn cast_failure<M>(&self, why: Unsendable, writer: &Writer<M>) -> CastFailure {
         let node = self.node.clone();
         match why {
@@ -176,7 +176,7 @@ impl Destination {
         }
     }
 
-    /// Why the network took no cast.
+    /// The error of a cast that the network rejected.
     pub(crate) fn send_failure<M>(&self, error: SendError, writer: &Writer<M>) -> CastFailure {
         let node = self.node.clone();
         match error {

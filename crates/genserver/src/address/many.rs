@@ -22,8 +22,8 @@ use crate::server::{GenServer, HandleCall, HandleCast};
 use crate::system::System;
 
 impl System {
-    /// Calls the server of that name on each of the nodes, all at once. Await it for every node's own result, in the
-    /// order of `nodes`; one failure does not touch the others.
+    /// Calls the named server on each node concurrently. Yields one result per node, in the order of `nodes`. Failures are
+    /// independent.
     ///
     /// ```
     /// # use genserver::*;
@@ -59,8 +59,7 @@ impl System {
         Multicall { system: self.clone(), addrs, message, limit: Limit::Default, server: PhantomData }
     }
 
-    /// Casts to the server of that name on each of the nodes, without waiting. Gives the nodes it was not sent to,
-    /// and why.
+    /// Casts to the named server on each node, without waiting. Returns the nodes that it was not sent to, with the reasons.
     pub fn abcast<S, M>(
         &self,
         nodes: &[NodeId],
@@ -109,7 +108,7 @@ pub struct Multicall<S, M> {
 }
 
 impl<S, M> Multicall<S, M> {
-    /// How long to wait for the replies, instead of what the [`Config`](crate::Config) says.
+    /// Sets the timeout, overriding the [`Config`](crate::Config).
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.limit = Limit::After(timeout);
         self

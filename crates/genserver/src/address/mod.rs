@@ -1,4 +1,4 @@
-//! Where to send: addresses, and the futures of what was sent.
+//! Addresses, and the futures of calls and casts.
 
 mod addr;
 mod call;

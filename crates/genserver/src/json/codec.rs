@@ -1,4 +1,4 @@
-//! What JSON needs of a message's type.
+//! The JSON functions of a message type.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -14,7 +14,7 @@ use crate::remote::body;
 pub(crate) struct Codec {
     /// Reads a message, and gives it encoded; or says why it cannot be read.
     pub(super) read: fn(&str) -> Result<Bytes, String>,
-    /// What the type looks like.
+    /// Describes the type's JSON shape.
     pub(super) shape: fn() -> Option<String>,
 }
 

@@ -10,15 +10,15 @@ use crate::message::{Outcome, Request, Wire};
 use crate::reply::ReplyTo;
 use crate::server::{GenServer, HandleCall, HandleCast};
 
-/// A server that is written in another language, for [addresses](crate::Addr) of it. It takes any message [in JSON](InJson).
+/// The server type for [addresses](crate::Addr) of servers written in other languages. It accepts any message [in JSON](InJson).
 #[derive(Debug)]
 pub enum Foreign {}
 
-/// A message that travels in JSON, for a [`Foreign`] server. The server knows it by its tag.
+/// A message that is sent as JSON to a [`Foreign`] server, which identifies it by its tag.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InJson<M>(pub M);
 
-/// A reply that came in JSON.
+/// A reply decoded from JSON.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FromJson<R>(pub R);
 

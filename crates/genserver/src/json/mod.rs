@@ -1,9 +1,9 @@
-//! Messages in JSON, for callers that have no Rust type of them: an operator's shell, a script.
+//! JSON messages, for callers without the Rust type, such as a shell or a script.
 //!
-//! On its server's node a message is read into its own type, encoded as any other, and put into the mailbox. So a server
-//! learns of it only as it writes its reply. From other nodes such messages come as [`JsonRequest`]s.
+//! On the server's node, a message is parsed into its type, encoded as usual, and queued. Only the reply is encoded differently.
+//! From other nodes, such messages arrive as [`JsonRequest`]s.
 //!
-//! What that needs of each type costs compile time: it is built with the feature `json` alone.
+//! The per-type code costs compile time, so it is built only with the feature `json`.
 
 #[cfg(feature = "json")]
 mod arguments;
@@ -43,29 +43,29 @@ pub(crate) use outside::too_large;
 pub struct JsonMessage<'a> {
     /// The [tag](crate::Wire::TAG) of its type.
     pub tag: &'a str,
-    /// The [version](crate::Wire::VERSION) of its type; the newest that the server takes, if `None`.
+    /// The [version](crate::Wire::VERSION) of its type. `None` selects the newest that the server accepts.
     pub version: Option<u16>,
     /// The message itself.
     pub text: &'a str,
 }
 
-/// A message that a server takes from outside, by its [`routes`](crate::GenServer::routes).
+/// A message that a server accepts through its [`routes`](crate::GenServer::routes).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MessageInfo {
-    /// Its tag; `*` for all that a server takes whose messages are not known here, because it is written in another language.
+    /// Its tag, or `*` for a server in another language, whose messages are unknown here.
     pub tag: &'static str,
     /// Its version.
     pub version: u16,
-    /// Whether the server is called with it.
+    /// Whether it is accepted as a call.
     pub call: bool,
-    /// Whether it is cast to the server.
+    /// Whether it is accepted as a cast.
     pub cast: bool,
-    /// What it looks like in JSON, such as `{"name": string, "age": null | u8}`; `None` without the feature `json`.
+    /// Its JSON shape, such as `{"name": string, "age": null | u8}`. `None` without the feature `json`.
     pub shape: Option<String>,
 }
 
-/// Why a message in JSON came to nothing.
+/// The failure of a JSON call or cast.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum JsonError {
@@ -82,18 +82,18 @@ pub enum JsonError {
     Unsupported {
         /// The server's name.
         server: String,
-        /// The tag asked for, with the version if one was.
+        /// The requested tag, with the version if one was given.
         message: String,
-        /// The tags and versions that it takes.
+        /// The tags and versions that the server accepts.
         taken: Vec<String>,
     },
-    /// The message is only ever cast: send it by [`cast_json`](System::cast_json).
+    /// The message is accepted only as a cast: use [`cast_json`](System::cast_json).
     #[error("`{tag}` is cast and never answered: use `cast`")]
     OnlyCast {
         /// The message's tag.
         tag: &'static str,
     },
-    /// The message is only ever called with: send it by [`call_json`](System::call_json).
+    /// The message is accepted only as a call: use [`call_json`](System::call_json).
     #[error("`{tag}` is always answered: use `call`")]
     OnlyCalled {
         /// The message's tag.
@@ -106,29 +106,29 @@ pub enum JsonError {
         tag: &'static str,
         /// Its version.
         version: u16,
-        /// What is wrong with it, and where.
+        /// The parse error and its position.
         reason: String,
     },
-    /// The server did not take the message, or did not answer it.
+    /// The server rejected the message, or did not reply.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// The message was carried out, and its reply is too large or cannot be written in JSON.
+    /// The message was executed, but its reply is too large or cannot be encoded as JSON.
     #[error("`{tag}` version {version} was carried out, but its reply {reason}")]
     Reply {
         /// The message's tag.
         tag: &'static str,
         /// Its version.
         version: u16,
-        /// What is wrong with the reply.
+        /// The encoding error.
         reason: String,
     },
-    /// The server is written in another language, and says this.
+    /// An error from a server written in another language.
     #[error(transparent)]
     Foreign(JsonFailure),
 }
 
 impl JsonError {
-    /// Whether the server may have carried out what was asked.
+    /// Whether the server may have executed the request.
     #[must_use]
     pub fn executed(&self) -> Executed {
         match self {
@@ -140,7 +140,7 @@ impl JsonError {
     }
 }
 
-/// What a server takes instead.
+/// Lists the messages that the server does accept.
 fn but(taken: &[String]) -> String {
     if taken.is_empty() {
         "and nothing else from outside".to_owned()
@@ -150,15 +150,15 @@ fn but(taken: &[String]) -> String {
 }
 
 impl System {
-    /// Calls a server of this node with a message in JSON, and gives its reply in JSON. It needs the feature `json`.
+    /// Calls a local server with a JSON message, and returns the reply as JSON. Requires the feature `json`.
     ///
     /// # Errors
     ///
-    /// [`JsonError`], which says whether the message may have been carried out.
+    /// [`JsonError`], which reports whether the message may have been executed.
     ///
     /// # Cancel safety
     ///
-    /// Dropped before it completes, the server learns that nobody waits; whether it does what was asked is then not known.
+    /// Dropping the future cancels the call. The request may or may not be executed.
     pub async fn call_json(
         &self,
         server: &str,
@@ -183,7 +183,7 @@ impl System {
         })
     }
 
-    /// Casts a message in JSON to a server of this node, if there is room in its mailbox. It needs the feature `json`.
+    /// Casts a JSON message to a local server, if its mailbox has capacity. Requires the feature `json`.
     ///
     /// # Errors
     ///
@@ -195,7 +195,7 @@ impl System {
         Ok(process.take_cast(message).map_err(refused)?)
     }
 
-    /// What a server of this node takes from outside, by tag and version.
+    /// Lists the messages that a local server accepts, by tag and version.
     ///
     /// # Errors
     ///
@@ -211,11 +211,11 @@ impl System {
         Ok(self.named(server)?.taken().into_iter().map(described).collect())
     }
 
-    /// Writes a value in JSON. It needs the feature `json`.
+    /// Encodes a value as JSON. Requires the feature `json`.
     ///
     /// # Errors
     ///
-    /// [`JsonFailure::Reply`] says why the value has no form in JSON.
+    /// [`JsonFailure::Reply`] if the value cannot be represented in JSON.
     pub fn encode_json<T: serde::Serialize>(&self, value: &T) -> Result<String, JsonFailure> {
         written(value)
     }
@@ -254,8 +254,8 @@ pub(crate) struct Taken {
     pub(crate) codec: Codec,
 }
 
-/// Which of the messages that a server takes is meant: the newest of its tag that goes this way, unless a version is given. A
-/// server that takes any message in JSON gets it so.
+/// Selects the route: the given version, or else the newest of the tag for this kind of request. A server that accepts any JSON
+/// message receives it as JSON.
 fn meant(process: &dyn AnyProcess, message: JsonMessage<'_>, is_cast: bool) -> Result<Taken, JsonError> {
     let JsonMessage { tag, version, .. } = message;
     let taken = process.taken();

@@ -1,4 +1,4 @@
-//! What stands for `codec.rs` in a program that was built without the feature `json`.
+//! The replacement for `codec.rs` without the feature `json`.
 
 use bytes::Bytes;
 use serde::Serialize;

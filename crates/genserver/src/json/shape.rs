@@ -1,8 +1,8 @@
-//! What a message looks like in JSON, found by reading its type from a deserialiser that has no data.
+//! Derives a message's JSON shape by deserialising its type from a deserialiser without data.
 //!
-//! It notes what it is asked for, and gives the smallest value of that, so that the type asks for the next. An enum shows one
-//! variant each time it is read, so the whole is read until nothing new shows. What a type refuses, a text that is no
-//! address say, is read again with another [sample](SAMPLES).
+//! The deserialiser records each request and returns a minimal value, so that the type asks for the next. Each pass reveals one
+//! variant of an enum, so passes repeat until nothing is new. A rejected value, such as a string that is not an address, is
+//! retried with another [sample](SAMPLES).
 
 use std::any::type_name;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use serde::de::{
     SeqAccess, VariantAccess, Visitor,
 };
 
-/// The shape of an `M`, such as `{"name": string, "age": null | u8}`. What cannot be found out is `…`.
+/// The shape of an `M`, such as `{"name": string, "age": null | u8}`. Unknown parts are `…`.
 pub(super) fn shape_of<M: DeserializeOwned>() -> String {
     let mut reader = Reader::default();
     loop {
@@ -29,7 +29,7 @@ pub(super) fn shape_of<M: DeserializeOwned>() -> String {
     }
 }
 
-/// Types are told apart by the names of their visitors, which say their parameters, too.
+/// Types are identified by their visitors' names, which include type parameters.
 type Type = &'static str;
 
 /// Reads a type once.
@@ -42,12 +42,12 @@ struct Reader {
     variants: Vec<(Type, usize)>,
     /// Nothing is written, and the smallest value is given: what is read has been described.
     quiet: bool,
-    /// A variant has shown that was not known.
+    /// This pass found a new variant.
     news: bool,
     known: Known,
 }
 
-/// What was found out by reading before.
+/// The results of earlier passes.
 #[derive(Default)]
 struct Known {
     enums: BTreeMap<Type, Enum>,
@@ -59,7 +59,7 @@ struct Known {
 
 #[derive(Default)]
 struct Enum {
-    /// What each variant looks like, once all within it is known.
+    /// Each variant's shape, once it is fully known.
     variants: Vec<Option<String>>,
     /// A variant that does not hold its own enum again.
     small: Option<usize>,
@@ -125,7 +125,7 @@ impl Reader {
         value
     }
 
-    /// What stands between two brackets. Where it was refused, the rest is not known.
+    /// Describes a bracketed part. After a rejected value, the rest is unknown.
     fn between<T>(
         &mut self,
         [open, close]: [&str; 2],
@@ -181,7 +181,7 @@ impl Reader {
         let known = self.known.enums.entry(of).or_default();
         if value.is_ok() {
             known.small.get_or_insert(index);
-            // Where something within it was news there may be more, and it is read again.
+            // If this pass found something new inside, another pass may find more.
             if new.is_some() && !self.news {
                 known.variants[index] = Some(text.clone());
                 self.news = true;
@@ -221,7 +221,7 @@ impl<'de> Deserializer<'de> for &mut Reader {
         deserialize_char visit_char('a') "char";
         deserialize_bytes visit_bytes(b"") "[u8, …]"; deserialize_byte_buf visit_byte_buf(Vec::new()) "[u8, …]";
         deserialize_unit visit_unit() "null";
-        // Messages that travel have neither: their format has no names to tell by what comes.
+        // Wire messages use neither, because postcard is not self-describing.
         deserialize_any visit_unit() "…"; deserialize_ignored_any visit_unit() "…";
     }
 
@@ -270,7 +270,7 @@ impl<'de> Deserializer<'de> for &mut Reader {
         let start = self.text.len();
         let value =
             self.between(["[", "]"], |reader| visitor.visit_seq(Parts { reader, left, names: &[] }))?;
-        // An array: its first element tells all.
+        // An array is described by its first element.
         let parts: Vec<&str> = self.text[start..].trim_matches(['[', ']']).split(", ").collect();
         if left >= ARRAY_MIN && parts.len() == left && parts.iter().all(|part| *part == parts[0]) {
             let array = format!("[{}; {left}]", parts[0]);
@@ -426,7 +426,7 @@ const SAMPLES: [&str; 10] = [
     "2000-01-01T00:00:00Z",
     "1.0.0",
 ];
-/// More is no description any more. It also keeps types that hold each other in many ways from being followed for ever.
+/// A longer description is useless. The limit also bounds the work for mutually recursive types.
 const TEXT_BYTES_MAX: usize = 8 << 10;
 /// Shorter ones may be tuples whose elements mean different things.
 const ARRAY_MIN: usize = 5;

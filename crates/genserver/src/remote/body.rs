@@ -17,7 +17,7 @@ use crate::remote::shape::{self, Fault};
 use crate::routes::TAG_BYTES_MAX;
 use crate::system::System;
 
-/// What a message is and whom it is for; the message itself follows.
+/// A message's type and target. The message follows.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Header<'a> {
     pub(crate) target: Target,
@@ -63,7 +63,7 @@ pub(crate) fn encode<M: Wire>(
     encode_after(&[], target, waiting, message)
 }
 
-/// The whole body, after what a layer above says to its own kind on the other node.
+/// The whole body, after a higher layer's prefix.
 pub(crate) fn encode_after<M: Wire>(
     prefix: &[u8],
     target: Target,
@@ -104,7 +104,7 @@ pub(crate) fn check_whole<T: Serialize>(tag: &str, value: &T) -> Result<(), post
     if cfg!(debug_assertions) { sound(tag, shape::check_written(value)) } else { Ok(()) }
 }
 
-/// What `write` writes, in one allocation of its size, unless it is large.
+/// Returns the output of `write`, in one exact allocation unless it is large.
 fn written(
     write: impl FnOnce(&mut Vec<u8>) -> Result<(), postcard::Error>,
 ) -> Result<Bytes, postcard::Error> {
@@ -206,7 +206,7 @@ impl Held {
         }
     }
 
-    /// What it counts for in a mailbox.
+    /// The bytes that it counts against a mailbox.
     pub(crate) fn bytes(&self) -> i64 {
         i64::try_from(self.len()).unwrap_or(i64::MAX)
     }

@@ -1,4 +1,4 @@
-//! What arrives from other nodes, handed on without waiting and without decoding the messages themselves.
+//! Dispatches remote messages without waiting and without decoding them.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -16,7 +16,7 @@ use crate::system::{System, WeakSystem};
 /// A system's entrance. Holds the system weakly: the network, which holds this, belongs to the system.
 pub(crate) struct Inbox(pub(crate) WeakSystem);
 
-/// Whom an arrived message is for.
+/// The recipient of a remote message.
 enum Recipient {
     Server(Arc<dyn AnyProcess>),
     /// The monitors of the system itself.
@@ -37,8 +37,8 @@ impl Inbox {
         found.map(Recipient::Server).ok_or(Refusal::NoProc)
     }
 
-    /// Hands over as many as are of one kind and for one server: says how many it took, or why the first was not.
-    /// `None` if they do not go together.
+    /// Delivers the leading messages of one kind for one server. Returns their number, or why the first was rejected. `None` if
+    /// they cannot be batched.
     fn some(&self, server: &ServerName, bodies: &[Bytes]) -> Option<Result<usize, Refusal>> {
         let (header, message) = body::split(&bodies[0]).ok()?;
         let start = bodies[0].len() - message.len();
@@ -90,7 +90,7 @@ impl Dispatch for Inbox {
         let recipient = system.as_ref().zip(body::split(next).ok());
         match recipient.map(|(system, (header, _))| Self::recipient(system, server, &header)) {
             Some(Ok(Recipient::Server(server))) => server.wake_with_room(waker),
-            // It is not there any more: what is offered now will be refused.
+            // The server is gone, so a retry will be rejected.
             _ => waker.wake_by_ref(),
         }
     }

@@ -1,4 +1,4 @@
-//! Servers on other nodes: what travels, and what arrives.
+//! Remote servers: message encoding and dispatch.
 //!
 //! A message for a server is the body of one of netkernel's calls or casts:
 //!

@@ -1,8 +1,8 @@
 //! Monitors across nodes.
 //!
-//! The watching system asks with a call, so that it learns at once whether there is such a server. The end is
-//! reported by a cast. If the session is lost, the watching side concludes `NoConnection` by itself, and the
-//! watched side forgets. Whoever takes a monitor out of the table tells its server: so it is told once.
+//! A monitor is set up by a call, so the watcher learns at once whether the server exists. The exit is reported by a cast. If the
+//! session is lost, the watcher reports `NoConnection` by itself, and the other side drops the monitor. Only the code that
+//! removes a monitor from the table notifies its server, so each fires once.
 //!
 //! ```text
 //! watching system                       watched system
@@ -136,12 +136,12 @@ impl Monitors {
         number: u64,
         found: Result<Result<Option<Pid>, body::DecodeError>, netkernel::CallError>,
     ) {
-        // What cannot be sent is forgotten there when the session ends.
+        // If this cannot be sent, the peer drops the monitor when the session ends.
         let take_back = || drop(net.try_cast(node, direct, encoded(&Demonitor { monitor: number })));
         match found {
             Ok(Ok(Some(pid))) => match self.ours.locked().get_mut(&number) {
                 Some(ours) => ours.pid = Some(pid),
-                // Taken back meanwhile.
+                // Cancelled meanwhile.
                 None => take_back(),
             },
             Ok(Ok(None)) => self.end(number, DownReason::NoProc),
@@ -153,7 +153,7 @@ impl Monitors {
         }
     }
 
-    /// Ends one of our monitors and tells its server, unless that has been done.
+    /// Ends one of our monitors and notifies its server, at most once.
     fn end(&self, number: u64, reason: DownReason) {
         let ours = self.ours.locked().remove(&number);
         if let Some(ours) = ours
@@ -163,7 +163,7 @@ impl Monitors {
         }
     }
 
-    /// A node is not connected any more: its monitors are forgotten, ours of it end.
+    /// A node disconnected: drops its monitors here, and ends ours of it.
     fn lost(&self, lost: impl Fn(&NodeId) -> bool) {
         let numbers: Vec<u64> = self
             .ours
@@ -184,7 +184,7 @@ impl Monitors {
         forgotten.into_values().for_each(Theirs::forget);
     }
 
-    /// A server here that another node watches has ended: says so until it is sent or the session is lost.
+    /// Reports a local server's exit to a watching node. Retries until it is sent or the session is lost.
     pub(crate) fn report(&self, system: &System, node: NodeId, monitor: u64, pid: &Pid, exit: &Exit) {
         let known = self.theirs.locked().remove(&(node.clone(), monitor)).is_some();
         let (true, Some(net)) = (known, system.net().cloned()) else { return };
@@ -304,7 +304,7 @@ impl System {
             Place::There { node, .. } => {
                 let ours = self.monitors().ours.locked().remove(&number);
                 if let (Some(_), Some(net)) = (ours, self.net()) {
-                    // What cannot be sent is forgotten there when the session ends.
+                    // If this cannot be sent, the peer drops the monitor when the session ends.
                     drop(net.try_cast(node, self.direct(), encoded(&Demonitor { monitor: number })));
                 }
             }
@@ -313,7 +313,7 @@ impl System {
     }
 }
 
-/// Follows the sessions, for as long as there is a system to tell.
+/// Follows session events while the system exists.
 pub(crate) async fn follow(system: WeakSystem, mut events: PeerEvents) {
     loop {
         let event = events.recv().await;

@@ -1,4 +1,4 @@
-//! Numbers and bytes as postcard writes them, for what stands before every message: serde's way takes ten times as long.
+//! Postcard's numbers and bytes for message headers, written by hand because serde takes ten times as long.
 
 /// Appends a number, seven bits a byte, the lowest first.
 pub(crate) fn put_number(body: &mut Vec<u8>, mut number: u64) {

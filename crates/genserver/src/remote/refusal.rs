@@ -21,7 +21,7 @@ pub(crate) fn undecodable(tag: &str, version: u16) -> Refusal {
     layer(UNDECODABLE, Executed::No, &(tag, version))
 }
 
-/// The message was carried out, but its reply cannot be written.
+/// The message was executed, but its reply cannot be encoded.
 pub(crate) fn reply_lost(tag: &str, version: u16) -> Refusal {
     layer(REPLY_LOST, Executed::Yes, &(tag, version))
 }
@@ -37,7 +37,7 @@ pub(crate) fn cycle(path: &Path) -> Refusal {
     layer(CYCLE, Executed::No, &path.servers())
 }
 
-/// The instance belongs to a run of the node that is over.
+/// The instance belongs to an earlier incarnation of the node.
 pub(crate) fn node_down(incarnation: Incarnation) -> Refusal {
     layer(NODE_DOWN, Executed::No, &incarnation)
 }
@@ -61,8 +61,7 @@ fn layer(code: u8, executed: Executed, detail: &impl Serialize) -> Refusal {
     Refusal::Layer { code, executed, detail: detail.into() }
 }
 
-/// What a refused call ends with. One that cannot be understood, of a later version say, is `NoReply`: nothing
-/// is known of what happened.
+/// The error of a refused call. An unknown refusal, such as one of a later version, becomes `NoReply`, whose outcome is unknown.
 pub(crate) fn error(refusal: Refusal, node: &NodeId, server: &str) -> CallError {
     match refusal {
         Refusal::NoProc => CallError::NoProc { node: node.clone(), name: server.to_owned() },

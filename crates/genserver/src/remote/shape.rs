@@ -1,8 +1,8 @@
 //! Finds messages that do not survive their own encoding, in debug builds.
 //!
-//! Bodies have no field names: every field has to be there, and its reader has to know what comes next. Some attributes of
-//! serde break that. What `skip_serializing_if` leaves out is missing, and what follows is read in its place; what is
-//! untagged, internally tagged or flattened cannot be read at all.
+//! Bodies have no field names, so every field must be present and its type known. Some serde attributes break that. After
+//! `skip_serializing_if`, the next field is read in place of the missing one. Untagged, internally tagged and flattened types
+//! cannot be read at all.
 
 use std::panic::catch_unwind;
 
@@ -34,7 +34,7 @@ pub(crate) fn check<T: Serialize + DeserializeOwned>(value: &T, written: &[u8]) 
     if written.len() > READ_BYTES_MAX {
         return Ok(());
     }
-    // A panic of the reading code is for whoever receives it.
+    // A panic in deserialisation is left to the receiver.
     match catch_unwind(|| postcard::take_from_bytes::<T>(written).map(|(_, rest)| rest.is_empty())) {
         Err(_) | Ok(Ok(true) | Err(postcard::Error::SerdeDeCustom)) => Ok(()),
         Ok(Err(postcard::Error::WontImplement)) => Err(Fault::Untagged),

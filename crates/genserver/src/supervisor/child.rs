@@ -1,4 +1,4 @@
-//! What a supervisor starts, and starts again.
+//! A supervisor's children.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -18,7 +18,7 @@ use crate::spawn::Spawn;
 use crate::supervisor::Restart;
 use crate::system::System;
 
-/// How a [`Supervisor`](crate::Supervisor) starts one child, and when it starts it again.
+/// Specifies how a [`Supervisor`](crate::Supervisor) starts and restarts one child.
 pub struct Child {
     pub(super) name: Option<String>,
     pub(super) restart: Restart,
@@ -30,7 +30,7 @@ type Start = dyn Fn(System, Option<String>) -> Starting + Send + Sync;
 type Starting = Pin<Box<dyn Future<Output = Result<AnyServer, StartError>> + Send>>;
 
 impl Child {
-    /// A child registered as `name`, started each time from what `factory` makes.
+    /// A child registered as `name`. `factory` creates its state on each start.
     pub fn new<S, F>(name: impl AsRef<str>, factory: F) -> Self
     where
         S: GenServer,
@@ -52,8 +52,8 @@ impl Child {
         Self { name: None, ..Self::new("", factory) }
     }
 
-    /// A child registered as `name`, started each time from what `factory` makes, which may take time and may fail:
-    /// a server that needs a connection, say.
+    /// A child registered as `name`, with an asynchronous, fallible `factory`. Use it for a server that opens a connection, for
+    /// example.
     pub fn with<S, F, Made>(name: impl AsRef<str>, factory: F) -> Self
     where
         S: GenServer,
@@ -78,15 +78,15 @@ impl Child {
         Self { name, restart: Restart::default(), shutdown: SHUTDOWN, start: Arc::new(start) }
     }
 
-    /// When it is started again. Default [`Restart::Permanent`].
+    /// Sets the restart policy. Default [`Restart::Permanent`].
     #[must_use]
     pub fn restart(mut self, restart: Restart) -> Self {
         self.restart = restart;
         self
     }
 
-    /// How long it may take to stop in good order before it is ended at once. Default 5 s; a supervisor of many
-    /// children needs more.
+    /// Sets the graceful shutdown timeout, after which the child is killed. Default 5 s. A supervisor of many children needs
+    /// more.
     #[must_use]
     pub fn shutdown(mut self, within: Duration) -> Self {
         self.shutdown = within;
@@ -166,9 +166,9 @@ pub struct ChildInfo {
     pub name: Option<String>,
     /// The server that runs for it now.
     pub pid: Option<Pid>,
-    /// When it is started again.
+    /// The restart policy.
     pub restart: Restart,
-    /// How often it was, because it had ended itself.
+    /// The number of restarts caused by its own exits.
     pub restarts: u64,
 }
 

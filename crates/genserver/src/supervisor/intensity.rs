@@ -1,4 +1,4 @@
-//! How often is too often.
+//! The restart rate limit.
 
 use std::collections::VecDeque;
 use std::time::Duration;

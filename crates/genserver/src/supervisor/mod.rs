@@ -24,8 +24,7 @@ use crate::pid::Pid;
 use crate::reply::ReplyTo;
 use crate::server::{GenServer, HandleCall, InitError};
 
-/// A server that starts others in order, starts them again when they end, and stops them in reverse order when it
-/// stops itself.
+/// A server that starts its children in order, restarts them when they exit, and stops them in reverse order.
 ///
 /// ```
 /// # use genserver::*;
@@ -47,10 +46,9 @@ use crate::server::{GenServer, HandleCall, InitError};
 /// # }
 /// ```
 ///
-/// A child is started again from its factory, as another server: reach it by its name, which nobody has until it is
-/// started again ([`System::wait_for`](crate::System::wait_for)). If children have to be started
-/// again more often than the intensity allows, the supervisor stops them all and fails, which is for its own
-/// supervisor to handle. Children can be added and removed later: [`StartChild`], [`StopChild`], [`Children`].
+/// A restarted child is a new server from its factory. Address it by name, which is unregistered until the restart
+/// ([`System::wait_for`](crate::System::wait_for)). If restarts exceed the intensity, the supervisor stops all children and
+/// fails, which escalates to its own supervisor. Manage children at run time with [`StartChild`], [`StopChild`] and [`Children`].
 pub struct Supervisor {
     strategy: Strategy,
     intensity: Intensity,
@@ -81,7 +79,7 @@ impl Request for StartChild {
     type Reply = Result<Pid, StartError>;
 }
 
-/// Stops a child of a running [`Supervisor`] and forgets it. Answers whether there was such a child.
+/// Stops and removes a child of a running [`Supervisor`]. Replies whether the child existed.
 #[derive(Debug)]
 pub struct StopChild(pub Pid);
 
@@ -98,14 +96,13 @@ impl Request for Children {
 }
 
 impl Supervisor {
-    /// A supervisor without children. At most one child may be started again in five seconds, unless
-    /// [`intensity`](Self::intensity) says otherwise.
+    /// A supervisor without children. The default [`intensity`](Self::intensity) is one restart in five seconds.
     #[must_use]
     pub fn new(strategy: Strategy) -> Self {
         Self { strategy, intensity: Intensity::default(), children: Vec::new() }
     }
 
-    /// How often children may be started again: at most `restarts` times in any `window`.
+    /// Allows at most `restarts` restarts in any `window`.
     #[must_use]
     pub fn intensity(mut self, restarts: usize, window: Duration) -> Self {
         self.intensity = Intensity::new(restarts, window);
@@ -135,13 +132,13 @@ impl Supervisor {
             if let Some(running) = supervised.running.take() {
                 cx.demonitor(running.monitor);
                 let exit = running.stop(cx.system(), supervised.child.shutdown).await;
-                // It ended by itself before it was told to: the supervisor had yet to hear of it.
+                // It had already exited, and the supervisor had not yet been notified.
                 supervised.finished = exit == Exit::Normal;
             }
         }
     }
 
-    /// Starts again what the strategy says after the child at `position` has ended.
+    /// Applies the restart strategy after the child at `position` has exited.
     async fn restart(&mut self, position: usize, cx: &mut Cx<Self>) -> Outcome {
         let mut range = self.strategy.affected(position, self.children.len());
         self.children[position].restarts += 1;

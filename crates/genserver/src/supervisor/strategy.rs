@@ -1,20 +1,20 @@
-//! Which children are started again, and when.
+//! Restart strategies and policies.
 
 use std::ops::Range;
 
-/// Which children a supervisor starts again when one has to be.
+/// Selects the children that a supervisor restarts when one exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Strategy {
-    /// That one: for children that do not depend on each other.
+    /// Only that child. For independent children.
     OneForOne,
-    /// All, after stopping the others: for children that are of no use without each other.
+    /// All children, after stopping the others. For children that depend on each other.
     OneForAll,
-    /// That one and those started after it, after stopping those: for children that depend on earlier ones.
+    /// That child and those started after it, after stopping those. For children that depend on earlier ones.
     RestForOne,
 }
 
 impl Strategy {
-    /// The positions of the children that are started again after the one at `position` has ended.
+    /// The positions of the children to restart after the one at `position` has exited.
     pub(super) fn affected(self, position: usize, children: usize) -> Range<usize> {
         match self {
             Self::OneForOne => position..position + 1,
@@ -24,15 +24,15 @@ impl Strategy {
     }
 }
 
-/// When a child that has ended is started again.
+/// A child's restart policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Restart {
     /// Always.
     #[default]
     Permanent,
-    /// If it [failed](crate::Exit::is_failure): it panicked, failed or was killed. One that ended as intended has done its
-    /// work and is forgotten.
+    /// Only after a [failure](crate::Exit::is_failure): it panicked, failed or was killed. A child that exits normally is
+    /// removed.
     Transient,
-    /// Never: it is forgotten when it ends.
+    /// Never. The child is removed when it exits.
     Temporary,
 }

@@ -1,4 +1,4 @@
-//! A server that deals with a message when it is told to.
+//! A server that handles one message per signal.
 
 use std::fmt;
 
@@ -19,7 +19,7 @@ use crate::routes::Routes;
 use crate::server::{GenServer, HandleCall, HandleCast};
 use crate::system::System;
 
-/// A gen_server for [`netkernel::testing::dispatch`], which holds to its promises whatever passes messages on to a [`System`].
+/// A gen_server for [`netkernel::testing::dispatch`], which tests any layer that forwards messages to a [`System`].
 ///
 /// ```
 /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {

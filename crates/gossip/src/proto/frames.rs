@@ -14,7 +14,7 @@ use crate::proto::rules::Rule;
 /// The sender's standing, which determines whether its records are merged.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
-    /// It is a member, by its record here and by what the frame brings of it.
+    /// It is a member, according to the local record merged with the frame's.
     Member,
     /// It left the ring itself: only its own record is merged.
     Leaver,

@@ -21,7 +21,7 @@ use crate::proto::writing::{Identity, Image, Proposal, Writer};
 /// [`wake`](Self::wake) at [`deadline_ms`](Self::deadline_ms). After each call, the driver executes all actions from
 /// [`poll_action`](Self::poll_action) in order.
 ///
-/// Each field owns the state of one concern. What an event means for several of them stands in the methods of this type.
+/// Each field owns the state of one concern. This type's methods handle events that affect several.
 #[derive(Debug)]
 pub struct Machine {
     pub(crate) settings: Settings,
@@ -333,7 +333,7 @@ impl Machine {
     }
 }
 
-// What is sent.
+// Sending.
 impl Machine {
     pub(crate) fn header(&self) -> Header {
         let own = self.roster.get(&self.settings.id);

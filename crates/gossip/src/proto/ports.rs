@@ -113,7 +113,7 @@ pub enum Action {
     Connect {
         /// The node.
         id: NodeId,
-        /// Where it is.
+        /// Its address.
         address: Address,
     },
     /// End the session.
@@ -132,18 +132,18 @@ pub enum Action {
     Reconcile,
     /// Dial an address to identify its node. Completes with [`Input::Dialed`].
     Dial {
-        /// Which dial this is.
+        /// The dial's id.
         dial: DialId,
         /// The address to dial.
         address: Address,
         /// The expected node, if any.
         expected: Option<NodeId>,
-        /// How long to try, in milliseconds.
+        /// The timeout, in milliseconds.
         within_ms: u64,
     },
     /// Write the image. Ends with [`Input::Stored`]. There is one write at a time.
     Store {
-        /// Which write this is.
+        /// The write's id.
         image: ImageId,
         /// The state to write.
         state: Image,
@@ -220,7 +220,7 @@ pub enum Command {
         operation: Operation,
         /// The members to wait for.
         reach: Reach,
-        /// How long to wait at most, in milliseconds.
+        /// The timeout, in milliseconds.
         within_ms: u64,
     },
     /// Notify the members and stop, staying a member.
@@ -261,7 +261,7 @@ impl Insertion {
         Self { id, address, weight: None, zone: None }
     }
 
-    /// How many points the node has on the ring; 0 makes it a member that owns nothing.
+    /// Sets the node's number of points on the ring. A member of weight 0 owns no keys.
     pub fn weight(mut self, weight: u32) -> Self {
         self.weight = Some(weight);
         self

@@ -36,11 +36,11 @@ pub struct Settings {
     pub sync_ms: u64,
     /// How long a restarted node only answers, if no exchange with a member completes sooner.
     pub quiet_ms: u64,
-    /// How long a meet is tried.
+    /// The timeout of a meet.
     pub meet_ms: u64,
     /// How long a leave waits for acknowledgement.
     pub leave_ms: u64,
-    /// How long changes that others made may wait to be stored.
+    /// The maximum delay before other nodes' changes are stored.
     pub flush_ms: u64,
     /// The clock skew that raises an event.
     pub skew_ms: u64,
@@ -48,7 +48,7 @@ pub struct Settings {
     pub detector: Detector,
     /// The policy for removing down members.
     pub removal: Arc<dyn RemovalPolicy>,
-    /// How many members an insert may make the ring have.
+    /// The member limit for inserts.
     pub members_max: usize,
     /// The largest frame to send, in bytes.
     pub frame_bytes_max: usize,
@@ -62,7 +62,7 @@ pub struct Settings {
     pub floor_ms: u64,
     /// The supported protocol versions.
     pub protocols: Protocols,
-    /// What a later version writes into its records beside what this one knows.
+    /// Extra record data, as a later version would write it.
     pub extension: Bytes,
     pub(crate) rules: Rules,
 }

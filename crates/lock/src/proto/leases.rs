@@ -1,4 +1,4 @@
-//! When a session is over: the leader's own memory, which no log entry renews.
+//! Session expiry. Leases exist only in the leader's memory, and renewals write no log entries.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use super::names::SessionId;
 use super::rules::{Rule, Rules};
 use super::state::{Grant, State};
 
-/// The time that a leader gives to each session. `now` counts from any moment of the leader's own clock.
+/// The leader's lease for each session. `now` is relative to any fixed point on the leader's clock.
 #[derive(Debug, Default)]
 pub struct Leases {
     term: u64,
@@ -34,9 +34,9 @@ pub(crate) enum Renewal {
 }
 
 impl Leases {
-    /// Gives a session its full time again, at the moment when it asks. False if it is about to end.
+    /// Restarts a session's lease when its request arrives. False if it is about to expire.
     ///
-    /// That may be before a majority has confirmed the leader: more time for a session is never wrong.
+    /// This may precede the quorum's confirmation of the leader, because extending a lease is always safe.
     pub fn renew(&mut self, term: u64, now: Duration, session: SessionId, lease: Duration) -> bool {
         self.lead(term);
         let until = self.until.entry(session).or_insert(Lease::Until(Duration::ZERO));
@@ -55,7 +55,7 @@ impl Leases {
         state.grants(session).map_or(Renewal::NoSession, Renewal::Renewed)
     }
 
-    /// The sessions whose time is over. A session that this leader has not heard of yet gets its full time.
+    /// The expired sessions. A session that is new to this leader gets a full lease.
     pub fn expired(
         &mut self,
         term: u64,
@@ -79,8 +79,8 @@ impl Leases {
         expired
     }
 
-    /// Another leader may have renewed sessions between two terms of this one. A renewal that was begun in an earlier term must not
-    /// take back that a session is about to end.
+    /// Another leader may have renewed sessions between two terms of this one. A renewal from an earlier term must not undo a
+    /// pending expiry.
     fn lead(&mut self, term: u64) {
         if self.term < term {
             self.term = term;

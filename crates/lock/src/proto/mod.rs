@@ -1,10 +1,10 @@
-//! The pure core: what the voters agree on, when a session is over, and what a holder may believe.
+//! The pure core: the replicated state, the leader's leases, and the holder's view of its session.
 //!
 //! ```text
 //!  holder: Tenure ── ask, release, renew ──▶ leader: Leases ── commands, in one order ──▶ every voter: State
 //! ```
 //!
-//! Raft stands between the leader and the voters. Nothing here knows it.
+//! The core is independent of Raft, which replicates its commands.
 
 mod leases;
 mod names;

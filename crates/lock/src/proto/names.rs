@@ -1,4 +1,4 @@
-//! What locks are told apart by.
+//! Identifiers, modes and kinds of locks.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -9,33 +9,33 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Token(pub u64);
 
-/// A session of a process: all that it holds ends with it.
+/// A process's session. Its locks end with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SessionId(pub u64);
 
-/// One request of a session for a lock. Asked again, it is the same request.
+/// One lock request of a session. A retry has the same id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RequestId(pub u64);
 
-/// How a name is asked for.
+/// The mode of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Mode {
-    /// Beside other readers.
+    /// Shared with other readers.
     Read,
-    /// Alone.
+    /// Exclusive.
     Write,
-    /// One slot of a semaphore of so many.
+    /// One slot of a semaphore of this size.
     Slot(NonZeroU32),
 }
 
-/// What a name stands for while anyone holds it or waits for it.
+/// The kind of a name, while it is held or awaited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Kind {
     /// A lock for one writer or any number of readers.
     Lock,
-    /// A semaphore of so many slots.
+    /// A semaphore of this size.
     Semaphore(NonZeroU32),
 }
 

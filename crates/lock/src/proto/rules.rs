@@ -1,24 +1,24 @@
-//! The rules that keep two holders apart, each to be taken out in the simulator.
+//! The rules for mutual exclusion. The simulator can disable each.
 
 /// A rule of the protocol. `cargo xtask sim --locks --without <rule>` looks for a seed that fails without it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Rule {
-    /// A leader renews a session only after a majority has confirmed that it leads.
+    /// A leader renews a session only after a quorum has confirmed its leadership.
     LeaderConfirms,
-    /// A new leader gives all sessions their full time again.
+    /// A new leader restarts all leases.
     LeasesStartAnew,
-    /// A session's end counts only in the term in which it was decided.
+    /// An expiry is valid only in the term that decided it.
     EndsInItsTerm,
-    /// A holder counts its time from before it asked, not from the answer.
+    /// A holder's lease runs from before its request, not from the answer.
     CountsFromAsking,
-    /// The holder counts 1 % less than the session's time, the leader 1 % more.
+    /// The holder shortens the lease by 1 %, and the leader extends it by 1 %.
     Margins,
     /// A release names the token, so that a late one cannot release the next grant.
     ReleaseNamesToken,
-    /// A grant that its holder gave up waiting for is released at the next renewal.
+    /// A grant for a cancelled request is released at the next renewal.
     StraysAreReleased,
-    /// Who asks waits behind those who wait already.
+    /// A new request queues behind existing waiters.
     WaitInLine,
     /// The token counter outlives the locks, so a store can fence off every earlier holder by its token.
     TokensFence,

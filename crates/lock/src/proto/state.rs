@@ -1,4 +1,4 @@
-//! Who holds and who waits. Every voter applies the same commands in the same order, and has the same state.
+//! Holders and waiters. Every voter applies the same commands in the same order, and has the same state.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -9,15 +9,15 @@ use serde::{Deserialize, Serialize};
 use super::names::{Kind, Mode, RequestId, SessionId, Token};
 use super::rules::{Rule, Rules};
 
-/// What the voters agree on.
+/// The replicated state.
 ///
-/// A free lock costs nothing: a name is here while it is held or waited for. The last token alone outlives all.
+/// A free lock costs nothing: a name is stored only while it is held or awaited. Only the last token persists.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct State {
     last: Token,
     sessions: BTreeMap<SessionId, Session>,
     lines: BTreeMap<ServerName, Line>,
-    /// An upper bound of what all of this takes, encoded.
+    /// An upper bound on the encoded size.
     bytes: usize,
     #[serde(skip)]
     rules: Rules,
@@ -38,99 +38,99 @@ struct Request {
     token: Option<Token>,
 }
 
-/// A name with its holders and those who wait, the first to come in front.
+/// A name's holders, and its FIFO queue of waiters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Line {
-    /// What the name stands for.
+    /// Lock or semaphore.
     pub kind: Kind,
     /// The holders.
     pub holders: BTreeMap<Token, Waiter>,
-    /// Those who wait.
+    /// The waiters.
     pub waiting: VecDeque<Waiter>,
 }
 
-/// Somebody in a line.
+/// A holder or a waiter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waiter {
-    /// Whose request it is.
+    /// The requesting session.
     pub session: SessionId,
-    /// Which of its requests.
+    /// The request's id in that session.
     pub request: RequestId,
-    /// What it asked for.
+    /// The requested mode.
     pub mode: Mode,
 }
 
 /// A request for a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ask {
-    /// Who asks.
+    /// The requesting session.
     pub session: SessionId,
-    /// Which of its requests.
+    /// The request's id in that session.
     pub request: RequestId,
-    /// What for.
+    /// The lock's name.
     pub name: ServerName,
-    /// How.
+    /// The requested mode.
     pub mode: Mode,
-    /// Whether to wait in line if others hold it.
+    /// Whether to queue if others hold the lock.
     pub waits: bool,
 }
 
-/// What a leader puts before the voters.
+/// A command in the replicated log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// A process begins a session.
     Open {
-        /// Its own number.
+        /// The session's id.
         session: SessionId,
-        /// Where it runs.
+        /// The process's node.
         node: NodeId,
         /// How long the session lasts without a renewal, in milliseconds.
         lease_ms: u64,
     },
-    /// Asks for a lock.
+    /// Requests a lock.
     Ask(Ask),
-    /// Gives a lock back.
+    /// Releases a lock.
     Release {
-        /// Which.
+        /// The lock's name.
         name: ServerName,
         /// The grant.
         token: Token,
     },
-    /// Takes a request back, whether it waits or was granted.
+    /// Withdraws a request, whether it is waiting or granted.
     Withdraw {
-        /// Whose.
+        /// The requesting session.
         session: SessionId,
-        /// Which.
+        /// The request.
         request: RequestId,
     },
     /// Ends a session, by its process.
     Close {
-        /// Which.
+        /// The session.
         session: SessionId,
     },
     /// Ends a session that was not renewed, by the leader.
     Expire {
-        /// Which.
+        /// The session.
         session: SessionId,
         /// The leader's term when it decided so.
         term: u64,
     },
 }
 
-/// What came of a command.
+/// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// It was done.
     Done,
     /// The lock is the caller's.
     Granted(Token),
-    /// The caller waits in line.
+    /// The request is queued.
     Waiting,
     /// Others hold it, and the caller did not want to wait.
     Held,
-    /// The session has ended, or never was.
+    /// The session has ended, or never existed.
     NoSession,
-    /// The name is in use as something else.
+    /// The name is in use as another kind of lock.
     InUseAs(Kind),
     /// The token does not hold that name.
     NotHeld,
@@ -138,14 +138,14 @@ pub enum Outcome {
     Full,
 }
 
-/// A request that waits no more.
+/// A request that is no longer waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settled {
-    /// Whose it was.
+    /// The requesting session.
     pub session: SessionId,
-    /// Which.
+    /// The request.
     pub request: RequestId,
-    /// The grant, or `None` if the request was taken back.
+    /// The grant, or `None` if the request was withdrawn.
     pub token: Option<Token>,
 }
 
@@ -166,7 +166,7 @@ impl State {
         Self { last, ..Self::default() }
     }
 
-    /// Carries out a command that was agreed on in `term`. Requests that need not wait any more are added to `settled`.
+    /// Applies a command that was committed in `term`. Requests that stop waiting are added to `settled`.
     pub fn apply(&mut self, term: u64, command: &Command, settled: &mut Vec<Settled>) -> Outcome {
         match command {
             Command::Open { session, node, lease_ms } => self.open(*session, node, *lease_ms),
@@ -256,7 +256,7 @@ impl State {
         }
     }
 
-    /// Takes a request out of its line, and lets nobody in yet.
+    /// Removes a request from its queue, without granting to others yet.
     fn remove(
         &mut self,
         session: SessionId,
@@ -279,7 +279,7 @@ impl State {
     fn end(&mut self, session: SessionId, settled: &mut Vec<Settled>) -> Outcome {
         let Some(ended) = self.sessions.get(&session) else { return Outcome::NoSession };
         let (node, requests) = (ended.node.clone(), ended.requests.keys().copied().collect::<Vec<_>>());
-        // All of them before anyone is let in: that might be one of the same session.
+        // Remove all before granting, or the next grant might go to the same session.
         let names: BTreeSet<ServerName> =
             requests.into_iter().filter_map(|request| self.remove(session, request, settled)).collect();
         self.sessions.remove(&session);
@@ -288,7 +288,7 @@ impl State {
         Outcome::Done
     }
 
-    /// Lets in those at the head of a line for whom there is room, and forgets a line with nobody in it.
+    /// Grants to the waiters at the head of a queue that fit, and removes an unused name.
     fn grant(&mut self, name: &ServerName, settled: &mut Vec<Settled>) {
         let Some(line) = self.lines.get_mut(name) else { return };
         while let Some(first) = line.waiting.front().copied().filter(|first| line.admits(first.mode)) {
@@ -322,13 +322,13 @@ impl State {
         self.sessions.iter().map(|(id, session)| (*id, Duration::from_millis(session.lease_ms)))
     }
 
-    /// How long a session lasts without a renewal.
+    /// A session's lease.
     #[must_use]
     pub fn lease(&self, session: SessionId) -> Option<Duration> {
         self.sessions.get(&session).map(|session| Duration::from_millis(session.lease_ms))
     }
 
-    /// Where the process of a session runs.
+    /// The node of a session's process.
     #[must_use]
     pub fn node(&self, session: SessionId) -> Option<&NodeId> {
         self.sessions.get(&session).map(|session| &session.node)
@@ -341,7 +341,7 @@ impl State {
         known.is_some_and(|request| request.token.is_none())
     }
 
-    /// What a session holds; `None` if it has ended.
+    /// A session's grants. `None` if it has ended.
     #[must_use]
     pub fn grants(&self, session: SessionId) -> Option<Vec<Grant>> {
         let granted = |(request, of): (&RequestId, &Request)| {
@@ -384,7 +384,7 @@ impl Line {
     }
 }
 
-/// More than a request of this name takes, or a session on a node of this name, encoded.
+/// An upper bound on the encoded size of a request or session with this name.
 fn cost(name: &str) -> usize {
     2 * name.len() + 80
 }

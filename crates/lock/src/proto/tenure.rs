@@ -1,4 +1,4 @@
-//! What a holder may believe: the session of one process, seen from that process.
+//! A process's own view of its session.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,8 +10,8 @@ use super::names::{RequestId, Token};
 use super::rules::{Rule, Rules};
 use super::state::Grant;
 
-/// A session's time and its grants, as its own process knows them. `now` counts from any moment of that process's clock, which
-/// has to run while the machine sleeps.
+/// A session's lease and grants, as its process knows them. `now` is relative to any fixed point on that process's clock, which
+/// must include system suspend.
 #[derive(Debug)]
 pub struct Tenure {
     lease: Duration,
@@ -24,14 +24,14 @@ pub struct Tenure {
     rules: Rules,
 }
 
-/// A lock or a request that this process has given up, while the voters have not confirmed that.
+/// A release or withdrawal that the voters have not confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Debt {
     Release(Token),
     Withdraw(RequestId),
 }
 
-/// The moment at which something was asked that the session's time counts from.
+/// The send time of a request that starts a lease.
 #[derive(Debug, Clone, Copy)]
 pub struct Asked {
     at: Duration,
@@ -39,12 +39,12 @@ pub struct Asked {
     newest: Option<Token>,
 }
 
-/// What a renewal has shown.
+/// The result of a renewal.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Renewed {
-    /// Locks that somebody else has released.
+    /// Locks that were forcibly released.
     pub lost: Vec<(ServerName, Token)>,
-    /// Grants that nobody here waits for any more, to be released.
+    /// Grants for cancelled requests, to be released.
     pub strays: Vec<(ServerName, Token)>,
 }
 
@@ -68,12 +68,12 @@ impl Tenure {
         self.last_request
     }
 
-    /// Gives a request up. It may be granted all the same, and then is a stray.
+    /// Cancels a request. If it is still granted, the grant is a stray.
     pub fn give_up(&mut self, request: RequestId) {
         self.open.remove(&request);
     }
 
-    /// Takes a grant. False if nobody waits for it any more.
+    /// Records a grant. False if the request was cancelled.
     pub fn granted(&mut self, request: RequestId, name: ServerName, token: Token) -> bool {
         let is_wanted = self.open.remove(&request);
         if is_wanted {
@@ -82,7 +82,7 @@ impl Tenure {
         is_wanted
     }
 
-    /// Gives a lock back. False if it was lost before.
+    /// Releases a lock. False if it was already lost.
     pub fn release(&mut self, token: Token) -> bool {
         self.held.remove(&token).is_some()
     }
@@ -97,8 +97,8 @@ impl Tenure {
         self.debts.remove(&(name, debt));
     }
 
-    /// Whether a request for this name may be sent. It must not overtake a release or a withdrawal of the same name, or it would
-    /// find the lock held by its own process. Nor may requests that were given up pile up while no leader answers.
+    /// Whether a request for this name may be sent. It must not overtake a release or withdrawal of the same name, or it would
+    /// find the lock held by its own process. Cancelled requests must also not accumulate while no leader answers.
     pub(crate) fn may_ask(&self, name: &ServerName) -> bool {
         let first = self.debts.range((name.clone(), Debt::Release(Token(0)))..).next();
         self.debts.len() < DEBTS_MAX && first.is_none_or(|(owed, _)| owed != name)
@@ -134,7 +134,7 @@ impl Tenure {
         now < self.until && self.held.contains_key(&token)
     }
 
-    /// When the session is over unless it is renewed.
+    /// When the session expires unless it is renewed.
     #[must_use]
     pub fn until(&self) -> Duration {
         self.until
@@ -146,7 +146,7 @@ impl Tenure {
         self.held.is_empty() && self.open.is_empty() && self.debts.is_empty()
     }
 
-    /// What it holds.
+    /// The held locks.
     #[must_use]
     pub fn held(&self) -> &BTreeMap<Token, ServerName> {
         &self.held

@@ -50,7 +50,7 @@ impl Voter {
         change.await.err().unwrap_or(Reply::Outcome(Outcome::Done))
     }
 
-    /// Puts a voter in the place of another. `id` is the new replica's, if a node asks for its own place.
+    /// Replaces a voter. `id` is the new replica's, if a node replaces its own former voter.
     pub(crate) async fn replace(&self, old: &NodeId, new: &NodeId, id: Option<ReplicaId>) -> Reply {
         let change = async {
             let _turn = self.changing.lock().await;

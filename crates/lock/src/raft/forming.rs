@@ -1,4 +1,4 @@
-//! How an empty voter gets into a group: it founds one with the others, or asks for its place in the one that exists.
+//! Bootstrap: an empty voter founds a group with the others, or rejoins the existing one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};
@@ -47,8 +47,8 @@ impl Voter {
         }
     }
 
-    /// Founds a group only if all voters have answered and all are empty. Otherwise two voters that have lost their disks would
-    /// outvote an absent one that remembers who holds what.
+    /// Founds a group only if all voters have answered and all are empty. Otherwise two voters that lost their disks would
+    /// outvote an absent one that has the state.
     async fn try_to_form(&self) {
         let others: Vec<NodeId> = self.voters.iter().filter(|voter| **voter != self.node).cloned().collect();
         let answers =

@@ -1,4 +1,4 @@
-//! What a voter can say of the locks.
+//! A voter's statistics and status.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::proto::{Kind, Line, State, Token, Waiter};
 use crate::status::{HolderStatus, NameStatus, Status, VoterStatus, WaiterStatus};
 use crate::wire::{Message, Reply, encode, server_name};
 
-/// What a voter counts.
+/// A voter's statistics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Figures {
@@ -23,7 +23,7 @@ pub struct Figures {
     pub names: usize,
     /// Holders of all of them.
     pub holders: usize,
-    /// Those who wait.
+    /// Waiters for all of them.
     pub waiting: usize,
     /// The highest token that was ever granted.
     pub last_token: u64,
@@ -48,7 +48,7 @@ impl Voter {
         })
     }
 
-    /// Who votes, who holds and who waits, as a majority agrees.
+    /// The voters, holders and waiters, confirmed by a quorum.
     pub(crate) async fn status(&self, name: Option<&ServerName>) -> Reply {
         if !self.surely_leads().await {
             return self.elsewhere();
@@ -86,7 +86,7 @@ impl Voter {
         let others: Vec<NodeId> = voters.values().filter(|node| **node != self.node).cloned().collect();
         let who = encode(&Message::Who);
         let answers = self.net.multicall(&others, &server_name(), &who, ANSWERED_WITHIN).await;
-        // A voter that has lost its disk answers with another number until it has taken its own place.
+        // A voter that lost its disk answers with another id until it has rejoined.
         let number = |answer: Bytes| match postcard::from_bytes(&answer) {
             Ok(Reply::Standing(standing)) => Some(standing.voter),
             _ => None,
@@ -110,7 +110,7 @@ impl Voter {
     }
 }
 
-/// A name with this many of its holders, and of those who wait.
+/// A name with up to this many holders and waiters.
 fn name_status(locks: &State, name: &ServerName, line: &Line, max: usize) -> NameStatus {
     let node = |waiter: &Waiter| locks.node(waiter.session).expect("only sessions hold and wait").clone();
     let holder = |(token, of): (&Token, &Waiter)| HolderStatus {

@@ -37,7 +37,7 @@ impl Scenario {
         Self { seed, without: None, trace: None }
     }
 
-    /// Lets nobody keep a rule of the protocol.
+    /// Disables a rule of the protocol.
     #[must_use]
     pub fn without(mut self, rule: Rule) -> Self {
         self.without = Some(rule);
@@ -55,7 +55,7 @@ impl Scenario {
     ///
     /// # Errors
     ///
-    /// The first [`Violation`] of what is promised.
+    /// The first [`Violation`] of a guarantee.
     pub fn run(self) -> Result<Report, Violation> {
         world::World::new(self).run()
     }
@@ -66,7 +66,7 @@ impl Scenario {
 pub struct Violation {
     /// The seed that shows it.
     pub seed: u64,
-    /// What has happened.
+    /// A description of the violation.
     pub what: String,
 }
 

@@ -1,4 +1,4 @@
-//! What a node takes from its machine: random numbers, the time of day, blocking threads, and the order of wake-ups.
+//! A node's sources of nondeterminism: random numbers, wall time, blocking threads, and the order of wake-ups.
 //!
 //! Code that uses these items repeats exactly in a simulation. Outside a simulation each is the item that it stands for, and
 //! without the feature `sim` it compiles to that item.

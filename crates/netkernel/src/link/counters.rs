@@ -1,4 +1,4 @@
-//! What a link counts.
+//! A link's counters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

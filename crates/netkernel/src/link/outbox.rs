@@ -29,7 +29,7 @@ pub(super) struct Outbox {
     counters: Arc<Counters>,
     pub(super) queue: Queue,
     pub(super) calls: PendingCalls,
-    /// What the peer's servers have yet to take.
+    /// The casts that the peer's servers have not yet accepted.
     credit: Credit,
     pub(super) waiters: Waiters,
     /// The largest message that this node sends and the peer takes, as the last session with it said.
@@ -41,11 +41,11 @@ pub(super) struct Outbox {
     holds_abandoned: bool,
     /// The reason why the link accepts no more messages.
     closed: Option<Closed>,
-    /// What has yet to be logged. A subscriber may ask for this very link, so `Link::unlock` does it without the lock.
+    /// Drops not yet logged. A log subscriber may query this link, so `Link::unlock` logs them without the lock.
     pub(super) dropped: Vec<Dropped>,
 }
 
-/// Whether there is a session for what is queued.
+/// Whether a session exists for the queued messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SessionState {
     /// There is none: messages wait, within limits of their own.
@@ -202,7 +202,7 @@ impl Outbox {
         if let Some(room_bytes) = self.room_bytes() {
             return room_bytes > 0 && self.credit.spend(server, bytes);
         }
-        // While a session ends, what the peer's servers have yet to take counts, too.
+        // While a session is closing, unacknowledged casts count too.
         let is_open = self.session == SessionState::None || self.credit.is_open(server);
         let admits = is_open && self.admits_offline(bytes);
         if admits {
@@ -211,12 +211,12 @@ impl Outbox {
         admits
     }
 
-    /// Whether there is a session that takes what is queued now.
+    /// Whether a session accepts newly queued messages.
     pub(super) fn has_session(&self) -> bool {
         self.session == SessionState::Up
     }
 
-    /// How much more may be queued before casts wait; `None` without a session that takes them, when other limits hold.
+    /// The bytes that may be queued before casts wait. `None` without an open session, when other limits apply.
     fn room_bytes(&self) -> Option<u64> {
         let room = || self.limits.queue_bytes_soft.saturating_sub(self.queue.bytes()) as u64;
         self.has_session().then(room)
@@ -280,7 +280,7 @@ impl Outbox {
         !dropped.is_empty()
     }
 
-    /// Drops what has waited too long for a session, if there is none.
+    /// Drops messages that have waited too long for a session, if there is none.
     pub(super) fn expire(&mut self) {
         if self.session != SessionState::None {
             return;
@@ -310,7 +310,7 @@ impl Outbox {
         }
     }
 
-    /// What has been spent of the peer's windows.
+    /// The used part of the peer's windows.
     pub(super) fn unacknowledged(&self) -> Load {
         self.credit.outstanding()
     }
@@ -334,7 +334,7 @@ impl Outbox {
         ended
     }
 
-    /// Drops what is too large for the peer.
+    /// Drops messages that are too large for the peer.
     fn limit_messages(&mut self, receives: Receives) -> Vec<Ended> {
         let max = self.limits.message_bytes_max.min(receives.message_bytes_max());
         if std::mem::replace(&mut self.message_bytes_max, max) <= max {
@@ -357,7 +357,7 @@ impl Outbox {
         }
     }
 
-    /// The session begins to close: what is queued from now on waits for the next.
+    /// The session starts closing. New messages wait for the next.
     pub(super) fn session_closes(&mut self) {
         self.session = SessionState::Closing;
     }

@@ -47,7 +47,7 @@ pub(super) struct Queue {
     dropped_refusal: bool,
 }
 
-/// What a session's writer takes at a time, in the order it is sent.
+/// One batch for a session's writer, in sending order.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
     pub(crate) control: Vec<Control>,
@@ -93,7 +93,7 @@ impl Queue {
         self.ahead_bytes + self.small_bytes + self.bulk.bytes()
     }
 
-    /// Control frames that wait; what waits in the lane of small messages; in that of large ones.
+    /// The queue depths of control frames, small messages and large messages.
     pub(super) fn depths(&self) -> (usize, Queued, Queued) {
         let (messages, bytes) = (self.ahead.len() + self.small.len(), self.ahead_bytes + self.small_bytes);
         let bulk = Queued { messages: self.bulk.messages(), bytes: self.bulk.bytes() };
@@ -133,7 +133,7 @@ impl Queue {
         self.pace.read(ping, self.since_start(now));
     }
 
-    /// The peer sends nothing more, but reads what it is sent: no milestone will be answered, and bulk waits for none.
+    /// The peer still reads but no longer sends. Milestones get no answer, so bulk data waits for none.
     pub(super) fn peer_has_ended(&mut self) {
         self.pace.answers_end();
     }
@@ -220,7 +220,7 @@ impl Queue {
         self.credit.len() > CREDITED_MAX
     }
 
-    /// A session begins that takes what waits; its peer says how much it takes.
+    /// A session starts, with its peer's receive limits.
     pub(super) fn session_begins(&mut self, receives: Receives) {
         self.bulk.session_begins(receives);
         self.pace = Pace::default();
@@ -391,7 +391,7 @@ impl Queue {
             left = left.saturating_sub(piece.body.len());
             batch.milestone = self.pace.wrote(piece.body.len(), elapsed);
             batch.bulk.push(piece);
-            // What is left has no room for a record worth sealing.
+            // The remaining space is too small for another record.
             if left < SMALL_BYTES_MAX || batch.milestone.is_some() || !self.pace.is_open() {
                 break;
             }
@@ -412,18 +412,18 @@ impl Queue {
     }
 }
 
-/// What a frame takes of a record beside its body, and more.
+/// An upper bound on a frame's overhead.
 const FRAME_BYTES: usize = 32;
-/// What a writer takes at a time: three full records, which the system takes at once (`transport::tcp`). More would make control frames
-/// wait, less costs system calls.
+/// The batch size: three full records, which the socket accepts at once (`transport::tcp`). More would delay control frames, and
+/// less costs system calls.
 const BATCH_BYTES: usize = 192 * 1_024;
-/// What small messages have of that while bulk waits.
+/// The share of small messages in a batch while bulk data waits.
 const SMALL_SHARE_BYTES: usize = BATCH_BYTES / 4 * 3;
 /// So many bytes of small messages may be worth a write of their own while bulk waits.
 const ALONE_BYTES_MAX: usize = 16 * 1_024;
 /// Servers that credit may wait for: as many as a session remembers names.
 const CREDITED_MAX: usize = 4_096;
-/// What may wait to go ahead of all others: some hundred of the small messages this is for.
+/// The priority lane's capacity: a few hundred small messages.
 const AHEAD_BYTES_MAX: usize = 64 * 1_024;
 /// A larger message goes in pieces, so that the lanes can take turns.
 pub(super) const SMALL_BYTES_MAX: usize = 16 * 1_024;

@@ -1,4 +1,4 @@
-//! The byte streams of a link. What they have to send goes in turns, between the pieces of large messages.
+//! A link's byte streams. Their data alternates with the pieces of large messages.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub(super) struct Streams {
 #[derive(Debug)]
 struct Open {
     entry: Entry,
-    /// What is counted of it in `Streams::unread_pieces`.
+    /// Its share of `Streams::unread_pieces`.
     unread_pieces: usize,
     _place: Place,
 }
@@ -206,7 +206,7 @@ pub(crate) fn side(id: StreamId) -> Flags {
 const STREAMS_MAX: usize = 256;
 /// What they may keep beyond that, all together.
 const SPARE_BYTES: u64 = 16 << 20;
-/// So many pieces may each keep what was read along with them, up to 256 KiB. Further ones are copied.
+/// This many pieces may each pin a read buffer of up to 256 KiB. Further ones are copied.
 const UNREAD_PIECES_MAX: usize = 64;
 /// Far more than a peer that reads leaves waiting.
 const SIGNALS_MAX: usize = 4_096;

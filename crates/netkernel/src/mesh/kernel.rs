@@ -115,7 +115,7 @@ impl Kernel {
         }
     }
 
-    /// Where this node listens, if it does. Others may reach it elsewhere: at the address it advertises.
+    /// The bound address, if this node listens. It may differ from the advertised address.
     #[must_use]
     pub fn listens_at(&self) -> Option<Address> {
         self.shared.listens_at.clone()
@@ -143,7 +143,7 @@ impl Kernel {
         if !self.shared.config.security.set_keys(keys) {
             return false;
         }
-        // A session that is made meanwhile tells its peer of them itself.
+        // A session created meanwhile sends its own proofs.
         self.shared.all_links().iter().for_each(|link| link.prove_keys());
         let shared = Arc::clone(&self.shared);
         self.shared.spawn_service(async move {
@@ -211,7 +211,7 @@ impl fmt::Debug for Kernel {
     }
 }
 
-/// What a listener's own address tells others, unless it listens everywhere.
+/// A listener's address for advertising, unless it is a wildcard.
 fn dialable(address: Address) -> Result<Address, BindError> {
     if is_everywhere(&address) { Err(BindError::Advertise { address }) } else { Ok(address) }
 }

@@ -17,7 +17,7 @@ pub enum RefusedReason {
     Damaged,
     /// The dialer speaks another version of the protocol, or uses another security.
     Version,
-    /// What it sent is not of this protocol, or cannot be decoded.
+    /// Its data is of another protocol, or cannot be decoded.
     Malformed,
     /// The handshake timed out.
     Timeout,
@@ -113,7 +113,7 @@ impl Refused {
         Self { node: node.clone(), reasons: RefusedReason::ALL.map(reason) }
     }
 
-    /// How many connections were refused, by reason; those that were not are left out.
+    /// The number of rejected connections, by reason. Zero counts are omitted.
     pub(super) fn counts(&self) -> Vec<(RefusedReason, u64)> {
         let all = RefusedReason::ALL.into_iter().zip(&self.reasons);
         all.map(|(reason, of)| (reason, of.count.value())).filter(|(_, count)| *count > 0).collect()

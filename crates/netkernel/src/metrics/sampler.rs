@@ -72,5 +72,5 @@ fn number(count: usize) -> f64 {
     count as f64
 }
 
-/// Queues change within milliseconds, and whoever collects metrics looks every few seconds.
+/// Queues change within milliseconds, and collectors scrape every few seconds.
 const PERIOD: Duration = Duration::from_secs(5);

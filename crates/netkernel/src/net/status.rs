@@ -6,13 +6,13 @@ use std::time::Duration;
 use crate::node::{Address, Incarnation, NodeId, Role};
 use crate::security::KeyName;
 
-/// What this node knows of one peer's link.
+/// The status of one peer's link.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct PeerStatus {
     /// The peer's id.
     pub id: NodeId,
-    /// Where it is dialed, or where it said it listens; none if it does neither.
+    /// Its dial address, or else its advertised address, if it has either.
     pub address: Option<Address>,
     /// Its role, once a session was made.
     pub role: Option<Role>,
@@ -35,9 +35,9 @@ pub struct PeerStatus {
     pub queued_bytes: usize,
     /// Control frames waiting to be written.
     pub queued_control: usize,
-    /// What waits in the lane of small messages.
+    /// The queued small messages.
     pub queued_normal: Queued,
-    /// What waits in the lane of messages over 16 KiB.
+    /// The queued messages over 16 KiB.
     pub queued_bulk: Queued,
     /// Casts sent or queued that the peer's servers have not taken yet: credit in use.
     pub casts_unacknowledged: Queued,

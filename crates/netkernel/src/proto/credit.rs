@@ -40,7 +40,7 @@ impl Load {
         self.bytes = self.bytes.saturating_add(more.bytes);
     }
 
-    /// What keeping these casts takes, so that empty ones are bounded, too.
+    /// The memory cost of these casts, which bounds empty ones too.
     pub(crate) fn cost_bytes(self) -> u64 {
         self.bytes.saturating_add(self.messages.saturating_mul(CAST_OVERHEAD_BYTES))
     }
@@ -53,7 +53,7 @@ impl Load {
     }
 }
 
-/// The sending side: what was spent and not yet given back, for each destination that has any.
+/// The sending side: the outstanding credit of each destination that has any.
 #[derive(Debug, Default)]
 pub(crate) struct Credit {
     spent: BTreeMap<ServerName, Load>,
@@ -76,7 +76,7 @@ impl Credit {
         is_open(self.spent(server), self.outstanding)
     }
 
-    /// What was spent for a server and not given back.
+    /// The outstanding credit for a server.
     pub(crate) fn spent(&self, server: &ServerName) -> Load {
         self.spent.get(server).copied().unwrap_or_default()
     }
@@ -127,7 +127,7 @@ pub(crate) fn is_open(spent: Load, outstanding: Load) -> bool {
     within_window && spent.cost_bytes() < left / LINK_SHARE
 }
 
-/// What a CREDIT frame says.
+/// The contents of a CREDIT frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Grant {
     pub(crate) server: ServerName,
@@ -159,12 +159,12 @@ impl Grant {
 /// two messages of a full queue's size, so that one is in flight while the other is handled. One message may exceed the byte
 /// limit, so that any message fits an empty window.
 pub(crate) const WINDOW: Load = Load { messages: 4_096, bytes: 2 << 20 };
-/// What all destinations of a link share: eight whole windows. One cast of the largest size may exceed it.
+/// The budget shared by a link's destinations: eight full windows. One maximum-size cast may exceed it.
 pub(crate) const LINK_BYTES: u64 = 16 << 20;
 /// A destination may use one part in so many of what all leave: alone a whole window, and of fifty full ones the last
 /// still some kilobytes.
 const LINK_SHARE: u64 = 7;
-/// What a cast that is queued or held costs beyond its body: about what its place and its shared parts take.
+/// The approximate overhead of a queued or buffered cast.
 pub(crate) const CAST_OVERHEAD_BYTES: u64 = 96;
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ pub(crate) struct Due {
     ready: Vec<ServerName>,
 }
 
-/// What one server has taken.
+/// The credit due for one server.
 #[derive(Debug, Default)]
 struct Taken {
     load: Load,
@@ -29,7 +29,7 @@ impl Taken {
 }
 
 impl Due {
-    /// A server took casts, of which it refused some for good.
+    /// A server consumed casts, and permanently rejected some of them.
     pub(crate) fn took(&mut self, server: &ServerName, casts: Load, refused: u64) {
         let Some(taken) = self.taken.get_mut(server) else {
             self.taken.insert(server.clone(), Taken::default());

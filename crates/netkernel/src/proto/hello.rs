@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::node::{Incarnation, Node, Role};
 
-/// What tells one session of a pair from all others; drawn at random by the accepting end.
+/// A session's id, chosen at random by the acceptor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct SessionId(pub(crate) u64);
 
@@ -37,7 +37,7 @@ pub(crate) struct Receives {
     pub(crate) message_bytes: u64,
     /// The bytes of all messages in pieces that have begun and not ended, each counted whole.
     pub(crate) unfinished_bytes: u64,
-    /// How many they may be.
+    /// The maximum number of unfinished messages.
     pub(crate) unfinished_messages: u64,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct Welcome {
 pub(crate) enum Answer {
     /// The session is installed: the dialer may send.
     Ready {
-        /// Sessions of the pair that broke at the acceptor, for the dialer to give up too.
+        /// The pair's sessions that broke at the acceptor, which the dialer must close too.
         #[serde(deserialize_with = "few")]
         lost: Vec<SessionId>,
     },
@@ -98,7 +98,7 @@ pub(crate) fn all_answered(goaway: &[u8]) -> Option<bool> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Finish {
     word: [u8; 6],
-    /// Sessions of the pair that broke at the dialer, for the acceptor to give up too.
+    /// The pair's sessions that broke at the dialer, which the acceptor must close too.
     #[serde(deserialize_with = "few")]
     pub(crate) lost: Vec<SessionId>,
 }
@@ -139,7 +139,7 @@ fn few<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<SessionId>, D::
     deserializer.deserialize_seq(Few)
 }
 
-/// Broken sessions that one end tells the other of: the last, which are those that may still seem alive there.
+/// The number of broken sessions reported to the peer. Only the latest may still seem alive there.
 pub(crate) const LOST_MAX: usize = 8;
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {

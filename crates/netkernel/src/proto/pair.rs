@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use crate::net::DownReason;
 
-/// What one end knows of the session with its peer.
+/// One end's state of the session with its peer.
 #[derive(Debug)]
 pub(crate) struct Pair {
     is_lower: bool,
@@ -50,7 +50,7 @@ pub(crate) struct Handshake {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Claim(u64);
 
-/// How far the session of the pair has come.
+/// The session's phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// Our FINISH is out, its answer has yet to come.
@@ -67,7 +67,7 @@ pub(crate) enum Phase {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Closing {
     pub(crate) reason: DownReason,
-    /// What waits is sent first.
+    /// Queued messages are sent first.
     pub(crate) drain: bool,
 }
 

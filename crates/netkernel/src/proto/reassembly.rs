@@ -23,8 +23,7 @@ pub(crate) struct Reassembly<T> {
     bytes_max: usize,
 }
 
-/// What tells apart messages that arrive side by side: requests and casts are numbered by the sender, replies by
-/// the receiver.
+/// Identifies one of several interleaved messages. The sender numbers requests and casts, and the receiver numbers replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PartialKey {
     pub(crate) reply: bool,
@@ -132,7 +131,7 @@ impl<T> Reassembly<T> {
     }
 }
 
-/// Unfinished messages of one peer, which it is told of: more is an attempt to waste memory.
+/// The announced limit on a peer's unfinished messages.
 pub(crate) const MESSAGES_MAX: usize = 1_024;
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::config::Limits;
 
-/// What was done about one session's silence so far.
+/// One session's keep-alive state.
 #[derive(Debug, Default)]
 pub(crate) struct Silence {
     asked: Option<Asked>,
@@ -24,9 +24,9 @@ struct Asked {
 /// The state of a session at one moment.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Standing {
-    /// How long nothing was heard.
+    /// The time since the last byte was received.
     pub(crate) silent: Duration,
-    /// How often anything was heard.
+    /// The number of receptions.
     pub(crate) heard_times: u64,
     /// The peer has sent its last frame.
     pub(crate) is_over: bool,
@@ -49,7 +49,7 @@ pub(crate) struct Standing {
 pub(crate) struct Ends {
     /// Messages in flight need not be waited for.
     pub(crate) in_a_hurry: bool,
-    /// What it has left to send.
+    /// The bytes left to send.
     pub(crate) left_bytes: usize,
 }
 
@@ -64,7 +64,7 @@ pub(crate) enum Verdict {
     Ask,
     /// End the session: the peer has not answered a heartbeat.
     Silent,
-    /// End the session: the peer does not read what it is sent.
+    /// End the session: the peer has stopped reading.
     Stalled,
 }
 

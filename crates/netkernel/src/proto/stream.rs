@@ -24,17 +24,17 @@ pub(crate) struct Stream {
     is_met: bool,
     outgoing: Chunks,
     outgoing_end: End,
-    /// How many bytes more the other end takes. The last piece may exceed it.
+    /// The remaining send window. The last piece may exceed it.
     credit: i64,
     incoming: Chunks,
     is_incoming_over: bool,
     /// The other end's credit.
     expected: i64,
-    /// How many bytes may come while the application reads none.
+    /// The receive window.
     window: u64,
     /// Bytes that were read here, and that the other end has no credit for yet.
     taken: u64,
-    /// The other end must be told that the application is still reading.
+    /// The other end must be notified that the application is still reading.
     reads_on: bool,
     /// Why the stream broke.
     fault: Option<StreamError>,
@@ -44,11 +44,11 @@ pub(crate) struct Stream {
     is_released: bool,
 }
 
-/// How far the end of a direction is.
+/// The closing state of a direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
     Open,
-    /// It follows what waits.
+    /// The end is sent after the queued data.
     Asked,
     Sent,
 }
@@ -348,5 +348,5 @@ const REASON_BYTES_MAX: usize = 1_024;
 const WINDOW_BYTES: u64 = 64 * 1_024;
 /// Fills a link of 40 ms and 800 Mbit/s.
 const WINDOW_BYTES_MAX: u64 = 4 << 20;
-/// What waits to be sent while more is taken: two turns of a session's writer.
+/// The output buffer's size: two batches of a session's writer.
 const OUTGOING_BYTES_MAX: usize = 256 * 1_024;

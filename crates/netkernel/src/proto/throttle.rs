@@ -1,4 +1,4 @@
-//! How often one kind of event is worth a line in a log.
+//! Rate limiting of log lines, per kind of event.
 
 use std::time::Duration;
 

@@ -95,7 +95,7 @@ pub enum KeyRingError {
     File {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         source: io::Error,
     },
 }
@@ -247,7 +247,7 @@ impl KeyRing {
 
 /// The first line of a file of keys, with the version of its format.
 const HEAD: &str = "clusterluck keys 1";
-/// Retired keys that are remembered: more than anybody changes while a node is away.
+/// The number of retired keys remembered: more than are rotated while a node is down.
 const RETIRED_MAX: usize = 16;
 
 #[cfg(test)]

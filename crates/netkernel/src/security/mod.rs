@@ -1,4 +1,4 @@
-//! How a connection becomes a channel that only holders of the cookie can read or write.
+//! Authentication and encryption of connections.
 
 mod cookie;
 mod insecure;
@@ -76,8 +76,8 @@ pub trait Security: Send + Sync + fmt::Debug + 'static {
         self.noise().inspect(|noise| noise.set_keys(keys)).is_some()
     }
 
-    /// How many round trips the accepting end needs after the dialer's first bytes, until it has found it authentic. The kernel
-    /// allows a second for each. By default none.
+    /// The number of round trips that the acceptor needs after the dialer's first bytes to authenticate it. The kernel allows a
+    /// second for each. Default 0.
     fn round_trips(&self) -> u32 {
         0
     }
@@ -130,7 +130,7 @@ pub struct Channel {
     pub write: Box<dyn AsyncWrite + Send + Unpin>,
     /// Seals what this end sends.
     pub seal: Box<dyn Seal>,
-    /// Opens what the other end sent.
+    /// Decrypts the other end's records.
     pub open: Box<dyn Open>,
     /// Which cookies the other end has proven to hold, where there are any.
     pub(crate) keys: Option<Arc<SessionKeys>>,

@@ -1,4 +1,4 @@
-//! Files that hold a secret: short, text, and not for everybody to read.
+//! Secret files: short text with restricted permissions.
 
 use std::io;
 use std::path::Path;
@@ -14,7 +14,7 @@ pub(super) enum FileError {
     Shared(u32),
 }
 
-/// What a file holds that a user gives: no more than any secret needs.
+/// Reads a user's file, up to a size that fits any secret.
 pub(super) fn read(path: &Path) -> Result<Zeroizing<String>, FileError> {
     read_unless(path, is_shared)
 }
@@ -61,7 +61,7 @@ pub(super) fn write_new(path: &Path, text: &str) -> io::Result<()> {
     storage::write_new(path, text.as_bytes()).map_err(|error| error.source)
 }
 
-/// Puts a file that only its owner can read in the place of what is there. A crash leaves the old file or the new one.
+/// Atomically replaces a file with one that only its owner can read. A crash leaves the old file or the new one.
 pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
     storage::replace(path, text.as_bytes()).map_err(|error| error.source)
 }

@@ -23,7 +23,7 @@ pub(crate) struct RecordReader {
     want_bytes: usize,
     /// The buffer has more room than an idle session keeps.
     roomy: bool,
-    /// What was read since other tasks last had a turn.
+    /// The bytes read since the last yield.
     turn_bytes: usize,
     /// The next record, if it was peeked at.
     peeked: Option<(Bytes, usize)>,
@@ -89,7 +89,7 @@ impl RecordReader {
                 self.turn_bytes = 0;
                 tokio::task::yield_now().await;
             }
-            // Where little comes, the room of several records is used up before more is asked for.
+            // With little traffic, use up the existing buffer before allocating more.
             if self.want_bytes > READ_BYTES_MIN || self.room_bytes() < ROOM_BYTES_MIN {
                 self.buffer.reserve(self.want_bytes);
             }
@@ -114,7 +114,7 @@ impl RecordReader {
         self.buffer.capacity() - self.buffer.len()
     }
 
-    /// Reads what has come. The room that earlier reads needed is given back while nothing comes.
+    /// Reads the available bytes. The buffer is released while the connection is idle.
     async fn read_some(&mut self) -> io::Result<usize> {
         if self.roomy {
             let read = self.read.read_buf(&mut self.buffer);

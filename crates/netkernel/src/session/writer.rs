@@ -59,7 +59,7 @@ async fn write(link: &Link, mut encoder: Encoder, stall: Duration) -> Result<(),
             return Ok(());
         }
         if bytes >= TURN_BYTES {
-            // Others have messages, too, that are to be taken before the rest of a large one.
+            // Let other tasks queue their messages before the rest of a large one.
             tokio::task::yield_now().await;
         }
     }

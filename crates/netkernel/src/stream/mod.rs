@@ -36,14 +36,14 @@ use crate::patience::Patience;
 pub struct ByteStream {
     carrier: Arc<dyn Carrier>,
     key: StreamKey,
-    /// What was taken from the link, and not yet by the application.
+    /// Bytes taken from the link, and not yet read by the application.
     reading: Bytes,
     /// When the other end was last to learn that this one reads.
     read_at: Instant,
     idle: Duration,
     /// Of the reader and of the writer: since when it waits.
     waits_since: [Option<Instant>; 2],
-    /// What wakes each of them when it has waited for too long.
+    /// Their idle timers.
     patience: [Patience; 2],
 }
 
@@ -55,14 +55,14 @@ pub(crate) struct StreamId {
     pub(crate) call: u64,
 }
 
-/// What tells a stream of a link from all others.
+/// Identifies a stream within its link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct StreamKey {
     pub(crate) session: u64,
     pub(crate) id: StreamId,
 }
 
-/// What keeps a stream: a link, or whatever joins both ends within a node.
+/// A stream's carrier: a link, or a local pipe.
 pub(crate) trait Carrier: Send + Sync {
     /// Changes a stream, and does what follows from that.
     fn change(&self, key: StreamKey, change: &mut dyn FnMut(&mut Entry));
@@ -177,7 +177,7 @@ impl ByteStream {
         self.wait(WRITES, may_write, context)
     }
 
-    /// Gives what was found, or waits for as long as a stream may be idle.
+    /// Returns a ready result, or waits up to the idle timeout.
     fn wait<T>(
         &mut self,
         side: usize,
@@ -187,7 +187,7 @@ impl ByteStream {
         let moved_at = match found {
             Polled::Ready(found) => {
                 self.waits_since[side] = None;
-                // The other wait may have been given up long ago, and what is written now has yet to move.
+                // The other wait may have been cancelled long ago, and the new data has had no time to move.
                 if let Some(since) = &mut self.waits_since[1 - side] {
                     *since = Instant::now();
                 }
@@ -256,7 +256,7 @@ impl AsyncWrite for ByteStream {
         Poll::Ready(Ok(bytes))
     }
 
-    /// What was written is sent without being asked for.
+    /// Written data is sent without a flush.
     fn poll_flush(self: Pin<&mut Self>, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
@@ -280,9 +280,9 @@ impl fmt::Debug for ByteStream {
 
 /// As long as a busy disk may take, or a server to answer.
 pub(crate) const IDLE: Duration = Duration::from_secs(30);
-/// How often a reader says that it reads, at most.
+/// The minimum interval between a reader's keep-alives.
 const READS_ON: Duration = Duration::from_secs(1);
-/// What is copied at a time.
+/// The maximum bytes copied per write.
 const WRITE_BYTES_MAX: usize = 64 * 1_024;
 const READS: usize = 0;
 const WRITES: usize = 1;

@@ -47,7 +47,7 @@ async fn refuses_what_is_for_nobody(dispatch: &dyn Dispatch, peer: &Arc<Peer>, a
     assert_eq!((accepted.messages, accepted.refused), (3, 3), "casts to nobody are refused for good");
 }
 
-/// There is no such server, and casts and calls to it are told so.
+/// Casts and calls to a missing server are refused.
 async fn refuses_all(
     dispatch: &dyn Dispatch,
     peer: &Arc<Peer>,
@@ -94,7 +94,7 @@ struct Suite<'a> {
     peer: Arc<Peer>,
     name: ServerName,
     served: &'a mut dyn Served,
-    /// It tells of room. What waits for one that never does is offered now and then.
+    /// It signals free capacity. Otherwise waiting casts are retried periodically.
     tells: bool,
     /// Casts and calls taken, and those the server has dealt with: each says its number.
     sent: u32,
@@ -301,7 +301,7 @@ impl Suite<'_> {
             refusal(call).await;
         }
         assert_eq!(wakes.come_soon().await, self.tells, "nobody was told that a full server ended");
-        // The right to answer it was given away: who has it decides, whatever became of the server.
+        // The responder was passed on, so its new owner answers even if the server has ended.
         asked.reply(3);
         assert_eq!(
             reply(answered).await,

@@ -46,7 +46,7 @@ struct Inner {
     connections: Vec<((String, String), Faults)>,
 }
 
-/// What may befall one connection, seen by both its ends.
+/// One connection's injected faults, shared by both ends.
 #[derive(Debug, Clone, Default)]
 struct Faults {
     reset: CancellationToken,

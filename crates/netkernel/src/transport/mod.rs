@@ -1,4 +1,4 @@
-//! How bytes get from one node to another.
+//! Transports between nodes.
 
 mod memory;
 mod names;
@@ -19,7 +19,7 @@ use crate::node::Address;
 
 /// Creates connections: ordered, reliable, bidirectional byte streams. Security is a separate layer.
 pub trait Transport: Send + Sync + fmt::Debug + 'static {
-    /// Starts to listen. Port 0 asks for any free port; [`Listener::local_address`] tells which.
+    /// Starts listening. Port 0 selects a free port, which [`Listener::local_address`] returns.
     ///
     /// # Errors
     ///
@@ -104,9 +104,9 @@ pub trait Listener: Send + fmt::Debug {
 /// The two halves of a byte stream.
 #[non_exhaustive]
 pub struct Connection {
-    /// What the other end wrote.
+    /// The read half.
     pub read: Box<dyn AsyncRead + Send + Unpin>,
-    /// What the other end will read.
+    /// The write half.
     pub write: Box<dyn AsyncWrite + Send + Unpin>,
     /// The other end's address, as the transport sees it.
     pub remote: Address,

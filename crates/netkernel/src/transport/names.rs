@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::node::Address;
 
-/// What the names that a kernel dials stood for when they were looked up last.
+/// The last known addresses of the host names that a kernel dials.
 #[derive(Debug, Default)]
 pub(super) struct Names(Mutex<BTreeMap<Address, Vec<SocketAddr>>>);
 
@@ -54,8 +54,8 @@ impl Names {
     }
 }
 
-/// A resolver's usual settings are 5 s a server, three servers at most, and two attempts (resolv.conf(5)). A shorter limit would
-/// give up before a server that is up was asked, and leave the system's thread behind.
+/// A resolver typically allows 5 s per server, three servers and two attempts (resolv.conf(5)). A shorter timeout would expire
+/// before a working server was asked, and leave the resolver's thread running.
 const LOOKUP_MAX: Duration = Duration::from_secs(30);
 /// As many as a kernel has sessions, by default.
 const NAMES_MAX: usize = 4_096;

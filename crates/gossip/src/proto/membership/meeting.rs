@@ -62,7 +62,7 @@ impl Meetings {
         self.notices.clear();
     }
 
-    /// Where a node is that is being met: its session is kept until that is over.
+    /// The address of a node with a meet in progress. Its session is kept until the meet ends.
     pub(crate) fn wants(&self, id: &NodeId) -> Option<Address> {
         self.pending.values().find(|meet| meet.peer.as_ref() == Some(id)).map(|meet| meet.address.clone())
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Dot, Entry, Fact, Floor, OwnVersion, Record, Roster, Version, What};
 use crate::proto::rules::Rule;
 
-/// What a roster has seen: enough for another to work out what it lacks.
+/// A summary of a roster's events, from which a peer computes the missing records.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digest {
     /// The roster events.

@@ -15,7 +15,7 @@ pub struct Floor {
     pub id: NodeId,
     /// Memberships of this or an older incarnation are dead.
     pub incarnation: Incarnation,
-    /// Who removed it.
+    /// The node that removed it.
     pub by: NodeId,
     /// The events of the tombstone. A node that has not seen one of them is sent the floor.
     pub dots: Vec<Dot>,

@@ -110,7 +110,7 @@ fn play(steps: &[Step]) -> [Roster; 3] {
     rosters
 }
 
-/// What a complete exchange makes of two replicas.
+/// The result of a full sync of two replicas.
 fn joined(into: &Roster, from: &Roster) -> Roster {
     let mut merged = into.clone();
     for floor in from.floors() {
@@ -123,7 +123,7 @@ fn joined(into: &Roster, from: &Roster) -> Roster {
     merged
 }
 
-/// All that two replicas can differ in. What a removed node said of itself is passed on no more.
+/// The state in which two replicas can differ. A removed node's own record is no longer replicated.
 fn state(roster: &Roster) -> (Vec<Record>, Context, Hash, Hash) {
     let record = |entry: &Entry| {
         let own = entry.record().own.clone().filter(|_| entry.membership().is_some());

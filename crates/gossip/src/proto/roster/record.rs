@@ -69,14 +69,14 @@ impl Standing {
     }
 }
 
-/// How a node belongs to the ring.
+/// A node's membership in the ring.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
     /// The least incarnation of the node that this membership admits.
     pub incarnation: Incarnation,
     /// How many points the node has on the ring.
     pub weight: u32,
-    /// Where it is reached until its own record says otherwise.
+    /// Its address, until its own record overrides it.
     pub address: Address,
     /// Its failure domain.
     pub zone: Option<Box<str>>,
@@ -194,7 +194,7 @@ impl Record {
     }
 }
 
-/// What the tags of a node take up, in bytes.
+/// The size of a node's tags, in bytes.
 pub(crate) fn tag_bytes(tags: &BTreeMap<String, String>) -> usize {
     tags.iter().map(|(key, value)| key.len() + value.len()).sum()
 }

@@ -57,7 +57,7 @@ fn can_count(message: &Message, roster: &Roster, runs_max: usize) -> bool {
     unseen == 0 || runs(known) + unseen <= runs_max
 }
 
-/// What a node knows of the ring, in bytes as they are stored.
+/// The stored size of the roster, in bytes.
 fn known_bytes(roster: &Roster) -> usize {
     let records = roster.iter().map(|(_, entry)| serialized_size(entry.record()));
     let floors = roster.floors().map(|floor| serialized_size(&**floor));

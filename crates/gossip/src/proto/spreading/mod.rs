@@ -23,7 +23,7 @@ use capacity::Capacity;
 use comparing::TokenBucket;
 use propagation::Propagation;
 
-/// What this node spreads, and how often it may.
+/// Active rumours and their rate limits.
 #[derive(Debug)]
 pub(crate) struct Spreading {
     pub(crate) rumours: Rumours,

@@ -10,8 +10,7 @@ use crate::proto::membership::Affiliation;
 use crate::proto::roster::{Context, Ended, Entry, Floor, Record, Roster};
 use crate::proto::rules::Rules;
 
-/// A consistent state of one node. Cheap to make: the records are shared with the machine, and encoded by whoever
-/// writes them.
+/// A consistent snapshot of one node. It is cheap, because it shares its records with the machine, and the writer encodes them.
 #[derive(Debug, Clone)]
 pub struct Image {
     pub(crate) id: NodeId,

@@ -70,12 +70,12 @@ impl Writer {
         self.durable = seen;
     }
 
-    /// Whether what is on disk, or on its way there, is not all of this.
+    /// Whether the stored or pending image is out of date.
     fn is_behind(&self, seen: Hash) -> bool {
         self.dirty_ms.is_none() && self.storing.as_ref().map_or(self.durable, |storing| storing.seen) != seen
     }
 
-    /// The hash of what was seen as it is on disk.
+    /// The hash of the seen events on disk.
     pub(crate) fn durable(&self) -> Hash {
         self.durable
     }
@@ -96,7 +96,7 @@ impl Writer {
         (wants && self.storing.is_none()).then_some(due.max(self.retry_ms))
     }
 
-    /// What was proposed and is not on disk yet.
+    /// The proposals that are not yet on disk.
     fn pending(&self) -> impl Iterator<Item = &Proposal> {
         let stored = self.storing.iter().filter_map(|storing| storing.write.as_ref()?.1.as_ref());
         self.queue.iter().chain(stored)
@@ -193,7 +193,7 @@ impl Machine {
 
     /// Writes what others changed, once it is due.
     pub(crate) fn flush(&mut self, now: Now) {
-        // Others wait for this node to have on disk what it has seen, whatever it was that made it see more.
+        // Other nodes wait for this node to persist every event that it has seen, whatever its source.
         if self.ring().is_some() && self.writer.is_behind(self.roster.seen_hash()) {
             self.writer.mark_dirty(Some(now.mono_ms + self.settings.flush_ms));
         }

@@ -156,7 +156,7 @@ impl Author<'_> {
         Ok(write)
     }
 
-    /// Joins as a new run, so that what was written of the last one does not count for this one.
+    /// Joins with a new incarnation, so that writes about the previous one do not apply.
     fn join(&mut self, ring: &RingName) -> Result<Transaction, JoinError> {
         if self.affiliation.ring().is_none() {
             self.identity.observe(self.roster.incarnation_of(&self.settings.id));

@@ -57,7 +57,7 @@ pub enum TlsError {
     Unusable {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason.
         reason: String,
     },
 }
@@ -72,7 +72,7 @@ pub(super) struct Folder {
 /// When the files were changed last, and how long they are.
 pub(super) type Stamp = [Option<(SystemTime, u64)>; 3];
 
-/// What a connection takes from the certificates, at either end.
+/// The TLS configuration for dialing and for accepting.
 #[derive(Clone)]
 pub(super) struct Ends {
     pub(super) dialer: Arc<ClientConfig>,
@@ -292,7 +292,7 @@ pub(super) fn fault_of(error: &CertificateError) -> String {
         E::UnsupportedSignatureAlgorithmContext { .. } => {
             "it is signed in a way that is not accepted: by SHA-1, say, or with a key of P-521"
         }
-        // The type inside is not one of rustls, so only its name tells.
+        // The inner type is not from rustls, so only its name identifies it.
         E::Other(other) => match &*other.to_string() {
             "CaUsedAsEndEntity" => "it is an authority's: make it with basicConstraints=CA:FALSE",
             "UnsupportedCertVersion" => "it is of X.509 version 1: make it with extensions",

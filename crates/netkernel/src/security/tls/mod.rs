@@ -101,8 +101,7 @@ impl Tls {
         Ok(Self { keys: Arc::new(Keys::new(keys)), folder, loaded, warnings: LogLimit::every(DAY) })
     }
 
-    /// The certificates as they are on disk. To look whether they have changed takes microseconds, so it is done here and not on a thread
-    /// for blocking work.
+    /// The current certificates on disk. Checking for changes takes microseconds, so it needs no blocking thread.
     fn ends(&self) -> Ends {
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         if loaded.stamp != self.folder.stamp() {
@@ -231,7 +230,7 @@ impl Security for Tls {
 struct Handshake {
     tls: TlsConnection,
     connection: Connection,
-    /// What goes before the next bytes of TLS.
+    /// Bytes to send before the next TLS output.
     output: Vec<u8>,
 }
 
@@ -240,7 +239,7 @@ impl Handshake {
         Self { tls, connection, output: Vec::new() }
     }
 
-    /// What TLS wants to be sent.
+    /// Takes the pending TLS output.
     fn take_output(&mut self) -> io::Result<Vec<u8>> {
         let mut output = std::mem::take(&mut self.output);
         while self.tls.wants_write() {
@@ -255,7 +254,7 @@ impl Handshake {
         self.connection.write.flush().await
     }
 
-    /// Goes on until both ends have each other's certificate. What the dialer sends last waits for its first message.
+    /// Runs the handshake until both ends have each other's certificate. The dialer's last flight waits for its first message.
     async fn complete(&mut self) -> Result<(), HandshakeError> {
         while self.tls.is_handshaking() {
             self.flush().await?;
@@ -277,7 +276,7 @@ impl Handshake {
         self.feed(&record).await
     }
 
-    /// Gives TLS what has come.
+    /// Feeds received bytes to TLS.
     async fn feed(&mut self, mut records: &[u8]) -> Result<(), HandshakeError> {
         while !records.is_empty() {
             if self.tls.read_tls(&mut records)? == 0 {
@@ -303,8 +302,7 @@ impl Handshake {
         }
     }
 
-    /// What both ends know now and nobody else: a secret for each direction, the dialer's first, and what binds a proof to this
-    /// connection.
+    /// The exported secrets: one per direction, the dialer's first, and the channel binding for proofs.
     fn secrets(&self) -> Result<Zeroizing<[[u8; 32]; 3]>, HandshakeError> {
         let mut secrets = Zeroizing::new([[0; 32]; 3]);
         self.tls.export_keying_material(secrets.as_flattened_mut(), EXPORTER, None).map_err(fault)?;
@@ -342,7 +340,7 @@ impl Handshake {
         after_proofs(keys, &message).map(<[u8]>::to_vec)
     }
 
-    /// Reads what the other end says inside TLS.
+    /// Reads plaintext from TLS.
     async fn read_exact(&mut self, mut buffer: &mut [u8]) -> Result<(), HandshakeError> {
         while !buffer.is_empty() {
             match self.tls.reader().read(buffer) {
@@ -365,7 +363,7 @@ impl Handshake {
     }
 }
 
-/// What follows the proofs in the other end's message, if they show that it holds a cookie of this end's.
+/// The rest of the peer's message, if its proofs match one of this end's cookies.
 pub(crate) fn after_proofs<'a>(keys: &SessionKeys, message: &'a [u8]) -> Result<&'a [u8], HandshakeError> {
     let (count, rest) = message.split_first().ok_or(HandshakeError::Authentication)?;
     let proofs_bytes = usize::from(*count) * PROOF_BYTES;
@@ -374,7 +372,7 @@ pub(crate) fn after_proofs<'a>(keys: &SessionKeys, message: &'a [u8]) -> Result<
     if keys.common().is_empty() { Err(HandshakeError::Authentication) } else { Ok(rest) }
 }
 
-/// What went wrong, for the operator of this end.
+/// Describes a TLS error for the local operator.
 fn fault(error: Error) -> HandshakeError {
     let reason = match error {
         Error::InvalidCertificate(error) => {
@@ -390,7 +388,7 @@ fn fault(error: Error) -> HandshakeError {
     HandshakeError::Tls { reason }
 }
 
-/// What the other end has found wrong with this one's certificate, if that is what the alert says.
+/// The peer's reason for rejecting this end's certificate, if the alert gives one.
 fn refusal(alert: AlertDescription) -> Option<&'static str> {
     match alert {
         AlertDescription::CertificateExpired => Some("it has expired, or is not valid yet"),
