@@ -189,7 +189,7 @@ fn unconnected(address: &Address, source: &Source, timeout: Duration, error: Cli
             source: HandshakeError::Closed | HandshakeError::NotClusterluck | HandshakeError::Malformed,
             ..
         } => {
-            anyhow!("what listens at {address} is not a clusterluck node: check -H and -p")
+            anyhow!("the service at {address} is not a clusterluck node: check -H and -p")
         }
         ConnectError::Handshake { source: HandshakeError::Version { version, .. }, .. } => anyhow!(
             "the node at {address} speaks protocol version {version}, this command line does not: use the command line of its release"

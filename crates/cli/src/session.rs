@@ -120,7 +120,7 @@ pub(crate) struct AlreadySaid;
 
 impl fmt::Display for AlreadySaid {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("what was printed says why")
+        formatter.write_str("see the output above")
     }
 }
 

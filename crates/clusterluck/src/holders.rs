@@ -159,10 +159,10 @@ impl<S: GenServer, M> fmt::Debug for HolderCall<S, M> {
 #[non_exhaustive]
 pub enum HolderCallError {
     /// The ring is empty: this node is in none, as after it was removed, or no member has a weight.
-    #[error("no node holds the key: the ring is empty")]
+    #[error("the key has no replica: the ring is empty")]
     NoHolder,
     /// Every holder that was asked has failed.
-    #[error("no holder of the key answered: {}", listed(tried))]
+    #[error("no replica of the key answered: {}", listed(tried))]
     Unanswered {
         /// Those that were asked, in this order, each with how its call ended.
         tried: Vec<(NodeId, CallError)>,

@@ -100,7 +100,7 @@ impl Keys {
             labels: vec![("key".to_owned(), name.to_string())],
             value: number(peers.iter().filter(|peer| peer.keys.first() == Some(&name)).count()),
         });
-        let help = "Sessions by the first of the node's cookies that the peer holds, too";
+        let help = "Sessions by the first cookie that the node and its peer share";
         Metric { samples: samples.collect(), ..metric(Kind::Gauge, "key_sessions", help) }
     }
 }

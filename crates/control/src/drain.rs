@@ -264,7 +264,7 @@ impl StoredWeight {
         };
         if weight.is_none() {
             tracing::error!(target: LOG,
-                "the file `{FILE}` in the data directory is damaged; the default weight takes its place"
+                "the file `{FILE}` in the data directory is damaged; using the default weight"
             );
         }
         let weight = weight.unwrap_or(hashring::WEIGHT_DEFAULT);

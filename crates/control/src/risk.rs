@@ -176,7 +176,7 @@ impl Without<'_> {
         let subject = &dataset.subject;
         let message =
             format!("{subject} is not open on {id}, so what {id} has stored of it cannot be handed over");
-        let advice = "`clusterluck doctor` names the cause and the cure";
+        let advice = "`clusterluck doctor` names the cause and the fix";
         (self.departure != Departure::Stop).then(|| risk(RiskKind::Loss, subject, 0, message, advice))
     }
 

@@ -60,7 +60,7 @@ impl Rounds {
             if late >= self.slow_handler {
                 tracing::warn!(
                     late_ms = late.as_millis(),
-                    "the runtime stood still: a handler, or another task, blocks its threads"
+                    "the runtime stalled: a handler, or another task, blocks its threads"
                 );
             }
             let at_work = std::mem::take(&mut *self.at_work.locked());

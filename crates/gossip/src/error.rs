@@ -45,7 +45,7 @@ pub enum MeetError {
         reason: String,
     },
     /// A different node answered at the address. Nothing changed.
-    #[error("the node at {address} is `{found}`: give its own id, or the address of the node meant")]
+    #[error("the node at {address} is `{found}`: give that id, or the address of the intended node")]
     OtherNode {
         /// The address tried.
         address: Address,
@@ -130,7 +130,7 @@ pub enum UpdateError {
     #[error("this node is in no ring")]
     NotInRing,
     /// No member has this id.
-    #[error("`{id}` is no member")]
+    #[error("`{id}` is not a member")]
     UnknownMember {
         /// The id.
         id: NodeId,
@@ -160,7 +160,7 @@ pub enum RemoveError {
     #[error("this node is in no ring")]
     NotInRing,
     /// No member has this id.
-    #[error("`{id}` is no member")]
+    #[error("`{id}` is not a member")]
     UnknownMember {
         /// The id.
         id: NodeId,
@@ -266,7 +266,7 @@ pub enum PropagationError {
         needed: usize,
     },
     /// The operation is too old, and is no longer tracked.
-    #[error("the operation is not remembered any more")]
+    #[error("the operation is no longer tracked")]
     Forgotten,
     /// This node is in no ring any more.
     #[error("this node is in no ring")]

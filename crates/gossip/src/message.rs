@@ -309,7 +309,7 @@ pub enum FrameError {
     #[error("not a gossip frame")]
     NotGossip,
     /// This build does not support the frame's protocol version.
-    #[error("gossip protocol version {version} is not spoken here (this node speaks {PROTOCOL})")]
+    #[error("gossip protocol version {version} is not supported (this node speaks {PROTOCOL})")]
     Version {
         /// The version found.
         version: u8,
@@ -321,7 +321,7 @@ pub enum FrameError {
     #[error("a record in the gossip frame is over a limit")]
     OverLimit,
     /// The roster would become larger than its limit.
-    #[error("what this node knows of the ring has no room for more")]
+    #[error("this node's roster is at its size limit")]
     NoRoom,
 }
 

@@ -61,7 +61,7 @@ pub enum RingNameError {
         bytes: usize,
     },
     /// A control character, which would garble logs and terminals.
-    #[error("the ring name holds a control character")]
+    #[error("the ring name contains a control character")]
     ControlCharacter,
 }
 

@@ -15,7 +15,7 @@ use crate::proto::Kind;
 #[non_exhaustive]
 pub enum OpenError {
     /// The lease is too short to renew, or so long that a dead process would block its locks.
-    #[error("a lease of {lease:?} is not from 1 s to 1 h: 10 s suits most")]
+    #[error("a lease of {lease:?} is outside the range of 1 s to 1 h: 10 s suits most uses")]
     Lease {
         /// The requested lease.
         lease: Duration,
@@ -43,7 +43,7 @@ pub enum OpenError {
         source: io::Error,
     },
     /// The state is too large for another session.
-    #[error("the voters have no room for another session: release locks that nobody needs")]
+    #[error("the voters have no capacity for another session: release unused locks")]
     Full,
     /// No quorum of the voters answered.
     #[error(transparent)]
@@ -65,10 +65,10 @@ pub enum OpenError {
 #[non_exhaustive]
 pub enum LockError {
     /// The name is invalid.
-    #[error("no lock can have this name: {0}")]
+    #[error("invalid lock name: {0}")]
     Name(#[from] NameError),
     /// Others hold the lock. The request was withdrawn.
-    #[error("{}: `clusterluck locks {name}` shows who", held(name, *within))]
+    #[error("{}: `clusterluck locks {name}` shows the holders", held(name, *within))]
     Held {
         /// Its name.
         name: String,
@@ -76,7 +76,7 @@ pub enum LockError {
         within: Duration,
     },
     /// The name is in use as another kind of lock.
-    #[error("`{name}` is in use as {kind}: ask for it in the same way everywhere, or take another name")]
+    #[error("`{name}` is in use as {kind}: request the same kind everywhere, or use another name")]
     InUseAs {
         /// The name.
         name: String,
@@ -104,7 +104,7 @@ pub enum ReleaseError {
         token: u64,
     },
     /// The token is not one of the lock's holders.
-    #[error("token {token} does not hold `{name}`: `clusterluck locks {name}` shows which do")]
+    #[error("token {token} does not hold `{name}`: `clusterluck locks {name}` shows the holders")]
     NotHeld {
         /// The lock's name.
         name: String,
@@ -112,7 +112,7 @@ pub enum ReleaseError {
         token: u64,
     },
     /// The name is invalid.
-    #[error("no lock can have this name: {0}")]
+    #[error("invalid lock name: {0}")]
     Name(#[from] NameError),
     /// No quorum of the voters answered. This node keeps retrying. At the latest, the lock is freed when its session ends.
     #[error(transparent)]
@@ -132,7 +132,7 @@ pub enum ReplaceError {
         voters: BTreeSet<NodeId>,
     },
     /// The voters rejected the change.
-    #[error("the voters stay as they are: {why}")]
+    #[error("the voters are unchanged: {why}")]
     Refused {
         /// The reason.
         why: String,
@@ -147,13 +147,13 @@ pub enum ReplaceError {
 #[non_exhaustive]
 pub enum SetVotersError {
     /// Another change is under way. It continues.
-    #[error("a change to the voters {} is under way: wait until it has ended, and try again", names(target))]
+    #[error("a change to the voters {} is in progress: retry when it has finished", names(target))]
     InProgress {
         /// The voters after that change.
         target: BTreeSet<NodeId>,
     },
     /// One of the named nodes is not ready to vote. The voters are unchanged.
-    #[error("the voters stay as they are, because `{node}` cannot vote: {why}")]
+    #[error("the voters are unchanged, because `{node}` cannot vote: {why}")]
     CannotVote {
         /// The node.
         node: NodeId,
@@ -180,7 +180,7 @@ pub enum RecoverError {
     },
     /// A member has not reported its state. It might be part of a quorum that still works.
     #[error(
-        "`{node}` has not reported its state ({why}): start it, or remove it from the ring if it is gone for good"
+        "`{node}` has not reported its state ({why}): start it, or remove it from the ring if it is permanently lost"
     )]
     Absent {
         /// The member.

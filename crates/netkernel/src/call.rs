@@ -149,7 +149,7 @@ impl fmt::Debug for Call {
 /// opens one.
 ///
 /// It ends as a [`Call`] does.
-#[must_use = "dropped, it takes the call back"]
+#[must_use = "dropping it cancels the call"]
 #[derive(Debug)]
 pub struct Opening(Call);
 
@@ -178,7 +178,7 @@ impl Future for Opening {
 }
 
 /// Answers one call. Dropped without an answer, it answers `NoReply`.
-#[must_use = "dropped, it answers the caller with NoReply"]
+#[must_use = "dropping it answers the caller with NoReply"]
 pub struct Responder {
     inbound: Option<Arc<Inbound>>,
 }

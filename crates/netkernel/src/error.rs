@@ -272,7 +272,7 @@ impl Refusal {
 #[non_exhaustive]
 pub enum StreamError {
     /// The other end aborted the stream.
-    #[error("the other end gave the stream up: {reason}")]
+    #[error("the other end aborted the stream: {reason}")]
     Aborted {
         /// Its reason, without control characters.
         reason: String,
@@ -281,7 +281,7 @@ pub enum StreamError {
     #[error("the other end dropped the stream")]
     Dropped,
     /// No byte moved within the idle timeout ([`set_idle_timeout`](crate::ByteStream::set_idle_timeout)).
-    #[error("no byte of the stream moved for too long")]
+    #[error("the stream was idle for too long")]
     Idle,
     /// The session with the node has ended, and its streams with it.
     #[error("the link went down while the stream was open")]
@@ -429,10 +429,10 @@ pub enum HandshakeError {
     #[error("the peer is this node itself")]
     Myself,
     /// The peer is shutting down, takes no more sessions, or has one with this node. Or this kernel does not serve yet.
-    #[error("the peer takes no new sessions now")]
+    #[error("the peer is not accepting new sessions")]
     Unavailable,
     /// The dialer's first message was a replay.
-    #[error("a first message was played again")]
+    #[error("a first message was replayed")]
     Replayed,
 }
 
@@ -442,6 +442,6 @@ fn security(mode: u8) -> &'static str {
         0 => "no encryption",
         1 => "the cookie without TLS",
         2 => "TLS",
-        _ => "a security of another release",
+        _ => "an unknown security mode",
     }
 }

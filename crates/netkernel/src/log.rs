@@ -70,7 +70,7 @@ impl PeerLog {
         match *dropped {
             Dropped::Reply { bytes, too_large } => {
                 if let Some(more) = self.replies.event() {
-                    tracing::warn!(%peer, bytes, too_large, more, "reply dropped, its caller is told");
+                    tracing::warn!(%peer, bytes, too_large, more, "reply dropped, its caller is notified");
                 }
             }
             Dropped::Waiting { bytes, max } => {

@@ -110,7 +110,7 @@ pub enum NameError {
         bytes: usize,
     },
     /// A control character, which would garble logs and terminals.
-    #[error("the name holds a control character")]
+    #[error("the name contains a control character")]
     ControlCharacter,
     /// A user's server asked for a name that starts with `$`.
     #[error("names that start with `{SYSTEM_PREFIX}` are reserved")]

@@ -229,7 +229,7 @@ async fn a_flood_of_calls_whose_replies_are_not_read_writes_few_lines_that_accou
         let replies = b.kernel.peers()[0].traffic.dropped.replies;
         assert!(replies > 500, "{replies} replies were dropped");
         // The first line of the later flood has all that the first one left out.
-        let (lines, more) = told("message=reply dropped, its caller is told");
+        let (lines, more) = told("message=reply dropped, its caller is notified");
         assert_eq!((lines + more) as u64, dropped + 1);
         dropped += replies;
         drop(peer);

@@ -117,7 +117,7 @@ async fn retire(options: &Options, members: &Everyone<'_>, name: KeyName, force:
     if !key.primary_on.is_empty() {
         let dials = if key.primary_on.len() == 1 { "dials" } else { "dial" };
         bail!(
-            "{} {dials} under the key {name}: `clusterluck keys use` another first",
+            "{} {dials} with the key {name}: `clusterluck keys use` another first",
             listed_ids(&key.primary_on)
         );
     }

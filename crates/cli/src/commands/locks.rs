@@ -15,12 +15,12 @@ use crate::render::text::{BAD, GOOD, STRONG, count, counted, printable};
 
 #[derive(Debug, Args)]
 pub(crate) struct Locks {
-    /// Show all holders of this lock, and all who wait for it
+    /// Show all holders and waiters of this lock
     name: Option<String>,
-    /// Release the lock of the holder with this token; others get it although the holder may go on
+    /// Release the lock of the holder with this token; others can get it while the holder is still running
     #[arg(long, value_name = "TOKEN", requires = "name")]
     release: Option<u64>,
-    /// Let another member vote in the place of one that does
+    /// Replace a voter with another member
     #[arg(long, num_args = 2, value_names = ["OLD", "NEW"], conflicts_with = "name")]
     replace: Option<Vec<NodeId>>,
     /// Make exactly these members the voters: one, three or five; locks stay held
@@ -45,13 +45,13 @@ impl Locks {
             let replace = control::ReplaceVoter { old: old.to_string(), new: new.to_string() };
             session.ask_on_within(None, &replace, REPLACED_WITHIN).await?;
             return Ok(Answer::done(format!(
-                "{STRONG}{new}{STRONG:#} votes in the place of `{old}`: name it on every node from the next start on"
+                "{STRONG}{new}{STRONG:#} replaces the voter `{old}`: configure it on every node for its next start"
             )));
         }
         if let Some(voters) = &self.voters {
             let voters: Vec<String> = voters.iter().map(NodeId::to_string).collect();
             let changed = format!(
-                "the voters are {STRONG}{}{STRONG:#}: name them on every node from its next start on",
+                "the voters are {STRONG}{}{STRONG:#}: configure them on every node for its next start",
                 voters.join(", ")
             );
             if !self.recover {

@@ -44,7 +44,7 @@ pub(super) fn down(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
             evidence: reasons(now, id),
             // One that hangs still holds its port and its data folder.
             advice: format!(
-                "make sure that its process has exited, and restart it at {}; if it is gone for good: clusterluck remove {id}",
+                "make sure that its process has exited, and restart it at {}; if it is permanently lost: clusterluck remove {id}",
                 member.address()
             ),
             ..Found::default()
@@ -214,7 +214,7 @@ pub(super) fn draining_long(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
             says: format!("{id} has stopped gracefully, and has not restarted{}", since(Some(away))),
             evidence: Vec::new(),
             advice: format!(
-                "start it at {}; if it is gone for good: clusterluck remove {id}",
+                "start it at {}; if it is permanently lost: clusterluck remove {id}",
                 member.address()
             ),
             ..Found::default()

@@ -181,7 +181,7 @@ async fn remove(session: &Session, id: String) -> Result<()> {
     while session.ask(&control::Has { id: id.clone() }).await? {
         if Instant::now() >= deadline {
             departed?;
-            bail!("`{id}` has left, and `{}` has not heard of that yet", session.node_id());
+            bail!("`{id}` has left, and `{}` has not seen that yet", session.node_id());
         }
         tokio::time::sleep(ASKED_EVERY).await;
     }

@@ -236,7 +236,7 @@ impl Outcome {
 
 /// Reads `fir@10.0.0.16:7022`, with `=80` for a weight.
 fn inserted(text: &str) -> Result<Step> {
-    let wanted = "give an id and where it is, such as fir@10.0.0.16:7022, and with =80 a weight";
+    let wanted = "give an id and an address, such as fir@10.0.0.16:7022; append =80 for a weight";
     let (id, place) = text.split_once('@').context(wanted)?;
     let (place, weight) = match place.rsplit_once('=') {
         Some((place, of)) => (place, weight(of).map_err(|error| anyhow!(error))?),

@@ -94,7 +94,7 @@ async fn a_cookie_can_be_wrong_in_many_ways() {
             (["--cookie-file", "missing"], ["there is no cookie file missing", "cookie new missing"]),
             (["--cookie-file", open.to_str().unwrap()], ["can be read by others (mode 0644)", "chmod 600"]),
             (["--cookie-file", &empty], ["the cookie is empty", "64 hexadecimal digits"]),
-            (["--cookie-file", "/dev/null"], ["/dev/null is no regular file", "give the path"]),
+            (["--cookie-file", "/dev/null"], ["/dev/null is not a regular file", "give the path"]),
             (["--cookie-file", &short], ["64 hexadecimal digits", "cookie new"]),
             (["--cookie-file", &beneath], ["cannot read the cookie file", "another with --cookie-file"]),
         ] {

@@ -213,7 +213,7 @@ async fn a_voter_whose_disk_is_full_holds_nobody_up() {
         }
     };
     tokio::select! {
-        () = full.says("this node votes on locks no more; restart it once its disk has room and works") => {}
+        () = full.says("this node has stopped voting on locks; repair its disk or free space, and restart it") => {}
         () = fills_up => panic!("the other two have to go on"),
     }
     drop(in_time(locks.write("counter").into_future()).await.unwrap());

@@ -37,7 +37,7 @@ async fn an_operator_sees_who_holds_a_lock_frees_it_and_changes_the_voters() {
     assert_eq!(ash.run(&["--text", "locks", "nobody"]).await.out.trim(), "nobody is free");
 
     let foreign = ash.run(&["locks", "billing", "--release", "99"]).await.failure();
-    assert_eq!(foreign, "token 99 does not hold `billing`: `clusterluck locks billing` shows which do");
+    assert_eq!(foreign, "token 99 does not hold `billing`: `clusterluck locks billing` shows the holders");
     let freed = ash.run(&["locks", "billing", "--release", &token]).await.document();
     assert_valid("change", &freed);
     in_time(lock.lost()).await;
@@ -54,7 +54,7 @@ async fn an_operator_sees_who_holds_a_lock_frees_it_and_changes_the_voters() {
         ("ash,birch", "2 voters were named: name three, or five to survive two failures"),
         (
             "ash,birch,oak",
-            "`oak` was to vote on locks, and is no member of the ring: start it, or name a member",
+            "`oak` is configured as a lock voter, but is not a member of the ring: start it, or name a member",
         ),
     ];
     for (voters, says) in refusals {

@@ -160,7 +160,7 @@ async fn what_cannot_be_planned_or_committed_is_said_in_one_line() {
         (&["ring", "plan", "--update", "n2=5"], "'n2' is not defined in this ring"),
         (&["ring", "plan", "--insert", "n1@192.0.2.1:9"], "`n1` is a member already"),
         (&["ring", "plan", "--update", "n1=5", "--remove", "n1"], "`n1` is named twice"),
-        (&["ring", "plan", "--insert", "n2"], "give an id and where it is"),
+        (&["ring", "plan", "--insert", "n2"], "give an id and an address"),
         (&["ring", "plan", "--update", "n1=-5"], "a weight is a whole number"),
         (&["ring", "commit", &cookie], "is not a plan"),
         (&["ring", "commit", "missing"], "cannot read the plan missing"),

@@ -71,7 +71,7 @@ async fn a_file_is_sent_to_a_gen_server() {
 
     for (file, to, wanted) in [
         (&*empty, "birch:inbox", "`inbox` rejected the file: it is empty"),
-        (&large, "birch:inbox", "more than the 3000000 bytes that are taken"),
+        (&large, "birch:inbox", "more than the limit of 3000000 bytes"),
         (&good, "birch:nobody", "`birch` has no gen_server `nobody`"),
         (&good, "ash:inbox", "cannot reach `ash`"),
         ("/nowhere", "birch:inbox", "cannot open /nowhere"),

@@ -171,7 +171,7 @@ impl fmt::Debug for Builder {
 #[non_exhaustive]
 pub enum ConnectError {
     /// No node to ask was named.
-    #[error("no node to ask was given; name one as host:port")]
+    #[error("no seed node was given; name one as host:port")]
     NoSeed,
     /// The ring's name is not one.
     #[error(transparent)]
@@ -201,7 +201,7 @@ pub enum ConnectError {
     #[error(transparent)]
     Bind(#[from] BindError),
     /// No node told of a ring in time.
-    #[error("no node told of the ring within {within:?}")]
+    #[error("no node reported the ring within {within:?}")]
     NobodyAnswered {
         /// How long was waited.
         within: Duration,

@@ -35,7 +35,7 @@ impl Layer for Discovery {
     fn status<'a>(&'a self, status: &'a mut NodeStatus) -> BoxFuture<'a, ()> {
         let search = self.0.search.borrow();
         if !search.was_ready {
-            let problem = format!("has met none of the nodes that it is to meet: {}", search.reason());
+            let problem = format!("has not reached any of its seeds: {}", search.reason());
             let advice = "it keeps trying";
             status.findings.push(Finding::new("not-joined", Severity::NotReady, "the node", problem, advice));
         }

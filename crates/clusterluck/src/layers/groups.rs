@@ -53,12 +53,12 @@ impl Layer for GroupLayer {
         vec![
             gauge(
                 "group_members",
-                "Gen_servers of the node in groups, each as often as it is in one",
+                "Group memberships of the node's gen_servers",
                 number(groups.members_here()),
             ),
             gauge(
                 "group_members_known",
-                "The same, of all nodes that the node is connected to, itself included",
+                "Group memberships on the node and all connected nodes",
                 number(groups.members_everywhere()),
             ),
         ]

@@ -34,6 +34,7 @@ async fn voters_are_three_members() {
     assert_eq!(error.to_string(), "2 voters were named: name three, or five to survive two failures");
     let error = nodes[0].locks(["n0", "n1", "oak"]).within(SECOND).await.unwrap_err();
     assert!(matches!(&error, LocksError::NotMember { voter } if voter.as_str() == "oak"), "{error}");
-    let says = "`oak` was to vote on locks, and is no member of the ring: start it, or name a member";
+    let says =
+        "`oak` is configured as a lock voter, but is not a member of the ring: start it, or name a member";
     assert_eq!(error.to_string(), says);
 }

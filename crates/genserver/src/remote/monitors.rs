@@ -193,7 +193,7 @@ impl Monitors {
         system.run(async move {
             while let Err(SendError::Busy { .. }) = net.cast(&node, &direct, ended.clone(), RETRY_AFTER).await
             {
-                tracing::debug!(%node, "a node takes no report of an ended server yet");
+                tracing::debug!(%node, "cannot report a server's exit to a busy node; retrying");
             }
         });
     }

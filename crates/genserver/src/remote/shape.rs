@@ -21,7 +21,7 @@ pub(crate) enum Fault {
         "a part of it is flattened, untagged or internally tagged, which takes a format with field names"
     )]
     Untagged,
-    #[error("what it writes is not what it reads")]
+    #[error("it does not decode from its own encoding")]
     Unlike,
     /// Its own error, or more of it than is looked at: nothing is known to be wrong with its shape.
     #[error("its shape is not known to be wrong")]

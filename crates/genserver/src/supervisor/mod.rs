@@ -154,11 +154,11 @@ impl Supervisor {
                 // While the system shuts down nothing is started, and this server is about to be stopped.
                 Ok(()) | Err(StartError::ShuttingDown) => return Outcome::Continue,
                 Err(error) => {
-                    tracing::warn!(supervisor = %cx.pid(), %error, "a child could not be started again");
+                    tracing::warn!(supervisor = %cx.pid(), %error, "a child could not be restarted");
                 }
             }
         }
-        Outcome::fail("its children had to be started again too often")
+        Outcome::fail("its children were restarted too often")
     }
 
     async fn start_all(&mut self, range: Range<usize>, cx: &mut Cx<Self>) -> Result<(), StartError> {

@@ -163,7 +163,7 @@ async fn a_storm_of_restarts_ends_the_supervisor_and_its_children() {
         assert!(pid_of(&system, "lab").await.is_some());
     }
     system.whereis::<Lab>("lab").unwrap().stop(Stop::Now).await;
-    let reason = "its children had to be started again too often".into();
+    let reason = "its children were restarted too often".into();
     assert_eq!(pool.ended().await, Exit::Failed { reason });
     assert!(system.servers().is_empty());
 }

@@ -100,7 +100,7 @@ impl Voter {
     async fn join(&self, voters: BTreeSet<NodeId>) {
         let route = Route::new(Arc::clone(&self.net), voters, || None);
         let answer = route.ask(&Message::Join { voter: self.id.0 }, CHANGE_TIMEOUT, CHANGE_TIMEOUT).await;
-        tracing::debug!(?answer, "asked to be a voter again");
+        tracing::debug!(?answer, "asked to rejoin the voters");
     }
 }
 

@@ -87,7 +87,7 @@ async fn a_second_change_is_refused_while_the_first_is_under_way() {
     });
     assert_eq!(
         second.unwrap_err().to_string(),
-        "a change to the voters ash, birch, cedar, dogwood, elm is under way: wait until it has ended, and try again"
+        "a change to the voters ash, birch, cedar, dogwood, elm is in progress: retry when it has finished"
     );
     assert!(matches!(first, Err(SetVotersError::CannotVote { node, .. }) if node.as_str() == "elm"));
     assert_eq!(answering(&locks[0]).await, VOTERS);

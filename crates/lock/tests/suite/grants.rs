@@ -25,7 +25,10 @@ async fn one_writes_at_a_time_and_tokens_rise() {
         },
         async {
             let held = c.write("billing").at_once().await.unwrap_err();
-            assert_eq!(held.to_string(), "others hold `billing`: `clusterluck locks billing` shows who");
+            assert_eq!(
+                held.to_string(),
+                "others hold `billing`: `clusterluck locks billing` shows the holders"
+            );
             let token = c.write("other").await.unwrap().token();
             first.release().await.unwrap();
             token
@@ -53,7 +56,7 @@ async fn a_semaphore_has_its_slots_and_no_more() {
     let other = a.slot("reports", slots(3)).await.unwrap_err();
     assert_eq!(
         other.to_string(),
-        "`reports` is in use as a semaphore of 2: ask for it in the same way everywhere, or take another name"
+        "`reports` is in use as a semaphore of 2: request the same kind everywhere, or use another name"
     );
     one.release().await.unwrap();
     drop(a.slot("reports", slots(2)).at_once().await.unwrap());
@@ -104,7 +107,7 @@ async fn an_operator_sees_all_and_releases_by_token() {
 
         let foreign = c.release("billing", 99).await.unwrap_err();
         assert!(matches!(foreign, ReleaseError::NotHeld { token: 99, .. }));
-        let says = "token 99 does not hold `billing`: `clusterluck locks billing` shows which do";
+        let says = "token 99 does not hold `billing`: `clusterluck locks billing` shows the holders";
         assert_eq!(foreign.to_string(), says);
         c.release("billing", lock.token()).await.unwrap();
     };
@@ -172,7 +175,10 @@ async fn wrong_requests_are_told_what_to_do() {
     let three = Voters::new(VOTERS).unwrap();
     for lease in [Duration::ZERO, SECOND / 2, 365 * 86_400 * SECOND] {
         let error = nodes[0].service.open(&three, lease, SECOND).await.unwrap_err();
-        assert!(error.to_string().contains("is not from 1 s to 1 h: 10 s suits most"), "{error}");
+        assert!(
+            error.to_string().contains("is outside the range of 1 s to 1 h: 10 s suits most uses"),
+            "{error}"
+        );
     }
     let alone = nodes[0].service.open(&three, 10 * SECOND, 2 * SECOND).await.unwrap_err();
     let says =

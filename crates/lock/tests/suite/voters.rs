@@ -199,7 +199,7 @@ async fn a_new_voter_that_hangs_does_not_keep_others_from_voting() {
     nodes.iter().for_each(|node| node.connect(&dogwood));
     let _dogwood = dogwood.open(&VOTERS).await.unwrap();
     let refused = locks.replace(&id("cedar"), &id("stuck")).await.unwrap_err();
-    let says = "the voters stay as they are: `stuck` cannot vote: it has not received the log within 20s";
+    let says = "the voters are unchanged: `stuck` cannot vote: it has not received the log within 20s";
     assert_eq!(refused.to_string(), says);
     locks.replace(&id("cedar"), &id("dogwood")).await.unwrap();
 }

@@ -40,7 +40,7 @@ pub enum BindError {
         source: std::io::Error,
     },
     /// The operating system's random number generator failed.
-    #[error("the system gives no random bytes")]
+    #[error("the system's random number generator failed")]
     Randomness,
     /// The node listens on a wildcard address, which cannot be dialed. Set an address to advertise.
     #[error("listening at {address} needs an address to advertise, at which others reach this node")]

@@ -136,7 +136,7 @@ impl Refused {
         let node = &self.node;
         if reason == RefusedReason::Closed {
             // What it missed here is known at its end alone.
-            tracing::debug!(%node, %remote, %reason, %error, more, "a connection was given up by its maker");
+            tracing::debug!(%node, %remote, %reason, %error, more, "a connection was abandoned by its dialer");
         } else {
             tracing::info!(%node, %remote, %reason, %error, more, "connection refused");
         }

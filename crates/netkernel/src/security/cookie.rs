@@ -166,7 +166,7 @@ pub enum CookieError {
         source: io::Error,
     },
     /// The path is a directory, a pipe or a device.
-    #[error("{path} is no regular file, so it cannot hold a cookie")]
+    #[error("{path} is not a regular file, so it cannot hold a cookie")]
     NotAFile {
         /// The path.
         path: String,
@@ -190,7 +190,7 @@ pub enum CookieError {
         source: io::Error,
     },
     /// The operating system's random number generator failed.
-    #[error("the system gives no random bytes")]
+    #[error("the system's random number generator failed")]
     Randomness,
 }
 

@@ -198,7 +198,7 @@ impl KeyRing {
             Ok(text) => Self::parse(&text).map(Some).ok_or_else(|| invalid("it is damaged".to_owned())),
             Err(FileError::Unreadable(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(FileError::Unreadable(error)) => Err(unusable(error)),
-            Err(FileError::NotAFile) => Err(invalid("it is no regular file".to_owned())),
+            Err(FileError::NotAFile) => Err(invalid("it is not a regular file".to_owned())),
             Err(FileError::Shared(mode)) => Err(invalid(format!(
                 "others can read it (mode {mode:04o}); run: chmod 600 {}",
                 path.display()

@@ -36,7 +36,7 @@ pub enum PassphraseError {
         source: io::Error,
     },
     /// The path is a directory, a pipe or a device.
-    #[error("{path} is no regular file, so it cannot hold a passphrase")]
+    #[error("{path} is not a regular file, so it cannot hold a passphrase")]
     NotAFile {
         /// The path.
         path: String,
@@ -52,7 +52,7 @@ pub enum PassphraseError {
         mode: u32,
     },
     /// Memory for the derivation could not be allocated.
-    #[error("no room for the 64 MiB that it takes to make a cookie of a passphrase")]
+    #[error("cannot allocate the 64 MiB needed to derive a cookie from a passphrase")]
     Memory,
 }
 

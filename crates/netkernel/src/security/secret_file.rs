@@ -33,7 +33,7 @@ fn read_unless(path: &Path, is_shared: fn(u32, u32) -> bool) -> Result<Zeroizing
         return Err(FileError::Shared(permissions.mode));
     }
     decoded(&bytes[..len]).ok_or_else(|| {
-        FileError::Unreadable(io::Error::new(io::ErrorKind::InvalidData, "it is no text in UTF-8 or UTF-16"))
+        FileError::Unreadable(io::Error::new(io::ErrorKind::InvalidData, "it is not UTF-8 or UTF-16 text"))
     })
 }
 

@@ -140,7 +140,7 @@ impl ByteStream {
         let mut all = BytesMut::new();
         while let Some(chunk) = self.read_chunk().await? {
             if all.len() + chunk.len() > bytes_max {
-                let reason = format!("more than the {bytes_max} bytes that are taken");
+                let reason = format!("more than the limit of {bytes_max} bytes");
                 self.fail(StreamError::Aborted { reason });
                 return Err(StreamError::TooLarge { max: bytes_max });
             }

@@ -82,7 +82,7 @@ async fn a_peer_has_the_id_that_its_certificate_names() {
     // The other way round: a node is dialed that is not who it says.
     let thief = node_by(&network, "a", Tls::client(&folder, &keys()).unwrap()).await;
     let said = reason(refusal(&b, &thief).await);
-    assert_eq!(said, "the peer's certificate does not name `a`, which it says it is");
+    assert_eq!(said, "the peer's certificate does not name `a`, the id that it claims");
     settle().await;
     assert!(b.kernel.peers().is_empty() && thief.kernel.peers().is_empty());
 }
@@ -97,14 +97,14 @@ async fn another_authority_is_refused_at_both_ends_and_both_say_so() {
         ("the peer's certificate is refused: ", "the peer refuses this node's certificate: ");
     assert_eq!(
         reason(refusal(&a, &b).await),
-        format!("{theirs}it is of another authority than those in ca.crt")
+        format!("{theirs}it is signed by another authority than those in ca.crt")
     );
     settle().await;
     assert_eq!(b.kernel.refused(), [(RefusedReason::Tls, 1)]);
 
     // Node `a` accepts both authorities, and `b` its own alone: the acceptor refuses when the dialer believes that TLS is made.
     certificates::write(a_folder.path(), "ca.crt", &(authority.pem() + &other.pem()));
-    assert_eq!(reason(refusal(&a, &b).await), format!("{ours}it is of another authority"));
+    assert_eq!(reason(refusal(&a, &b).await), format!("{ours}it is signed by another authority"));
     assert!(a.kernel.peers().is_empty() && b.kernel.peers().is_empty());
 }
 
@@ -183,7 +183,7 @@ async fn certificates_change_while_sessions_go_on() {
     let (d, _d_folder) = good(&network, "d", &new).await;
     a.kernel.dial(&d.address(), None, SECOND).await.unwrap();
     let refused = reason(refusal(&b, &d).await);
-    assert_eq!(refused, "the peer refuses this node's certificate: it is of another authority");
+    assert_eq!(refused, "the peer refuses this node's certificate: it is signed by another authority");
 
     a.echo(&b, "after").await.unwrap();
     let sessions = a.kernel.peers().iter().find(|peer| peer.id == b.id()).map(|peer| peer.traffic.sessions);
@@ -289,18 +289,20 @@ fn a_node_does_not_begin_with_certificates_that_do_not_work() {
     written(&["a"], |params| params.not_before = date_time_ymd(2400, 1, 1));
     says("tls.crt cannot be used: it is not valid yet by the clock of this machine");
     written(&["a"], |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
-    says("tls.crt cannot be used: it is an authority's: make it with basicConstraints=CA:FALSE");
+    says("tls.crt cannot be used: it is a CA certificate: make it with basicConstraints=CA:FALSE");
     for usage in [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth] {
         authority.write(path, &["a"], |params| params.extended_key_usages = vec![usage]);
         says("tls.crt cannot be used: its extended key usage has to be for both servers and clients");
     }
     certificates::write(path, "ca.crt", &Authority::new().pem());
-    says("tls.crt cannot be used: it is of another authority than those in ca.crt");
+    says("tls.crt cannot be used: it is signed by another authority than those in ca.crt");
     written(&["a"], |_| {});
     certificates::write(path, "tls.key", &authority.sign(&["a"], |_| {}).1.serialize_pem());
     says("tls.key cannot be used: it is not the private key of tls.crt");
     certificates::write(path, "tls.key", "-----BEGIN PRIVATE KEY-----\nMAA=\n-----END PRIVATE KEY-----\n");
-    says("tls.key cannot be used: it is no key of P-256, P-384, Ed25519, or RSA of 2,048 bits or more");
+    says(
+        "tls.key cannot be used: it is not a P-256, P-384 or Ed25519 key, or an RSA key of 2,048 bits or more",
+    );
     certificates::write(path, "tls.key", "-----BEGIN ENCRYPTED PRIVATE KEY-----\n");
     says("tls.key cannot be used: it holds no private key in PEM without a passphrase");
     certificates::write(path, "tls.crt", "");

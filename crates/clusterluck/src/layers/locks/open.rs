@@ -32,7 +32,9 @@ pub enum LocksError {
     #[error(transparent)]
     Voters(#[from] VotersError),
     /// A voter is no member of the ring.
-    #[error("`{voter}` was to vote on locks, and is no member of the ring: start it, or name a member")]
+    #[error(
+        "`{voter}` is configured as a lock voter, but is not a member of the ring: start it, or name a member"
+    )]
     NotMember {
         /// Which.
         voter: NodeId,

@@ -158,14 +158,14 @@ impl Default for Pace {
 #[non_exhaustive]
 pub enum PaceError {
     /// The probe interval is too short.
-    #[error("probes every {interval_ms} ms are more than one every {INTERVAL_MIN_MS} ms")]
+    #[error("the probe interval of {interval_ms} ms is below the minimum of {INTERVAL_MIN_MS} ms")]
     TooFast {
         /// The requested interval, in milliseconds.
         interval_ms: u64,
     },
     /// The probe timeout leaves no time for indirect probes.
     #[error(
-        "an answer within {timeout_ms} ms leaves nothing of a probe of {interval_ms} ms for asking through others"
+        "a timeout of {timeout_ms} ms leaves no time for indirect probes in an interval of {interval_ms} ms"
     )]
     NoTimeForOthers {
         /// How long a member may take to answer, in milliseconds.
@@ -174,15 +174,15 @@ pub enum PaceError {
         interval_ms: u64,
     },
     /// An interval or a suspicion is longer than an hour.
-    #[error("a pause between probes, or a suspicion, of over an hour finds nobody in time")]
+    #[error("the probe interval and the suspicion timeout must not exceed an hour")]
     TooSlow,
     /// The number of indirect probes or confirmations, or the slowdown factor, is too high.
     #[error(
-        "a probe asks or waits for at most {OTHERS_MAX} others, and slows down to a {HEALTH_MAX}th at most"
+        "indirect probes and confirmations are limited to {OTHERS_MAX}, and the slowdown factor to {HEALTH_MAX}"
     )]
     TooMany,
     /// The suspicion period is zero.
-    #[error("a suspicion that lasts no time cannot be refuted")]
+    #[error("the suspicion timeout must not be zero")]
     NoTimeToRefute,
 }
 

@@ -175,7 +175,7 @@ impl Machine {
                 self.continue_meets(now);
             }
             Err(DialError::Duplicate) => {
-                meet.failure = Some("a live node of this node's id answers".to_owned());
+                meet.failure = Some("another live node has this node's id".to_owned());
             }
             Err(DialError::OtherNode { found }) => self.end_meet(dial, |meet| {
                 Err(MeetError::OtherNode { address: meet.address.clone(), found: found.clone() })

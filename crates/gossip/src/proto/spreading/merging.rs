@@ -103,11 +103,11 @@ impl Machine {
         match unmerged {
             Unmerged::Reused => {
                 self.out.stats.reused_dots += 1;
-                tracing::error!(node = %record.id, "two writes bear one event: the record was not merged");
+                tracing::error!(node = %record.id, "two writes have the same event id: the record was not merged");
             }
             Unmerged::TooLarge => {
                 self.out.stats.large_records += 1;
-                tracing::error!(node = %record.id, "too much was written of the node: the record was not merged");
+                tracing::error!(node = %record.id, "the node's record is over the size limit: it was not merged");
             }
         }
     }

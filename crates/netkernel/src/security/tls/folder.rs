@@ -30,7 +30,7 @@ use crate::security::secret_file::{self, FileError};
 pub enum TlsError {
     /// The node's id is not a valid name for a certificate.
     #[error(
-        "`{id}` cannot stand in a certificate: under TLS a node's id is a host name, as `ash` or `ash.example`, or an IP address"
+        "`{id}` cannot be a name in a certificate: under TLS a node's id is a host name, as `ash` or `ash.example`, or an IP address"
     )]
     Id {
         /// The id.
@@ -122,7 +122,7 @@ impl Folder {
             Error::InconsistentKeys(_) => self.unusable(KEY, format!("it is not the private key of {CHAIN}")),
             _ => self.unusable(
                 KEY,
-                "it is no key of P-256, P-384, Ed25519, or RSA of 2,048 bits or more".to_owned(),
+                "it is not a P-256, P-384 or Ed25519 key, or an RSA key of 2,048 bits or more".to_owned(),
             ),
         };
 
@@ -164,7 +164,7 @@ impl Folder {
         let path = self.path.join(file);
         let bytes = match fs::metadata(&path) {
             // Opening a pipe would block until it has a writer.
-            Ok(metadata) if !metadata.is_file() => Err(io::Error::other("it is no regular file")),
+            Ok(metadata) if !metadata.is_file() => Err(io::Error::other("it is not a regular file")),
             Ok(metadata) if metadata.len() > FILE_BYTES_MAX => Err(io::Error::other("it is too long")),
             Ok(_) => fs::read(&path),
             Err(error) => Err(error),
@@ -182,7 +182,7 @@ impl Folder {
         let text = match secret_file::read(&path) {
             Ok(text) => text,
             Err(FileError::Unreadable(source)) => return Err(TlsError::Unreadable { path, source }),
-            Err(FileError::NotAFile) => return Err(self.unusable(KEY, "it is no regular file".to_owned())),
+            Err(FileError::NotAFile) => return Err(self.unusable(KEY, "it is not a regular file".to_owned())),
             Err(FileError::Shared(mode)) => return Err(TlsError::Shared { path, mode }),
         };
         PrivateKeyDer::from_pem_slice(text.as_bytes())
@@ -285,7 +285,7 @@ pub(super) fn fault_of(error: &CertificateError) -> String {
         E::Expired | E::ExpiredContext { .. } => "it has expired",
         E::NotValidYet | E::NotValidYetContext { .. } => "it is not valid yet by the clock of this machine",
         // The second where an authority of that name has another key.
-        E::UnknownIssuer | E::BadSignature => "it is of another authority than those in ca.crt",
+        E::UnknownIssuer | E::BadSignature => "it is signed by another authority than those in ca.crt",
         E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
             "its extended key usage has to be for both servers and clients"
         }
@@ -294,7 +294,7 @@ pub(super) fn fault_of(error: &CertificateError) -> String {
         }
         // The inner type is not from rustls, so only its name identifies it.
         E::Other(other) => match &*other.to_string() {
-            "CaUsedAsEndEntity" => "it is an authority's: make it with basicConstraints=CA:FALSE",
+            "CaUsedAsEndEntity" => "it is a CA certificate: make it with basicConstraints=CA:FALSE",
             "UnsupportedCertVersion" => "it is of X.509 version 1: make it with extensions",
             other => return other.to_owned(),
         },

@@ -393,7 +393,9 @@ fn refusal(alert: AlertDescription) -> Option<&'static str> {
     match alert {
         AlertDescription::CertificateExpired => Some("it has expired, or is not valid yet"),
         // The second where an authority of that name has another key.
-        AlertDescription::UnknownCA | AlertDescription::DecryptError => Some("it is of another authority"),
+        AlertDescription::UnknownCA | AlertDescription::DecryptError => {
+            Some("it is signed by another authority")
+        }
         AlertDescription::UnsupportedCertificate => Some("it is not for both servers and clients"),
         AlertDescription::CertificateRevoked => Some("it was revoked"),
         AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => {
