@@ -58,6 +58,7 @@
     not(feature = "sim"),
     doc = "- `sim`, with that feature: the simulator of the core, and its oracle."
 )]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod clock;
 mod error;
