@@ -38,6 +38,7 @@
 //!
 //! The algorithm is Raft with pre-vote, joint consensus and leadership transfer (Ongaro, *Consensus: Bridging Theory and
 //! Practice*, 2014), as implemented by openraft. No type of openraft is public, stored or sent.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod config;
 mod error;

@@ -21,6 +21,7 @@
 //! - `status` is what layers report. `census` collects it from all members. `readiness` and `risk` are pure functions of a census,
 //!   and `drain` hands a node's data over before it leaves.
 //! - [`metrics`] are the node's counters, `activity` has its rates and hot keys, and `journal` keeps its recent [`Event`]s.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod activity;
 mod answers;

@@ -22,6 +22,7 @@
 //! - For a node: [`Service`], [`Topology`], [`Status`], [`Backup`] and [`restore`].
 //! - Inside: `router` finds leaders, `lead` runs a shard's servers, `rows` is what it stores, `node` elects and places replicas, and
 //!   `disk` keeps them.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod address;
 mod backup;

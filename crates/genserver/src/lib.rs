@@ -1,4 +1,4 @@
-//! gen_servers for tokio: a state, typed calls and casts handled one at a time, on this node and others alike.
+//! gen_servers (actors) for tokio: a state, with typed calls and casts handled one at a time, locally or across nodes.
 //!
 //! ```
 //! use genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, System, Wire};
@@ -76,53 +76,51 @@
 //! # }
 //! ```
 //!
-//! The [examples] go on from there: a counter that answers later, a supervised pool, a monitor that reacts to the death
-//! of a node, a message that gains a field.
+//! The [examples] show deferred replies, a supervised pool, a monitor that reacts to a node's death, and message versioning.
 //!
 //! [examples]: https://docs.rs/crate/clusterluck-genserver/latest/source/examples/
 //!
-//! # What is promised
+//! # Guarantees
 //!
 //! | | |
 //! |---|---|
-//! | order | as sent, from each sender to each server: a sender is a server, or a task that awaits one message before the next. Nothing is promised between different senders, nor between replies |
-//! | handlers | one at a time; while one awaits, no other runs. What the system says ([`Info`], timers, results of tasks) comes before ordinary messages |
-//! | delivery | at most once. A cast that was accepted on this node is handled unless the server ends first. One accepted for another node waits there while the mailbox is full (and its senders wait for credit), is lost with the link, and dropped and counted where nobody has the name. Nothing is ever sent twice |
-//! | a call | ends exactly once: reply, [`CallError`], deadline, or its future is dropped. [`CallError::executed`] says whether it may have been carried out |
-//! | deadlines | 5 s unless [`timeout`](Call::timeout) says otherwise. A call made in a handler, or in a task of it, never outlasts the one being handled. Kept to a millisecond |
-//! | late replies | go nowhere: a slot takes one answer, and the number of a call between nodes is never used twice |
-//! | a caller who leaves | is known to the handler ([`ReplyTo::cancelled`]); if it left before the handler began, it does not begin |
-//! | circles | a call that would wait for itself, over any number of nodes, is refused as [`CallError::Cycle`]. Calls that cross (a calls b while b calls a) are not one: they end by their deadlines, and the log names both servers. Await such calls in [`Cx::spawn`] |
-//! | mailboxes | bounded ([`Config::mailbox_messages`], [`Config::mailbox_bytes`]): a cast waits or comes back, a call waits (here) or is [`Overloaded`](CallError::Overloaded) (elsewhere) |
-//! | panics | end the server they happen in, as [`Exit::Panicked`], and nothing else |
-//! | monitors | tell of an end exactly once. `NoConnection` means that the session was lost, not that the server ended |
-//! | names | belong to one server of a node at a time, and are free when [`stop`](LocalAddr::stop) returns. A server that its supervisor starts again is without its name for a moment, in which callers get `NoProc`, not executed; [`System::wait_for`] waits for it |
+//! | ordering | FIFO per sender and server. A sender is a server, or a task that awaits each message before the next. Different senders, and replies, are unordered |
+//! | handlers | one at a time, even across awaits. System messages ([`Info`], timers, task results) have priority |
+//! | delivery | at most once, without retries. An accepted local cast is handled unless the server ends first. A remote cast is buffered while the mailbox is full, and its senders wait for credit. It is lost with the link, and is dropped and counted if the name is unregistered |
+//! | a call | ends exactly once: by a reply, a [`CallError`], its deadline, or cancellation. [`CallError::executed`] reports whether it may have been executed |
+//! | deadlines | 5 s, or the call's [`timeout`](Call::timeout), accurate to a millisecond. Calls from a handler or its tasks never outlast the call being handled |
+//! | late replies | are dropped: a call accepts one reply, and call ids are never reused |
+//! | cancellation | is visible to the handler ([`ReplyTo::cancelled`]). A call cancelled before its handler starts is not executed |
+//! | cycles | a call that would wait for itself, across any number of nodes, is rejected as [`CallError::Cycle`]. Crossing calls (a calls b while b calls a) time out instead, and the log names both servers. Await such calls in [`Cx::spawn`] |
+//! | mailboxes | bounded ([`Config::mailbox_messages`], [`Config::mailbox_bytes`]). A cast waits or is returned. A local call waits, and a remote one is [`Overloaded`](CallError::Overloaded) |
+//! | panics | end only their own server, as [`Exit::Panicked`] |
+//! | monitors | fire exactly once. `NoConnection` means that the session was lost, not that the server ended |
+//! | names | are unique per node, and are free when [`stop`](LocalAddr::stop) returns. During a supervisor's restart, callers briefly get `NoProc` (not executed). [`System::wait_for`] waits for the name |
 //!
-//! # What to do about each error
+//! # Handling errors
 //!
-//! First ask [`executed`](CallError::executed): after `No` it is safe to ask again, after `Maybe` only what may happen
-//! twice.
+//! Check [`executed`](CallError::executed) first. After `No`, a retry is safe. After `Maybe`, retry only idempotent requests.
 //!
-//! | | what happened | what to do |
+//! | | cause | action |
 //! |---|---|---|
-//! | `Timeout` | no reply in time; its [`Stage`] tells how far it had come | `Queued`: ask again, later. Else look first whether it was done |
-//! | `NoProc` | nobody has that name, or that one instance has ended | start it; or, if its supervisor does, [wait for it](System::wait_for) here, ask again there |
-//! | `LinkDown` | the session was lost with the call under way | look whether it was done; the kernel dials again by itself |
-//! | `NodeDown` | the address belongs to an earlier run of the node | get a new address |
+//! | `Timeout` | no reply in time; its [`Stage`] shows the progress | `Queued`: retry later. Otherwise check whether it was executed |
+//! | `NoProc` | the name is unregistered, or the instance has ended | start it. If it is supervised, [wait for it](System::wait_for) locally, or retry remotely |
+//! | `LinkDown` | the session was lost with the call in flight | check whether it was executed; the kernel reconnects automatically |
+//! | `NodeDown` | the address belongs to an earlier incarnation of the node | get a new address |
 //! | `NotConnected` | there is no link to the node | connect to it, or wait for it ([`Cx::watch_nodes`]) |
-//! | `Overloaded` | the mailbox or the queue towards it is full | ask later, and less |
+//! | `Overloaded` | the mailbox or the link's queue is full | back off and retry |
 //! | `TooLarge` | over the limit of one message | send it by a [stream](Call::open) |
-//! | `Encode` | `Serialize` failed | mend the message |
+//! | `Encode` | `Serialize` failed | fix the message |
 //! | `Decode` | the two nodes disagree about the message's shape | give the new shape a new version |
-//! | `Reply` | carried out, but its reply was too large, or could not be written or read | do not ask again. Answer in parts, or as `Decode`, for the reply |
-//! | `Unsupported` | no route for this tag and version | list it in `routes`, or ask in a version it knows |
-//! | `NoReply` | the handler let go of its `ReplyTo` | mend the server; it may have done the work |
-//! | `Exited` | the server ended first; says how | its supervisor starts it again: [wait for it](System::wait_for), ask again if it may happen twice |
-//! | `Draining` | it is shutting down | ask another |
-//! | `NotOwner` | another node owns the key | ask that one |
+//! | `Reply` | executed, but the reply was too large, or could not be encoded or decoded | do not retry. Split the reply, or version it |
+//! | `Unsupported` | no route for this tag and version | list it in `routes`, or send a supported version |
+//! | `NoReply` | the handler dropped its `ReplyTo` | fix the server; the call may have been executed |
+//! | `Exited` | the server exited first, with this reason | [wait for its restart](System::wait_for), and retry if idempotent |
+//! | `Draining` | the server is shutting down | call another |
+//! | `NotOwner` | another node owns the key | call that node |
 //! | `Cycle` | the call would wait for itself; names the servers | answer from [`Cx::cast_when`], or cast |
-//! | `Refused` | the node takes nothing from this one | check ring and role |
-//! | `NoStreams` | the node is of a release without byte streams | bring it to a later one, or send messages |
+//! | `Refused` | the node accepts nothing from this one | check ring and role |
+//! | `NoStreams` | the node's release lacks byte streams | upgrade it, or send messages |
 //!
 //! # Coming from Erlang
 //!
@@ -155,10 +153,10 @@
 //! | an enum of all messages | a type for each, with its own handler and its own reply |
 //! | a `oneshot::Sender` in the message | [`ReplyTo`]; dropped, the caller gets an error that says why |
 //! | `sender.send(m).await`, `sender.try_send(m)` | `s.cast(m).await`, [`s.try_cast(m)`](LocalAddr::try_cast) |
-//! | `timeout(t, receiver).await` | `s.call(m).timeout(t).await`; 5 s if nothing is said |
+//! | `timeout(t, receiver).await` | `s.call(m).timeout(t).await`; 5 s by default |
 //! | `select!` over timers and other work | [`Cx::cast_after`], [`Cx::cast_every`], [`Cx::cast_when`]: they come back as messages |
 //! | the last sender is dropped, the task ends | a server runs until it stops or is [stopped](LocalAddr::stop); addresses keep nothing alive |
-//! | `JoinHandle`, `JoinError` | [`LocalAddr::ended`], [`Cx::monitor`], a [`Supervisor`] that starts it again |
+//! | `JoinHandle`, `JoinError` | [`LocalAddr::ended`], [`Cx::monitor`], a [`Supervisor`] that restarts it |
 //! | `Arc<Mutex<State>>` | `&mut self`: one handler at a time, and no lock to hold across an await |
 //! | a blocking call | `spawn_blocking` inside [`Cx::cast_when`] |
 //!
@@ -176,22 +174,22 @@
 //! | a key's node from the ring, then a call to it | [`System::addrs_of_key`], by any [`Locate`] |
 //! | streams of data | [`Call::open`] and [`ReplyTo::open`]: a [`ByteStream`] |
 //!
-//! # What can be seen
+//! # Observability
 //!
-//! [`System::servers`] lists every server: its name and type, how many messages wait and fit, how many it has handled, how
-//! long it has run, whether it is paused, and which message keeps it, and for how long ([`ServerInfo`]). A
-//! handler that keeps its server for longer than [`Config::slow_handler`] is warned of through `tracing`, again when it
-//! has lasted twice as long, with the server and the message as fields. One that blocks its thread is found out by
-//! another thread, half that time later at most; where all threads of the runtime are blocked, the log says so afterwards,
-//! without a name. Servers that fail, messages that cannot be read, and tasks that panic are warned of, too.
+//! [`System::servers`] lists each server's name, type, mailbox depth and capacity, message count, uptime, pause state, and
+//! current handler with its duration ([`ServerInfo`]).
+//!
+//! A handler that exceeds [`Config::slow_handler`] causes a `tracing` warning with the server and message as fields, and another
+//! when its duration has doubled. Another thread detects a blocking handler, at most half that time later. If all runtime threads
+//! are blocked, the warning comes afterwards, without a name. Failed servers, undecodable messages and panicking tasks also cause
+//! warnings.
 //!
 //! [`trace`] follows a request through all servers and nodes that it reaches.
 //!
 //! # Messages in JSON
 //!
-//! With the feature `json`, whoever has no Rust type of a message sends it as serde writes it, and reads the reply so:
-//! an operator's shell does. It needs nothing of a server but its [`routes`](GenServer::routes), and costs typed messages
-//! nothing but the time to compile them.
+//! With the feature `json`, a caller without the Rust type, such as a shell, sends a message and reads its reply as serde's JSON.
+//! A server needs only its [`routes`](GenServer::routes). Typed messages pay only in compile time.
 //!
 //! ```
 //! # use genserver::{Cx, GenServer, HandleCall, JsonMessage, Outcome, ReplyTo, Request, Routes, System, Wire};
@@ -218,8 +216,8 @@
 //!
 //! # Servers in other languages
 //!
-//! A server that is written in Python, say, has no Rust type. [`Foreign`] stands for it, and a message that is wrapped in
-//! [`InJson`] reaches it: by [`Addr`], by key, wherever messages go.
+//! A server written in another language, such as Python, has no Rust type. Address it as [`Foreign`], and wrap its messages in
+//! [`InJson`]. This works by [`Addr`], by key, and everywhere else.
 //!
 //! ```
 //! # use genserver::{Cx, GenServer, HandleCall, JsonFailure, JsonRequest, Outcome, ReplyTo, Routes};
@@ -257,29 +255,31 @@
 //! # }
 //! ```
 //!
-//! The first `?` is for the call, the second for what the server made of the message: a [`JsonFailure`]. On the other side a
-//! server has a route for [`JsonRequest`] and takes every message by it. Typed servers take `JsonRequest`s, too: they are read
-//! where they arrive, as the type that their tag names.
+//! The first `?` is for the call, and the second for the server's [`JsonFailure`]. The foreign server receives every message
+//! through a route for [`JsonRequest`]. Typed servers also accept `JsonRequest`s, and decode them as the type that their tag
+//! names.
 //!
-//! # What it is not
+//! # Limits
 //!
-//! No registry of a cluster's names, no groups, no persistence. Two nodes may each have a server of one name.
+//! This crate has no cluster-wide registry, groups or persistence. Two nodes may each have a server of the same name.
 //!
-//! A call from `block_on` itself, `#[tokio::main]`'s body included, pays two thread hops of some 10 µs, whatever it
-//! calls; from a spawned task or a handler it takes a fifth of a microsecond.
+//! A call directly from `block_on`, including the body of `#[tokio::main]`, pays two thread hops of some 10 µs. From a spawned
+//! task or a handler, it takes 0.2 µs.
 //!
 //! # Parts
 //!
 //! - a server: [`GenServer`], [`HandleCall`], [`HandleCast`], [`Cx`], [`ReplyTo`], [`Outcome`], [`Exit`]
 //! - its messages: [`Request`], [`Wire`], [`Routes`]
-//! - where to send: [`LocalAddr`], [`Addr`], [`Pid`], [`Locate`]; what is under way: [`Call`], [`Cast`], [`Multicall`]
+//! - addresses: [`LocalAddr`], [`Addr`], [`Pid`], [`Locate`]; futures: [`Call`], [`Cast`], [`Multicall`]
 //! - bytes of any length: [`ByteStream`], from [`Call::open`] and [`ReplyTo::open`]
 //! - servers that a layer above places by itself: [`Prepared`], [`Undecoded`], [`Spawn::on_end`], [`LocalAddr::reclaim`]
 //! - one message for many servers of any types: [`Broadcast`]
-//! - what runs them: [`System`], [`Config`], [`Spawn`], [`Supervisor`], [`Child`]
-//! - what is seen: [`Info`], [`Down`], [`ServerInfo`]
+//! - the runtime: [`System`], [`Config`], [`Spawn`], [`Supervisor`], [`Child`]
+//! - monitoring: [`Info`], [`Down`], [`ServerInfo`]
 //! - in JSON, with the feature `json`: [`System::call_json`], [`System::cast_json`], [`System::messages`]; between nodes
 //!   [`InJson`], [`Foreign`], [`JsonRequest`], [`JsonCast`]
+
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod address;
 mod alarm;

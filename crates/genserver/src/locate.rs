@@ -11,7 +11,7 @@ use crate::system::System;
 /// Answers come from this node's view without waiting, and may be stale. The called node may then reply with
 /// [`NotOwner`](crate::CallError::NotOwner).
 ///
-/// Implementations are tested by [`testing::locate`](crate::testing::locate).
+/// Implementations are tested by `testing::locate`.
 pub trait Locate: Send + Sync {
     /// Up to `count` distinct nodes for `key`: the owner, then its replicas in order. A shorter answer is a prefix of a longer
     /// one.

@@ -94,6 +94,7 @@
 //! - [`Placement`], [`Members`], [`Owners`]: what has to be known of the members.
 //! - [`proto`]: the pure core, which decides who serves a key. `keeper` runs it, `slots` has the servers,
 //!   `requests` is what members ask each other.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(feature = "sim", doc = "- [`sim`]: the simulator of the core, and its oracle.")]
 #![cfg_attr(
     not(feature = "sim"),

@@ -17,6 +17,7 @@
 //!
 //! The feature `world` adds the simulation of whole clusters: `World`, `Simulation`, `Faults` and the module `history`.
 //! Programs reach it as `clusterluck::sim`, which knows how to start a node in it.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod random;
 mod rules;

@@ -21,6 +21,7 @@
 //!   `WriteAheadLog`, which makes small writes to one cheaper.
 //! - `sim`: the module `sim`, a simulated disk. While a thread has entered it, every function of this crate uses that
 //!   disk. Without the feature there is no such lookup.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "redb")]
 mod database;

@@ -52,6 +52,7 @@
 //! - [`Store`] and [`DiskStore`]: durable storage.
 //! - [`proto`]: the protocol, without I/O. `driver` runs it, `tables` routes incoming messages, and `raw` routes requests to a
 //!   coordinator. `outbox` sends the driver's messages, in `parts` if they are large.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(feature = "sim", doc = "- [`sim`]: the simulator of the core, and its oracle.")]
 #![cfg_attr(
     not(feature = "sim"),
