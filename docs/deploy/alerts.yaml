@@ -3,6 +3,12 @@
 groups:
   - name: clusterluck-cluster
     rules:
+      - alert: ClusterluckNodeDown
+        expr: up == 0 and on (job, instance) last_over_time(clusterluck_uptime_seconds[1h])
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
       - alert: ClusterluckLinkDown
         expr: clusterluck_link_up == 0
         for: 1m
@@ -36,7 +42,7 @@ groups:
     rules:
       - alert: ClusterluckCallsFailing
         expr: |
-          sum by (job, layer, server) (rate(clusterluck_call_errors_total[5m]))
+          sum by (job, layer, server) (rate(clusterluck_call_errors_total{error!="cancelled"}[5m]))
             / sum by (job, layer, server) (rate(clusterluck_call_duration_seconds_count[5m])) > 0.05
         for: 5m
         labels: { severity: critical }
@@ -64,12 +70,18 @@ groups:
     rules:
       - alert: ClusterluckOperationsFailing
         expr: |
-          sum by (job, layer, name) (rate(clusterluck_operation_errors_total{error!="conflict"}[5m]))
+          sum by (job, layer, name) (rate(clusterluck_operation_errors_total{error!~"conflict|rolled_back"}[5m]))
             / sum by (job, layer, name) (rate(clusterluck_operation_duration_seconds_count[5m])) > 0.05
         for: 5m
         labels: { severity: critical }
         annotations:
           summary: "Over 5 % of the operations of {{ $labels.layer }} {{ $labels.name }} fail"
+      - alert: ClusterluckTurnsRolledBack
+        expr: rate(clusterluck_durable_turns_failed_total[5m]) / rate(clusterluck_durable_turns_total[5m]) > 0.05
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Over 5 % of the durable turns on {{ $labels.instance }} are rolled back"
       - alert: ClusterluckShardsUnavailable
         expr: clusterluck_durable_shards_unavailable > 0
         for: 1m

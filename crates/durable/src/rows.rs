@@ -72,6 +72,9 @@ impl Scheduled {
     }
 }
 
+/// The format of the files. It covers these rows.
+pub(crate) const FORMAT: u32 = 2;
+
 pub(crate) const COUNTERS: Bytes = Bytes::from_static(b"C");
 pub(crate) const REPLICATED: Bytes = Bytes::from_static(b"Y");
 

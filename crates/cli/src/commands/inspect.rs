@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use clusterluck::control;
 
-use crate::client::{Session, if_known};
+use crate::client::Session;
 use crate::output::{Answer, Format};
 use crate::render::{json, ring};
 
@@ -19,11 +19,11 @@ impl Inspect {
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         // A program gets the whole tree, as from the original; for a drawing the shares are enough.
         let points = self.points || session.format == Format::Json;
-        let mut inspection = session.ask(&control::Inspect { points }).await?;
-        let tables = if_known(session.ask(&control::Tables {}).await)?.unwrap_or_default();
+        let inspection = session.ask(&control::Inspect { points }).await?;
+        // The ring is shown even if the tables do not answer.
+        let tables = session.ask(&control::Tables {}).await.unwrap_or_default();
         let copies = || tables.iter().map(|table| table.copies);
         let replicas = copies().min().zip(copies().max());
-        inspection.replicas = copies().max().unwrap_or(inspection.replicas);
         let text = match self.points {
             true => ring::points(&inspection),
             false => ring::drawn(&inspection, replicas, ring::terminal_columns()),

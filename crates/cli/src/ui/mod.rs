@@ -57,7 +57,7 @@ pub(crate) struct Ui {
     /// Port of the page on this machine [default: any that is free]
     #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
     page_port: u16,
-    /// Disable calls and casts from the page
+    /// Disable calls and casts from the page, and show no key's state
     #[arg(long)]
     read_only: bool,
 }
@@ -191,11 +191,11 @@ impl Page {
             (&Method::GET, []) => return self.page(),
             (&Method::GET, ["state"]) => return self.state().await,
             (&Method::GET, ["owner"]) => self.owner(&target).await,
-            (&Method::GET, ["key"]) => self.key(&target).await,
             (&Method::GET, ["messages"]) => self.messages(&target).await,
-            (&Method::POST, ["call" | "cast", ..]) if self.read_only => {
+            (&Method::POST, ["call" | "cast", ..]) | (&Method::GET, ["key"]) if self.read_only => {
                 return refused(StatusCode::FORBIDDEN, &anyhow!("this page was started with --read-only"));
             }
+            (&Method::GET, ["key"]) => self.key(&target).await,
             (&Method::POST, [how @ ("call" | "cast"), server, tag]) => {
                 let body = Limited::new(request.into_body(), INPUT_BYTES_MAX).collect().await;
                 let Ok(body) = body else {

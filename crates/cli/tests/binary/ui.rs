@@ -148,6 +148,7 @@ async fn programs_call_gen_servers_unless_it_is_forbidden() {
     }
     let page = Page::of(&one, &place, &["--read-only"]).await;
     assert_eq!(page.program("POST /call/echo/say", hello).await.0, 403);
+    assert_eq!(page.program("GET /key?key=ada", "").await.0, 403);
     let (_, state) = page.program("GET /state", "").await;
     assert_eq!(serde_json::from_str::<Value>(&state).unwrap()["read_only"], json!(true));
 }

@@ -16,9 +16,10 @@ const META: TableDefinition<'_, (), &[u8]> = TableDefinition::new("meta");
 const SEEN: TableDefinition<'_, (), &[u8]> = TableDefinition::new("seen");
 const ROWS_PREFIX: &str = "rows ";
 
-/// The format that this release writes. It covers all files of the folder, and the [rows](crate::rows). Format 1 has no
+/// The format that this release writes. It covers all files of the folder. Format 1 has no
 /// `journal.wal`, and is upgraded when it is opened.
 pub(super) const CURRENT_FORMAT: u32 = 2;
+const _: () = assert!(CURRENT_FORMAT == crate::rows::FORMAT);
 
 /// All that the file holds besides rows.
 #[derive(Debug, Clone, Serialize, Deserialize)]
