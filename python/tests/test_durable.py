@@ -91,7 +91,7 @@ def test_arguments_go_by_position_or_by_name(accounts: Durable) -> None:
     ada = accounts["arguments"]
     assert [ada.deposit(2), ada.deposit(cents=3), ada.call("deposit", [4])] == [2, 5, 9]
     assert [ada.pay("x", 2), ada.pay(cents=2, to="x"), ada.pay("x")] == [7, 5, 4]
-    assert [ada.echo(value={"a": 1}), ada.echo({"a": 1}), ada.echo([1])] == [{"a": 1}, {"a": 1}, [1]]
+    assert [ada.echo(value={"a": 1}), ada.call("echo", {"a": 1}), ada.echo([1])] == [{"a": 1}, {"a": 1}, [1]]
     with pytest.raises(TypeError, match="all by position"):
         ada.pay("x", cents=2)
     until(lambda: read(accounts, "x").cents == 5)

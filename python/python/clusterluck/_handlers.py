@@ -7,6 +7,25 @@ from typing import Any, get_type_hints
 
 from clusterluck import _values
 
+# `[1, 2]` can be one argument or two, and `{"n": 2}` a value or an argument by name. `kind[key].method(…)` knows which,
+# and says so in white space after the JSON. Rust and older releases skip it, so they need no other form of the message.
+_ONE_ARGUMENT = "\t\r\t \t"
+_ALL_ARGUMENTS = "\t\r\t\t\t"
+
+
+def encode_arguments(message: str, by_position: tuple[object, ...], by_name: dict[str, object]) -> _values.Encoded:
+    """The message for a method call. `Method.read` gets exactly these arguments from it."""
+    if by_position and by_name:
+        raise TypeError(f"give the arguments of `{message}` all by position, or all by name")
+    if len(by_position) != 1:
+        return _values.Encoded(_values.dump(by_position or by_name or None) + _ALL_ARGUMENTS)
+    if isinstance(by_position[0], dict):
+        raise TypeError(
+            f"a server in Rust could take the keys of this dictionary for the parameters of `{message}`: "
+            f"give it by name, as in `{message}(parameter=…)`, or use `call` if it is the whole message"
+        )
+    return _values.Encoded(_values.dump(by_position[0]) + _ONE_ARGUMENT)
+
 
 class Refused(Exception):
     """A message was not executed."""
@@ -62,6 +81,9 @@ class Method:
 
     def read(self, text: str) -> list[Any]:
         """The arguments: by name, by position, or one bare value. Those with defaults may be missing."""
+        if text.endswith((_ONE_ARGUMENT, _ALL_ARGUMENTS)):
+            plain = _values.load(text.rstrip())
+            return self._read_exactly([plain] if text.endswith(_ONE_ARGUMENT) else plain or [])
         plain = _values.load(text)
         if not self.kinds and plain not in (None, {}, []):
             raise ValueError("it has no value")
@@ -76,6 +98,19 @@ class Method:
             given = dict(zip(self.kinds, values, strict=False))
             if len(values) > len(self.kinds) or self.kinds.keys() - given.keys() - self.defaults.keys():
                 raise ValueError(f"expected {', '.join(self.kinds)}")
+        return self._read_by_name(given)
+
+    def _read_exactly(self, given: list[Any] | dict[str, Any]) -> list[Any]:
+        """Binds the arguments as a local call does: none is unwrapped, spread or ignored."""
+        if isinstance(given, list):
+            if len(given) > len(self.kinds):
+                raise ValueError(f"too many arguments: expected {', '.join(self.kinds) or 'none'}")
+            given = dict(zip(self.kinds, given, strict=False))
+        if unknown := [name for name in given if name not in self.kinds]:
+            raise ValueError(f"it has no parameter `{unknown[0]}`")
+        return self._read_by_name(given)
+
+    def _read_by_name(self, given: dict[str, Any]) -> list[Any]:
         if missing := [name for name in self.kinds if name not in given and name not in self.defaults]:
             raise ValueError(f"{', '.join(missing)} missing")
         return [

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from datetime import datetime
 from typing import Any
 
-from clusterluck import _values
+from clusterluck import _state, _values
 from clusterluck._errors import Error
 from clusterluck._handlers import Handlers, Refused
 
@@ -106,6 +106,7 @@ class HostedKind:
         if not 1 <= version < 2**32 or any(not 1 <= old < version for old in upgrades):
             raise ValueError("a version is a whole number from 1, and `upgrades` has only earlier versions")
         _values.check(of, of.__name__)
+        _state.check_class(of)
         self.of, self.version, self.upgrades = of, version, dict(upgrades)
         self.handlers = Handlers(of, Turn, prefers_names=True)
         self.begin = begin or (lambda key: of())
@@ -113,24 +114,26 @@ class HostedKind:
     def run(self, turn: Turn, stored: tuple[int, str] | None, tag: str, text: str) -> dict[str, object]:
         """Runs a handler, and returns all that is to be committed."""
         method, arguments = self.handlers.read(tag, text)
-        server = self.begin(turn.key) if stored is None else self._load(*stored)
+        server = self._make(turn.key, stored)
         before = _values.dump(server)
         try:
             reply = method.method(server, *([turn] if method.takes_context else []), *arguments)
         finally:
             turn._has_ended = True
-        after = _values.dump(server)
-        if after != before:
-            try:
-                _values.load(after, self.of)
-            except ValueError as error:
-                raise TypeError(f"the new state does not match the types of {self.of.__name__}: {error}") from None
+        after = _state.dump(server, self.of)
+        is_unchanged = after == before
+        if is_unchanged and (stored is None or stored[1] != after):
+            # A generated default, such as a random token, has to be stored: the next turn would get another.
+            is_unchanged = after == _values.dump(self._make(turn.key, stored))
         return {
             "reply": _values.dump(reply),
-            "state": None if after == before else [self.version, after],
+            "state": None if is_unchanged else [self.version, after],
             "effects": turn._effects,
             "is_deleted": turn._is_deleted,
         }
+
+    def _make(self, key: str, stored: tuple[int, str] | None) -> object:
+        return self.begin(key) if stored is None else self._load(*stored)
 
     def _load(self, version: int, text: str) -> object:
         unreadable = f"the stored state of version {version} cannot be read by this program, and is unchanged"

@@ -3,6 +3,8 @@
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
+from clusterluck._handlers import encode_arguments
+
 Server = TypeVar("Server")
 
 
@@ -17,9 +19,7 @@ class Methods:
             raise AttributeError(message)
 
         def call(*by_position: object, **by_name: object) -> Any:
-            if by_position and by_name:
-                raise TypeError(f"give the arguments of `{message}` all by position, or all by name")
-            return self.call(message, by_position[0] if len(by_position) == 1 else by_position or by_name or None)
+            return self.call(message, encode_arguments(message, by_position, by_name))
 
         return call
 

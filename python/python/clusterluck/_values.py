@@ -11,9 +11,13 @@ from typing import Any, Literal, Union, get_args, get_origin, get_type_hints, is
 from clusterluck._errors import CallFailed
 
 
+class Encoded(str):
+    """A whole message that is JSON already."""
+
+
 def dump(value: object) -> str:
     """The value in JSON. Raises `TypeError` or `ValueError` if it has no place there."""
-    return _encode(value)
+    return str(value) if type(value) is Encoded else _encode(value)
 
 
 def _plain(value: object) -> object:

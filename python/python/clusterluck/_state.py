@@ -1,0 +1,63 @@
+"""Checks that a durable server's object holds nothing that storing it would lose or change."""
+
+import dataclasses
+import functools
+import inspect
+from typing import Any, ClassVar, get_origin, get_type_hints
+
+from clusterluck import _values
+
+
+def check_class(of: type) -> None:
+    """Raises `TypeError` for a public class attribute that looks like state, but is not a field."""
+    fields, hints = {field.name for field in dataclasses.fields(of)}, get_type_hints(of)
+    for name in dir(of):
+        if name.startswith("_") or name in fields:
+            continue
+        value, hint = inspect.getattr_static(of, name), hints.get(name)
+        is_code = callable(value) or hasattr(value, "__get__")
+        if not (is_code or (get_origin(hint) or hint) is ClassVar or isinstance(hint, dataclasses.InitVar)):
+            raise TypeError(
+                f"{of.__name__}.{name} is not a field, so it would not be stored: "
+                "annotate it in a dataclass, or as a `ClassVar` if it is a constant"
+            )
+
+
+def dump(server: object, of: type) -> str:
+    """The fields in JSON. Raises `TypeError` unless they come back from it as they are."""
+    text = _values.dump(server)
+    try:
+        reloaded = _values.load(text, of)
+    except ValueError as error:
+        raise TypeError(f"the new state does not match the types of {of.__name__}: {error}") from None
+    _compare(server, reloaded, of.__name__)
+    return text
+
+
+def _compare(live: Any, reloaded: Any, at: str) -> None:
+    """A dataclass's own `==` may skip fields, or compare identities."""
+    if dataclasses.is_dataclass(type(live)) and type(live) is type(reloaded):
+        fields = [field.name for field in dataclasses.fields(live)]
+        for name in getattr(live, "__dict__", ()):
+            if not (name in fields or _is_transient(type(live), name)):
+                raise TypeError(
+                    f"{at}.{name} is not a field, so it would not be stored: "
+                    f"declare it, or name it `_{name}` if it lasts for one turn"
+                )
+        for name in fields:
+            _compare(getattr(live, name), getattr(reloaded, name), f"{at}.{name}")
+    elif isinstance(live, dict) and isinstance(reloaded, dict) and live.keys() == reloaded.keys():
+        for key, value in live.items():
+            _compare(value, reloaded[key], f"{at}[{key!r}]")
+    elif any(isinstance(live, of) and isinstance(reloaded, of) for of in (list, tuple)) and len(live) == len(reloaded):
+        for index, item in enumerate(live):
+            _compare(item, reloaded[index], f"{at}[{index}]")
+    elif live != reloaded:
+        raise TypeError(
+            f"{at} would change when it is stored as JSON and read back: "
+            "give the field the exact type of what it holds, such as `dict[int, int]`"
+        )
+
+
+def _is_transient(of: type, name: str) -> bool:
+    return name.startswith("_") or isinstance(getattr(of, name, None), functools.cached_property)
