@@ -19,6 +19,10 @@ mod faq {}
 mod comparison {}
 
 #[cfg(doctest)]
+#[doc = include_str!("../pages/benchmarks.md")]
+mod benchmarks {}
+
+#[cfg(doctest)]
 #[doc = include_str!("../pages/getting-started.md")]
 mod getting_started {}
 
