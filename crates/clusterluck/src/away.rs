@@ -43,12 +43,17 @@ impl Away {
     }
 
     /// Whether only this node's link to a member is broken. A member that has died is suspected sooner than this says so.
-    pub(crate) fn is_cut_off(&self, id: &NodeId) -> bool {
-        self.has_unlinked.load(Ordering::Relaxed)
-            && self.with_unlinked(|unlinked| {
-                unlinked.get(id).is_some_and(|since| since.elapsed() >= CUT_OFF_AFTER)
-            })
-            && self.is_alive(id)
+    pub(crate) fn is_cut_off(&self, kernel: &Kernel, id: &NodeId) -> bool {
+        if !self.has_unlinked.load(Ordering::Relaxed) {
+            return false;
+        }
+        // A session that has outlasted a silence takes calls again without any event.
+        let is_connected = kernel.is_connected(id);
+        let since =
+            self.with_unlinked(
+                |unlinked| if is_connected { unlinked.remove(id) } else { unlinked.get(id).copied() },
+            );
+        !is_connected && since.is_some_and(|since| since.elapsed() >= CUT_OFF_AFTER) && self.is_alive(id)
     }
 
     fn is_alive(&self, id: &NodeId) -> bool {

@@ -45,7 +45,8 @@ impl KeyedLayer {
     }
 
     pub(crate) fn fail_calls_across_cuts(&self, away: Arc<Away>) {
-        self.servers.set_cut_off(move |node| away.is_cut_off(node));
+        let kernel = self.base.kernel.clone();
+        self.servers.set_cut_off(move |node| away.is_cut_off(&kernel, node));
     }
 
     /// For kinds that exist before the node has joined. A node that is alone in its ring owns every key, and would start a key

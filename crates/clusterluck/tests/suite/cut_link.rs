@@ -76,3 +76,20 @@ fn a_call_still_waits_for_the_successor_of_a_silent_owner() {
     });
     simulation.self_check(0).run(0..3);
 }
+
+#[test]
+fn calls_succeed_again_after_a_silence_that_the_sessions_outlast() {
+    let simulation = Simulation::new(|world| async move {
+        let nodes = world.start(4, start).await?;
+        world.run_for(2 * SECOND).await;
+        world.partition_one_way(["n3"]);
+        world.run_for(6 * SECOND + Duration::from_millis(world.random().below(2_000))).await;
+        world.heal();
+        world.run_for(15 * SECOND).await;
+        for from in ["n1", "n2", "n4"] {
+            call(&nodes, from, "n3").await.0?;
+        }
+        Ok(())
+    });
+    simulation.self_check(0).run(0..12);
+}
