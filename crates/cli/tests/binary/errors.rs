@@ -189,7 +189,7 @@ async fn a_node_refuses_what_makes_no_sense_and_goes_on() {
     );
     let other = place.node("n2", &[]).await;
     let misnamed = node.run(&["meet", "n3", "127.0.0.1", &other.port]).await;
-    assert!(misnamed.failure().contains("is `n2`: give its own id"), "{misnamed:?}");
+    assert!(misnamed.failure().contains("is `n2`: give that id"), "{misnamed:?}");
     node.assert_unharmed().await;
     assert_eq!(node.data(&["nodes"]).await.as_array().unwrap().len(), 1);
 }

@@ -52,7 +52,7 @@ async fn three_steps_change_the_cookie_of_all_members_and_it_outlives_their_rest
     let early = keys(&place, &ash.port, "cookie", &["retire", "cookie"]).await.failure();
     assert_eq!(
         early,
-        format!("ash, birch and cedar dial under the key {old}: `clusterluck keys use` another first")
+        format!("ash, birch and cedar dial with the key {old}: `clusterluck keys use` another first")
     );
     let added = data(&keys(&place, &birch.port, "cookie", &["add", "new"]).await);
     assert_eq!(
