@@ -232,7 +232,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// The report of a node whose servers have each had so many calls of `millis`, and a tenth of them have failed.
+    /// The report of a node whose servers have each had this number of calls of `millis`, and a tenth of them have failed.
     pub(crate) fn report(
         run: u64,
         uptime_s: u64,

@@ -60,7 +60,7 @@ impl Away {
         self.gossip.view().member(id).is_some_and(|member| member.liveness == Liveness::Alive)
     }
 
-    /// A member that returns starts anew, so that its callers wait for its first session.
+    /// The timer of a member that returns is reset, so that its callers wait for its first session.
     fn follow_links(&self, kernel: &Kernel, event: &Event) {
         use gossip::Event::{Down, Left, MemberUp, Removed, Suspect};
         let id = match event {

@@ -25,7 +25,7 @@ pub(crate) struct Top {
     /// The time between two updates
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = Meant(duration))]
     interval: Duration,
-    /// End after so many updates [default: run until interrupted]
+    /// Stop after this number of updates [default: run until interrupted]
     #[arg(short = 'n', long, value_name = "N")]
     count: Option<NonZeroU64>,
 }

@@ -140,7 +140,7 @@ impl Depositors {
         Self { tasks, receipts, is_stopping }
     }
 
-    /// Waits for so many more acknowledgements. It ends, because each deposit has a deadline.
+    /// Waits for this number of further acknowledgements. It ends, because each deposit has a deadline.
     async fn progress(&mut self, deposits: usize) -> Result<()> {
         let mut receipts = self.receipts.subscribe();
         let wanted = receipts.borrow().len() + deposits;

@@ -12,7 +12,7 @@
 //! POST /cast/echo/say?on=ash          the same for a message that is not answered
 //! ```
 //!
-//! It changes no membership. [`guard`] decides who is answered, [`picture`] and [`layers`] what the page is told.
+//! It changes no membership. [`guard`] authorises requests. [`picture`] and [`layers`] supply the page's data.
 
 mod guard;
 mod http;

@@ -152,5 +152,5 @@ const EVENTS_MAX: usize = 100;
 const PAUSE: Duration = Duration::from_secs(2);
 const PAUSE_A_MEMBER: Duration = Duration::from_millis(100);
 const PAUSE_A_KEY: Duration = Duration::from_micros(100);
-/// Most of so many keys are asleep, and cost nothing.
+/// At this number, most keys are asleep, and cost nothing.
 const KEYS_MAX: f64 = 200_000.0;

@@ -43,7 +43,7 @@ impl Recording {
         }
     }
 
-    /// Waits until so many more operations have succeeded.
+    /// Waits until this number of further operations have succeeded.
     pub async fn progress(&self, operations: usize) {
         let wanted = self.0.borrow().acknowledged + operations;
         drop(self.0.subscribe().wait_for(|history| history.acknowledged >= wanted).await);
