@@ -121,7 +121,7 @@ impl Machine {
             (Verdict::Leaver, Message::Rumor { mut records, mut facts }) => {
                 records.retain(|record| record.id == *from);
                 facts.retain(|fact| fact.id == *from);
-                self.on_rumour(from, &records, facts, now);
+                self.on_leaver(from, &records, facts, now);
             }
             (_, Message::Digest(digest)) => self.on_digest(from, &digest),
             (verdict, Message::Liveness(signal)) => {

@@ -257,6 +257,10 @@ impl Machine {
             }
             self.place(&id);
             self.watch(&id, now);
+            if self.spreading.leavers.contains_key(&id) {
+                // The session has yet to carry the acknowledgement.
+                continue;
+            }
             let entry = self.roster.get(&id).filter(|_| in_ring);
             let wanted = entry.and_then(Entry::address).cloned().or_else(|| self.meetings.wants(&id));
             match self.links.want(&id, wanted.as_ref()) {

@@ -242,6 +242,22 @@ fn a_node_leaves_though_another_is_down() -> Result {
 }
 
 #[test]
+fn a_leave_survives_an_immediate_crash_of_all_other_members() -> Result {
+    let mut world = formed(9)?;
+    let outcome = ask(&mut world, 2, Command::Leave { force: false })?;
+    assert!(matches!(outcome, Outcome::Leave(Ok(_))), "{outcome:?}");
+    (0..4).for_each(|ix| world.crash(ix, Disk::Kept));
+    for ix in [0, 1, 3] {
+        world.restart(ix, |_| {})?;
+    }
+    world.run_for(50)?;
+    for ix in [0, 1, 3] {
+        assert_eq!(members(&world, ix), names([0, 1, 3]));
+    }
+    Ok(())
+}
+
+#[test]
 fn leave_is_acknowledged_and_join_comes_back() -> Result {
     for force in [false, true] {
         let mut world = formed(5)?;

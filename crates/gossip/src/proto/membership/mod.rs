@@ -331,6 +331,7 @@ impl Machine {
             self.out.complete(token, Outcome::Leave(Err(LeaveError::NotInRing)));
         }
         self.spreading.rumours.clear();
+        self.spreading.leavers.clear();
         self.meetings.forget_removed();
         self.meetings.probe = None;
         // Its own record names the actor no more, so the members may retire that.

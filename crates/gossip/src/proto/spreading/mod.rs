@@ -10,7 +10,7 @@ use netkernel::NodeId;
 use crate::message::Message;
 use crate::proto::liveness::Liveness;
 use crate::proto::machine::Machine;
-use crate::proto::ports::{Now, Outcome};
+use crate::proto::ports::{ImageId, Now, Outcome};
 use crate::proto::random::Random;
 use crate::proto::roster::{Fact, Record, What};
 
@@ -35,6 +35,8 @@ pub(crate) struct Spreading {
     pub(crate) pulls: TokenBucket,
     /// Nodes that were sent a digest in return for a frame of theirs, since the last comparison.
     pub(crate) pulled: BTreeSet<NodeId>,
+    /// Leaves that are acknowledged once a state later than this one is on disk.
+    pub(crate) leavers: BTreeMap<NodeId, (ImageId, Vec<Fact>)>,
     pub(crate) capacity: Capacity,
     pub(crate) next_sync_ms: u64,
     quiet_until_ms: u64,
@@ -48,6 +50,7 @@ impl Spreading {
             greetings: TokenBucket::default(),
             pulls: TokenBucket::default(),
             pulled: BTreeSet::new(),
+            leavers: BTreeMap::new(),
             capacity: Capacity::default(),
             next_sync_ms,
             quiet_until_ms: 0,
@@ -203,6 +206,36 @@ impl Machine {
         already.iter().for_each(|fact| self.spreading.rumours.acknowledged(fact, from, false));
         if !(learned.is_empty() && already.is_empty()) {
             self.send(from, &Message::Known { learned, already });
+        }
+    }
+
+    /// Merges the sender's own leave, and acknowledges it once it is on disk. The sender stops for good after that, so a restart
+    /// of the members must not forget the leave.
+    pub(crate) fn on_leaver(&mut self, from: &NodeId, records: &[Record], mut facts: Vec<Fact>, now: Now) {
+        self.merge_records(from, records, now);
+        facts.retain(|fact| self.roster.covers(fact));
+        if facts.is_empty() {
+            return;
+        }
+        if self.writer.durable() == self.roster.seen_hash() {
+            return self.send(from, &Message::Known { learned: facts, already: Vec::new() });
+        }
+        // A repeated rumour must not postpone the answer on a slow disk.
+        if self.spreading.leavers.get(from).is_none_or(|(_, waiting)| *waiting != facts) {
+            self.spreading.leavers.insert(from.clone(), (self.writer.last_image(), facts));
+            self.writer.mark_dirty(None);
+        }
+    }
+
+    /// Acknowledges the leaves that the stored `image` contains.
+    pub(crate) fn acknowledge_leaves(&mut self, image: ImageId) {
+        for (id, (after, learned)) in std::mem::take(&mut self.spreading.leavers) {
+            if image.0 > after.0 {
+                self.send(&id, &Message::Known { learned, already: Vec::new() });
+                self.links.touch(id);
+            } else {
+                self.spreading.leavers.insert(id, (after, learned));
+            }
         }
     }
 

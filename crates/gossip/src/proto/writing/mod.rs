@@ -138,6 +138,11 @@ impl Writer {
         self.queue.retain(|proposal| !is_own(proposal));
     }
 
+    /// The latest image that was handed to the store.
+    pub(crate) fn last_image(&self) -> ImageId {
+        ImageId(self.next_image)
+    }
+
     fn next_image(&mut self) -> ImageId {
         self.next_image += 1;
         ImageId(self.next_image)
@@ -214,6 +219,7 @@ impl Machine {
             Ok(()) => {
                 self.writer.durable = seen;
                 self.writer.failing = false;
+                self.acknowledge_leaves(image);
                 match write {
                     Some((write, _)) if write.is_of_member() && self.ring().is_none() => {
                         self.fail(&write.on_commit, Unavailable::Evicted);
