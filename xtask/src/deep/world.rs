@@ -50,7 +50,8 @@ fn example(root: &Path, verb: &str) -> Command {
     let mut command = cargo(root);
     command.args([
         verb,
-        "--release",
+        "--profile",
+        "deep",
         "--package",
         "clusterluck",
         "--features",
