@@ -28,6 +28,7 @@
 
 #[cfg(feature = "sim")]
 pub mod sim;
+mod tasks;
 pub mod watch;
 
 use std::hash::{BuildHasher, RandomState};
@@ -41,6 +42,8 @@ use tokio::task::{JoinError, JoinHandle};
 
 #[doc(inline)]
 pub use crate::host_select as select;
+
+pub use self::tasks::{StopGuard, Tasks};
 #[cfg(feature = "sim")]
 use sim::Seam;
 

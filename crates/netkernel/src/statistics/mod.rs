@@ -19,7 +19,7 @@ mod histogram;
 mod hot_keys;
 mod series;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tokio::time::Instant;
@@ -54,6 +54,8 @@ pub struct Totals {
     pub latency: Histogram,
     /// The failed ones, by the name of the error.
     pub errors: BTreeMap<&'static str, u64>,
+    /// The operations that were [started](Series::start), and have not ended.
+    pub pending: u64,
 }
 
 impl Statistics {
@@ -118,6 +120,20 @@ impl Subject {
             .unwrap_or_else(|| self.by_text(operation))
     }
 
+    /// The series of an operation whose name is known only at run time. A process keeps 1,024 such names of up to 64 bytes.
+    #[must_use]
+    pub fn series_named(&self, operation: &str) -> &Series {
+        static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
+        let known = self.series.iter().map_while(OnceLock::get).find(|series| series.operation == operation);
+        known.unwrap_or_else(|| {
+            let mut names = locked(&NAMES);
+            if !names.contains(operation) && names.len() < NAMES_MAX && operation.len() <= NAME_BYTES_MAX {
+                names.insert(operation.to_owned().leak());
+            }
+            self.by_text(names.get(operation).copied().unwrap_or(OTHER))
+        })
+    }
+
     /// Equal texts may have different addresses.
     #[cold]
     fn by_text(&self, operation: &'static str) -> &Series {
@@ -164,7 +180,8 @@ impl Subject {
     #[must_use]
     pub fn totals(&self) -> Vec<Totals> {
         let read = |series: &Series| {
-            let mut totals = Totals { operation: series.operation, ..Totals::default() };
+            let mut totals =
+                Totals { operation: series.operation, pending: series.pending(), ..Totals::default() };
             series.read(&mut totals.latency, &mut totals.errors);
             totals
         };
@@ -180,6 +197,8 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub const OTHER: &str = "(other)";
 const SUBJECTS_MAX: usize = 128;
 const OPERATIONS_MAX: usize = 32;
+const NAMES_MAX: usize = 1_024;
+const NAME_BYTES_MAX: usize = 64;
 
 #[cfg(test)]
 mod tests {
@@ -218,6 +237,17 @@ mod tests {
         let latency = &subject.totals()[0].latency;
         let share = latency.sum_seconds() / latency.count() as f64;
         assert!((0.10..0.15).contains(&share), "{share}");
+    }
+
+    #[test]
+    fn an_operation_is_pending_until_it_ends_or_is_dropped() {
+        let subject = Subject::new("server", "stuck");
+        let [ended, dropped, _stuck] = ["get"; 3].map(|name| subject.series_named(name).start());
+        assert_eq!(subject.totals()[0].pending, 3);
+        ended.end(None);
+        drop(dropped);
+        assert_eq!(subject.totals()[0].pending, 1);
+        assert_eq!(subject.series_named(&"long".repeat(100)).operation, OTHER);
     }
 
     #[test]

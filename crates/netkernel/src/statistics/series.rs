@@ -96,6 +96,11 @@ impl Series {
         self.lanes[thread_number() & (self.lanes.len() - 1)].get_or_init(Arc::default)
     }
 
+    /// Each timer holds its lane, so the reference counts tell this at no cost to a call.
+    pub(super) fn pending(&self) -> u64 {
+        self.lanes.iter().filter_map(OnceLock::get).map(|lane| Arc::strong_count(lane) as u64 - 1).sum()
+    }
+
     /// Adds the totals to the arguments.
     pub(super) fn read(&self, latency: &mut Histogram, errors: &mut BTreeMap<&'static str, u64>) {
         for lane in self.lanes.iter().filter_map(OnceLock::get) {
