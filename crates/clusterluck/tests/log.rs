@@ -180,3 +180,19 @@ async fn a_keyed_handler_that_hangs_is_logged_with_its_kind_and_key() {
     tokio::time::sleep(10 * SECOND).await;
     assert!(lines("keeps its server waiting server=carts/ada") > 0, "{:?}", LINES.lock().unwrap());
 }
+
+#[cfg(feature = "locks")]
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_cannot_open_its_file_says_so_once_and_keeps_retrying() {
+    listen();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("locks.redb");
+    std::fs::create_dir(&file).unwrap();
+    let voter = builder(&MemoryNetwork::new(), "blocked").data_dir(folder.path()).locks(["blocked"]);
+    let node = voter.start().await.unwrap();
+    tokio::time::sleep(60 * SECOND).await;
+    assert_eq!(lines(&file.display().to_string()), 1, "{:?}", LINES.lock().unwrap());
+    std::fs::remove_dir(&file).unwrap();
+    tokio::time::sleep(15 * SECOND).await;
+    assert!(node.health().await.is_ready());
+}

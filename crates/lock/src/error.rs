@@ -50,7 +50,7 @@ pub enum OpenError {
     Unavailable(#[from] Unavailable),
     /// This voter's file failed verification. None of it was used, and this node does not vote.
     #[error(
-        "{path} is damaged ({reason}): move it away and restart this node, and the other voters send it their log; without a quorum of intact voters, run `clusterluck locks --recover` then"
+        "{path} is damaged ({reason}): move it away and restart this node, and the other voters send it their log; without a quorum of intact voters, then run `clusterluck locks --recover --voters <voters>`"
     )]
     Damaged {
         /// The file.
@@ -140,6 +140,12 @@ pub enum ReplaceError {
     /// No quorum of the voters answered. The voters may have been changed.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
+    /// Another change is under way. It continues.
+    #[error("a change to the voters {} is in progress: retry when it has finished", names(target))]
+    InProgress {
+        /// The voters after that change.
+        target: BTreeSet<NodeId>,
+    },
 }
 
 /// Why the voters were not changed.
@@ -180,7 +186,7 @@ pub enum RecoverError {
     },
     /// A member has not reported its state. It might be part of a quorum that still works.
     #[error(
-        "`{node}` has not reported its state ({why}): start it, or remove it from the ring if it is permanently lost"
+        "`{node}` has not reported its state ({why}): start it with its locks open, or remove it from the ring if it is permanently lost"
     )]
     Absent {
         /// The member.

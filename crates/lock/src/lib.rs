@@ -74,7 +74,6 @@ mod session;
 #[cfg(feature = "sim")]
 pub mod sim;
 mod status;
-mod tasks;
 mod voters;
 mod wire;
 

@@ -129,6 +129,8 @@ pub struct Acquire {
 
 impl Acquire {
     /// How long to wait in line. Default 30 s. Inside a handler the wait ends before the deadline of the handler's caller.
+    ///
+    /// After the wait it is requested once more [at once](Self::at_once), so a short wait never reports a free lock as held.
     pub fn within(mut self, within: Duration) -> Self {
         self.within = Some(within);
         self
@@ -143,11 +145,11 @@ impl Acquire {
     async fn run(self) -> Result<Lock, LockError> {
         let Self { handle, name, mode, within } = self;
         let name = ServerName::new(name)?;
-        let (session, waits) = (&handle.session, within.is_some());
+        let (session, mut waits) = (&handle.session, within.is_some());
         // An inherited deadline must leave time to withdraw the request.
         let allowed = session.route.allowed(WAIT_MAX);
         let within = within.unwrap_or(ANSWERED_WITHIN * 2).min(allowed - (allowed / 4).min(WITHDRAWN_WITHIN));
-        let deadline = Instant::now() + within;
+        let (mut deadline, waited) = (Instant::now() + within, if waits { within } else { Duration::ZERO });
         let unavailable = |why: &str| Unavailable { within, why: why.to_owned() };
         loop {
             let ticket = match timeout_at(deadline, session.ask(&name)).await {
@@ -168,8 +170,11 @@ impl Acquire {
                 Ok((node, _)) => {
                     return Err(unavailable(&format!("`{node}` has answered something else")).into());
                 }
-                // If a leader confirms the withdrawal, the request was only waiting in line.
-                Err(_) if pending.withdraw().await && waits => Outcome::Held,
+                // A leader is reachable. The request has waited in line, or the time was too short for its answer.
+                Err(_) if pending.withdraw().await && waits => {
+                    (waits, deadline) = (false, Instant::now() + session.route.allowed(WITHDRAWN_WITHIN));
+                    continue;
+                }
                 Err(error) => return Err(error.into()),
             };
             pending.name = None;
@@ -179,9 +184,7 @@ impl Acquire {
                     session.tell(Event::Granted { name: text, token: token.0 });
                     return Ok(Lock { handle: Arc::clone(&handle), session: ticket.session, name, token });
                 }
-                Outcome::Held => {
-                    LockError::Held { name: text, within: if waits { within } else { Duration::ZERO } }
-                }
+                Outcome::Held => LockError::Held { name: text, within: waited },
                 Outcome::InUseAs(kind) => LockError::InUseAs { name: text, kind },
                 Outcome::Full => LockError::Full,
                 // The session has ended while this waited. Another one begins.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use netkernel::NodeId;
+use netkernel::host::Tasks;
 
 use crate::error::{ReleaseError, ReplaceError, SetVotersError, Unavailable};
 use crate::events::Events;
@@ -12,7 +13,6 @@ use crate::lock::Acquire;
 use crate::proto::Mode;
 use crate::session::Session;
 use crate::status::Status;
-use crate::tasks::Tasks;
 use crate::voters::Voters;
 
 /// This process's session with the voters, through which it holds locks. Clones share the session.

@@ -36,6 +36,7 @@ impl Route {
         match self.ask(&replace, CHANGE_TIMEOUT, CHANGE_TIMEOUT).await? {
             (_, Reply::Outcome(_)) => Ok(()),
             (_, Reply::OtherVoters(voters)) => Err(ReplaceError::NoVoter { old: old.clone(), voters }),
+            (_, Reply::Changing(target)) => Err(ReplaceError::InProgress { target }),
             (_, Reply::Failed(why)) => Err(ReplaceError::Refused { why }),
             (node, _) => Err(unexpected(&node, CHANGE_TIMEOUT).into()),
         }

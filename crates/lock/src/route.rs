@@ -1,4 +1,4 @@
-//! The way to the leader of the voters, whoever that is.
+//! The route to the current leader of the voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use netkernel::statistics::Subject;
 use netkernel::{CallError, Net, NodeId, Role, ServerName, host};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::error::{Unavailable, names};
@@ -23,13 +24,19 @@ pub(crate) struct Route {
     time_left: TimeLeft,
     pub(crate) operations: Arc<Subject>,
     known: Arc<Mutex<Known>>,
+    /// A leader has answered after the route had moved.
+    found: Arc<Notify>,
 }
 
 #[derive(Debug)]
 struct Known {
     voters: BTreeSet<NodeId>,
+    /// The voters as a leader has last reported them.
+    confirmed: Option<BTreeSet<NodeId>>,
     /// Who is asked next.
     next: NodeId,
+    /// The last voter that has answered as the leader, and when.
+    answered: Option<(NodeId, Instant)>,
     /// How long the leader took for the last opening or renewal of a session: at least two round trips.
     answer_time: Duration,
     /// Why each voter has failed to answer as the leader, since one last did.
@@ -38,6 +45,12 @@ struct Known {
     failing_since: Option<Instant>,
     /// The last node that was asked although it is not known to vote.
     stranger: Option<NodeId>,
+}
+
+impl Known {
+    fn leader_since(&self, then: Instant) -> Option<&NodeId> {
+        self.answered.as_ref().filter(|(_, at)| *at > then).map(|(leader, _)| leader)
+    }
 }
 
 impl Route {
@@ -51,12 +64,15 @@ impl Route {
             operations: Arc::new(Subject::new("lock", "")),
             known: Arc::new(Mutex::new(Known {
                 voters,
+                confirmed: None,
                 next,
+                answered: None,
                 answer_time: Duration::ZERO,
                 failures: BTreeMap::new(),
                 failing_since: None,
                 stranger: None,
             })),
+            found: Arc::default(),
         }
     }
 
@@ -76,9 +92,15 @@ impl Route {
         Unavailable { within, why }
     }
 
-    /// Takes in who votes at present.
+    /// Records the voters that a leader has reported.
     pub(crate) fn learn(&self, voters: BTreeSet<NodeId>) {
-        self.known().voters = voters;
+        let mut known = self.known();
+        known.confirmed = Some(voters.clone());
+        known.voters = voters;
+    }
+
+    pub(crate) fn confirmed(&self) -> Option<BTreeSet<NodeId>> {
+        self.known().confirmed.clone()
     }
 
     /// Asks the leader, and goes on until one answers or the time is over. `once`: how long a single voter is waited for,
@@ -123,16 +145,16 @@ impl Route {
         let (body, deadline) = (encode(message), Instant::now() + within);
         let once = once.max(2 * self.known().answer_time);
         let (mut redirects, mut asked, mut pause) = (0, 0, RETRY_PAUSE_MIN);
-        let (mut forming, mut redirected_by) = (None, None);
+        let (mut forming, mut has_group, mut redirected_by) = (None, false, None);
         loop {
             let voter = self.known().next.clone();
             let sent = Instant::now();
             let left = deadline.saturating_duration_since(sent);
-            let answer = self.call(&voter, body.clone(), left.min(once)).await;
+            let answer = self.call(&voter, body.clone(), sent, left.min(once)).await;
             asked += 1;
             let why = match answer.map(|answer| postcard::from_bytes(&answer)) {
                 Ok(Ok(Reply::Elsewhere { leader, voters })) => {
-                    forming = None;
+                    (forming, has_group) = (None, true);
                     let mut known = self.known();
                     // The list of a former voter is outdated. Only the leader's replaces this one.
                     known.voters.extend(voters);
@@ -149,13 +171,19 @@ impl Route {
                 }
                 Ok(Ok(Reply::Forming(Obstacle::Absent(absent)))) => {
                     let waits = || format!("the voters come together, and wait for {}", names(&absent));
-                    forming = (!absent.is_empty()).then(waits);
+                    forming = (!absent.is_empty() && !has_group).then(waits);
                     format!("`{voter}` is in no group yet")
                 }
                 Ok(Ok(reply)) => {
                     let mut known = self.known();
                     known.failures.clear();
-                    known.failing_since = None;
+                    let before = known.answered.replace((voter.clone(), Instant::now()));
+                    if known.failing_since.take().is_some()
+                        || before.is_none_or(|(before, _)| before != voter)
+                    {
+                        known.next = voter.clone();
+                        self.found.notify_waiters();
+                    }
                     if matches!(message, Message::Open { .. } | Message::Renew { .. }) {
                         known.answer_time = sent.elapsed();
                     }
@@ -169,30 +197,48 @@ impl Route {
             if Instant::now() < deadline || !self.known().failures.contains_key(&voter) {
                 self.known().failures.insert(voter.clone(), why);
             }
-            if deadline.saturating_duration_since(Instant::now()) <= RETRY_PAUSE_MAX {
+            let is_over = deadline.saturating_duration_since(Instant::now()) <= RETRY_PAUSE_MAX;
+            // A request in line is not answered by a healthy leader either. Any other must leave the next a different voter.
+            if !(is_over && matches!(message, Message::Ask(_))) {
+                self.pass(&voter, redirected_by.take().as_ref(), sent);
+            }
+            if is_over {
                 return Err(
                     forming.map_or_else(|| self.unavailable(within), |why| Unavailable { within, why })
                 );
             }
             redirects = 0;
-            self.pass(&voter, redirected_by.take().as_ref());
             tokio::time::sleep(pause).await;
             pause = RETRY_PAUSE_MAX.min(2 * pause);
         }
     }
 
-    /// Calls one voter. The mesh would hold the call until a dead voter is back, so this gives up if there is no connection.
-    async fn call(&self, voter: &NodeId, body: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
-        let disconnected = async {
+    /// Calls one voter. It gives up if there is no connection, because the mesh would hold the call until a dead voter is back.
+    /// It also gives up when another request finds the leader elsewhere, because a voter that is cut off never answers.
+    async fn call(
+        &self,
+        voter: &NodeId,
+        body: Bytes,
+        sent: Instant,
+        timeout: Duration,
+    ) -> Result<Bytes, CallError> {
+        let in_vain = async {
             tokio::time::sleep(CONNECTION_CHECKED_AFTER).await;
-            if connected_nodes(&*self.net).contains(voter) {
-                std::future::pending::<()>().await;
+            if !connected_nodes(&*self.net).contains(voter) {
+                return;
+            }
+            loop {
+                let found = self.found.notified();
+                if self.known().leader_since(sent).is_some_and(|leader| leader != voter) {
+                    return;
+                }
+                found.await;
             }
         };
         host::select! {
             biased;
             answer = self.net.call(voter, &self.server, body, timeout) => answer,
-            () = disconnected => Err(CallError::NotConnected { node: voter.clone() }),
+            () = in_vain => Err(CallError::NotConnected { node: voter.clone() }),
         }
     }
 
@@ -200,11 +246,16 @@ impl Route {
     /// If no known voter is connected, all are asked in turn. Otherwise one is asked in each round, once no leader has answered
     /// for a while.
     ///
+    /// It stays with a leader that has answered another request since this one was `sent`.
+    ///
     /// After a redirect that has failed, the round continues where it was. Otherwise a stale voter would hide those after it.
-    fn pass(&self, asked: &NodeId, redirected_by: Option<&NodeId>) {
+    fn pass(&self, asked: &NodeId, redirected_by: Option<&NodeId>, sent: Instant) {
         let (mut peers, local) = (connected_nodes(&*self.net), self.net.local().id);
         peers.remove(&local);
         let known = &mut *self.known();
+        if known.leader_since(sent).is_some() {
+            return;
+        }
         known.failures.retain(|node, _| known.voters.contains(node));
         let failing = known.failing_since.get_or_insert_with(Instant::now).elapsed();
         if known.next != *asked {

@@ -1,7 +1,7 @@
 //! Many seeds of a whole cluster under faults. `cargo xtask deep world` runs it.
 //!
 //! ```text
-//! cargo run --release -p clusterluck --features durable,locks,sim,table --example world -- --seeds 100 --without Join,Leave
+//! cargo run --profile deep -p clusterluck --features durable,locks,sim,table --example world -- --seeds 100 --without Join,Leave
 //! ```
 
 mod bank;

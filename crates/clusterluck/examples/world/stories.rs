@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clusterluck::genserver::{Cx, GenServer, HandleCall, InitError, Outcome, ReplyTo, Request, Routes, Wire};
 use clusterluck::keyed::Keyed;
-use clusterluck::lock::{Locks, Voters};
+use clusterluck::lock::{Locks, SetVotersError, Voters};
 use clusterluck::sim::history::Model;
 use clusterluck::sim::workload::{self, Probe};
 use clusterluck::sim::{self, Fault, Faults, SECOND, Simulation, World};
@@ -103,7 +103,10 @@ async fn voters(world: &World) -> sim::Result {
             while members.len() > count {
                 members.remove(random.index(members.len()));
             }
+            let was_settled = world.is_settled();
             let changed = locks.set_voters(&Voters::new(&members).expect("their number is odd")).await;
+            let is_expected = matches!(changed, Ok(()) | Err(SetVotersError::InProgress { .. }));
+            world.always(is_expected || !was_settled, "the voters of a settled cluster can be changed");
             world.note(format_args!("sets the voters {members:?}: {changed:?}"));
         }
     });
@@ -111,7 +114,8 @@ async fn voters(world: &World) -> sim::Result {
 }
 
 /// Holds a read lock, and asks for the leader's status without a pause. If all answers within the last lease came
-/// promptly, this node has reached a quorum throughout, and must still have the lock, unless it is shutting down.
+/// promptly, this node has reached a quorum throughout, and must still have the lock, unless it is shutting down. A settled
+/// world has no outage, whatever the lock service answers.
 pub(crate) async fn keep_lock(locks: Locks) {
     let world = World::current().expect("it runs in a simulation");
     loop {
@@ -125,7 +129,7 @@ pub(crate) async fn keep_lock(locks: Locks) {
                 last_outage = world.elapsed();
             }
         }
-        let had_outage = world.elapsed() - last_outage < LEASE;
+        let had_outage = world.elapsed() - last_outage < LEASE && !world.is_settled();
         let again = locks.read("shared").at_once().await;
         let is_shutting_down =
             again.is_err_and(|error| error.to_string().ends_with("session for locks is closed"));

@@ -48,7 +48,8 @@ impl LockLayer {
             Arc::new(base.kernel.clone()),
             base.data_dir.clone(),
             genserver::remaining,
-        );
+        )
+        .patience(base.pace.patience());
         base.servers.statistics().insert(service.operations());
         let (gossip, me) = (base.gossip.clone(), base.servers.node().clone());
         Self {
@@ -96,7 +97,7 @@ impl LockLayer {
     async fn report(&self, status: &mut NodeStatus) {
         let Opened { voters, error, .. } = self.opened().clone();
         if voters.is_empty() {
-            return;
+            return self.report_unopened(status);
         }
         let leader = if error.is_none() { self.ask_leader().await } else { None };
         let (mut voters, view) = (self.opened().voters.clone(), self.gossip.view());
@@ -163,6 +164,15 @@ impl LockLayer {
                 dataset.unsynced.extend(leader.map(|leader| leader.leader.to_string()));
             }
             status.datasets.push(dataset);
+        }
+    }
+
+    /// The other voters may count on this file. A warning only, because the program may open the locks once the node is ready.
+    fn report_unopened(&self, status: &mut NodeStatus) {
+        if self.service.has_file() {
+            let problem = "has a voter's file here, and is not open".to_owned();
+            status.findings.push(Finding::new("unused-file", Severity::Warning, SUBJECT, problem, UNOPENED));
+            status.datasets.push(Dataset::new(SUBJECT.to_owned(), Replication::Voters, ReplicaState::Closed));
         }
     }
 
@@ -307,6 +317,7 @@ const BEHIND_MAX: u64 = 64;
 const LEADER_WITHIN: Duration = Duration::from_millis(1_500);
 const NO_LEADER: &str = "start a majority of the voters, and check connectivity between them; if most have lost their disks, run `clusterluck locks --recover --voters <voters>`";
 const REPLACE_VOTER: &str = "move its vote: `clusterluck locks --replace <voter> <member>`";
+const UNOPENED: &str = "start the node with the locks open, or delete `locks.redb` if it no longer votes";
 const START_VOTER: &str = "check its log and its disk, and restart it with the locks open";
 const RESTART_VOTER: &str = "its log has the cause: free space or repair the disk, and restart the node";
 const TOKENS_RESTARTED: &str = "these keys reject every write: raise the tokens with `clusterluck locks --recover --voters <voters> --above <token>`";

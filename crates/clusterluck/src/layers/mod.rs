@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use control::server::Layer;
 use genserver::System;
-use gossip::Gossip;
+use gossip::{Gossip, liveness::Pace};
 use netkernel::{Kernel, host::watch};
 use tokio_util::task::TaskTracker;
 
@@ -38,6 +38,8 @@ pub(crate) struct Base {
     pub(crate) search: watch::Receiver<Progress>,
     pub(crate) lookup: Lookup,
     pub(crate) data_dir: Option<PathBuf>,
+    #[cfg_attr(not(feature = "locks"), expect(dead_code, reason = "only the locks follow it"))]
+    pub(crate) pace: Pace,
 }
 
 /// Declares [`Layers`], with a field for each layer.

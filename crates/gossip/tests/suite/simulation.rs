@@ -86,7 +86,7 @@ fn nothing_comes_back_when_the_tombstones_are_gone() {
 fn storms_miss_a_rule_that_nobody_keeps() {
     for rule in MISSED {
         let missed =
-            (0..60).any(|seed| Scenario::new(Story::LongStorm, 6, seed).without(rule).run().is_err());
+            (0..300).any(|seed| Scenario::new(Story::LongStorm, 6, seed).without(rule).run().is_err());
         assert!(missed, "no storm misses {rule:?}");
     }
 }

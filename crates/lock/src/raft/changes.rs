@@ -52,13 +52,20 @@ impl Voter {
 
     /// Replaces a voter. `id` is the new replica's, if a node replaces its own former voter.
     pub(crate) async fn replace(&self, old: &NodeId, new: &NodeId, id: Option<ReplicaId>) -> Reply {
+        // A voter that rejoins waits for its turn, and so does the retry of a change.
+        let other = self.target.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let is_retry =
+            |target: &BTreeSet<NodeId>| target.contains(new) && (old == new || !target.contains(old));
+        if let Some(other) = other.filter(|other| id.is_none() && !is_retry(other)) {
+            return Reply::Changing(other);
+        }
         let change = async {
             let _turn = self.changing.lock().await;
             let present = self.settled_voters().await?;
             let mut ids = present.clone();
             if ids.remove(old).is_none() {
                 // The answer to an earlier request may have been lost.
-                let is_done = ids.contains_key(new) && self.agreed(|agreed| agreed.had(old));
+                let is_done = self.agreed(|agreed| agreed.has_just_replaced(old, new));
                 return if is_done { Ok(()) } else { Err(Reply::OtherVoters(self.agreed(Agreed::voters))) };
             }
             if ids.contains_key(new) {
@@ -121,15 +128,20 @@ impl Voter {
         let cannot_vote = |why| Reply::CannotVote { node: node.clone(), why };
         let id = start_voter(&*self.net, node).await.map_err(cannot_vote)?;
         let answer = survey(&*self.net, &[node.clone()].into()).await.pop_first();
-        let lists =
-            answer.and_then(|(_, survey)| survey.ok()?.voter).map(|report| report.lists).unwrap_or_default();
-        match lists.last() {
-            Some(other) if !self.agreed(|agreed| lists.iter().any(|list| agreed.knows(list))) => {
-                Err(cannot_vote(format!(
-                    "it has the state of another group, with the voters {}; move its `locks.redb` away, and restart it",
-                    names(other)
-                )))
-            }
+        let Some(report) = answer.and_then(|(_, survey)| survey.ok()?.voter) else { return Ok(id) };
+        // Replica ids are random, so one that both know proves one group. Without one, a shared list does not: a voter may have
+        // founded a second group with it.
+        let is_stranger = !self.replica.status().membership.nodes.keys().any(|id| report.knows(*id));
+        let is_foreign = |agreed: &Agreed| {
+            report.is_leader
+                || agreed.lists().len() <= 1
+                || !report.lists.iter().any(|list| agreed.knows(list))
+        };
+        match report.lists.last() {
+            Some(other) if is_stranger && self.agreed(is_foreign) => Err(cannot_vote(format!(
+                "it has the state of another group, with the voters {}; move its `locks.redb` away, and restart it",
+                names(other)
+            ))),
             _ => Ok(id),
         }
     }

@@ -13,6 +13,26 @@ use tokio::time::{Instant, sleep, timeout};
 use super::voter::Voter;
 use crate::route::connected_nodes;
 
+/// The timeouts that follow the cluster's pace.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Timing {
+    silence: Duration,
+    lease: Duration,
+    pub(super) request: Duration,
+}
+
+impl Timing {
+    pub(crate) fn stretched(factor: f64) -> Self {
+        let factor = if factor >= 1.0 { factor.min(10.0) } else { 1.0 };
+        let [silence, lease, request] = [SILENCE, LEASE, REQUEST_TIMEOUT].map(|time| time.mul_f64(factor));
+        Self { silence, lease, request }
+    }
+
+    pub(super) fn config(self) -> Config {
+        Config::default().lease(self.lease).request_timeout(self.request)
+    }
+}
+
 impl Voter {
     /// Sends heartbeats while this voter leads, and campaigns when it hears no leader.
     pub(super) async fn keep_time(self: Arc<Self>) {
@@ -42,7 +62,7 @@ impl Voter {
         // A voter that has appended its own removal may be the only one that can commit it.
         let voters: BTreeSet<ReplicaId> =
             &status.membership.voter_ids() | &status.committed_membership.voter_ids();
-        let Some(rank) = voters.iter().position(|id| *id == self.id) else { return SILENCE };
+        let Some(rank) = voters.iter().position(|id| *id == self.id) else { return self.timing.silence };
         let patience = if voters.len() == 1 {
             Duration::ZERO
         } else if silence < SILENCE_DISCONNECTED {
@@ -50,7 +70,7 @@ impl Voter {
         } else {
             let leader = status.leader.and_then(|leader| status.membership.nodes.get(&leader));
             let is_disconnected = leader.is_some_and(|leader| !connected_nodes(&*self.net).contains(leader));
-            if is_disconnected { SILENCE_DISCONNECTED } else { SILENCE }
+            if is_disconnected { SILENCE_DISCONNECTED } else { self.timing.silence }
         };
         if silence >= patience {
             self.replica.suspect_leader().await;
@@ -59,9 +79,9 @@ impl Voter {
         let turn = if voters.len() == 1 { 0 } else { u32::try_from(rank + 1).unwrap_or(1) };
         if silence >= patience + STAGGER * turn && Instant::now() >= *next_campaign {
             self.replica.campaign().await;
-            *next_campaign = Instant::now() + (silence / 4).clamp(HEARTBEAT, SILENCE);
+            *next_campaign = Instant::now() + (silence / 4).clamp(HEARTBEAT, self.timing.silence);
         }
-        if silence > 2 * SILENCE { HEARTBEAT } else { STAGGER / 2 }
+        if silence > 2 * self.timing.silence { HEARTBEAT } else { STAGGER / 2 }
     }
 
     /// A leader was heard, or an election has begun.
@@ -91,7 +111,7 @@ impl Voter {
             }
         };
         // By then the others suspect this voter anyway.
-        let _lost = timeout(SILENCE, succeeded).await;
+        let _lost = timeout(self.timing.silence, succeeded).await;
     }
 
     /// Resolves when this voter is not connected to a quorum. It checks only after a while, so a quick request pays nothing.
@@ -113,10 +133,6 @@ impl Voter {
 /// Whether the chosen voters are a majority of each set.
 pub(super) fn has_quorum(sets: &[BTreeSet<ReplicaId>], is_chosen: impl Fn(&ReplicaId) -> bool) -> bool {
     sets.iter().all(|set| 2 * set.iter().filter(|id| is_chosen(id)).count() > set.len())
-}
-
-pub(super) fn config() -> Config {
-    Config::default().lease(LEASE).request_timeout(REQUEST_TIMEOUT)
 }
 
 /// For a round trip and a write to the follower's disk.

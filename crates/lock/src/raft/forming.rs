@@ -77,6 +77,9 @@ impl Voter {
         if let Some(voters) = self.later_voters().await {
             return self.join(voters).await;
         }
+        if self.state.disk.must_rejoin {
+            return self.join(self.voters.clone()).await;
+        }
         // One of them does it, so that all begin with the same ids.
         if differing.is_none() && absent.is_empty() && self.voters.first() == Some(&self.node) {
             let others = standings.into_iter().map(|(node, standing)| (ReplicaId(standing.voter), node));

@@ -18,7 +18,7 @@ use netkernel::{CallError, Net, NodeId, Refusal, host};
 use serde::{Deserialize, Serialize};
 
 use super::changes::start_voter;
-use super::elections::has_quorum;
+use super::elections::{REQUEST_TIMEOUT, has_quorum};
 use super::forming::ANSWERED_WITHIN;
 use super::forms::{Position, VoterSets};
 use super::network::Mesh;
@@ -37,6 +37,8 @@ pub(crate) struct Survey {
     /// The longest lease that its program has asked for.
     pub(crate) lease_ms: u64,
     pub(crate) voter: Option<VoterReport>,
+    /// The voters that a leader has last reported to its sessions.
+    pub(crate) confirmed: Option<BTreeSet<NodeId>>,
 }
 
 /// What one voter knows. It may be far behind.
@@ -52,7 +54,7 @@ pub(crate) struct VoterReport {
     /// The longest lease of a session.
     lease_ms: u64,
     /// Whether a quorum has just confirmed it as the leader.
-    is_leader: bool,
+    pub(super) is_leader: bool,
 }
 
 /// Why a node has not answered a survey.
@@ -70,8 +72,11 @@ impl Voter {
         let is_leader = tokio::time::timeout(ANSWERED_WITHIN / 2, self.surely_leads()).await == Ok(true);
         let status = self.replica.status();
         Ok(self.agreed(|agreed| {
-            // After a restart without a quorum, only the log has the latest list.
-            let latest = Some(voter_nodes(&status.membership)).filter(|voters| !voters.is_empty());
+            // After a restart without a quorum, only the log has the latest list. During a change it has two.
+            let Membership { voters, nodes } = &status.membership;
+            let latest =
+                voters.iter().map(|ids| ids.iter().filter_map(|id| nodes.get(id).cloned()).collect());
+            let latest = latest.filter(|list: &BTreeSet<NodeId>| !list.is_empty());
             let leases = agreed.locks.sessions().map(|(_, lease)| lease.as_millis());
             VoterReport {
                 id: self.id.0,
@@ -139,7 +144,8 @@ pub(crate) async fn recover(
     let highest = remains.highest(|report| report.term.max(report.last().map_or(0, |last| last.index)));
     let term =
         Term { number: floor.max(highest.saturating_add(TOKEN_MARGIN)), leader: ReplicaId(host::random()) };
-    let (mesh, vote, local) = (Mesh::new(Arc::clone(net)), Vote { term, committed: true }, net.local().id);
+    let (mesh, vote, local) =
+        (Mesh::new(Arc::clone(net), REQUEST_TIMEOUT), Vote { term, committed: true }, net.local().id);
     let snapshot = |step: u64, membership: &Membership, locks: State| {
         let position = Some(consensus::Position { term, index: term.number + step });
         let applied = Applied { position, membership: membership.clone(), membership_at: position };
@@ -203,7 +209,7 @@ impl Remains {
             None => named.iter().flatten().cloned().collect(),
         };
         if let Some(node) = voters.intersection(&without_locks).next() {
-            let why = "it is a voter, and has not opened the locks or runs an older release".to_owned();
+            let why = "it is a voter whose locks are not open, or it runs an older release".to_owned();
             return Err(RecoverError::Absent { node: node.clone(), why });
         }
         remains.lease_ms = remains.lease_ms.max(remains.highest(|report| report.lease_ms)).min(LEASE_MS_MAX);
@@ -235,6 +241,11 @@ impl Remains {
 }
 
 impl VoterReport {
+    /// Whether this replica is in its membership.
+    pub(super) fn knows(&self, id: ReplicaId) -> bool {
+        Membership::from(self.membership.clone()).nodes.contains_key(&id)
+    }
+
     fn last(&self) -> Option<consensus::Position> {
         self.last.map(Into::into)
     }

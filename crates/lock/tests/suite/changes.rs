@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lock::{LockError, SetVotersError, Voters};
+use lock::{LockError, ReplaceError, SetVotersError, Voters};
 use netkernel::MemoryNetwork;
 use tokio::time::sleep;
 
@@ -83,6 +83,8 @@ async fn a_second_change_is_refused_while_the_first_is_under_way() {
     let (five, one) = (voters(&NODES[..5]), voters(&["ash"]));
     let (first, second) = tokio::join!(locks[0].set_voters(&five), async {
         sleep(SECOND).await;
+        let replaced = locks[1].replace(&nodes[2].id(), &nodes[5].id()).await;
+        assert!(matches!(replaced, Err(ReplaceError::InProgress { .. })), "{replaced:?}");
         locks[1].set_voters(&one).await
     });
     assert_eq!(
@@ -125,4 +127,15 @@ async fn a_former_sole_voter_with_its_old_list_and_no_disk_founds_no_second_grou
     sleep(LEASE).await;
     assert_eq!(answering(&again).await, VOTERS);
     assert!(held.is_held());
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_last_replacement_can_be_repeated() {
+    let nodes = mesh(&MemoryNetwork::new(), NODES).await;
+    let (locks, [ash, cedar, dogwood]) =
+        (open_all(&nodes, &VOTERS).await, [0, 2, 3].map(|at| nodes[at].id()));
+    for _ in 0..2 {
+        locks[0].replace(&cedar, &dogwood).await.unwrap();
+    }
+    assert!(matches!(locks[0].replace(&cedar, &ash).await, Err(ReplaceError::NoVoter { .. })));
 }

@@ -4,6 +4,7 @@
 mod changes;
 mod common;
 mod deadlines;
+mod founders;
 mod golden;
 mod grants;
 mod histories;

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock::{Locks, Voters};
+use lock::{LockError, Locks, Voters};
 use netkernel::MemoryNetwork;
 use tokio::time::{Instant, sleep};
 
-use crate::common::{LEASE, Node, SECOND, VOTERS, leader, voters};
+use crate::common::{LEASE, Node, SECOND, VOTERS, leader, mesh, open_all, voters};
 use crate::inbox::Inbox;
 
 /// Three voters, and a fourth node that holds the locks.
@@ -153,4 +153,53 @@ async fn a_voter_that_returns_does_not_depose_the_leader() {
         assert!(nodes[at].service.figures().unwrap().is_leader);
         sleep(SECOND / 20).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn patient_voters_keep_a_leader_that_stalls_for_longer() {
+    let network = MemoryNetwork::new();
+    let nodes = mesh(&network, VOTERS).await.map(|node| Node { service: node.service.patience(2.5), ..node });
+    let locks = open_all(&nodes, &VOTERS).await;
+    let at = leader(&nodes, &locks[0]).await;
+    let others = [(at + 1) % 3, (at + 2) % 3];
+    others.into_iter().for_each(|other| network.mute(VOTERS[at], VOTERS[other]));
+    for is_replaced in [false, true] {
+        sleep(SECOND * 3 / 2).await;
+        assert_eq!(
+            others.into_iter().any(|other| nodes[other].service.figures().unwrap().is_leader),
+            is_replaced
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_lease_outlasts_a_silent_leader_while_other_requests_wait_in_line() {
+    for phase in 0..10 {
+        let cluster = Cluster::start(Duration::from_millis(2), None).await;
+        let guest =
+            cluster.nodes[3].service.open(&Voters::new(VOTERS).unwrap(), 5 * SECOND, SECOND).await.unwrap();
+        let held = guest.write("billing").await.unwrap();
+        let at = leader(&cluster.nodes, &guest).await;
+        let cut = async {
+            sleep(SECOND * phase / 3).await;
+            VOTERS.into_iter().chain(["guest"]).for_each(|other| cluster.network.mute(VOTERS[at], other));
+        };
+        let (second, ()) = tokio::join!(guest.write("billing").within(15 * SECOND).into_future(), cut);
+        assert!(held.is_held() && matches!(second, Err(LockError::Held { .. })), "{phase}: {second:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_shorter_than_a_round_trip_does_not_report_a_free_lock_as_held() {
+    let cluster = Cluster::start(Duration::from_millis(50), None).await;
+    for within in [Duration::ZERO, Duration::from_millis(10)] {
+        cluster.sessions[3].write("billing").within(within).await.unwrap().release().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_that_was_idle_at_the_close_takes_no_lock_afterwards() {
+    let cluster = Cluster::start(Duration::ZERO, None).await;
+    cluster.nodes[3].service.close().await;
+    assert!(matches!(cluster.sessions[3].write("billing").await, Err(LockError::Unavailable(_))));
 }

@@ -44,6 +44,7 @@ async fn a_crash_at_any_step_takes_nothing_that_was_acknowledged() {
     let machine = sim::Disk::new(1);
     let mut voter = open(&machine, 7).unwrap();
     for change in 0..8 {
+        voter.0.set_sole(change % 2 == 0);
         let before = contents(&voter).await;
         let recording = machine.record();
         match change {
@@ -70,6 +71,24 @@ async fn a_crash_at_any_step_takes_nothing_that_was_acknowledged() {
             assert_eq!(contents(&open(&image, 8).expect("a crash does no damage")).await, after);
         }
     }
+}
+
+#[tokio::test]
+async fn a_flipped_bit_in_the_last_commit_of_a_sole_voter_is_damage_even_after_a_crash() {
+    const MARK: &[u8] = b"the last commit";
+    let machine = sim::Disk::new(1);
+    let (disk, _) = open(&machine, 1).unwrap();
+    write(&disk, vote(1)).await;
+    disk.store(consensus::Snapshot { applied: Applied::default(), data: Bytes::from_static(MARK) })
+        .await
+        .unwrap();
+    let crashed = machine.copy();
+    let flip = |bytes: &mut Vec<u8>| {
+        let at = bytes.windows(MARK.len()).position(|window| window == MARK).unwrap();
+        bytes[at] ^= 1;
+    };
+    crashed.corrupt(Path::new("/data/locks.redb"), flip).unwrap();
+    assert_eq!(open(&crashed, 2).err().map(|error| error.kind()), Some(io::ErrorKind::InvalidData));
 }
 
 #[tokio::test]
