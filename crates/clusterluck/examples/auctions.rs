@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use clusterluck::durable::{Change, Schedule, Store};
+use clusterluck::client;
+use clusterluck::durable::{Change, Registers, Schedule, Store, Watch};
 use clusterluck::prelude::*;
 use clusterluck::sim::{self, SECOND};
 
@@ -59,25 +60,40 @@ async fn house(builder: Builder) -> sim::Result<Store> {
     Ok(store)
 }
 
-/// Runs on n3. The other two nodes fail around it.
-async fn bidder(store: &Store, world: &sim::World) -> sim::Result {
-    let (lot, open) = (store.kind::<Auction>("auctions").key("vase"), store.registers::<u64>("open"));
+/// Waits for a price. A change of leader may hide a change, and then the register is read.
+async fn watch_until(watch: &mut Watch<u64>, open: &Registers<u64>, cents: u64) -> sim::Result {
+    loop {
+        let read = if let Change::Written { read, .. } = watch.next().await? {
+            read
+        } else {
+            open.get("vase").await?
+        };
+        if read.value() == Some(&cents) {
+            return Ok(());
+        }
+    }
+}
+
+/// Runs on a client. The auction's leader is cut off, and then killed.
+async fn bidder(client: &Client, world: &sim::World) -> sim::Result {
+    let (lot, open) = (client.durable::<Auction>("auctions").key("vase"), client.registers::<u64>("open"));
     lot.open(20 * SECOND).await?;
     let (closes, mut watch) = (world.elapsed() + 20 * SECOND, open.watch("").await?);
     lot.bid(5).await?;
-    while !matches!(watch.next().await?, Change::Written { read, .. } if read.value() == Some(&5)) {}
+    watch_until(&mut watch, &open, 5).await?;
     assert_eq!(open.scan("").next().await?.map(|(lot, _)| lot).as_deref(), Some("vase"));
     world.run_for(SECOND).await;
-    world.partition(["n1"]);
+    world.partition([lot.inspect().await?.leader]);
     lot.bid(7).await?;
     world.heal();
     world.run_for(5 * SECOND).await;
-    world.kill("n2");
+    world.kill(lot.inspect().await?.leader.as_str());
     assert_eq!(lot.bid(9).await?, [5, 7, 9]);
+    watch_until(&mut watch, &open, 9).await?;
     world.run_for(closes + SECOND - world.elapsed()).await;
     assert_eq!(lot.bid(11).await?, [5, 7, 9], "it has closed on time");
     assert!(open.scan("").next().await?.is_none());
-    ["n1", "n3"].iter().for_each(|node| world.set_clock_ahead(node, 86_400 * SECOND));
+    ["n1", "n2", "n3"].iter().for_each(|node| world.set_clock_ahead(node, 86_400 * SECOND));
     world.run_for(10 * SECOND).await;
     assert_eq!(lot.show().await?.reports, 1, "the nightly job has run once");
     Ok(())
@@ -86,8 +102,10 @@ async fn bidder(store: &Store, world: &sim::World) -> sim::Result {
 #[cfg_attr(test, test)]
 fn main() {
     let summary = sim::run(0..2, |world| async move {
-        let nodes = world.start(3, house).await?;
-        nodes.on("n3", |store| async move { bidder(&store, &world).await }).await?
+        world.start(3, house).await?;
+        let clients =
+            world.start(1, |builder: client::Builder| async { Ok(builder.connect().await?) }).await?;
+        clients.on("c1", |client| async move { bidder(&client, &world).await }).await?
     });
     println!("{summary}");
 }

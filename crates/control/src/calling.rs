@@ -58,6 +58,8 @@ pub struct CallKey {
     pub is_cast: bool,
     /// How long to wait, in milliseconds.
     pub wait_ms: u64,
+    /// Makes a retry take effect once. Only a durable server accepts it.
+    pub idempotency_key: Option<String>,
 }
 
 /// What a gen_server takes from outside.
@@ -143,7 +145,9 @@ impl Operated {
         let on = self.kernel.local().id;
         let advice = match (error, error.executed()) {
             (JsonError::NoProc { .. }, _) => {
-                format!(": `clusterluck servers --on {on}` lists them; a keyed server needs --key")
+                format!(
+                    ": `clusterluck servers --on {on}` lists them; to call a keyed or durable server, add --key"
+                )
             }
             (JsonError::Unreadable { .. }, _) => {
                 format!(": `clusterluck servers {server} --on {on}` lists its messages")

@@ -66,6 +66,16 @@ pub struct InspectKey {
     pub key: String,
 }
 
+/// Deletes a durable key's failing reminders and its failing message. The answer is their number.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct DiscardFailing {
+    /// The kind.
+    pub kind: String,
+    /// The key.
+    pub key: String,
+}
+
 /// The stored state and the reminders of a key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
@@ -149,4 +159,4 @@ pub struct LostShard {
 }
 
 growing!(Shards, StoreInfo, ShardInfo, ShardReplica, InspectKey, StoredKey, PendingInfo);
-growing!(BackUpStore, BackupPart, RecoverStore, LostShard);
+growing!(DiscardFailing, BackUpStore, BackupPart, RecoverStore, LostShard);

@@ -69,8 +69,8 @@ pub use calling::{Call, CallKey, Cast, JsonMessage, MessageInfo, Messages};
 pub use client::{Client, ClientError, ask};
 pub use drain::{Depart, Departed};
 pub use durable::{
-    BackUpStore, BackupPart, InspectKey, LostShard, PendingInfo, RecoverStore, ShardInfo, ShardReplica,
-    Shards, StoreInfo, StoredKey,
+    BackUpStore, BackupPart, DiscardFailing, InspectKey, LostShard, PendingInfo, RecoverStore, ShardInfo,
+    ShardReplica, Shards, StoreInfo, StoredKey,
 };
 pub use events::{Event, Events};
 pub use failure::Failure;

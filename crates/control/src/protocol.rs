@@ -18,7 +18,8 @@ use crate::benching::{Bench, Measurement, Stand};
 use crate::calling::{Call, CallKey, Cast, MessageInfo, Messages};
 use crate::drain::{Depart, Departed};
 use crate::durable::{
-    BackUpStore, BackupPart, InspectKey, LostShard, RecoverStore, Shards, StoreInfo, StoredKey,
+    BackUpStore, BackupPart, DiscardFailing, InspectKey, LostShard, RecoverStore, Shards, StoreInfo,
+    StoredKey,
 };
 use crate::failure::Failure;
 use crate::group_list::{GroupInfo, ListGroups};
@@ -468,6 +469,7 @@ commands! {
     "recover-locks" RecoverLocks => u64,
     "shards" Shards => StoreInfo,
     "durable-key" InspectKey => StoredKey,
+    "durable-discard" DiscardFailing => u64,
     "durable-backup" BackUpStore => BackupPart,
     "durable-recover" RecoverStore => Vec<LostShard>,
     "keys" ListKeys => KeysInfo,

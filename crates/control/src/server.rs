@@ -257,6 +257,7 @@ impl Commands {
         commands.insert(|_: crate::Tables, _| async { Ok(Vec::new()) });
         commands.lacks::<crate::Shards>("durable");
         commands.lacks::<crate::InspectKey>("durable");
+        commands.lacks::<crate::DiscardFailing>("durable");
         commands.lacks::<crate::BackUpStore>("durable");
         commands.lacks::<crate::RecoverStore>("durable");
         commands.lacks::<crate::Table>("table");

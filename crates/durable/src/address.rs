@@ -19,7 +19,7 @@ use crate::error::Error;
 use crate::router::Router;
 use crate::scan::{Keys, Scan};
 use crate::status::Inspected;
-use crate::wire::Operation;
+use crate::wire::{Discard, Operation};
 
 /// A kind of durable servers, of which every key has one. Cloning is cheap.
 pub struct Durable<S> {
@@ -69,6 +69,7 @@ impl<S: GenServer> DurableAddr<S> {
     }
 
     /// Sends a message that takes effect exactly once. It succeeds when the message is on a quorum of disks, before its turn.
+    /// It is [`Overloaded`](Error::Overloaded) while as many messages wait as the kind's [mailbox](crate::Kind::mailbox) holds.
     pub fn cast<M: Wire>(&self, message: M) -> DurableCall<()>
     where
         S: HandleCast<M>,
@@ -99,6 +100,14 @@ impl<S> DurableAddr<S> {
         let (key, deadline) = (self.parsed()?, self.router.deadline(None));
         let store = self.router.store(deadline).await?;
         self.router.ask(store.id, store.shard_of(&key), &Operation::Inspect(key), deadline).await
+    }
+
+    /// Deletes the key's reminders whose last turn has failed, and its first message if that has failed. **They never take effect.**
+    /// The later messages then have their turns. Returns how many were deleted.
+    pub fn discard_failing(&self) -> DurableCall<u64> {
+        self.prepare(Discard, false, |_, reply| {
+            postcard::from_bytes(reply).map_err(|_| Error::UnreadableReply)
+        })
     }
 
     /// The key. `None` if it is malformed.

@@ -175,6 +175,14 @@ pub enum OpenError {
         /// The file and what is wrong with it.
         reason: String,
     },
+    /// The folder was copied from another node, or restored for another id. Its votes and replicas are that node's.
+    #[error("{} belongs to the node `{owner}`: start the node under that id, or move the folder away", folder.display())]
+    OtherNode {
+        /// The store's folder on this node.
+        folder: PathBuf,
+        /// The id of the node that it belongs to.
+        owner: String,
+    },
     /// A newer release wrote the files.
     #[error("{} has format {format}, which a newer release wrote: upgrade this node", folder.display())]
     NewerFormat {

@@ -92,7 +92,7 @@ impl<S: GenServer + Wire> Kind<S> {
         self
     }
 
-    /// How many calls may wait for one key. Further ones fail as [`Error::Overloaded`]. Default 1,024.
+    /// How many calls, and how many casts from outside, may wait for one key. Further ones fail as [`Error::Overloaded`]. Default 1,024.
     #[must_use]
     pub fn mailbox(mut self, calls: usize) -> Self {
         self.options.mailbox = calls.max(1);

@@ -41,7 +41,7 @@ mod service;
 mod settings;
 mod status;
 mod store;
-mod tasks;
+mod sync;
 mod watch;
 mod wire;
 

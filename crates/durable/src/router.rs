@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
 
 use crate::error::Error;
-use crate::tasks::locked;
+use crate::sync::locked;
 use crate::wire::{
     Call, Identity, Leader, Map, Operation, Reply, Request, ShardId, StoreInfo, TURN_BYTES_MAX, encode,
     server_name,

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `C` | [`Counters`] |
 //! | `D` due time, key of an `M` row | nothing: the index of reminders and messages by due time |
+//! | `F` key of an `M` row | nothing: the index of reminders and messages that have failed |
 //! | `H` source shard, generation | the highest number of a message that was received from there |
 //! | `I` key, idempotency key | an expiring [`Receipt`] |
 //! | `M` key, 0, name | a [`Scheduled`] reminder |
@@ -113,6 +114,10 @@ pub(crate) fn expiry(expires_ms: u64, row: &[u8]) -> Bytes {
     [&b"X"[..], &expires_ms.to_be_bytes(), row].concat().into()
 }
 
+pub(crate) fn failing(row: &[u8]) -> Bytes {
+    [b"F", row].concat().into()
+}
+
 pub(crate) fn outbox(target: ShardId, number: u64) -> Bytes {
     [&b"O"[..], &target.to_be_bytes(), &number.to_be_bytes()].concat().into()
 }
@@ -151,6 +156,11 @@ pub(crate) fn parse_scheduled(row: &[u8]) -> Option<(Key, Option<&str>)> {
 pub(crate) fn parse_index(row: &Bytes) -> Option<(u64, Bytes)> {
     let (time, rest) = row.get(1..)?.split_first_chunk()?;
     Some((u64::from_be_bytes(*time), row.slice_ref(rest)))
+}
+
+/// The row that an `F` row points to.
+pub(crate) fn parse_failing(row: &Bytes) -> Option<Bytes> {
+    Some(row.slice_ref(row.strip_prefix(b"F")?))
 }
 
 /// The shard and the number of an `H` or `O` row.

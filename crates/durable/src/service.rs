@@ -11,6 +11,7 @@ use bytes::Bytes;
 use genserver::{GenServer, System, Wire};
 use groups::Groups;
 use keyed::{Key, Owners};
+use netkernel::host::Tasks;
 use netkernel::{Dispatch, Net, NodeId, Peer, Refusal, Responder, Role, ServerName};
 use tokio::sync::{OnceCell, mpsc};
 
@@ -24,7 +25,7 @@ use crate::router::Router;
 use crate::settings::{Settings, Topology};
 use crate::status::{Problem, Status};
 use crate::store::{Caller, Store};
-use crate::tasks::{Tasks, locked};
+use crate::sync::locked;
 use crate::wire::{Greeting, Operation, Reply, Request};
 
 /// This layer on one node. Clones are the same. Nothing runs until the store is [opened](Self::open).
@@ -103,7 +104,7 @@ impl Service {
             folder: data_dir.as_deref().map(disk::folder_in),
             phase: Mutex::new(Phase::Closed),
             opened: OnceCell::new(),
-            tasks: Tasks::new(),
+            tasks: Tasks::on_current_runtime(),
         }))
     }
 
@@ -216,7 +217,8 @@ impl Service {
 impl Shared {
     async fn start(self: &Arc<Self>, settings: &Settings) -> Result<Arc<Node>, OpenError> {
         let folder = self.folder.clone().ok_or(OpenError::NoDataDir)?;
-        let opened = netkernel::host::blocking(move || Disk::open(&folder)).await;
+        let me = self.me.clone();
+        let opened = netkernel::host::blocking(move || Disk::open(&folder, &me)).await;
         let opened = opened.unwrap_or_else(|error| Err(OpenError::Disk { reason: error.to_string() }));
         let (disk, machines) = opened.inspect_err(|error| {
             *locked(&self.phase) = Phase::Failed(Problem::Disk { reason: error.to_string() });

@@ -116,6 +116,8 @@ pub enum Rule {
     ReplyAfterCommit,
     /// A turn that changed nothing replies only after a quorum has confirmed the leader.
     ConfirmReads,
+    /// An entry that fails ends all servers of its shard, because their states rest on it.
+    FailedEntryEndsServers,
     /// A new leader starts servers only after an entry of its own is applied.
     BarrierEntry,
     /// A receipt commits with its turn, and answers the retries of that call.

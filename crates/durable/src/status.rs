@@ -85,6 +85,11 @@ pub enum Problem {
         /// What the founding waits for.
         reason: String,
     },
+    /// This node has no store, and a member that may have one does not answer. This node may have lost its replicas.
+    StoreUnknown {
+        /// That member.
+        node: NodeId,
+    },
     /// These nodes belong to another store. Two stores never merge.
     OtherStore {
         /// The nodes.

@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use consensus::{Applied, Membership, Position, ReplicaId, Vote};
-use genserver::Tagged;
+use genserver::{Tagged, Wire};
 use keyed::Key;
 use netkernel::{NodeId, Responder, ServerName};
 use serde::de::DeserializeOwned;
@@ -89,6 +89,14 @@ pub(crate) struct Call {
     /// The message is only stored, and is handled later.
     pub(crate) is_cast: bool,
     pub(crate) identity: Identity,
+}
+
+/// A call that no handler gets. It deletes the key's failing reminders and its failing message, and returns their number.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Discard;
+
+impl Wire for Discard {
+    const TAG: &'static str = "clusterluck.durable.discard";
 }
 
 /// How a leader recognises the retries of a call.

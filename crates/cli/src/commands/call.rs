@@ -30,8 +30,8 @@ impl Call {
     }
 
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
-        let (to, message) = self.message.read().await?;
-        let reply = send(session, to, None, message, false).await?;
+        let (to, message, idempotency_key) = self.message.read().await?;
+        let reply = send(session, to, None, message, false, idempotency_key).await?;
         check(&reply)
             .context("the reply is not valid JSON; the command line and the node differ in version")?;
         let is_failure = self.fail && reply.starts_with(r#"{"Err":"#);
@@ -52,9 +52,9 @@ impl Cast {
     }
 
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
-        let (to, message) = self.message.read().await?;
+        let (to, message, idempotency_key) = self.message.read().await?;
         let said = format!("`{}` accepted `{}`", printable(&message.server), printable(&message.tag));
-        send(session, to, None, message, true).await?;
+        send(session, to, None, message, true, idempotency_key).await?;
         Ok(Answer::done(said))
     }
 }
@@ -63,7 +63,7 @@ impl Cast {
 #[derive(Debug, Args)]
 #[command(arg = cookie_by_letter())]
 pub(crate) struct Message {
-    /// The gen_server's name, or with --key a kind of keyed servers
+    /// The gen_server's name, or with --key a kind of keyed or durable servers
     server: String,
     /// The message's tag, and with `@` its version, such as `hello@1` [default: the newest]
     message: String,
@@ -76,6 +76,9 @@ pub(crate) struct Message {
     /// Send it to the keyed server of this key; for a gen_server, to the key's owner or, while that is down, a replica
     #[arg(long = "key", value_name = "KEY")]
     of_key: Option<OsString>,
+    /// For a durable server: repeating the command with the same ID and message takes effect once
+    #[arg(long, value_name = "ID", requires = "of_key")]
+    idempotency_key: Option<String>,
 }
 
 /// Here `--key` is a key of the ring. The cookie that it is elsewhere goes by its letter, or before the command.
@@ -90,7 +93,7 @@ impl Message {
         self.argument == "-"
     }
 
-    async fn read(self) -> Result<(Option<Recipient>, JsonMessage)> {
+    async fn read(self) -> Result<(Option<Recipient>, JsonMessage, Option<String>)> {
         let piped = self.is_piped();
         let text = if piped { input().await? } else { self.argument };
         check(&text).map_err(|error| {
@@ -99,7 +102,7 @@ impl Message {
         })?;
         let message = message(self.server, &self.message, text);
         let held = self.of_key.map(|key| Recipient::Holder(key.into_encoded_bytes()));
-        Ok((held.or(self.on.map(|id| Recipient::Node(id.into()))), message))
+        Ok((held.or(self.on.map(|id| Recipient::Node(id.into()))), message, self.idempotency_key))
     }
 }
 
@@ -112,13 +115,25 @@ pub(crate) async fn send(
     host: Option<Recipient>,
     message: JsonMessage,
     is_cast: bool,
+    idempotency_key: Option<String>,
 ) -> Result<String> {
     let wait_ms = session.timeout_ms();
     if let Some(Recipient::Holder(key)) = &to {
-        let call = control::CallKey { message: message.clone(), key: key.clone(), is_cast, wait_ms };
+        let call = control::CallKey {
+            message: message.clone(),
+            key: key.clone(),
+            is_cast,
+            wait_ms,
+            idempotency_key,
+        };
         if let Some(reply) = if_known(session.ask_on(host, &call).await)?.flatten() {
             return Ok(reply);
         }
+        let kind = printable(&message.server);
+        ensure!(
+            call.idempotency_key.is_none(),
+            "`{kind}` is no durable kind on this node, so it takes no idempotency key"
+        );
     }
     if is_cast {
         session.ask_on(to, &control::Cast { message }).await.map(|()| "null".to_owned())

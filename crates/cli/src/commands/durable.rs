@@ -12,6 +12,7 @@ use clusterluck::durable::{self, Settings};
 use clusterluck::netkernel::NodeId;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
+use tokio::time::Instant;
 
 use crate::args::Options;
 use crate::client::Session;
@@ -37,6 +38,14 @@ enum Action {
 enum Online {
     /// Show the stored state and the reminders of a key
     Get {
+        /// The kind of servers
+        kind: String,
+        /// The key
+        #[arg(id = "name", value_name = "KEY")]
+        key: String,
+    },
+    /// Delete a key's failing reminders and its failing message; they never take effect
+    Discard {
         /// The kind of servers
         kind: String,
         /// The key
@@ -90,8 +99,11 @@ impl Durable {
                 .ask_on_within(None, &control::InspectKey { kind, key }, PATIENCE)
                 .await
                 .map(|stored| stored_key(&stored)),
+            Some(Online::Discard { kind, key }) => {
+                discard(&session, control::DiscardFailing { kind, key }).await
+            }
             Some(Online::Backup { file }) => back_up(&session, &file, format).await,
-            Some(Online::Recover { accept_loss }) => recover(&session, accept_loss).await,
+            Some(Online::Recover { accept_loss }) => recover(&session, accept_loss, format).await,
         };
         session.close().await;
         answer?.print(format)
@@ -189,6 +201,15 @@ fn stored_key(stored: &StoredKey) -> Answer {
     Answer::new(data, text)
 }
 
+async fn discard(session: &Session, command: control::DiscardFailing) -> Result<Answer> {
+    let discarded = session.ask_on_within(None, &command, PATIENCE).await?;
+    if discarded == 0 {
+        bail!("nothing was discarded: no reminder or message of this key has failed");
+    }
+    let text = format!("discarded {}\n", counted(discarded, "failing item"));
+    Ok(Answer::new(json!({"discarded": discarded}), text))
+}
+
 async fn back_up(session: &Session, path: &Path, format: Format) -> Result<Answer> {
     let mut options = tokio::fs::OpenOptions::new();
     #[cfg(unix)]
@@ -242,8 +263,10 @@ impl Restore {
         };
         let restored = durable::restore(BufReader::new(file), &self.data_dir, &self.node, &settings, show);
         let restored = restored.context("nothing was restored")?;
-        let next =
-            format!("; start `{}` with this data directory, and the other nodes without a store", self.node);
+        let next = format!(
+            " with replication factor {}; start `{}` with this data directory, and the other nodes without a store",
+            self.copies, self.node
+        );
         Ok(contents("restored", restored.keys, restored.reminders, restored.messages, &next))
     }
 }
@@ -255,12 +278,15 @@ fn contents(done: &str, keys: u64, reminders: u64, messages: u64, next: &str) ->
     Answer::new(json!({"keys": keys, "reminders": reminders, "messages": messages}), text)
 }
 
-async fn recover(session: &Session, accepts_loss: bool) -> Result<Answer> {
+async fn recover(session: &Session, accepts_loss: bool, format: Format) -> Result<Answer> {
     let lost = session.ask_on_within(None, &control::RecoverStore { accepts_loss }, PATIENCE).await?;
     if lost.is_empty() {
         bail!(
             "nothing was recovered: every shard has a quorum of its replicas; `clusterluck doctor` checks their connectivity"
         );
+    }
+    if accepts_loss {
+        await_replication(session, &lost, Progress::new(format)).await;
     }
     let mut table = Table::new([">shard", "most advanced replica"]);
     for LostShard { shard, survivor, .. } in &lost {
@@ -281,6 +307,30 @@ async fn recover(session: &Session, accepts_loss: bool) -> Result<Answer> {
     Ok(Answer::new(json!({"recovered": accepts_loss, "lost": shards}), format!("{table}\n{verdict}\n")))
 }
 
+/// Shows how many recovered shards are replicated and take calls. They continue without this command, so it may give up.
+async fn await_replication(session: &Session, lost: &[LostShard], mut progress: Progress) {
+    let (mut shown, mut changed) = (None, Instant::now());
+    while let Ok(store) = session.ask(&control::Shards {}).await {
+        let is_serving = |lost: &&LostShard| {
+            store.shards.get(usize::from(lost.shard)).is_some_and(|shard| shard.is_serving)
+        };
+        let serving = lost.iter().filter(is_serving).count();
+        if shown.replace(serving) != Some(serving) {
+            changed = Instant::now();
+            progress.show(format!("{serving} of {} recovered shards take calls", lost.len()));
+        }
+        if serving == lost.len() {
+            return;
+        }
+        if changed.elapsed() > PATIENCE {
+            return progress
+                .show("the others are still being replicated: `clusterluck durable` shows them".to_owned());
+        }
+        tokio::time::sleep(POLL_PAUSE).await;
+    }
+}
+
+const POLL_PAUSE: Duration = Duration::from_millis(200);
 /// The node retries for a while when a shard has no leader, and then says why.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Fewer keys take no time to speak of.

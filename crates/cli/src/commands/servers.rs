@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::Args;
 use clusterluck::control::{self, MessageInfo, Recipient};
 use clusterluck::netkernel::NodeId;
@@ -14,7 +14,7 @@ use crate::output::Answer;
 use crate::render::json;
 use crate::render::ring::terminal_columns;
 use crate::render::table::Table;
-use crate::render::text::{count, span};
+use crate::render::text::{count, printable, span};
 
 #[derive(Debug, Args)]
 pub(crate) struct Servers {
@@ -29,20 +29,40 @@ impl Servers {
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         let on = self.on.map(|id| Recipient::Node(id.into()));
         match self.name {
-            Some(server) => Ok(messages(&session.ask_on(on, &control::Messages { server }).await?)),
+            Some(server) => {
+                match session.ask_on(on.clone(), &control::Messages { server: server.clone() }).await {
+                    Ok(taken) => Ok(messages(&taken)),
+                    Err(_) if is_kind(session, on, &server).await => {
+                        let kind = printable(&server);
+                        bail!(
+                            "`{kind}` has a server for each key: `clusterluck call {kind} <message> --key <key>` calls one"
+                        )
+                    }
+                    Err(error) => Err(error),
+                }
+            }
             None => {
                 let all = session.ask_on(on.clone(), &control::Servers {}).await?;
                 let kinds = if_known(session.ask_on(on.clone(), &control::Kinds {}).await)?;
-                let tables = if_known(session.ask_on(on, &control::Tables {}).await)?;
-                Ok(servers(&all, &kinds.unwrap_or_default(), &tables.unwrap_or_default()))
+                let tables = if_known(session.ask_on(on.clone(), &control::Tables {}).await)?;
+                // It fails on a node without the store.
+                let store = session.ask_on(on, &control::Shards {}).await.unwrap_or_default();
+                Ok(servers(&all, &kinds.unwrap_or_default(), &store.kinds, &tables.unwrap_or_default()))
             }
         }
     }
 }
 
+async fn is_kind(session: &Session, on: Option<Recipient>, name: &str) -> bool {
+    let keyed = session.ask_on(on.clone(), &control::Kinds {}).await.unwrap_or_default();
+    let durable = session.ask_on(on, &control::Shards {}).await.unwrap_or_default().kinds;
+    keyed.into_iter().map(|kind| kind.name).chain(durable).any(|kind| kind == name)
+}
+
 fn servers(
     servers: &[control::ServerInfo],
     kinds: &[control::KindInfo],
+    durable: &[String],
     tables: &[control::TableInfo],
 ) -> Answer {
     let mut table = Table::new(["name", ">waiting", ">handled", ">uptime"]);
@@ -81,7 +101,7 @@ fn servers(
         })
     });
     let mut text = table.to_string();
-    for more in [of_kinds(kinds), of_tables(tables)].into_iter().flatten() {
+    for more in [of_kinds(kinds), of_durable(durable), of_tables(tables)].into_iter().flatten() {
         write!(text, "\n{more}").expect("a String takes all");
     }
     Answer::new(documents.chain(keyed).chain(stored).collect::<Value>(), text)
@@ -101,6 +121,12 @@ fn of_kinds(kinds: &[control::KindInfo]) -> Option<Table> {
             span(Duration::from_millis(kind.uptime_ms)).into(),
         ]);
     }
+    (!kinds.is_empty()).then_some(table)
+}
+
+fn of_durable(kinds: &[String]) -> Option<Table> {
+    let mut table = Table::new(["durable servers"]);
+    kinds.iter().for_each(|kind| table.row([kind.as_str().into()]));
     (!kinds.is_empty()).then_some(table)
 }
 

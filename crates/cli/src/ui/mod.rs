@@ -282,7 +282,7 @@ impl Page {
             .host(server)
             .filter(|id| *id != session.node_id())
             .map(str::to_owned);
-        let reply = send(&session, to, host.map(Recipient::Node), message, how == "cast").await;
+        let reply = send(&session, to, host.map(Recipient::Node), message, how == "cast", None).await;
         session.close().await;
         reply
     }

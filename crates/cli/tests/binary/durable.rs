@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clusterluck::durable::{DurableCx, Error, Registers};
+use clusterluck::durable::{DurableAddr, DurableCx, Error, Registers};
 use clusterluck::genserver::{
     Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Request, Routes, Wire,
 };
@@ -187,6 +187,16 @@ impl HandleCall<Ring> for Alarm {
     }
 }
 
+#[derive(Serialize, Deserialize, clusterluck::Wire)]
+struct Sender(DurableAddr<Alarm>);
+
+#[clusterluck::server]
+impl Sender {
+    async fn ring(&mut self, cx: &mut Cx<Self>) {
+        cx.send(&self.0, Ring);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_calls_a_durable_key_and_sees_its_state_and_reminders() {
     let place = Place::new();
@@ -200,7 +210,31 @@ async fn an_operator_calls_a_durable_key_and_sees_its_state_and_reminders() {
         let options = ["--cookie-file", &cookie, "--port", &port, "--timeout", "100s"];
         place.run(&[&options, arguments].concat()).await.document()
     };
-    assert_eq!(run(&["call", "alarms", "ring", "--key", "ada"]).await["data"], 1);
+    for _ in 0..2 {
+        assert_eq!(
+            run(&["call", "alarms", "ring", "--key", "ada", "--idempotency-key", "7"]).await["data"],
+            1
+        );
+    }
+    assert!(run(&["servers", "alarms"]).await.to_string().contains("has a server for each key"));
+    assert_eq!(run(&["durable", "discard", "alarms", "ada"]).await["ok"], false);
+    let misspelt = store.kind::<Alarm>("alarm");
+    store
+        .spawn("senders", move |_: &str| Sender(misspelt.key("ada")))
+        .unwrap()
+        .key("a")
+        .ring()
+        .timeout(PATIENCE)
+        .await
+        .unwrap();
+    let is_discarded = async || {
+        let discarded = run(&["durable", "discard", "alarm", "ada"]).await;
+        if discarded["ok"] == true {
+            assert_valid("durable", &discarded);
+        }
+        discarded["data"]["discarded"] == 1
+    };
+    eventually("a message to a misspelt kind has failed", is_discarded).await;
     let shown = run(&["durable", "get", "alarms", "ada"]).await;
     assert_valid("durable", &shown);
     assert_eq!(

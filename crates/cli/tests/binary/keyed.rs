@@ -88,7 +88,7 @@ async fn a_key_is_called_through_any_member_from_the_shell_and_over_http() {
         (&["drop", "--key", "ada"][..], "takes no `drop`, but add@1, touch@1; it was not executed"),
         (&["add", "[]", "--key", "ada"], "key `ada` of kind `carts`: `add` version 1 cannot be read"),
         (&["add", "1", "--key", ""], "1 to 255 bytes"),
-        (&["add", "1"], "a keyed server needs --key"),
+        (&["add", "1"], "add --key"),
     ] {
         let failure = run(&[&["call", "carts"], arguments].concat()).await.failure();
         assert!(failure.contains(says), "{failure}");

@@ -106,6 +106,11 @@ impl KeyedLayer {
                 reason: "the key of a keyed server is 1 to 255 bytes of UTF-8".to_owned(),
             });
         };
+        if call.idempotency_key.is_some() {
+            return Err(Failure::Invalid {
+                reason: format!("`{kind}` is not durable, so it takes no idempotency key"),
+            });
+        }
         let (server, within) =
             (self.servers.keyed::<Foreign>(&kind).key(key), Duration::from_millis(call.wait_ms));
         let request = JsonRequest { tag, version, text };

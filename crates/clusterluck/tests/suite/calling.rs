@@ -76,7 +76,7 @@ async fn what_does_not_get_there_is_said_in_words_that_name_the_place() {
     let missing = failed(member("n1"), &say("echo")).await;
     assert_eq!(
         missing,
-        "no server `echo` on node `n1`: `clusterluck servers --on n1` lists them; a keyed server needs --key"
+        "no server `echo` on node `n1`: `clusterluck servers --on n1` lists them; to call a keyed or durable server, add --key"
     );
     assert_eq!(failed(member("n9"), &say("echo")).await, "'n9' is not defined in this ring.");
     let arguments = Vec::new();

@@ -166,6 +166,10 @@ impl Rebuilt {
 
     fn add(&mut self, record: Record) {
         self.contents.count(&record);
+        let has_failed = matches!(
+            &record,
+            Record::Reminder { reminder: item, .. } | Record::Message { message: item, .. } if item.failures > 0
+        );
         let (key, row, value, index) = match record {
             Record::State { key, life_ms, state } => {
                 *self.keys.entry(self.store.shard_of(&key)).or_default() += 1;
@@ -191,6 +195,7 @@ impl Rebuilt {
         let rows = self.unwritten.entry(self.store.shard_of(&key)).or_default();
         self.bytes += 2 * row.len() + value.len();
         rows.extend(index.map(|index| (index, Some(Bytes::new()))));
+        rows.extend(has_failed.then(|| (rows::failing(&row), Some(Bytes::new()))));
         rows.insert(row, Some(value));
     }
 

@@ -12,7 +12,7 @@ use storage::{DatabaseError, DatabaseFile, WriteAheadLog};
 use tokio::sync::Notify;
 
 use super::health::{Broken, Health};
-use crate::tasks::locked;
+use crate::sync::locked;
 use crate::wire::{TURN_BYTES_MAX, encode};
 
 const ENTRIES: TableDefinition<'_, (u64, u64), &[u8]> = TableDefinition::new("entries");

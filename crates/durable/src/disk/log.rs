@@ -9,7 +9,7 @@ use consensus::{Applied, BoxFuture, Entry, Flushed, Log, LogState, LogWrite, Pay
 
 use super::health::Broken;
 use super::journal::Journal;
-use crate::tasks::locked;
+use crate::sync::locked;
 use crate::wire::TURN_BYTES_MAX;
 
 pub(crate) struct ReplicaLog {

@@ -11,7 +11,7 @@ use super::log::ReplicaLog;
 use super::state::Head;
 use super::{Disk, Health};
 use crate::rows::Write;
-use crate::tasks::locked;
+use crate::sync::locked;
 use crate::wire::ShardId;
 
 /// The rows of one replica.

@@ -35,7 +35,7 @@ pub(crate) use self::machine::{Image, Machine, Rows};
 pub(crate) use self::open::{Restoring, folder_in, has_files};
 use self::state::Meta;
 pub(crate) use self::state::{FoldersSeen, Head};
-use crate::tasks::locked;
+use crate::sync::locked;
 use crate::wire::{Folder, ShardId, StoreInfo};
 
 pub(crate) struct Disk {

@@ -12,7 +12,7 @@ use super::journal::Journal;
 use super::state::{self, CURRENT_FORMAT, Head, Meta};
 use super::{Broken, Contents, Disk, Health, Layer, Machine, borrowed};
 use crate::error::OpenError;
-use crate::tasks::locked;
+use crate::sync::locked;
 use crate::wire::{Folder, ShardId, StoreInfo};
 
 /// The store's folder in a data directory.
@@ -26,15 +26,15 @@ pub(crate) fn has_files(folder: &Path) -> bool {
 
 impl Disk {
     /// Verifies the files, or creates them, and loads every replica.
-    pub(crate) fn open(folder: &Path) -> Result<(Arc<Self>, Vec<Machine>), OpenError> {
+    pub(crate) fn open(folder: &Path, node: &NodeId) -> Result<(Arc<Self>, Vec<Machine>), OpenError> {
         let health = Health::new();
         let journal = JournalFile::open(folder)?;
         let id = journal.id;
         let empty = Meta { folder: Folder { id, commits: 0 }, store: None, heads: BTreeMap::new() };
         let opened =
-            DatabaseFile::open(&folder.join(STATE), STATE_CACHE_BYTES, |new| initialize(new, &empty));
+            DatabaseFile::open(&folder.join(STATE), STATE_CACHE_BYTES, |new| initialize(new, &empty, node));
         let (file, database) = opened.map_err(|error| unusable(folder, &error))?;
-        let meta = read_meta(folder, &file, &database)?;
+        let meta = read_meta(folder, node, &file, &database)?;
         if meta.folder.id != id {
             return Err(damaged(folder, format!("{JOURNAL} is missing, or does not belong to {STATE}")));
         }
@@ -51,11 +51,11 @@ impl Disk {
             unsaved: 0.into(),
             too_much_unsaved: tokio::sync::Notify::new(),
         });
-        let machines = disk.load_all().map_err(|Broken| failed(&disk.health))?;
+        let machines = disk.load_all(node).map_err(|Broken| failed(&disk.health))?;
         Ok((disk, machines))
     }
 
-    fn load_all(self: &Arc<Self>) -> Result<Vec<Machine>, Broken> {
+    fn load_all(self: &Arc<Self>, node: &NodeId) -> Result<Vec<Machine>, Broken> {
         let mut contents = locked(&self.contents);
         let meta = contents.meta.clone();
         if let Some(seen) = self.using(|database| state::read_seen(&database.begin_read()?))? {
@@ -66,6 +66,7 @@ impl Disk {
         self.using(|database| {
             let write = database.begin_write()?;
             state::write_format(&write)?;
+            state::write_owner(&write, node)?;
             state::delete_orphans(&write, &meta)?;
             Ok(write.commit()?)
         })?;
@@ -91,7 +92,7 @@ impl Restoring<'_> {
         let heads = (0..store.shards).map(|shard| (shard, Head::founding(0, node))).collect();
         let meta = Meta { folder: Folder { id: journal.id, commits: 0 }, store: Some(store), heads };
         let created = DatabaseFile::open(&folder.join(STATE), STATE_CACHE_BYTES, |database| {
-            initialize(database, &meta)?;
+            initialize(database, &meta, node)?;
             match fill(&Restoring { database, heads: &meta.heads })? {
                 true => Ok(()),
                 false => Err(redb::Error::Io(std::io::ErrorKind::Interrupted.into())),
@@ -146,21 +147,31 @@ impl JournalFile {
     }
 }
 
-fn initialize(database: &Database, meta: &Meta) -> Result<(), redb::Error> {
+fn initialize(database: &Database, meta: &Meta, node: &NodeId) -> Result<(), redb::Error> {
     let write = database.begin_write()?;
     state::write_format(&write)?;
+    state::write_owner(&write, node)?;
     state::write_meta(&write, meta)?;
     meta.heads.values().try_for_each(|head| state::write_rows(&write, head.table, []))?;
     Ok(write.commit()?)
 }
 
-fn read_meta(folder: &Path, file: &DatabaseFile, database: &Database) -> Result<Meta, OpenError> {
+fn read_meta(
+    folder: &Path,
+    node: &NodeId,
+    file: &DatabaseFile,
+    database: &Database,
+) -> Result<Meta, OpenError> {
     let unreadable = |error: redb::Error| unusable(folder, &file.classify(error));
     let read = database.begin_read().map_err(|error| unreadable(error.into()))?;
     if let Some(format) =
         state::read_format(&read).map_err(unreadable)?.filter(|format| *format > CURRENT_FORMAT)
     {
         return Err(OpenError::NewerFormat { folder: folder.to_owned(), format });
+    }
+    if let Some(owner) = state::read_owner(&read).map_err(unreadable)?.filter(|owner| owner != node.as_str())
+    {
+        return Err(OpenError::OtherNode { folder: folder.to_owned(), owner });
     }
     let meta = state::read_meta(&read).map_err(unreadable)?;
     postcard::from_bytes(&meta).map_err(|error| damaged(folder, format!("{STATE} is damaged ({error})")))

@@ -14,7 +14,10 @@ use crate::wire::{Folder, ShardId, StoreInfo, encode};
 const FORMAT: TableDefinition<'_, (), u32> = TableDefinition::new("format");
 const META: TableDefinition<'_, (), &[u8]> = TableDefinition::new("meta");
 const SEEN: TableDefinition<'_, (), &[u8]> = TableDefinition::new("seen");
+const OWNER: TableDefinition<'_, (), &str> = TableDefinition::new("owner");
 const ROWS_PREFIX: &str = "rows ";
+/// How many folders of one member are remembered. They travel in every presence.
+const FOLDERS_MAX: usize = 4;
 
 /// The format that this release writes. It covers all files of the folder. Format 1 has no
 /// `journal.wal`, and is upgraded when it is opened.
@@ -29,10 +32,11 @@ pub(super) struct Meta {
     pub(super) heads: BTreeMap<ShardId, Head>,
 }
 
-/// The newest folder that each member has shown. A member that later shows an older one was restored from a copy.
+/// The newest state of each member's last few folders. A member that later shows an older one was restored from a copy.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct FoldersSeen {
-    folders: BTreeMap<NodeId, Folder>,
+    /// The latest last.
+    folders: Vec<(NodeId, Folder)>,
     /// Since it was stored.
     #[serde(skip)]
     pub(crate) has_changed: bool,
@@ -40,19 +44,28 @@ pub(crate) struct FoldersSeen {
 
 impl FoldersSeen {
     pub(crate) fn record(&mut self, node: &NodeId, folder: Folder) {
-        if self.folders.get(node).is_none_or(|known| known.id != folder.id || known.commits < folder.commits)
-        {
-            self.folders.insert(node.clone(), folder);
-            self.has_changed = true;
+        match self.folders.iter_mut().find(|(_, known)| known.id == folder.id) {
+            Some((_, known)) if known.commits >= folder.commits => return,
+            Some((_, known)) => *known = folder,
+            None => {
+                // A node is often started on an empty folder before somebody puts a copy of the old one back.
+                let earlier: Vec<_> =
+                    (0..self.folders.len()).filter(|at| self.folders[*at].0 == *node).collect();
+                if earlier.len() >= FOLDERS_MAX {
+                    self.folders.remove(earlier[0]);
+                }
+                self.folders.push((node.clone(), folder));
+            }
         }
+        self.has_changed = true;
     }
 
     pub(crate) fn retain(&mut self, members: &[NodeId]) {
-        self.folders.retain(|node, _| members.contains(node));
+        self.folders.retain(|(node, _)| members.contains(node));
     }
 
     pub(crate) fn folders(&self) -> Vec<Folder> {
-        self.folders.values().copied().collect()
+        self.folders.iter().map(|(_, folder)| *folder).collect()
     }
 }
 
@@ -96,6 +109,19 @@ pub(super) fn read_seen(read: &ReadTransaction) -> Result<Option<Vec<u8>>, redb:
         Err(TableError::TableDoesNotExist(_)) => Ok(None),
         table => Ok(table?.get(())?.map(|seen| seen.value().to_vec())),
     }
+}
+
+/// The id of the node whose replicas these are.
+pub(super) fn read_owner(read: &ReadTransaction) -> Result<Option<String>, redb::Error> {
+    match read.open_table(OWNER) {
+        Err(TableError::TableDoesNotExist(_)) => Ok(None),
+        table => Ok(table?.get(())?.map(|owner| owner.value().to_owned())),
+    }
+}
+
+pub(super) fn write_owner(write: &WriteTransaction, owner: &NodeId) -> Result<(), redb::Error> {
+    write.open_table(OWNER)?.insert((), owner.as_str())?;
+    Ok(())
 }
 
 pub(super) fn write_seen(write: &WriteTransaction, seen: &mut FoldersSeen) -> Result<(), redb::Error> {

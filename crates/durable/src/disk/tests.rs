@@ -20,8 +20,12 @@ const FOLDER: &str = "/durable";
 const STORE: StoreInfo = StoreInfo { id: 7, shards: 1, copies: 1 };
 const TERM: Term = Term { number: 1, leader: ReplicaId(1) };
 
+fn open_as(node: &str) -> Result<(Arc<Disk>, Vec<Machine>), OpenError> {
+    Disk::open(Path::new(FOLDER), &node.parse().unwrap())
+}
+
 fn found() -> (Arc<Disk>, Machine) {
-    let (disk, _) = Disk::open(Path::new(FOLDER)).unwrap();
+    let (disk, _) = open_as("a").unwrap();
     let heads = BTreeMap::from([(0, Head::founding(0, &"a".parse().unwrap()))]);
     let machine = disk.join(STORE, heads).unwrap().remove(0);
     machine.log.write(LogWrite::Vote(Vote { term: TERM, committed: true }), None);
@@ -44,7 +48,7 @@ fn append(disk: &Disk, machine: &Machine, index: u64) {
 /// The row `n` after a restart has replayed the log. The replica must still know its vote.
 fn recovered(volume: &Volume) -> Option<u64> {
     let _process = volume.mount().enter();
-    let machine = Disk::open(Path::new(FOLDER)).unwrap().1.pop()?;
+    let machine = open_as("a").unwrap().1.pop()?;
     assert_eq!(machine.log.state().vote.map(|vote| vote.term), Some(TERM));
     for entry in machine.log.recent() {
         assert_eq!(machine.rows.applied_index(), Some(entry.position.index - 1), "the log has a gap");
@@ -121,7 +125,7 @@ fn a_power_loss_during_a_restart_loses_nothing() {
     append(&disk, &machine, 1);
     volume.lose_power();
     let _restarted = volume.mount().enter();
-    assert_atomic(&volume, 1, Some(1), || drop(Disk::open(Path::new(FOLDER)).unwrap()));
+    assert_atomic(&volume, 1, Some(1), || drop(open_as("a").unwrap()));
 }
 
 #[test]
@@ -129,7 +133,7 @@ fn a_power_loss_while_the_files_are_created_leaves_a_folder_that_opens() {
     let volume = Volume::new(2);
     let _process = volume.mount().enter();
     let recording = volume.record();
-    drop(Disk::open(Path::new(FOLDER)).unwrap());
+    drop(open_as("a").unwrap());
     recording.crash_images(2).for_each(|image| assert_eq!(recovered(&image), None));
 }
 
@@ -149,12 +153,30 @@ fn a_missing_journal_and_a_flipped_bit_are_errors_that_name_the_cure() {
                 .unwrap(),
         }
         for _ in 0..2 {
-            let Err(error @ OpenError::Damaged { .. }) = Disk::open(Path::new(FOLDER)) else {
-                panic!("{file:?} has passed")
-            };
+            let Err(error @ OpenError::Damaged { .. }) = open_as("a") else { panic!("{file:?} has passed") };
             assert!(error.to_string().contains("delete the folder /durable and restart"), "{error}");
         }
     }
+}
+
+#[test]
+fn a_folder_opens_only_on_its_own_node() {
+    let volume = Volume::new(9);
+    let _process = volume.mount().enter();
+    drop(found());
+    assert!(matches!(open_as("b"), Err(OpenError::OtherNode { owner, .. }) if owner == "a"));
+    assert_eq!(open_as("a").unwrap().1.len(), 1);
+}
+
+#[test]
+fn a_folder_is_remembered_after_its_node_has_shown_an_empty_one() {
+    let (mut seen, node) = (FoldersSeen::default(), "c".parse().unwrap());
+    for (id, commits) in [(1, 9), (2, 0), (1, 4), (2, 1)] {
+        seen.record(&node, Folder { id, commits });
+    }
+    assert_eq!(seen.folders(), [Folder { id: 1, commits: 9 }, Folder { id: 2, commits: 1 }]);
+    (3..100).for_each(|id| seen.record(&node, Folder { id, commits: 0 }));
+    assert_eq!(seen.folders().len(), 4);
 }
 
 #[test]
@@ -167,7 +189,7 @@ fn a_newer_format_is_reported_before_its_log_is_read() {
     write.commit().unwrap();
     drop((disk, machine));
     storage::replace(&Path::new(FOLDER).join("journal.wal"), b"unknown").unwrap();
-    assert!(matches!(Disk::open(Path::new(FOLDER)), Err(OpenError::NewerFormat { format: 99, .. })));
+    assert!(matches!(open_as("a"), Err(OpenError::NewerFormat { format: 99, .. })));
 }
 
 #[test]
@@ -245,7 +267,7 @@ impl StateMachine for Eager {
 async fn the_files_pass_the_storage_suite_of_openraft() {
     consensus::testing::check_storage(|| {
         let _process = Volume::new(6).mount().enter();
-        let (disk, _) = Disk::open(Path::new(FOLDER)).unwrap();
+        let (disk, _) = open_as("a").unwrap();
         let eager =
             Arc::new(Eager(disk.join(STORE, BTreeMap::from([(0, Head::empty(0))])).unwrap().remove(0)));
         (Arc::clone(&eager) as Arc<dyn Log>, eager)

@@ -12,7 +12,6 @@ use crate::disk::Broken;
 use crate::error::Error;
 use crate::rows::{self, Scheduled, Write};
 use crate::schedule;
-use crate::status::Failing;
 use crate::wire::encode;
 
 pub(super) struct Agenda {
@@ -22,13 +21,22 @@ pub(super) struct Agenda {
     reminders: Option<BTreeMap<String, u64>>,
     /// No message of the inbox lies before this row.
     inbox_from: Bytes,
+    /// How many casts from outside are accepted before the inbox is counted again.
+    room: usize,
     /// The two take turns, so that reminders which are always due do not starve the inbox.
     pub(super) is_inbox_first: bool,
 }
 
 impl Agenda {
     pub(super) fn new(lead: Arc<Lead>, key: Key) -> Self {
-        Self { lead, inbox_from: rows::message(&key, 0), key, reminders: None, is_inbox_first: false }
+        Self {
+            lead,
+            inbox_from: rows::message(&key, 0),
+            key,
+            reminders: None,
+            room: 0,
+            is_inbox_first: false,
+        }
     }
 
     /// A reminder or message that is due, with its row.
@@ -60,6 +68,35 @@ impl Agenda {
         self.inbox_from = row.clone();
         let message: Scheduled = self.lead.seat.health.decode(&value)?;
         Ok((message.due_ms <= until_ms).then_some((row, message)))
+    }
+
+    /// Takes a place in the inbox for a cast from outside. False if `capacity` messages wait.
+    pub(super) fn reserve(&mut self, capacity: usize) -> Result<bool, Broken> {
+        if self.room == 0 {
+            let (end, mut next) = (rows::end_of(&rows::scheduled(&self.key)), Some(self.inbox_from.clone()));
+            self.room = capacity;
+            while let Some(from) = next.filter(|_| self.room > 0) {
+                let page = self.lead.state().gate.scan(&from, &end, self.room)?;
+                (self.room, next) = (self.room.saturating_sub(page.rows.len()), page.next);
+            }
+        }
+        let has_room = self.room > 0;
+        self.room -= usize::from(has_room);
+        Ok(has_room)
+    }
+
+    /// Adds the writes that delete the items whose last turn has failed. Returns their number, and the new due times.
+    pub(super) fn plan_discard(&mut self, writes: &mut Vec<Write>) -> Result<(u64, DueTimes), Broken> {
+        let mut items =
+            Vec::from_iter(self.due_message(u64::MAX)?.map(|(row, message)| (None, row, message)));
+        for name in self.reminders()?.keys().cloned().collect::<Vec<_>>() {
+            let row = rows::reminder(&self.key, &name);
+            let reminder = self.lead.state().gate.get(&row)?;
+            items.push((Some(name), row, self.lead.seat.health.parsed(reminder)?));
+        }
+        items.retain(|(_, _, item)| item.failures > 0);
+        items.iter().for_each(|(_, row, item)| reschedule(writes, row.clone(), Some(item.due_ms), None));
+        Ok((items.len() as u64, items.into_iter().filter_map(|(name, ..)| Some((name?, None))).collect()))
     }
 
     fn reminders(&mut self) -> Result<&mut BTreeMap<String, u64>, Broken> {
@@ -141,25 +178,17 @@ impl Agenda {
     }
 
     /// Has a reminder or message that has failed retried later, without end.
-    pub(super) fn postpone(&mut self, row: Bytes, failed: Scheduled, error: &Error) -> Result<(), Broken> {
+    pub(super) fn postpone(&mut self, row: &Bytes, failed: Scheduled, error: &Error) -> Result<(), Broken> {
         let backoff = RETRY_MIN.saturating_mul(1 << failed.failures.min(16)).min(RETRY_MAX);
         let (old_ms, failures) = (failed.due_ms, failed.failures.saturating_add(1));
         let due_ms = schedule::now_ms().max(old_ms) + schedule::milliseconds(backoff);
         let last_error: String = error.to_string().chars().take(ERROR_CHARACTERS_MAX).collect();
-        let name = rows::parse_scheduled(&row).and_then(|(_, name)| name).map(str::to_owned);
-        let failing = Failing {
-            key: self.key.to_string(),
-            reminder: name.clone(),
-            failures,
-            error: last_error.clone(),
-        };
-        let (retry, mut writes) =
-            (Scheduled { due_ms, failures, last_error: Some(last_error), ..failed }, Vec::new());
+        let name = rows::parse_scheduled(row).and_then(|(_, name)| name).map(str::to_owned);
+        let retry = Scheduled { due_ms, failures, last_error: Some(last_error), ..failed };
+        let mut writes = vec![(rows::failing(row), Some(Bytes::new()))];
         reschedule(&mut writes, row.clone(), Some(old_ms), Some(&retry));
         let mut state = self.lead.state();
-        if state.failing.len() < FAILING_MAX || state.failing.contains_key(&row) {
-            state.failing.insert(row, failing);
-        }
+        state.failing.record(row, &retry);
         self.lead.submit(&mut state, writes, []);
         drop(state);
         self.lead.expect_due(due_ms);
@@ -192,6 +221,4 @@ fn reschedule(writes: &mut Vec<Write>, row: Bytes, old_ms: Option<u64>, new: Opt
 const REMINDERS_MAX: usize = 256;
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(3_600);
-/// Enough for an operator to find the cause.
-const FAILING_MAX: usize = 8;
 const ERROR_CHARACTERS_MAX: usize = 300;

@@ -53,16 +53,18 @@ pub(super) enum Release {
 }
 
 impl Gate {
-    pub(super) fn new(rows: Arc<Rows>, health: Health) -> Result<Self, Broken> {
+    pub(super) fn new(rows: Arc<Rows>, health: Health, generation: u64) -> Result<Self, Broken> {
         let stored = rows.read(|view| view.get(&rows::COUNTERS))?;
         let counters: Counters = stored.map(|stored| health.decode(&stored)).transpose()?.unwrap_or_default();
+        // A generation holds the time of its recovery. So no version is given out again, even if no replica has survived.
+        let next_number = counters.next_number.max(1 + (generation >> 6));
         Ok(Self {
             rows,
             health,
             uncommitted: Layer::new(),
             batches: VecDeque::new(),
             counters,
-            numbers: Arc::new(AtomicU64::new(counters.next_number.max(1))),
+            numbers: Arc::new(AtomicU64::new(next_number)),
             began: (counters.time_ms, Instant::now()),
         })
     }

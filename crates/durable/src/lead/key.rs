@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use crate::kind::{AnyKind, Server};
 use crate::router::TIMEOUT_MAX;
 use crate::rows::{self, Expiring, Receipt};
 use crate::settings::Rule;
+use crate::wire::Discard;
 
 /// A key in memory.
 pub(super) struct Active {
@@ -176,6 +178,9 @@ impl Active {
             }
             return Ok(());
         }
+        if call.message.is::<Discard>() {
+            return self.discard(ticket, responder);
+        }
         let (server, timeout) = (self.load().await?, responder.remaining());
         let error = match server {
             Err(error) => error,
@@ -217,7 +222,10 @@ impl Active {
         });
         match staged {
             Ok(()) => drop(self.turn(Cause::Due(row, scheduled)).await?),
-            Err(error) => self.agenda.postpone(row, scheduled, &error)?,
+            Err(error) => {
+                self.lead.seat.shared.counts.failed_turns.fetch_add(1, Ordering::Relaxed);
+                self.agenda.postpone(&row, scheduled, &error)?;
+            }
         }
         Ok(true)
     }

@@ -5,6 +5,7 @@
 
 mod agenda;
 mod backup;
+mod failing;
 mod feed;
 mod gate;
 mod key;
@@ -17,14 +18,15 @@ mod turn;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use bytes::Bytes;
 use consensus::{Replica, Term};
 use keyed::Key;
 use netkernel::Responder;
+use netkernel::host::Tasks;
 use netkernel::trace::Trace;
 use tokio::sync::Notify;
 
 use self::backup::Backup;
+use self::failing::Failures;
 use self::feed::Feed;
 use self::gate::{Gate, Release};
 use self::timers::Timers;
@@ -34,8 +36,8 @@ use crate::rows::{self, Write};
 use crate::service::Shared;
 use crate::settings::{Rule, Rules};
 use crate::status::Failing;
-use crate::tasks::{Tasks, locked};
-use crate::wire::{Call, Operation, Reply, ShardId, StoreInfo};
+use crate::sync::locked;
+use crate::wire::{Call, Discard, Operation, Reply, ShardId, StoreInfo};
 
 pub(crate) struct Lead {
     seat: Seat,
@@ -74,8 +76,7 @@ struct State {
     forwarding: BTreeMap<ShardId, bool>,
     feed: Option<Feed>,
     backup: Option<Backup>,
-    /// Some of the reminders and messages whose last turn has failed, by row.
-    failing: BTreeMap<Bytes, Failing>,
+    failing: Failures,
     is_over: bool,
 }
 
@@ -99,7 +100,7 @@ impl Lead {
     /// The caller has applied an entry of this term, so the rows hold all that earlier leaders have committed.
     pub(crate) fn new(seat: Seat, tasks: &Tasks) -> Result<Arc<Self>, Broken> {
         let state = State {
-            gate: Gate::new(Arc::clone(&seat.rows), seat.health.clone())?,
+            gate: Gate::new(Arc::clone(&seat.rows), seat.health.clone(), seat.generation)?,
             active: BTreeMap::new(),
             waiting_bytes: 0,
             reminded: 0,
@@ -107,7 +108,7 @@ impl Lead {
             forwarding: BTreeMap::new(),
             feed: None,
             backup: None,
-            failing: BTreeMap::new(),
+            failing: Failures::default(),
             is_over: false,
         };
         let (submitted, committed, reminder_set) = (Notify::new(), Notify::new(), Notify::new());
@@ -134,6 +135,11 @@ impl Lead {
                 None => Ok(()),
             };
             if let Err(error) = result {
+                if !self.seat.rules.keep(Rule::FailedEntryEndsServers) {
+                    let gate = &mut self.state().gate;
+                    drop(gate.committed());
+                    continue;
+                }
                 return tracing::debug!(shard = self.seat.shard, %error, "a durable shard's entry failed");
             }
             if self.seat.health.check().is_err() {
@@ -198,6 +204,8 @@ impl Lead {
         }
         let capacity = match self.seat.shared.kind(key.kind()) {
             Ok(kind) => kind.options().mailbox,
+            // Messages to a misspelt kind fail too.
+            Err(_) if job.call.message.is::<Discard>() => 1,
             Err(error) => return Reply::from(Err(error)).send(job.responder),
         };
         let mut state = self.state();
@@ -271,7 +279,7 @@ impl Lead {
     /// The keys in memory, the size of the outbox, and failing reminders.
     pub(crate) fn load(&self) -> (usize, u64, Vec<Failing>) {
         let state = self.state();
-        (state.active.len(), state.gate.counters.outbox_bytes, state.failing.values().cloned().collect())
+        (state.active.len(), state.gate.counters.outbox_bytes, state.failing.list())
     }
 }
 

@@ -83,3 +83,30 @@ pub(super) fn write_receipt(state: &State, answer: &Answer, writes: &mut Vec<Wri
 /// Twice as long as a caller may retry.
 const RECEIPT_LIFE: Duration = crate::router::TIMEOUT_MAX.saturating_mul(2);
 const IDEMPOTENCY_KEY_LIFE: Duration = Duration::from_secs(24 * 3_600);
+
+#[cfg(test)]
+mod tests {
+    use genserver::Tagged;
+    use keyed::Key;
+
+    use super::*;
+
+    fn attempt(number: u64, is_retry: bool) -> Ticket {
+        let message = Tagged { tag: "m".to_owned(), version: 1, body: Bytes::new() };
+        let identity = Identity::Slot { slot: (1, 2), number, is_retry };
+        Ticket::of(&Call { key: Key::new("a", "b").unwrap(), message, is_cast: false, identity })
+    }
+
+    #[test]
+    fn a_receipt_answers_its_call_rejects_earlier_ones_and_admits_later_ones() {
+        let receipt = || Receipt { call: 5, reply: Ok(Bytes::from_static(b"reply")) };
+        assert_eq!(attempt(5, true).replay(receipt()), Some(receipt().reply));
+        assert!(matches!(attempt(4, false).replay(receipt()), Some(Err(Error::Unavailable { .. }))));
+        assert_eq!(attempt(6, false).replay(receipt()), None);
+    }
+
+    #[test]
+    fn only_a_retry_needs_a_receipt_when_it_changes_nothing() {
+        assert_eq!([false, true].map(|is_retry| attempt(1, is_retry).needs_receipt), [false, true]);
+    }
+}

@@ -78,7 +78,7 @@ fn wake_due(lead: &Arc<Lead>) -> Result<Option<Duration>, Broken> {
     Ok(next_ms.map(|next_ms| Duration::from_millis(next_ms - now_ms).min(CLOCK_CHECK)))
 }
 
-/// Deletes receipts and idle keys when their shard time has come.
+/// Deletes receipts and idle keys when their shard time has come, and reviews the failing items.
 pub(super) async fn expire(lead: Arc<Lead>) -> Result<(), Broken> {
     let (mut from, mut saved) = (rows::expiry(0, &[]), Instant::now());
     loop {
@@ -91,6 +91,7 @@ pub(super) async fn expire(lead: Arc<Lead>) -> Result<(), Broken> {
                 expire_row(&lead, &mut state, &row, &mut writes)?;
                 writes.push((row, None));
             }
+            super::failing::review(&lead, &mut state, &mut writes)?;
             // Shard time is stored with each entry. Without one, a shard that often changes its leader would never age.
             if saved.elapsed() >= TIME_SAVED_EVERY
                 && state.gate.first(until.clone(), &rows::end_of(b"X"))?.is_some()

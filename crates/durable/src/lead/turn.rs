@@ -83,7 +83,7 @@ impl Active {
         let own = answers.split_off(earlier).pop().and_then(|answer| answer.responder);
         self.roll_back(answers, own.or(waiter.map(|waiter| waiter.responder)), &error);
         if let Some((row, scheduled)) = due {
-            self.agenda.postpone(row, scheduled, &error)?;
+            self.agenda.postpone(&row, scheduled, &error)?;
         }
         Ok(Err(error))
     }
@@ -166,7 +166,7 @@ impl Active {
         counters.keys =
             (counters.keys + u64::from(stored.is_some())).saturating_sub(loaded.stored.is_some().into());
         counters.outbox_bytes = outbox_bytes;
-        state.failing.retain(|row, _| writes.iter().all(|(written, _)| written != row));
+        state.failing.forget(&writes);
         releases.extend(publications.into_iter().map(Release::Publish));
         self.submit(&mut state, writes, std::mem::take(answers), releases);
         drop(state);
@@ -223,11 +223,16 @@ impl Active {
 
     /// Puts a cast from outside into the inbox, and acknowledges it.
     pub(super) fn store_cast(
-        &self,
+        &mut self,
         ticket: Ticket,
         responder: Responder,
         message: Tagged,
     ) -> Result<(), Broken> {
+        let capacity = self.loaded.as_ref().expect("its server has checked the cast").kind.options().mailbox;
+        if !self.agenda.reserve(capacity)? {
+            self.refuse(responder, Err(Error::Overloaded));
+            return Ok(());
+        }
         let (mut state, mut writes) = (self.lead.state(), Vec::new());
         let answer = Answer { ticket, responder: Some(responder), reply: Ok(Bytes::new()) };
         state.gate.enqueue(&mut writes, &self.key, message);
@@ -235,6 +240,23 @@ impl Active {
         self.submit(&mut state, writes, vec![answer], Vec::new());
         self.lead.wake(&mut state, &self.key, 0);
         Ok(())
+    }
+
+    /// Deletes the items that keep failing, for an operator.
+    pub(super) fn discard(&mut self, ticket: Ticket, responder: Responder) -> Result<(), Broken> {
+        let mut writes = Vec::new();
+        let (count, reminders) = self.agenda.plan_discard(&mut writes)?;
+        if count > 0 {
+            tracing::warn!(key = %self.key, count, "failing reminders or messages were discarded");
+        }
+        let answer = Answer { ticket, responder: Some(responder), reply: Ok(encode(&count)) };
+        let mut state = self.lead.state();
+        state.failing.forget(&writes);
+        write_receipt(&state, &answer, &mut writes)?;
+        self.submit(&mut state, writes, vec![answer], Vec::new());
+        self.lead.wake(&mut state, &self.key, 0);
+        drop(state);
+        self.agenda.remember(reminders)
     }
 
     fn submit(

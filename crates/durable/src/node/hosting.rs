@@ -12,7 +12,7 @@ use super::Node;
 use super::shard::Shard;
 use super::transport::Link;
 use crate::disk::{Broken, Head, Image, Machine};
-use crate::tasks::locked;
+use crate::sync::locked;
 use crate::wire::{ReplicaRequest, Reply, ShardId};
 
 /// A snapshot that is being written to a table of its own.

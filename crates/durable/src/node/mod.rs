@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use netkernel::host::Tasks;
 use netkernel::host::watch;
 use netkernel::{NodeId, Responder, ServerName};
 use serde::de::DeserializeOwned;
@@ -29,7 +30,7 @@ use crate::router;
 use crate::service::Shared;
 use crate::settings::Settings;
 use crate::status::Problem;
-use crate::tasks::{Tasks, locked};
+use crate::sync::locked;
 use crate::wire::{Greeting, Map, Operation, Reply, Request, ShardId, encode, server_name};
 
 pub(crate) struct Node {
@@ -63,7 +64,7 @@ impl Node {
             settings,
             disk,
             layer: server_name(),
-            tasks: Tasks::new(),
+            tasks: Tasks::on_current_runtime(),
             shards: Mutex::default(),
             hosting: tokio::sync::Mutex::new(()),
             peers: Mutex::default(),

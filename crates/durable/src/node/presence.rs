@@ -11,10 +11,10 @@ use super::Node;
 use super::peers::{ROUND, SILENCE, Standing};
 use super::placement::{Layout, Present};
 use crate::disk::{Broken, Head};
-use crate::tasks::locked;
+use crate::sync::locked;
 use crate::wire::{Claim, Greeting, Hosted, Presence, Reply, Request, ShardId, StoreInfo, encode};
 
-/// Tells the members of this node twice a second, and when it has news.
+/// Sends this node's presence to the members twice a second, and after each change.
 pub(super) async fn run(node: Arc<Node>) {
     loop {
         let members = node.shared.topology.members();
@@ -33,7 +33,7 @@ pub(super) async fn run(node: Arc<Node>) {
     }
 }
 
-/// A session that ends tells of a dead leader long before its silence does.
+/// A closed session reveals a dead leader long before its silence does.
 pub(super) async fn follow_sessions(node: Arc<Node>) {
     let mut events = node.shared.net.events();
     loop {
@@ -191,21 +191,24 @@ impl Node {
         }
         if !self.shared.topology.has_met_seeds() {
             return Some(
-                "the founder waits until another node, and every address that it is to meet, has answered"
+                "the founder waits until every address to `meet` has answered, and one of them must be another node's"
                     .to_owned(),
             );
         }
-        let (members, peers) = (self.shared.topology.members(), locked(&self.peers));
-        if !members.contains(&self.shared.me) {
+        if !self.shared.topology.members().contains(&self.shared.me) {
             return Some("the founder is in no ring".to_owned());
         }
-        let has_none = |member: &&NodeId| match peers.standing(member) {
-            Some(Standing::Open(presence)) => presence.store.is_none(),
-            Some(Standing::Closed { has_files }) => !has_files,
-            None => **member == self.shared.me,
-        };
-        let waited = members.iter().find(|member| !has_none(member))?;
-        Some(format!("the founder waits until `{waited}` has answered that it has no store"))
+        Some(format!("the founder waits until `{}` has answered that it has no store", self.possible_host()?))
+    }
+
+    /// A member that has not answered that it has no store.
+    pub(super) fn possible_host(&self) -> Option<NodeId> {
+        let (members, peers) = (self.shared.topology.members(), locked(&self.peers));
+        members.into_iter().find(|member| match peers.standing(member) {
+            Some(Standing::Open(presence)) => presence.store.is_some(),
+            Some(Standing::Closed { has_files }) => *has_files,
+            None => *member != self.shared.me,
+        })
     }
 
     pub(super) fn founding_waits_for(&self) -> String {

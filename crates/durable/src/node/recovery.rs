@@ -13,7 +13,7 @@ use crate::disk::{Broken, Head};
 use crate::error::Error;
 use crate::rows::{self, Counters, Write};
 use crate::schedule;
-use crate::tasks::locked;
+use crate::sync::locked;
 use crate::wire::{ReplicaRequest, Request, ShardId, Survivor, encode};
 
 /// A shard that has lost its quorum, from [`Store::lost_shards`](crate::Store::lost_shards).

@@ -8,16 +8,17 @@ use super::peers::Peers;
 use super::placement::{Layout, Placement};
 use super::shard::Shard;
 use crate::status::{Part, Problem, ReplicaStatus, ShardStatus, Status};
-use crate::tasks::locked;
+use crate::sync::locked;
 use crate::wire::{ShardId, StoreInfo};
 
 impl Node {
     pub(crate) fn status(&self) -> Status {
         let Some(store) = self.disk.store() else {
-            return Status {
-                problems: vec![Problem::NotFounded { reason: self.founding_waits_for() }],
-                ..Status::default()
+            let problem = match self.possible_host() {
+                Some(node) => Problem::StoreUnknown { node },
+                None => Problem::NotFounded { reason: self.founding_waits_for() },
             };
+            return Status { problems: vec![problem], ..Status::default() };
         };
         let mut status = Status { store: Some(store.id), copies: store.copies, ..Status::default() };
         for lead in self.shards().iter().filter_map(|shard| shard.lead()) {

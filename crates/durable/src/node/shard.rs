@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{Replica, ReplicaId, Role, Status, Term};
+use netkernel::host::Tasks;
 use netkernel::{NodeId, host};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -19,7 +20,7 @@ use crate::disk::{Broken, Machine};
 use crate::lead::{Lead, Seat};
 use crate::rows::{self, Counters};
 use crate::settings::Rule;
-use crate::tasks::{Tasks, locked};
+use crate::sync::locked;
 use crate::wire::{Claim, Hosted, Leader, ReplicaRequest, Request, ShardId, StoreInfo, encode};
 
 pub(super) struct Shard {

@@ -6,10 +6,10 @@ use std::time::{Duration, SystemTime};
 
 use control::server::Commands;
 use control::{
-    BackUpStore, BackupPart, CallKey, Failure, InspectKey, JsonMessage, LostShard, PendingInfo, RecoverStore,
-    ShardInfo, ShardReplica, Shards, StoreInfo, StoredKey,
+    BackUpStore, BackupPart, CallKey, DiscardFailing, Failure, InspectKey, JsonMessage, LostShard,
+    PendingInfo, RecoverStore, ShardInfo, ShardReplica, Shards, StoreInfo, StoredKey,
 };
-use durable::{Pending, Recovery, ReplicaStatus, ShardStatus};
+use durable::{DurableCall, Pending, Recovery, ReplicaStatus, ShardStatus};
 use genserver::{JsonCast, JsonRequest};
 use netkernel::host;
 
@@ -19,6 +19,7 @@ impl DurableLayer {
     pub(super) fn add_commands(self: &Arc<Self>, commands: &mut Commands) {
         commands.add(self, |layer, _: Shards| async move { layer.shards() });
         commands.add(self, Self::inspect);
+        commands.add(self, Self::discard);
         commands.add(self, Self::back_up);
         commands.add(self, Self::recover);
     }
@@ -38,18 +39,19 @@ impl DurableLayer {
     pub(super) async fn call(&self, call: &CallKey) -> Result<String, Failure> {
         let JsonMessage { server: kind, tag, version, text } = call.message.clone();
         let key = str::from_utf8(&call.key).map_err(|_| failed("the key of a durable server is UTF-8"))?;
-        let (server, within) =
-            (self.service.caller().kind::<()>(&kind).key(key), Duration::from_millis(call.wait_ms));
-        let request = JsonRequest { tag, version, text };
+        let (server, request) =
+            (self.service.caller().kind::<()>(&kind).key(key), JsonRequest { tag, version, text });
         if call.is_cast {
-            return server
-                .cast_json(JsonCast(request))
-                .timeout(within)
+            return limited(server.cast_json(JsonCast(request)), call)
                 .await
                 .map(|()| "null".to_owned())
                 .map_err(failed);
         }
-        server.call_json(request).timeout(within).await.map_err(failed)?.map_err(failed)
+        limited(server.call_json(request), call).await.map_err(failed)?.map_err(failed)
+    }
+
+    async fn discard(self: Arc<Self>, DiscardFailing { kind, key }: DiscardFailing) -> Result<u64, Failure> {
+        self.service.caller().kind::<()>(&kind).key(key).discard_failing().await.map_err(failed)
     }
 
     async fn inspect(self: Arc<Self>, InspectKey { kind, key }: InspectKey) -> Result<StoredKey, Failure> {
@@ -96,6 +98,12 @@ impl DurableLayer {
         };
         Ok(lost.map_err(failed)?.into_iter().map(info).collect())
     }
+}
+
+/// Adds the command's timeout and idempotency key.
+fn limited<R>(message: DurableCall<R>, call: &CallKey) -> DurableCall<R> {
+    let message = message.timeout(Duration::from_millis(call.wait_ms));
+    call.idempotency_key.iter().fold(message, DurableCall::idempotency_key)
 }
 
 fn shard_info(shard: ShardStatus) -> ShardInfo {

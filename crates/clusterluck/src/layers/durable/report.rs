@@ -98,6 +98,12 @@ pub(super) fn finding(problem: &Problem) -> Option<Finding> {
         Problem::NotFounded { reason } => {
             ("not-founded", Severity::Fault, format!("is not founded: {reason}"), NOT_FOUNDED)
         }
+        Problem::StoreUnknown { node } => (
+            "not-founded",
+            Severity::NotReady,
+            format!("is not on this node, and `{node}`, which may have it, has not answered"),
+            STORE_UNKNOWN,
+        ),
         Problem::OtherStore { nodes } => {
             let nodes: Vec<_> = nodes.iter().map(NodeId::as_str).collect();
             ("two-stores", Severity::Fault, format!("is a different one on {}", nodes.join(", ")), TWO_STORES)
@@ -163,6 +169,11 @@ pub(super) fn metrics(store: &Status, me: &NodeId) -> Vec<Metric> {
             "Sent messages that their shard has not acknowledged",
             count(counts.outbox_bytes),
         ),
+        gauge(
+            "durable_failing",
+            "Reminders and messages whose last turn has failed, up to 8 for each shard that the node leads",
+            number(store.problems.iter().filter(|problem| matches!(problem, Problem::Failing(_))).count()),
+        ),
         counter("durable_turns", "Handlers of durable servers that have run", counts.turns),
         counter(
             "durable_turns_failed",
@@ -183,8 +194,10 @@ const NOT_REPLICATED: &str =
 const DISK: &str = "free space or repair the disk; the node retries by itself";
 const RESTORED: &str =
     "stop the node, delete its folder `durable`, and start it: the other replicas rebuild it";
-const NOT_FOUNDED: &str = "it keeps trying";
+const NOT_FOUNDED: &str = "the node keeps retrying";
+const STORE_UNKNOWN: &str = "start that member with the store open, or remove it if it is gone";
 const TWO_STORES: &str =
     "two stores never merge: stop the nodes of the wrong one, delete their folders `durable`, and start them";
 const MISSING_KIND: &str = "spawn the same kinds on every node that opens the store";
-const FAILING: &str = "fix its handler; nothing is lost, and other keys go on";
+const FAILING: &str =
+    "fix its handler, or drop it with `clusterluck durable discard <kind> <key>`; other keys go on";

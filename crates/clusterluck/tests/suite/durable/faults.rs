@@ -90,3 +90,36 @@ fn a_read_that_no_quorum_confirms_is_stale() {
         });
     }
 }
+
+#[test]
+fn a_server_that_outlives_its_failed_entry_shows_a_write_that_no_disk_has() {
+    for (without, expected) in [(None, 1), (Some(Rule::FailedEntryEndsServers), 2)] {
+        super::notebook::in_a_world(move |world| async move {
+            let service = move |builder: Builder| async move {
+                let open = builder.start().await?.durable().founder("n1").shards(1);
+                Ok(open.settings(|settings| settings.without(without)).open().await?)
+            };
+            let nodes = world.start(3, service).await?;
+            let set = |node, number: u64| {
+                nodes.on(node, move |store| async move { store.registers("numbers").set("n", number).await })
+            };
+            set("n1", 1).await??;
+            world.run_for(2 * SECOND).await;
+            let inspected =
+                nodes.on("n1", |store| async move { store.kind::<()>("any").key("key").inspect().await });
+            let leader = inspected.await??.leader.to_string();
+            // Dead followers elect nobody, so the term outlasts the entry.
+            let followers: Vec<_> = world.members().into_iter().filter(|node| *node != leader).collect();
+            followers.iter().for_each(|node| world.kill(node));
+            world.run_for(2 * SECOND).await;
+            set(&leader, 2).await?.unwrap_err();
+            world.run_for(SECOND).await;
+            world.restart(&followers[0]);
+            world.run_for(6 * SECOND).await;
+            let read =
+                nodes.on(&leader, |store| async move { store.registers::<u64>("numbers").get("n").await });
+            assert_eq!(read.await??.into_value(), Some(expected));
+            Ok(())
+        });
+    }
+}

@@ -202,6 +202,46 @@ fn a_founder_that_has_lost_its_disk_founds_nothing_while_the_others_are_down() {
 }
 
 #[test]
+fn a_node_without_the_store_is_not_ready_while_a_member_that_may_have_it_is_down() {
+    in_a_world(|world| async move {
+        let nodes = world.start(2, |builder: Builder| async { Ok(builder.start().await?) }).await?;
+        let is_ready = || {
+            nodes.on("n2", |cluster| async move {
+                cluster.durable().founder("n1").open().await.unwrap();
+                tokio::time::sleep(3 * SECOND).await;
+                cluster.health().await.is_ready()
+            })
+        };
+        assert!(is_ready().await?, "the founder may open the store later");
+        world.kill("n1");
+        assert!(!is_ready().await?);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_shard_without_a_survivor_gives_out_no_version_again() {
+    in_a_world(|world| async move {
+        let service = |builder: Builder| async {
+            let cluster = builder.start().await?;
+            let store = cluster.durable().founder("n1").shards(1).copies(1).open().await?;
+            Ok(App { notes: store.kind(KIND), cluster, store })
+        };
+        let site = Site::of(&world, world.start(2, service).await?).await?;
+        let (leader, other) = site.leader("n1", "any").await;
+        let set =
+            || site.on(&other, |app| async move { app.store.registers("numbers").set("n", 1_u64).await });
+        let before = set().await??;
+        world.remove(&leader).await?;
+        let recovered =
+            site.on(&other, |app| async move { app.store.recover_accepting_loss().await }).await??;
+        assert_eq!(recovered[0].survivor, None);
+        assert_ne!(set().await??, before);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_kind_that_other_nodes_lack_is_a_finding_and_is_served_by_the_node_that_has_it() {
     on_nodes(3, |site| async move {
         site.on("n1", |app| async move { app.store.spawn("extra", |_: &str| Notebook::default()).map(drop) })

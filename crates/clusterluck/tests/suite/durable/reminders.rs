@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Mutex};
 
-use clusterluck::durable::Schedule;
+use clusterluck::durable::{Error, Schedule};
 use clusterluck::genserver::{Cx, GenServer, HandleCast, Outcome, Routes};
 use clusterluck::sim::SECOND;
 
 use super::notebook::Step::{Cancel, Clear, FailWhile, Panic, Publish, Remind, Repeat, Send, Sleep, Write};
-use super::notebook::{Do, on_nodes, write};
+use super::notebook::{App, Do, Site, in_a_world, on_nodes, write};
 
 #[test]
 fn a_reminder_fires_once_and_on_time_after_its_leader_is_killed() {
@@ -92,6 +92,46 @@ fn a_message_that_fails_holds_up_only_the_later_ones_to_its_key() {
         site.call("n1", "bob", [Clear]).await?;
         site.world.run_for(3 * SECOND).await;
         assert_eq!(site.lines("n1", "bob").await, ["first", "second"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_new_leader_reports_a_failing_reminder_before_its_next_retry() {
+    on_nodes(1, |site| async move {
+        site.call("n1", "ada", [Remind("bad".into(), SECOND, Do(vec![Panic]))]).await?;
+        site.world.run_for(17 * SECOND).await;
+        site.world.kill("n1");
+        site.world.restart("n1");
+        site.world.run_for(3 * SECOND).await;
+        let findings = site.findings("n1").await;
+        assert!(findings.contains(r#"the reminder "bad" of "notes/ada" after 5"#), "{findings}");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_message_that_always_fails_fills_only_its_inbox_and_can_be_discarded() {
+    in_a_world(|world| async move {
+        let nodes = world.start(1, |builder| App::start(builder, |kind| kind.mailbox(3))).await?;
+        let site = Site::of(&world, nodes).await?;
+        let cast = |message: Do| site.on("n1", |app| async move { app.key("ada").cast(message).await });
+        let discard = || site.on("n1", |app| async move { app.key("ada").discard_failing().await });
+        let reminders =
+            [Remind("bad".into(), SECOND, Do(vec![Panic])), Remind("good".into(), 9 * SECOND, write("c"))];
+        site.call("n1", "ada", reminders).await?;
+        assert_eq!(discard().await??, 0);
+        for message in [Do(vec![Panic]), write("a"), write("b")] {
+            cast(message).await??;
+        }
+        assert_eq!(cast(write("refused")).await?, Err(Error::Overloaded));
+        world.run_for(2 * SECOND).await;
+        assert_eq!(discard().await??, 2);
+        world.run_for(10 * SECOND).await;
+        cast(write("d")).await??;
+        world.run_for(SECOND).await;
+        assert_eq!(site.lines("n1", "ada").await, ["a", "b", "c", "d"]);
+        assert_eq!(site.findings("n1").await, "");
         Ok(())
     });
 }
