@@ -3,6 +3,7 @@
 mod fuzz;
 mod liveness;
 mod miri;
+mod runbooks;
 mod sim;
 mod upgrade;
 mod world;
@@ -39,6 +40,8 @@ enum Kind {
     Upgrade,
     /// Elections among lock voters of the latest release and of today's build
     MixedVoters,
+    /// The guide's runbooks on real processes, with their limit of 5 s for an unreadable key
+    Runbooks,
 }
 
 #[derive(clap::Args)]
@@ -80,6 +83,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         Kind::Liveness => liveness::run(root, limit, seed)?,
         Kind::Fuzz => fuzz::run(root, limit, seed, only)?,
         Kind::Miri => miri::run(root, limit, seed, only)?,
+        Kind::Runbooks => runbooks::run(root, limit)?,
         Kind::Upgrade => upgrade::run(root, limit, arguments.released_programs.as_deref())?,
         Kind::MixedVoters => upgrade::mixed_voters(root, limit, arguments.released_programs.as_deref())?,
     };

@@ -61,7 +61,8 @@ pub(crate) async fn health(node: &Operated) -> Health {
         .filter(|entry| matches!(entry.reply, Reply::Status(_) | Reply::OldRelease(_)))
         .count()
         > 1;
-    if obstacles.is_empty() && has_company {
+    // A table that only others have is still empty, and makes this node unready with its first key.
+    if obstacles.is_empty() && has_company && missing(&census, me.as_str()).next().is_none() {
         node.has_caught_up.store(true, Ordering::Relaxed);
     }
     Health { obstacles, findings: status.findings }
@@ -71,9 +72,7 @@ pub(crate) async fn health(node: &Operated) -> Health {
 fn catching_up(census: &Census, me: &str) -> Vec<String> {
     let Some(status) = census.status(me) else { return Vec::new() };
     let mut obstacles: Vec<String> = status.datasets.iter().filter_map(|own| behind(census, own)).collect();
-    if census.0[me].owns_keys {
-        obstacles.extend(lacking(census, status));
-    }
+    obstacles.extend(lacking(census, me, status));
     obstacles
 }
 
@@ -94,21 +93,47 @@ fn behind(census: &Census, own: &Dataset) -> Option<String> {
     (!sources.is_empty()).then(|| format!("{subject} is catching up with {sources}"))
 }
 
-/// A table that has keys on other members and is not open here. An empty one does not count, so that a table can be retired.
-fn lacking(census: &Census, status: &NodeStatus) -> Option<String> {
-    census.0.iter().find_map(|(id, entry)| {
-        let is_on_ring =
-            |theirs: &&Dataset| matches!(theirs.replication, Replication::Ring { .. } | Replication::Shards);
-        let is_reported = |theirs: &Dataset| {
-            let mut findings = status.findings.iter();
-            findings
-                .any(|finding| finding.subject == theirs.subject && finding.severity == Severity::NotReady)
-        };
-        let mut placed = entry.status()?.datasets.iter().filter(is_on_ring);
-        let Dataset { subject, settings, .. } = placed
-            .find(|theirs| theirs.keys > 0 && status.counterpart(theirs).is_none() && !is_reported(theirs))?;
-        Some(format!("{subject} ({settings}) has keys on {id} and is not open here; open it as {id} does"))
+/// A missing dataset that requests depend on. An empty table does not count, so that a table can be retired.
+fn lacking(census: &Census, me: &str, status: &NodeStatus) -> Option<String> {
+    let is_reported = |theirs: &Dataset| {
+        status
+            .findings
+            .iter()
+            .any(|finding| finding.subject == theirs.subject && finding.severity == Severity::NotReady)
+    };
+    missing(census, me).filter(|(_, theirs)| !is_reported(theirs)).find_map(|(id, theirs)| {
+        let Dataset { subject, settings, .. } = theirs;
+        match theirs.replication {
+            Replication::Voters => {
+                Some(format!("{subject} has this node as a voter, according to {id}, and is not open here"))
+            }
+            _ if theirs.keys == 0 => None,
+            _ => Some(format!(
+                "{subject} ({settings}) has keys on {id} and is not open here; open it as {id} does"
+            )),
+        }
     })
+}
+
+/// The datasets of other members that this one is to keep replicas of, and has not opened.
+fn missing<'a>(census: &'a Census, me: &'a str) -> impl Iterator<Item = (&'a String, &'a Dataset)> {
+    let all = census.0.iter().filter_map(|(id, entry)| Some((id, entry.status()?)));
+    all.flat_map(|(id, status)| status.datasets.iter().map(move |dataset| (id, dataset))).filter(
+        move |(_, theirs)| {
+            let is_due = match theirs.replication {
+                Replication::Voters => {
+                    theirs.replica_sets.iter().flat_map(|set| &set.nodes).any(|id| id == me)
+                }
+                Replication::Ring { .. } | Replication::Shards => {
+                    census.0.get(me).is_some_and(|own| own.owns_keys)
+                }
+                Replication::Single => false,
+            };
+            is_due
+                && theirs.state != ReplicaState::Closed
+                && census.status(me).is_some_and(|own| own.counterpart(theirs).is_none())
+        },
+    )
 }
 
 impl Run for Ready {
@@ -170,5 +195,13 @@ mod tests {
         assert!(catching_up(&lacks, "a").is_empty());
         let empty = census([nothing(), has(Dataset { keys: 0, ..table("ab", Serving) })]);
         assert!(catching_up(&empty, "a").is_empty());
+        assert_eq!(missing(&empty, "a").count(), 1, "it is checked again at the next probe");
+    }
+
+    #[test]
+    fn a_voter_whose_locks_are_not_open_is_not_ready() {
+        let named = census([nothing(), has(voter("abc", Serving))]);
+        assert!(catching_up(&named, "a")[0].contains("has this node as a voter, according to b"));
+        assert!(catching_up(&census([nothing(), has(voter("bcd", Serving))]), "a").is_empty());
     }
 }

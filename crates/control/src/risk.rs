@@ -177,7 +177,16 @@ impl Without<'_> {
         let message =
             format!("{subject} is not open on {id}, so what {id} has stored of it cannot be handed over");
         let advice = "`clusterluck doctor` names the cause and the fix";
-        (self.departure != Departure::Stop).then(|| risk(RiskKind::Loss, subject, 0, message, advice))
+        // A former voter keeps its file.
+        let is_retired = |entry: &Entry| {
+            let part = entry.status().and_then(|status| status.counterpart(dataset));
+            part.is_some_and(|part| {
+                (part.replication, part.state) == (Replication::Voters, ReplicaState::Serving)
+                    && part.replica_sets.iter().flat_map(|set| &set.nodes).all(|voter| voter != id)
+            })
+        };
+        let is_needed = self.departure != Departure::Stop && !self.census.0.values().any(is_retired);
+        is_needed.then(|| risk(RiskKind::Loss, subject, 0, message, advice))
     }
 
     /// The replica sets that would be left with too few replicas in sync.
@@ -212,10 +221,13 @@ impl Without<'_> {
             }
             _ => (RiskKind::Unavailable, format!("would lose its quorum for {}", counted(keys))),
         };
+        let is_voter_gone =
+            broken.iter().flat_map(|set| &set.nodes).any(|id| !self.census.0.contains_key(id));
         let advice = match (self.departure, dataset.replication) {
+            (_, Replication::Voters) if is_voter_gone => MOVE_VOTE,
             (Departure::Stop, _) if reasons.is_empty() => "stop fewer members at once, or keep more replicas",
             (Departure::Stop, _) => "wait until the other replicas are up and in sync",
-            (_, Replication::Voters) => "move the vote first: `clusterluck locks --replace <voter> <member>`",
+            (_, Replication::Voters) => MOVE_VOTE,
             _ => "run `clusterluck leave` on the node, which hands its data over",
         };
         Some(risk(kind, subject, keys, format!("{subject} {effect}{}", because(reasons)), advice))
@@ -344,6 +356,7 @@ fn because(reasons: BTreeSet<String>) -> String {
 }
 
 const OLD_RELEASE: &str = "check it with `clusterluck table <name> compare` and `clusterluck locks` instead";
+const MOVE_VOTE: &str = "move the vote first: `clusterluck locks --replace <voter> <member>`";
 const MORE_MEMBERS: &str =
     "start the other members with the same data open, remove those that are gone, or add one";
 /// A message stays one line, however large the cluster.

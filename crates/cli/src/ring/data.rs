@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, anyhow, ensure};
-use clusterluck::control::{self, Departure, MemberInfo, Recipient, Replication, Risk, RiskKind};
+use clusterluck::control::{self, Dataset, Departure, MemberInfo, Recipient, Replication, Risk, RiskKind};
 use clusterluck::hashring::{HashRing, Placement};
 use serde_json::{Value, json};
 
@@ -98,7 +98,7 @@ pub(super) async fn risks(session: &Session, steps: &[Step]) -> Result<Vec<Risk>
     let Some(mut risks) = if_known(session.ask_on_within(None, &question, CENSUS_WITHIN).await)? else {
         for id in &question.ids {
             ensure!(
-                !keeps_data(session, id).await,
+                write_quorum(session, id).await.is_none(),
                 "`{id}` keeps data, and `{}` runs an older release, which cannot drain it: ask an upgraded member",
                 session.node_id()
             );
@@ -106,24 +106,52 @@ pub(super) async fn risks(session: &Session, steps: &[Step]) -> Result<Vec<Risk>
         return Ok(Vec::new());
     };
     let unknown = risks.iter().filter(|risk| risk.kind == RiskKind::Unknown).count();
-    // One absent member is one lost replica. Two can be the quorum of a key, and may only be stopped.
-    if unknown < 2 || !keeps_data(session, session.node_id()).await {
-        risks.retain(|risk| risk.kind != RiskKind::Unknown);
+    // Absent members may only be stopped. Together they must not be the quorum of a key.
+    if unknown > 0 {
+        let members = session.ask(&control::Members {}).await?;
+        let asked = members
+            .iter()
+            .filter(|member| member.connected)
+            .map(|member| write_quorum(session, &member.node.id));
+        if all(asked).await.into_iter().flatten().all(|quorum| unknown < quorum) {
+            risks.retain(|risk| risk.kind != RiskKind::Unknown);
+        }
     }
     Ok(risks)
 }
 
-/// Whether a member of any release answers, and keeps data in any layer.
-async fn keeps_data(session: &Session, id: &str) -> bool {
+/// The [`risks`] of a plan, in words. None for a plan that adds members or weight, which may avert them.
+pub(super) async fn planned_risks(session: &Session, steps: &[Step]) -> Vec<String> {
+    if !steps.iter().all(|step| matches!(step, Step::Remove { .. })) {
+        return Vec::new();
+    }
+    // A plan changes nothing, so it is shown even if this cannot be found out.
+    risks(session, steps).await.iter().flatten().map(ToString::to_string).collect()
+}
+
+/// The fewest replicas that acknowledge a write of a member's data. `None` if it keeps none, or does not answer.
+async fn write_quorum(session: &Session, id: &str) -> Option<usize> {
     let member = || Some(Recipient::Node(id.to_owned()));
     if let Ok(status) = session.ask_on(member(), &control::Status {}).await {
-        return !status.datasets.is_empty();
+        let quorum = |dataset: &Dataset| match dataset.replication {
+            Replication::Ring { replicas } => replicas as usize / 2 + 1,
+            Replication::Shards => {
+                dataset.replica_sets.first().map_or(USUAL_QUORUM, |set| set.nodes.len() / 2 + 1)
+            }
+            _ => USUAL_QUORUM,
+        };
+        return status.datasets.iter().map(quorum).min();
     }
     // A release without that command has only these layers, and shows them in its metrics.
     let metrics = session.ask_on(member(), &control::Metrics {}).await;
     let layers = ["clusterluck_table_", "clusterluck_keyed_", "clusterluck_lock_"];
-    metrics.iter().flatten().any(|metric| layers.iter().any(|layer| metric.name.starts_with(layer)))
+    let keeps_data =
+        metrics.iter().flatten().any(|metric| layers.iter().any(|layer| metric.name.starts_with(layer)));
+    keeps_data.then_some(USUAL_QUORUM)
 }
+
+/// Two of three replicas.
+const USUAL_QUORUM: usize = 2;
 
 #[cfg(test)]
 mod tests {

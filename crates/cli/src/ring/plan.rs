@@ -11,7 +11,7 @@ use clusterluck::netkernel::{Address, NodeId};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::data::Moves;
+use super::data::{self, Moves};
 use crate::client::Session;
 use crate::commands::change::weight;
 use crate::output::Answer;
@@ -102,6 +102,11 @@ impl PlanCommand {
         let moves = Moves::of(session, &members, [&ring, &looked_at.after]).await?;
         document["outcome"]["data"] = moves.document();
         let mut text = looked_at.text(self.moves) + &moves.text();
+        let risks = data::planned_risks(session, &plan.steps).await;
+        text.extend(
+            risks.iter().map(|risk| format!("{BAD}`ring commit` would refuse{BAD:#}: {}\n", printable(risk))),
+        );
+        document["outcome"]["data"]["risks"] = risks.into();
         match &self.output_file {
             Some(path) => {
                 let bytes = serde_json::to_vec_pretty(&json!({"ok": true, "data": document}))?;

@@ -151,10 +151,41 @@ async fn a_plan_does_not_remove_two_stopped_members_that_may_have_data() {
             node.ended().await;
         }
         let plan = place.path().join("plan").display().to_string();
-        one.data(&["ring", "plan", "--remove=n2", "--remove=n3", "-o", &plan]).await;
+        let planned = one.data(&["ring", "plan", "--remove=n2", "--remove=n3", "-o", &plan]).await;
+        assert!(
+            planned["outcome"]["data"]["risks"].to_string().contains("its data is not known"),
+            "{planned}"
+        );
         assert!(one.run(&["ring", "commit", &plan]).await.failure().contains("its data is not known"));
         assert_eq!(one.data(&["has", "n2"]).await, true);
     }
+}
+
+#[tokio::test]
+async fn a_member_without_data_does_not_remove_the_stopped_member_that_has_the_only_replicas() {
+    let place = Place::new();
+    let one = place.node("n1", &["--table", "t:1"]).await;
+    let two = joined(&place, "n2", &one, &["--table", "t:1"]).await;
+    let gateway = joined(&place, "n3", &one, &["--weight", "0"]).await;
+    two.signal(Signal::TERM);
+    two.ended().await;
+    let plan = place.path().join("plan").display().to_string();
+    gateway.data(&["ring", "plan", "--remove=n2", "-o", &plan]).await;
+    assert!(gateway.run(&["ring", "commit", &plan]).await.failure().contains("its data is not known"));
+}
+
+#[tokio::test]
+async fn a_voter_that_restarts_without_its_locks_cannot_leave() {
+    let place = Place::new();
+    let folder = place.path().join("n1").display().to_string();
+    let one = place.node("n1", &["--locks", "n1", "--data-dir", &folder]).await;
+    eventually("the locks are open", async || one.run(&["locks"]).await.success).await;
+    one.signal(Signal::TERM);
+    one.ended().await;
+    let one = place.node("n1", &["--data-dir", &folder]).await;
+    let _two = joined(&place, "n2", &one, &[]).await;
+    assert!(one.run(&["leave"]).await.failure().contains("the lock service is not open on n1"));
+    assert!(one.run(&["doctor"]).await.out.contains("has a voter's file here"));
 }
 
 #[tokio::test]

@@ -1,18 +1,20 @@
 //! The guide's runbooks on real processes, while every layer carries data under load. The operator waits only for what the guide says.
 //!
 //! With `TEST_UNREADABLE_MS=5000` a key that is unreadable for longer fails the test. That needs an idle machine, so the gate only
-//! prints the longest time.
+//! prints the longest time, and `cargo xtask deep runbooks` sets it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use clusterluck::genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, Wire};
 use clusterluck::keyed::Event;
+use clusterluck::lock::{Locks, ReleaseError};
 use clusterluck::{Builder, Cluster};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
@@ -60,7 +62,9 @@ async fn no_runbook_loses_a_write_or_a_lock() {
         Runbook::ScaleByRingCommit,
         Runbook::ReplaceDeadNode,
     ] {
-        let load = Load::start(&program, format!("{runbook:?}"), counters).await;
+        let excused = unagreed(&place).len();
+        let mut load = Load::start(&program, format!("{runbook:?}"), counters).await;
+        load.take_turns(locks.clone());
         site.follow(runbook).await;
         let registered = Arc::clone(&load.registered);
         let (written, unreadable, counted) = load.finish().await;
@@ -77,9 +81,14 @@ async fn no_runbook_loses_a_write_or_a_lock() {
             );
         }
         // The guide names two ways in which a keyed server restarts empty: its node is killed, or a member stalls for 4 s.
-        let unagreed = std::fs::read_to_string(place.path().join(UNAGREED)).unwrap_or_default();
-        eprintln!("{runbook:?}: {} keys started without agreement so far", unagreed.lines().count());
-        counters.lost.retain(|(key, _)| unagreed.lines().all(|line| line != key.to_string()));
+        let unagreed = unagreed(&place).split_off(excused);
+        eprintln!("{runbook:?}: {} keys started without agreement", unagreed.len());
+        counters.lost.retain(|(key, _)| !unagreed.contains(&key.to_string()));
+        assert_eq!(
+            std::mem::take(&mut counters.answered).len() as u64,
+            KEYS,
+            "{runbook:?}: a keyed server has never answered"
+        );
         assert!(
             counters.lost.is_empty() || runbook == Runbook::ReplaceDeadNode,
             "{runbook:?}: {:?}",
@@ -104,6 +113,15 @@ async fn no_runbook_loses_a_write_or_a_lock() {
     }
     eventually("doctor finds nothing", async || site.nodes[0].run(&["doctor", "--strict"]).await.success)
         .await;
+}
+
+/// The keys that have started without agreement so far, in order.
+fn unagreed(place: &Place) -> Vec<String> {
+    std::fs::read_to_string(place.path().join(UNAGREED))
+        .unwrap_or_default()
+        .lines()
+        .map(str::to_owned)
+        .collect()
 }
 
 /// The registers have their last acknowledged values.
@@ -260,6 +278,8 @@ struct Load {
 struct Counters {
     last: BTreeMap<u64, u64>,
     lost: Vec<(u64, String)>,
+    /// The keys that have answered during this runbook.
+    answered: BTreeSet<u64>,
 }
 
 impl Load {
@@ -324,12 +344,26 @@ impl Load {
             async move {
                 let Ok(count) = keyed.key(key.to_string()).call(Add).await else { return };
                 let mut counters = counters.lock().unwrap();
+                counters.answered.insert(key);
                 if let Some(last) = counters.last.insert(key, count).filter(|last| *last >= count) {
                     counters.lost.push((key, format!("counted {count} after {last}")));
                 }
             }
         });
         load
+    }
+
+    /// Takes and releases a lock. Its tokens must rise, and it is never lost.
+    fn take_turns(&mut self, locks: Locks) {
+        let last = Arc::new(AtomicU64::new(0));
+        self.repeat(move |_| {
+            let (locks, last) = (locks.clone(), Arc::clone(&last));
+            async move {
+                let lock = locks.write("turn").within(PATIENCE).await.unwrap();
+                assert!(last.swap(lock.token(), Ordering::Relaxed) < lock.token());
+                assert!(!matches!(lock.release().await, Err(ReleaseError::Lost { .. })));
+            }
+        });
     }
 
     fn repeat<F: Future<Output = ()> + Send>(&mut self, mut step: impl FnMut(u64) -> F + Send + 'static) {

@@ -61,8 +61,37 @@ impl<'a> Ring<'a> {
     /// Stops a node in good order, and starts it by another build where it was.
     pub(super) fn replace(&mut self, at: usize, build: &Build) -> Result<()> {
         let (id, address) = (self.nodes[at].id, self.nodes[at].address());
+        self.await_ok_to_stop(at)?;
         self.nodes[at].stop()?;
         self.nodes[at] = self.start(build, id, &address)?;
+        Ok(())
+    }
+
+    /// As the runbook says: `ok-to-stop`, and while that depends on an older release, `compare` and `locks`.
+    fn await_ok_to_stop(&self, at: usize) -> Result<()> {
+        let ask = |words: &[&str]| self.ask(&self.builds[1], &self.nodes[0], words);
+        let check = || {
+            ask(&["ok-to-stop", self.nodes[at].id]).map(drop).or_else(|_| {
+                ask(&["table", "load", "compare"])?;
+                let voters = ask(&["locks"])?["voters"].take();
+                let is_current =
+                    |voter: &Value| voter["behind"].as_u64().is_some_and(|behind| behind <= BEHIND_MAX);
+                ensure!(
+                    voters.as_array().is_some_and(|all| all.iter().all(is_current)),
+                    "a voter is behind: {voters}"
+                );
+                Ok(())
+            })
+        };
+        let stopwatch = Stopwatch::start();
+        while let Err(error) = check() {
+            ensure!(
+                stopwatch.passed() < AGREED_WITHIN,
+                "`{}` is never safe to stop: {error:#}",
+                self.nodes[at].id
+            );
+            sleep(LOOK);
+        }
         Ok(())
     }
 
@@ -205,3 +234,5 @@ pub(super) fn output(command: &mut Command) -> Result<Vec<u8>> {
 const AGREED_WITHIN: Duration = Duration::from_secs(30);
 /// The pause between two looks at all nodes.
 const LOOK: Duration = Duration::from_millis(50);
+/// A voter under load is always a few entries behind.
+const BEHIND_MAX: u64 = 64;

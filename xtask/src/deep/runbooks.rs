@@ -1,0 +1,26 @@
+//! The test of the runbooks, with the limit that only an idle machine can be held to.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Result;
+
+use super::Verdict;
+use crate::cargo::{self, cargo};
+use crate::stopwatch::Stopwatch;
+
+/// Repeats it until the time is up: at least once.
+pub(super) fn run(root: &Path, limit: Duration) -> Result<Verdict> {
+    let mut test = cargo(root);
+    // The whole workspace, so that the build of `cargo test --workspace` serves.
+    test.args(["test", "--workspace", "--test", "binary"]).env("TEST_UNREADABLE_MS", "5000");
+    test.args(["--", "--exact", "runbooks::no_runbook_loses_a_write_or_a_lock", "--nocapture"]);
+    let (stopwatch, mut rounds) = (Stopwatch::start(), 0);
+    while rounds == 0 || stopwatch.passed() < limit {
+        rounds += 1;
+        if cargo::run(&mut test).is_err() {
+            return Ok(Verdict::Failed(format!("round {rounds}, as shown above")));
+        }
+    }
+    Ok(Verdict::Passed(format!("{rounds} rounds of all runbooks; no key was unreadable for more than 5 s")))
+}
