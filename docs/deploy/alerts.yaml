@@ -54,6 +54,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Over 1 % of the calls to {{ $labels.server }} take more than a second"
+      - alert: ClusterluckCallsStuck
+        expr: min_over_time(clusterluck_calls_pending[5m]) > 0 and rate(clusterluck_call_duration_seconds_count[5m]) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server }} on {{ $labels.instance }} has answered no {{ $labels.message }} for five minutes"
       - alert: ClusterluckCallsUndelivered
         expr: rate(clusterluck_outgoing_call_errors_total{error=~"not_connected|link_down|no_proc"}[5m]) > 0.1
         for: 5m
@@ -82,6 +88,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Over 5 % of the durable turns on {{ $labels.instance }} are rolled back"
+      - alert: ClusterluckDurableItemsFailing
+        expr: clusterluck_durable_failing > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Reminders or messages keep failing on {{ $labels.instance }}"
       - alert: ClusterluckShardsUnavailable
         expr: clusterluck_durable_shards_unavailable > 0
         for: 1m

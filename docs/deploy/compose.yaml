@@ -5,6 +5,8 @@ x-node: &node
   image: clusterluck
   # The service `ash` builds the image, and the others use it.
   pull_policy: never
+  # Your own program declares its layers itself. Make it the entrypoint of an image built from this one.
+  command: ["start", "--table", "people", "--locks", "ash,birch,cedar"]
   restart: unless-stopped
   # Longer than CLUSTERLUCK_GRACE.
   stop_grace_period: 30s
@@ -19,8 +21,6 @@ x-node: &node
 x-environment: &environment
   CLUSTERLUCK_COOKIE: ${CLUSTERLUCK_COOKIE:?set it to 64 hexadecimal digits}
   CLUSTERLUCK_MEET: ash:7022,birch:7022,cedar:7022
-  CLUSTERLUCK_TABLES: people
-  CLUSTERLUCK_LOCKS: ash,birch,cedar
   CLUSTERLUCK_GRACE: 25s
 
 services:

@@ -69,7 +69,8 @@ spec:
         - name: node
           image: clusterluck:latest
           imagePullPolicy: IfNotPresent
-          args: ["start"]
+          # Your own program declares its layers itself, and needs no arguments.
+          args: ["start", "--table", "people", "--locks", "clusterluck-0,clusterluck-1,clusterluck-2"]
           env:
             - name: CLUSTERLUCK_ID
               valueFrom:
@@ -87,10 +88,6 @@ spec:
               value: "3"
             - name: CLUSTERLUCK_DATA_DIR
               value: /data/node
-            - name: CLUSTERLUCK_TABLES
-              value: people
-            - name: CLUSTERLUCK_LOCKS
-              value: clusterluck-0,clusterluck-1,clusterluck-2
             - name: CLUSTERLUCK_GRACE
               value: 50s
             - name: CLUSTERLUCK_METRICS_LISTEN

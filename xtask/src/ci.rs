@@ -28,6 +28,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
         Step::new("programs", || released::programs::run(root)),
         Step::new("python", || python::run(root)),
         Step::new("traces", || traces(root)),
+        Step::new("deployment", || deployment(root)),
         Step::new("no_std", || no_std::run(root).map(|()| Outcome::Passed)),
         Step::new("licences", || licences(root)),
         Step::new("api", || released::api(root)),
@@ -71,6 +72,23 @@ fn traces(root: &Path) -> Result<Outcome> {
     let folder = root.join("opentelemetry");
     for words in ["fmt --check", "clippy --all-targets --locked -- -D warnings", "test --locked"] {
         cargo::run(cargo(&folder).args(words.split(' ')).env("CARGO_TARGET_DIR", root.join("target")))?;
+    }
+    Ok(Outcome::Passed)
+}
+
+/// Checks `docs/deploy` against the schemas of Compose and Kubernetes, and the alert rules with Prometheus.
+fn deployment(root: &Path) -> Result<Outcome> {
+    let python = |program: &str| root.join("target/python/bin").join(program);
+    let checks = [
+        (python("check-jsonschema"), "--builtin-schema vendor.compose-spec compose.yaml"),
+        (python("kubernetes-validate"), "--strict kubernetes.yaml"),
+        ("promtool".into(), "check rules alerts.yaml"),
+    ];
+    if !checks.iter().all(|(program, _)| cargo::succeeds(Command::new(program).arg("--help"))) {
+        return Ok(Outcome::Skipped("a validator is missing here (`.ci/run` installs them)"));
+    }
+    for (program, words) in checks {
+        cargo::run(Command::new(program).current_dir(root.join("docs/deploy")).args(words.split(' ')))?;
     }
     Ok(Outcome::Passed)
 }

@@ -90,8 +90,10 @@ fn deployed_lines(text: &str) -> Vec<Vec<String>> {
             shlex::split(command).unwrap()
         } else if let (true, Some(at)) = (line.ends_with(']'), line.find('[')) {
             match (serde_json::from_str::<Vec<String>>(&line[at..]), &line[..at]) {
-                (Ok(words), "args: " | "CMD ") => [vec!["clusterluck".to_owned()], words].concat(),
-                (Ok(words), "command: " | "ENTRYPOINT ") => words,
+                (Ok(words), "args: " | "command: " | "CMD ") => {
+                    [vec!["clusterluck".to_owned()], words].concat()
+                }
+                (Ok(words), "ENTRYPOINT ") => words,
                 (Ok(words), "test: ") => words[1..].to_vec(),
                 _ => continue,
             }
@@ -121,7 +123,7 @@ async fn the_binary_takes_what_the_examples_of_deployment_run() {
         BTreeMap::from([
             ("Dockerfile", 2),
             ("clusterluck.service", 1),
-            ("compose.yaml", 1),
+            ("compose.yaml", 2),
             ("kubernetes.yaml", 1)
         ])
     );
@@ -150,11 +152,12 @@ fn variables(text: &str) -> BTreeMap<String, String> {
 async fn deployed<'a>(place: &'a Place, example: &str, id: &str, port: &str) -> Node<'a> {
     let mut command = place.binary();
     command.args(["--json", "start", "--stop-on-eof", "--cookie-file"]).arg(place.cookie());
+    let flags = deployed_lines(example).into_iter().find(|line| line[0] == "start").unwrap_or_default();
+    command.args(flags.iter().skip(1).map(|word| if word.contains(',') { "n0,n1,n2" } else { word }));
     for (name, value) in variables(example) {
         let value = match name.as_str() {
             "CLUSTERLUCK_ID" => id.to_owned(),
             "CLUSTERLUCK_LISTEN" | "CLUSTERLUCK_METRICS_LISTEN" => "127.0.0.1:0".to_owned(),
-            "CLUSTERLUCK_LOCKS" => "n0,n1,n2".to_owned(),
             "CLUSTERLUCK_DATA_DIR" => place.path().join(id).display().to_string(),
             "CLUSTERLUCK_MEET" if value.starts_with("dns:") => format!("dns:localhost:{port}"),
             "CLUSTERLUCK_MEET" => vec![format!("127.0.0.1:{port}"); value.split(',').count()].join(","),
@@ -188,6 +191,17 @@ async fn the_examples_of_deployment_run_nodes_that_find_each_other() {
                 })
                 .await;
             }
+        }
+    }
+}
+
+/// `Builder::from_env` rejects the variable of a feature that the program lacks.
+#[test]
+fn the_examples_of_deployment_set_no_variable_that_needs_a_feature() {
+    for file in files_in("docs/deploy") {
+        let set = variables(&read(&file));
+        for name in ["TLS", "DURABLE", "LOCKS", "TABLES"] {
+            assert!(!set.contains_key(&format!("CLUSTERLUCK_{name}")), "{file} sets {name}");
         }
     }
 }
