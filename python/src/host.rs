@@ -7,7 +7,6 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-use clusterluck::genserver::trace;
 use pyo3::prelude::*;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::AbortHandle;
@@ -65,7 +64,7 @@ impl Host {
 
     /// Does some work while Python does other things. It ends when this is closed.
     pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> PyResult<AbortHandle> {
-        let work = trace::run(trace_here(), work);
+        let work = trace_here().run(work);
         Ok(self.tasks.spawn_on(work, self.handle()?).abort_handle())
     }
 
@@ -79,7 +78,7 @@ impl Host {
 
     /// Waits without the interpreter's lock, and looks after signals meanwhile: so Ctrl-C ends the wait.
     pub(crate) fn wait<T: Send>(&self, py: Python<'_>, work: impl Future<Output = T> + Send) -> PyResult<T> {
-        self.wait_and_look(py, trace::run(trace_here(), work), SIGNALS_EVERY)
+        self.wait_and_look(py, trace_here().run(work), SIGNALS_EVERY)
     }
 
     /// The same in a thread that Python sends no signals to.

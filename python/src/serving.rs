@@ -3,14 +3,15 @@
 //! A server passes its messages on to the inbox of its Python object. A thread of Python's takes all that is there, handles one
 //! after the other, and answers each itself: where many callers wait, no thread has to be woken for each of them.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use clusterluck::genserver::trace::{self, TraceContext};
+use clusterluck::genserver::trace;
 use clusterluck::genserver::{
     Cx, Exit, GenServer, HandleCall, HandleCast, JsonFailure, JsonRequest, Outcome, ReplyTo, Routes,
 };
+use clusterluck::netkernel::trace::Trace;
 use pyo3::prelude::*;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -39,17 +40,17 @@ pub(crate) struct Work {
     #[pyo3(get)]
     text: Option<String>,
     asker: Mutex<Option<Asker>>,
-    trace: Option<TraceContext>,
+    trace: Trace,
 }
 
 thread_local! {
     /// The trace of the work that this thread does.
-    static TRACE: Cell<Option<TraceContext>> = const { Cell::new(None) };
+    static TRACE: RefCell<Trace> = const { RefCell::new(Trace::NONE) };
 }
 
 /// The trace to which belongs what this thread of Python's sends.
-pub(crate) fn trace_here() -> Option<TraceContext> {
-    TRACE.get()
+pub(crate) fn trace_here() -> Trace {
+    TRACE.with_borrow(Trace::clone)
 }
 
 /// Who waits for the answer.
@@ -62,7 +63,7 @@ enum Asker {
 impl Work {
     /// This thread does it from now on, until it begins something else.
     fn begun(&self) {
-        TRACE.set(self.trace);
+        TRACE.set(self.trace.clone());
     }
 
     fn done(&self, text: String) {
@@ -88,7 +89,7 @@ impl Work {
 impl Work {
     pub(crate) fn new(verb: &'static str, server: u64, name: String, text: Option<String>) -> Self {
         let (key, asker) = (String::new(), Mutex::default());
-        Self { verb, server, name, key, text, asker, trace: trace::current() }
+        Self { verb, server, name, key, text, asker, trace: trace::capture() }
     }
 
     fn asked_by(self, asker: Asker) -> Self {

@@ -44,6 +44,8 @@ pub(crate) struct Rate {
     /// Per second, by error.
     pub(crate) errors: BTreeMap<String, f64>,
     pub(crate) latency: Histogram,
+    /// Calls without a reply at the second round.
+    pub(crate) pending: u64,
 }
 
 /// Asks these members. The flag says whether the node of `session` has a link to the member.
@@ -171,7 +173,12 @@ fn of_member(earlier: &ActivityReport, report: &ActivityReport) -> Vec<([String;
         });
         (
             name.map(String::clone),
-            Rate { per_second: latency.count() as f64 / seconds, errors: errors.collect(), latency },
+            Rate {
+                per_second: latency.count() as f64 / seconds,
+                errors: errors.collect(),
+                latency,
+                pending: series.pending,
+            },
         )
     });
     rates.collect()
@@ -186,6 +193,7 @@ impl Rate {
     pub(crate) fn add(&mut self, other: &Self) {
         self.per_second += other.per_second;
         self.latency.merge(&other.latency);
+        self.pending += other.pending;
         other.errors.iter().for_each(|(error, rate)| *self.errors.entry(error.clone()).or_default() += rate);
     }
 
@@ -193,9 +201,9 @@ impl Rate {
         self.errors.values().fold(0.0, |sum, rate| sum + rate)
     }
 
-    /// The layer `outgoing` has only errors.
+    /// The layer `outgoing` has only errors, and a server that hangs has only pending calls.
     fn load(&self) -> f64 {
-        self.per_second.max(self.errors_per_second())
+        self.per_second.max(self.errors_per_second()).max(self.pending as f64)
     }
 
     pub(crate) fn document(&self) -> Value {
@@ -204,6 +212,7 @@ impl Rate {
             "per_second": self.per_second,
             "errors_per_second": self.errors_per_second(),
             "errors": self.errors,
+            "pending": self.pending,
             "p50_seconds": quantile(0.5),
             "p99_seconds": quantile(0.99),
         })
@@ -250,6 +259,15 @@ pub(crate) mod tests {
             report.series.push(series);
         }
         report
+    }
+
+    #[test]
+    fn a_server_that_hangs_is_listed_with_its_pending_calls() {
+        let mut stuck = report(1, 100, &["carts"], 50, 1);
+        stuck.series[0].pending = 59;
+        let round = Round::from([("a".to_owned(), Ok(stuck))]);
+        let rates = Rates::between(&round, &round);
+        assert_eq!((rates.series[0].1.per_second, rates.series[0].1.pending), (0.0, 59));
     }
 
     #[test]

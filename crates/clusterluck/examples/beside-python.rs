@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use clusterluck::genserver::trace::{self, TraceContext};
 use clusterluck::genserver::{Foreign, FromJson, InJson};
+use clusterluck::netkernel::trace::Trace;
 use clusterluck::prelude::*;
 use clusterluck::table::Json;
 use tokio::runtime::Handle;
@@ -34,7 +35,7 @@ impl Wire for Say {
     const TAG: &'static str = "say";
 }
 
-/// The trace in which it is called, as the header `traceparent` has it.
+/// The trace in which it is called, as the headers `traceparent` and `tracestate` have it.
 #[derive(Clone, Serialize, Deserialize)]
 struct Which;
 
@@ -62,7 +63,8 @@ impl HandleCall<Say> for Echo {
 
 impl HandleCall<Which> for Echo {
     async fn call(&mut self, _: Which, reply: ReplyTo<Option<String>>, _: &mut Cx<Self>) -> Outcome {
-        reply.send(trace::current().map(|context| context.to_string()))
+        let trace = trace::capture();
+        reply.send(trace.context().map(|context| format!("{context} {}", trace.state())))
     }
 }
 
@@ -130,8 +132,8 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
             let client = Client::builder().cookie_file(cookie).seed(address).connect().await?;
             let relay = client.addr::<Foreign>(&node.parse()?, "relay");
             let request = TraceContext::new([0x4b; 16], [0xb7; 8], 1);
-            let FromJson(seen) = trace::run(request, relay.call(InJson(Which))).await??;
-            assert_eq!(seen, request.map(|request| request.to_string()));
+            let FromJson(seen) = Trace::new(request, "shop=7").run(relay.call(InJson(Which))).await??;
+            assert_eq!(seen, request.map(|request| format!("{request} shop=7")));
         }
         ["store", cookie, folder] => {
             let node = Cluster::builder("ash").cookie_file(cookie).data_dir(folder).start().await?;

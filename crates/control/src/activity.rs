@@ -50,6 +50,8 @@ pub struct SeriesInfo {
     pub latency: Histogram,
     /// The failed ones, by error.
     pub errors: BTreeMap<String, u64>,
+    /// Calls from other nodes and to keys that have arrived, and have no reply yet.
+    pub pending: u64,
 }
 
 /// A key that receives many messages.
@@ -107,12 +109,13 @@ pub(crate) fn measure_syncs(servers: &System) {
 
 pub(crate) fn series(servers: &System) -> Vec<SeriesInfo> {
     let mut all = Vec::new();
-    for subject in servers.statistics().subjects() {
+    for subject in servers.statistics().subjects().iter().filter(|subject| subject.layer() != "internal") {
         // Types of two modules may have one short name.
         let mut operations = BTreeMap::<String, SeriesInfo>::new();
         for totals in subject.totals() {
             let series = operations.entry(short_name(totals.operation)).or_default();
             series.latency.merge(&totals.latency);
+            series.pending += totals.pending;
             for (error, count) in totals.errors {
                 *series.errors.entry(error.to_owned()).or_default() += count;
             }

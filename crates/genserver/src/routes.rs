@@ -227,7 +227,7 @@ where
 {
     let bytes_max = process.system.config().reply_bytes_max;
     let writer = if JSON { Replies::<Old, New>::JSON_WRITER } else { Replies::<Old, New>::WRITER };
-    let timer = process.start_timer(type_name::<Old>(), true);
+    let timer = process.start_call::<Old>(&body, true);
     let remote = Remote { responder, writer, bytes_max, timer };
     let held = body.bytes();
     let content =
@@ -251,7 +251,7 @@ where
     New: Request,
 {
     let writer = if is_json { Replies::<Old, New>::JSON_WRITER } else { Replies::<Old, New>::WRITER };
-    let timer = process.start_timer(type_name::<Old>(), false);
+    let timer = process.start_call::<Old>(&body, false);
     let remote = Remote { responder, writer, bytes_max: process.system.config().reply_bytes_max, timer };
     seal::<S, _>(EncodedCall::<Old, New> { body, reply: ReplyTo::there(remote, None), message: PhantomData })
 }

@@ -27,10 +27,13 @@ pub(crate) fn liveness_style(liveness: &str) -> Style {
     }
 }
 
-/// Text of another's making without control characters, which could drive the terminal.
+/// Escapes the characters of foreign text that could control the terminal, or reorder the text around them.
 pub(crate) fn printable(text: &str) -> String {
+    let is_special = |letter: char| {
+        letter.is_control() || matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
     text.chars()
-        .flat_map(|letter| if letter.is_control() { letter.escape_default().collect() } else { vec![letter] })
+        .flat_map(|letter| if is_special(letter) { letter.escape_default().collect() } else { vec![letter] })
         .collect()
 }
 
@@ -155,6 +158,11 @@ mod tests {
         assert_eq!(listed(&["a", "b", "c", "d"]), "a, b, c and d");
         assert_eq!(listed(&["a", "b", "c", "d", "e"]), "a, b, c and 2 more");
         assert_eq!([counted(1, "member"), counted(5, "member")], ["1 member", "5 members"]);
+    }
+
+    #[test]
+    fn foreign_text_neither_controls_the_terminal_nor_reorders_its_line() {
+        assert_eq!(printable("é\u{1b}[2J\u{202e}"), r"é\u{1b}[2J\u{202e}");
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub(crate) fn frame(rates: &Rates, status: &str, size: Size) -> String {
         per_second(total.errors_per_second()),
     );
     // Two columns of names share what the numbers leave.
-    let name_columns = (size.columns.saturating_sub(44) / 2).max(8);
+    let name_columns = (size.columns.saturating_sub(56) / 2).max(8);
     let name = |text: &str| Cell::from(cut(&printable(text), name_columns));
     let lengths = [rates.members.len(), rates.series.len(), rates.hot_keys.len(), rates.mailboxes.len()];
     let shown = share(lengths, size.lines.saturating_sub(1));
@@ -89,13 +89,23 @@ fn members(rates: &Rates, rows: usize, name: Name<'_>) -> Table {
 }
 
 fn series(rates: &Rates, rows: usize, name: Name<'_>) -> Table {
-    let mut table = Table::new(["what", "operation", ">per s", ">errors/s", ">p50", ">p99", ""]);
+    let mut table = Table::new(["what", "operation", ">per s", ">errors/s", ">p50", ">p99", ">pending", ""]);
     for ([layer, subject, operation], rate) in rates.series.iter().take(rows) {
         let [rate_cell, errors, median, tail] = numbers(rate);
         let commonest = rate.errors.iter().max_by(|one, other| one.1.total_cmp(other.1));
         let error = Cell::styled(commonest.map_or("", |(error, _)| error), BAD);
         let what = format!("{layer} {subject}");
-        table.whole_row([name(what.trim_end()), name(operation), rate_cell, errors, median, tail, error]);
+        let pending = count(rate.pending).into();
+        table.whole_row([
+            name(what.trim_end()),
+            name(operation),
+            rate_cell,
+            errors,
+            median,
+            tail,
+            pending,
+            error,
+        ]);
     }
     table
 }
@@ -176,7 +186,7 @@ mod tests {
                 text.lines().count() <= lines && text.lines().all(|line| line.width() <= columns),
                 "{text}"
             );
-            assert_eq!(text.contains("p99  +31"), columns == 80, "{text}");
+            assert_eq!(text.contains("pending  +31"), columns == 80, "{text}");
         }
     }
 }

@@ -177,9 +177,9 @@ function showRates() {
   $("plots").replaceChildren(plot([["per second", blue, "per_second"], ["errors", "var(--bad)", "errors_per_second"]], perSecond, 0),
     plot([["p50", blue, "p50_seconds"], ["p99", "var(--note)", "p99_seconds"]], time, null));
   const old = members.filter(({ state }) => state === "old_release").map(({ id }) => id);
-  fill("series", ["layer", "name", "operation", ">per second", ">p50", ">p99", "errors per second"], series.map(({ layer, name, operation, rate }) =>
+  fill("series", ["layer", "name", "operation", ">per second", ">p50", ">p99", ">pending", "errors per second"], series.map(({ layer, name, operation, rate }) =>
     make("tr", {}, cell(layer.replace("_", " "), "faint"), nameCell(name), cell(operation, "name"), cell(perSecond(rate.per_second), "n"),
-      cell(time(rate.p50_seconds), "n"), cell(time(rate.p99_seconds), "n"),
+      cell(time(rate.p50_seconds), "n"), cell(time(rate.p99_seconds), "n"), cell(String(rate.pending), "n"),
       cell(Object.entries(rate.errors).map(([error, rate]) => `${perSecond(rate)} ${error}`).join(", "), "bad"))), "no calls or operations just now");
   if (old.length) $("series").append(remark(`not measured, because of an older release: ${old.join(", ")}`));
   fill("hot", ["key", "kind", "on", ">per second", ">waiting"], hot_keys.map(({ key, kind, on, per_second, waiting }) =>

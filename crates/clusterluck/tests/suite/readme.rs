@@ -8,4 +8,5 @@ fn the_readme_shows_the_example_that_compiles() {
     let example = include_str!("../../examples/greeter.rs");
     let (_title, program) = example.split_once("\n\n").expect("a title line, then the program");
     assert!(readme.contains(&format!("```rust\n{program}```")), "copy examples/greeter.rs into README.md");
+    assert!(program.lines().count() <= 20);
 }

@@ -18,7 +18,13 @@ pub(super) fn metrics(series: &[SeriesInfo]) -> Vec<Metric> {
     let (syncs, outgoing) = (of(&["disk"], &[]), of(&["outgoing"], &[]));
     // Always there, so that an alert sees the step to the first failure.
     let failed_syncs = syncs.iter().flat_map(|(_, series)| series.errors.values()).sum();
+    let pending =
+        calls.iter().map(|(labels, series)| Sample { labels: labels.clone(), value: count(series.pending) });
     let mut metrics = vec![
+        Metric {
+            samples: pending.collect(),
+            ..metric(Kind::Gauge, "calls_pending", "Calls that have arrived, and have no reply yet")
+        },
         errors("call_errors", "Calls to the node's servers that have failed", &calls),
         errors("operation_errors", "Table, lock and durable operations that have failed", &operations),
         errors("outgoing_call_errors", "The node's failed calls to other nodes and to keys", &outgoing),

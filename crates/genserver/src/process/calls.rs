@@ -7,6 +7,8 @@ use netkernel::statistics::{Series, Subject, Timer};
 
 use super::Process;
 use crate::introspect::short_name;
+use crate::json::JsonRequest;
+use crate::message::Wire;
 use crate::server::GenServer;
 
 impl<S: GenServer> Process<S> {
@@ -18,8 +20,21 @@ impl<S: GenServer> Process<S> {
 
     /// Begins to count a message that arrived encoded, as all messages to keys do. `is_queued` says that it waits in this mailbox.
     pub(crate) fn start_timer(&self, message: &'static str, is_queued: bool) -> Timer {
-        let subject = self.subject();
-        let timer = subject.series(message).start();
+        self.start_series(self.series(message), is_queued)
+    }
+
+    /// The same for a call. A server in another language takes all calls as one type, so these count under their own tags.
+    #[inline]
+    pub(crate) fn start_call<M: Wire>(&self, body: &[u8], is_queued: bool) -> Timer {
+        let tag = (M::TAG == JsonRequest::TAG).then(|| postcard::from_bytes::<&str>(body).ok()).flatten();
+        match tag {
+            Some(tag) => self.start_series(self.subject().series_named(tag), is_queued),
+            None => self.start_timer(type_name::<M>(), is_queued),
+        }
+    }
+
+    fn start_series(&self, series: &Series, is_queued: bool) -> Timer {
+        let (subject, timer) = (self.subject(), series.start());
         if let Some((sample, role)) = timer.sample().zip(self.role.as_ref())
             && subject.layer() != PLAIN
         {
@@ -40,6 +55,9 @@ impl<S: GenServer> Process<S> {
     /// A program may name a server after each session. So most names are replaced by the server's type.
     fn own_subject(&self) -> Arc<Subject> {
         let statistics = self.system.statistics();
+        if !self.options.listed {
+            return statistics.subject(INTERNAL, "");
+        }
         let named =
             self.pid.name().and_then(|name| statistics.subject_below(NAMES_MAX, PLAIN, name.as_str()));
         named.unwrap_or_else(|| statistics.subject(PLAIN, &short_name(type_name::<S>())))
@@ -48,6 +66,8 @@ impl<S: GenServer> Process<S> {
 
 /// The layer of servers that belong to no kind.
 const PLAIN: &str = "server";
+/// The layer of servers that other layers run for themselves. Operators are not shown it.
+const INTERNAL: &str = "internal";
 const NAMES_MAX: usize = 64;
 /// What casts to keys are counted as. They end when they are accepted.
 pub(crate) const CAST: &str = "(cast)";

@@ -71,6 +71,21 @@ fn typed_messages_reach_a_server_in_another_language() {
 }
 
 #[test]
+fn its_calls_are_counted_by_their_tags_and_its_exceptions_as_errors() {
+    on_each_network(|network| async move {
+        let (a, b) = network.pair().await;
+        b.system.spawn("snake", Snake::default()).await.unwrap();
+        let snake: Addr<Foreign> = a.system.addr(&b.id(), "snake");
+        for tag in ["echo", "boom"] {
+            let _reply = snake.call(json(tag, "1")).await.unwrap();
+        }
+        let totals = b.system.statistics().subject("server", "snake").totals();
+        let counted = totals.iter().map(|totals| (totals.operation, totals.errors.get("failed").copied()));
+        assert_eq!(counted.collect::<Vec<_>>(), [("echo", None), ("boom", Some(1))]);
+    });
+}
+
+#[test]
 fn a_typed_server_answers_callers_in_another_language() {
     on_each_network(|network| async move {
         let (a, b) = network.pair().await;
