@@ -36,6 +36,8 @@ pub(crate) struct Operated {
     pub(crate) stop: CancellationToken,
     /// The node was ready once, in the company of other members.
     pub(crate) has_caught_up: AtomicBool,
+    /// It then also had every dataset open that other members had.
+    pub(crate) has_every_dataset: AtomicBool,
     /// Held by the drain that is under way.
     pub(crate) draining: tokio::sync::Mutex<()>,
     pub(crate) stored_weight: StoredWeight,

@@ -2,7 +2,7 @@
 //!
 //! A node waits only for members that are up and have the same data. So a stopped cluster can be started one node at a time, and
 //! a new table can be rolled out. Once a node has caught up it stays ready, so neither a partition nor a change of the ring takes
-//! the cluster out of service.
+//! the cluster out of service. The one exception is the durable store: a node without it waits for every member that may have it.
 //!
 //! Readiness decides progress. It rests on the failure detector, so it cannot say that stopping another node is safe: `risk` does.
 
@@ -37,7 +37,8 @@ impl Health {
 
 pub(crate) async fn health(node: &Operated) -> Health {
     let me = node.kernel.local().id;
-    let census = match node.has_caught_up.load(Ordering::Relaxed) {
+    let has_caught_up = node.has_caught_up.load(Ordering::Relaxed);
+    let census = match has_caught_up && node.has_every_dataset.load(Ordering::Relaxed) {
         true => Census::default(),
         false => Census::take(node).await,
     };
@@ -53,7 +54,10 @@ pub(crate) async fn health(node: &Operated) -> Health {
     }
     let blocking = status.findings.iter().filter(|finding| finding.severity == Severity::NotReady);
     obstacles.extend(blocking.map(ToString::to_string));
-    obstacles.extend(catching_up(&census, me.as_str()));
+    obstacles.extend(match has_caught_up {
+        true => Vec::from_iter(lacking(&census, me.as_str(), &status)),
+        false => catching_up(&census, me.as_str()),
+    });
     // A node that is alone has had nobody to catch up with.
     let has_company = census
         .0
@@ -61,9 +65,10 @@ pub(crate) async fn health(node: &Operated) -> Health {
         .filter(|entry| matches!(entry.reply, Reply::Status(_) | Reply::OldRelease(_)))
         .count()
         > 1;
-    // A table that only others have is still empty, and makes this node unready with its first key.
-    if obstacles.is_empty() && has_company && missing(&census, me.as_str()).next().is_none() {
+    if obstacles.is_empty() && has_company {
         node.has_caught_up.store(true, Ordering::Relaxed);
+        // A table that only others have is still empty, and makes this node unready with its first key.
+        node.has_every_dataset.fetch_or(missing(&census, me.as_str()).next().is_none(), Ordering::Relaxed);
     }
     Health { obstacles, findings: status.findings }
 }
@@ -121,6 +126,7 @@ fn missing<'a>(census: &'a Census, me: &'a str) -> impl Iterator<Item = (&'a Str
     all.flat_map(|(id, status)| status.datasets.iter().map(move |dataset| (id, dataset))).filter(
         move |(_, theirs)| {
             let is_due = match theirs.replication {
+                Replication::Voters if theirs.state != ReplicaState::Serving => false,
                 Replication::Voters => {
                     theirs.replica_sets.iter().flat_map(|set| &set.nodes).any(|id| id == me)
                 }

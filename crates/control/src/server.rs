@@ -91,6 +91,7 @@ impl Server {
             tasks,
             stop,
             has_caught_up: AtomicBool::new(false),
+            has_every_dataset: AtomicBool::new(false),
             draining: tokio::sync::Mutex::default(),
             stored_weight,
         };

@@ -170,9 +170,14 @@ impl Acquire {
                 Ok((node, _)) => {
                     return Err(unavailable(&format!("`{node}` has answered something else")).into());
                 }
+                // The last attempt had only the rest of the caller's time. The request is withdrawn in the background.
+                Err(_) if !waits && !waited.is_zero() => {
+                    return Err(LockError::Held { name: name.to_string(), within: waited });
+                }
                 // A leader is reachable. The request has waited in line, or the time was too short for its answer.
                 Err(_) if pending.withdraw().await && waits => {
-                    (waits, deadline) = (false, Instant::now() + session.route.allowed(WITHDRAWN_WITHIN));
+                    (waits, deadline) =
+                        (false, Instant::now() + session.route.allowed(2 * WITHDRAWN_WITHIN) / 2);
                     continue;
                 }
                 Err(error) => return Err(error.into()),

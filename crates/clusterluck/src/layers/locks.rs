@@ -167,7 +167,7 @@ impl LockLayer {
         }
     }
 
-    /// The other voters may count on this file. A warning only, because the program may open the locks once the node is ready.
+    /// The other voters may count on this file. A warning only, because a former voter keeps it too.
     fn report_unopened(&self, status: &mut NodeStatus) {
         if self.service.has_file() {
             let problem = "has a voter's file here, and is not open".to_owned();

@@ -6,8 +6,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use netkernel::{NodeId, PeerEvent, Role};
+use tokio::time::{Instant, timeout_at};
 
 use super::recovery::{Silence, Survey, survey};
 use super::voter::Voter;
@@ -33,21 +35,23 @@ impl Voter {
         !self.must_vet(node)
     }
 
-    /// Asks each node when it connects, because one that has found the real group sends no request here.
+    /// Also asks the nodes that send no request here, because they have found the real group. One that has not opened its locks yet
+    /// is asked again, ever more rarely.
     pub(super) async fn vet_peers(self: Arc<Self>) {
-        let mut events = self.net.events();
+        let (mut events, mut pause) = (self.net.events(), PAUSE_MIN);
         while self.voters.len() == 1 {
             for node in connected_nodes(&*self.net).iter().filter(|node| self.must_vet(node)) {
                 let _asked_again_later = self.ask(node).await;
             }
-            loop {
-                match events.recv().await {
-                    Ok(None) => return,
-                    Ok(Some(PeerEvent::Up { peer })) if peer.role == Role::Node => break,
-                    Ok(Some(_)) => {}
-                    Err(_lagged) => break,
+            let next = Instant::now() + pause;
+            pause = loop {
+                match timeout_at(next, events.recv()).await {
+                    Ok(Ok(None)) => return,
+                    Ok(Ok(Some(PeerEvent::Up { peer }))) if peer.role == Role::Node => break PAUSE_MIN,
+                    Ok(_) => {}
+                    Err(_elapsed) => break PAUSE_MAX.min(2 * pause),
                 }
-            }
+            };
         }
     }
 
@@ -67,14 +71,15 @@ impl Voter {
         Ok(())
     }
 
-    /// The voters of another group that had this node among them. Every replica of this group has this voter in its membership.
+    /// The voters of another group that once had this voter's list. Every replica of this group has this voter in its membership.
     fn later_list(&self, survey: &Survey) -> Option<BTreeSet<NodeId>> {
         let of_voter =
             survey.voter.as_ref().filter(|report| !report.knows(self.id)).map(|report| &report.lists);
-        let of_voter = of_voter.filter(|lists| lists.iter().any(|list| list.contains(&self.node)));
-        let of_sessions = survey.confirmed.as_ref().filter(|list| {
-            list.contains(&self.node) || survey.named.iter().any(|named| named.contains(&self.node))
-        });
+        let of_voter = of_voter.filter(|lists| lists.contains(&self.voters));
+        let of_sessions = survey
+            .confirmed
+            .as_ref()
+            .filter(|list| list.contains(&self.node) || survey.named.contains(&self.voters));
         [of_voter.and_then(|lists| lists.last()), of_sessions]
             .into_iter()
             .flatten()
@@ -95,3 +100,6 @@ impl Voter {
         self.vetted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
+
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(30);

@@ -37,3 +37,17 @@ async fn a_second_group_serves_no_other_node_and_its_founder_rejoins_the_first()
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_of_an_earlier_group_does_not_stop_a_sole_founder() {
+    let network = MemoryNetwork::new();
+    let nodes = mesh(&network, VOTERS).await;
+    drop(open_all(&nodes, &VOTERS).await);
+    let [ash, birch, cedar] = nodes;
+    tokio::join!(ash.stop(), birch.stop());
+    let ash = Node::start(&network, "ash", None).await;
+    let locks = ash.open(&["ash"]).await.unwrap();
+    ash.connect(&cedar);
+    sleep(LEASE).await;
+    drop(locks.write("billing").await.unwrap());
+}
