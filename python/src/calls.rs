@@ -163,7 +163,7 @@ impl From<CallError> for Failure {
             }
             // Its tag is that of all messages in JSON, which says nothing here.
             CallError::Reply { .. } => {
-                "it was carried out, but its reply is too large or cannot be read".to_owned()
+                "it was executed, but its reply is too large or cannot be read".to_owned()
             }
             error => error.to_string(),
         };

@@ -114,7 +114,7 @@ impl Host {
                 work.as_mut().poll(&mut context)
             });
             match polled {
-                Poll::Ready(done) => return done.ok_or_else(|| failed("it was closed meanwhile", "maybe")),
+                Poll::Ready(done) => return done.ok_or_else(|| failed("it was closed mid-call", "maybe")),
                 Poll::Pending => py.check_signals()?,
             }
         }

@@ -409,7 +409,7 @@ fn message(
     is_cast: bool,
     timeout: f64,
 ) -> PyResult<Message> {
-    let text_of = |at| String::from_utf8(at).map_err(|_| PyValueError::new_err("it has to be a text"));
+    let text_of = |at| String::from_utf8(at).map_err(|_| PyValueError::new_err("expected a string"));
     let place = match how.as_str() {
         "node" => {
             Place::Node(NodeId::new(text_of(at)?).map_err(|error| PyValueError::new_err(error.to_string()))?)

@@ -73,7 +73,7 @@ async fn next(watching: Arc<Mutex<Watching>>, shared: Arc<Shared>) -> Outcome {
         watching.begin(&shared.sender).await;
     } else {
         let begun = tokio::time::timeout(WITHIN, watching.begin(&shared.sender)).await;
-        begun.map_err(|_| Failure::unsent(format!("no member has told what happens within {WITHIN:?}")))?;
+        begun.map_err(|_| Failure::unsent(format!("no member has reported events within {WITHIN:?}")))?;
     }
     Ok("[]".to_owned())
 }

@@ -138,7 +138,7 @@ def test_events_of_a_cluster_that_is_away_are_an_error(node_of: NodeOf, cookie_f
     one = node_of("one")
     with Client(one.address, cookie_file=cookie_file) as luck:
         one.close()
-        with pytest.raises(CallFailed, match="no member has told what happens"):
+        with pytest.raises(CallFailed, match="no member has reported events"):
             luck.events()
 
 

@@ -60,7 +60,7 @@ def test_what_a_table_cannot_do_is_said(node_of: NodeOf) -> None:
     people = one.table("people", Person)
     with pytest.raises(Error, match="in 3 copies, not values of type `json` in 2 copies"):
         one.table("people", copies=2)
-    with pytest.raises(ValueError, match="a key without bytes"):
+    with pytest.raises(ValueError, match="an empty key"):
         people.get("")
     with pytest.raises(TypeError, match="a complex cannot be written"):
         one.table("people").set("ada", 1j)

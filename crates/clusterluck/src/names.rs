@@ -62,7 +62,7 @@ pub enum RegisterError {
     #[error(transparent)]
     Name(#[from] KeyError),
     /// Another server has it.
-    #[error("{by} has the name")]
+    #[error("the name is held by {by}")]
     Taken {
         /// That server.
         by: Pid,
@@ -255,7 +255,7 @@ impl Names {
     async fn wake_all(&self) {
         for name in self.0.servers.active_keys(KIND) {
             if let Err(error) = self.0.names.key(&name).call(Find).await {
-                tracing::debug!(name, %error, "a name of this node does not answer");
+                tracing::debug!(name, %error, "a locally registered name is unreachable");
             }
         }
     }
@@ -281,7 +281,7 @@ impl Names {
             match self.claim(&name, &pid, until).await {
                 Ok(()) if !is_held() => {
                     let freed = self.0.names.key(&name).call(Free(pid.clone())).await;
-                    tracing::debug!(name, server = %pid, ?freed, "a name was unregistered while it was claimed again");
+                    tracing::debug!(name, server = %pid, ?freed, "a name was unregistered during re-registration");
                 }
                 Ok(()) => {}
                 Err(RegisterError::Taken { by }) => {
@@ -290,11 +290,11 @@ impl Names {
                         all_claimed = false;
                         continue;
                     }
-                    tracing::warn!(name, server = %pid, %by, "a server has lost its name to another");
+                    tracing::warn!(name, server = %pid, %by, "another server has taken over a name");
                     self.forget(&name, &pid);
                 }
                 Err(error) => {
-                    tracing::debug!(name, server = %pid, %error, "a name cannot be claimed again yet");
+                    tracing::debug!(name, server = %pid, %error, "cannot re-register a name yet");
                     all_claimed = false;
                 }
             }

@@ -18,7 +18,7 @@ use thiserror::Error;
 #[non_exhaustive]
 pub enum UserCookieError {
     /// There is no place for it.
-    #[error("this user has no home directory to keep a cookie in: give one")]
+    #[error("this user has no home directory for a cookie: configure a cookie")]
     NoHome,
     /// It cannot be read or made.
     #[error(transparent)]

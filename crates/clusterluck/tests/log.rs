@@ -86,7 +86,7 @@ async fn a_node_that_advertises_the_address_of_another_joins_and_warns() {
     let copied = builder(&network, "copied").advertise(&address).meet(&address);
     let copied = copied.start_joined(5 * SECOND).await.unwrap();
     assert_eq!(copied.view().members().len(), 2);
-    assert!(lines("another node answers at the address that this one advertises") > 0);
+    assert!(lines("another node answers at this node's advertised address") > 0);
 }
 
 /// The server of a key, and all that it is sent.
@@ -178,7 +178,7 @@ async fn a_keyed_handler_that_hangs_is_logged_with_its_kind_and_key() {
     let node = node(&MemoryNetwork::new(), "busy").await;
     node.spawn_keyed("carts", |_: &str| Stuck).unwrap().key("ada").cast(Stuck).await.unwrap();
     tokio::time::sleep(10 * SECOND).await;
-    assert!(lines("keeps its server waiting server=carts/ada") > 0, "{:?}", LINES.lock().unwrap());
+    assert!(lines("blocks its server server=carts/ada") > 0, "{:?}", LINES.lock().unwrap());
 }
 
 #[cfg(feature = "locks")]

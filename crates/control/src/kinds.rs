@@ -22,7 +22,7 @@ pub struct KindInfo {
     pub keys: u64,
     /// Keys that it is to serve, once all members agree or their state has come.
     pub waiting: u64,
-    /// Keys on their way to or from the node.
+    /// Keys moving to or from the node.
     pub moving: u64,
     /// Messages in the mailboxes of the servers that run.
     pub mailbox: u64,

@@ -95,11 +95,11 @@ fn of_ring(kernel: &Kernel, gossip: &Gossip) -> [Metric; 5] {
             "Members of the ring, those not heard from yet included",
             number(view.members().len()),
         ),
-        gauge("ring_nodes", "Members that have their place on the ring", number(ring.len())),
+        gauge("ring_nodes", "Members placed on the ring", number(ring.len())),
         gauge("ring_points", "Points on the ring", number(ring.point_count())),
         gauge(
             "ring_ownership_ratio",
-            "Part of all keys this node owns",
+            "Share of all keys this node owns",
             own.map_or(0.0, hashring::Fraction::as_f64),
         ),
         gauge(
@@ -188,10 +188,10 @@ fn of_links(links: &[&PeerStatus]) -> Vec<Metric> {
         gauge("link_round_trip_seconds", "The last round trip measured", |peer| {
             peer.round_trip.map(|time| time.as_secs_f64())
         }),
-        gauge("link_queued_messages", "Messages that wait to be written", |peer| {
+        gauge("link_queued_messages", "Messages queued for writing", |peer| {
             Some(number(peer.queued_messages))
         }),
-        gauge("link_queued_bytes", "Bytes that wait to be written", |peer| Some(number(peer.queued_bytes))),
+        gauge("link_queued_bytes", "Bytes queued for writing", |peer| Some(number(peer.queued_bytes))),
         counter("link_messages_sent", "Messages written", |peer| of(peer, |traffic| traffic.messages_sent)),
         counter("link_messages_received", "Messages read", |peer| {
             of(peer, |traffic| traffic.messages_received)

@@ -34,13 +34,13 @@ pub enum CallError {
     },
     /// The link to the node was lost after the call had been sent, or the node was found to be down. Ask again only what may
     /// happen twice.
-    #[error("the link to node `{node}` went down while the call was under way")]
+    #[error("the link to node `{node}` went down during the call")]
     LinkDown {
         /// The node.
         node: NodeId,
     },
     /// The address is one server of a run of the node that is over.
-    #[error("the run {incarnation} of node `{node}` is over, and the server with it")]
+    #[error("the server ended with incarnation {incarnation} of node `{node}`")]
     NodeDown {
         /// The node.
         node: NodeId,
@@ -54,7 +54,7 @@ pub enum CallError {
         node: NodeId,
     },
     /// The server's mailbox, or the queue towards its node, is full. Ask again later, and less.
-    #[error("the server is overloaded: its mailbox or the queue towards it is full")]
+    #[error("the server is overloaded: its mailbox or the send queue is full")]
     Overloaded,
     /// The request is over the network's limit for one message.
     #[error("a message of {bytes} bytes is over the limit of {max}")]
@@ -73,16 +73,16 @@ pub enum CallError {
         version: u16,
     },
     /// The server could not read the request: its type has changed without a new version.
-    #[error("the server could not decode `{tag}` version {version}: the two nodes disagree about its shape")]
+    #[error("the server could not decode `{tag}` version {version}: the two nodes have different schemas")]
     Decode {
         /// The message's tag.
         tag: String,
         /// The message's version.
         version: u16,
     },
-    /// The request was carried out, but its reply did not survive the way back: it was too large for a message, could
+    /// The request was executed, but its reply did not survive the way back: it was too large for a message, could
     /// not be written, or not be read here. The log of the node concerned says which.
-    #[error("`{tag}` version {version} was carried out, but its reply is too large or cannot be read")]
+    #[error("`{tag}` version {version} was executed, but its reply is too large or cannot be read")]
     Reply {
         /// The message's tag.
         tag: String,
@@ -90,7 +90,7 @@ pub enum CallError {
         version: u16,
     },
     /// The server takes no such message from other nodes: it has no route for it.
-    #[error("the server does not take `{tag}` version {version}: it has no route for it")]
+    #[error("the server rejects `{tag}` version {version}: it has no route for it")]
     Unsupported {
         /// The message's tag.
         tag: String,
@@ -101,15 +101,15 @@ pub enum CallError {
     #[error("the server dropped the call without a reply")]
     NoReply,
     /// The server ended before it answered.
-    #[error("the server ended before it answered: {exit}")]
+    #[error("the server exited before replying: {exit}")]
     Exited {
         /// How it ended.
         exit: Exit,
         /// How far the call had come.
         stage: Stage,
     },
-    /// The server or its node is shutting down and takes nothing new.
-    #[error("the server is shutting down and takes nothing new")]
+    /// The server or its node is shutting down and rejects messages.
+    #[error("the server is shutting down and rejects messages")]
     Draining,
     /// Another node owns the key.
     #[error("node `{owner}` owns the key now")]
@@ -121,13 +121,13 @@ pub enum CallError {
     #[error("the call would wait for itself: {0}")]
     Cycle(Path),
     /// The node takes no such message from this one: it is of another ring, or this one's role forbids it.
-    #[error("node `{node}` takes no messages from this node")]
+    #[error("node `{node}` rejects messages from this node")]
     Refused {
         /// The node.
         node: NodeId,
     },
     /// The call takes a byte stream ([`Call::open`](crate::Call::open)), and the node is of a release that opens none.
-    #[error("node `{node}` is of a release without byte streams")]
+    #[error("node `{node}` runs a release without byte streams")]
     NoStreams {
         /// The node.
         node: NodeId,
@@ -207,9 +207,9 @@ impl Stage {
 impl fmt::Display for Stage {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
-            Self::Queued => "it still waited, and was not carried out",
-            Self::Sent => "it had been sent, and may have been carried out",
-            Self::Handling => "its handler had begun",
+            Self::Queued => "it was still queued, and not executed",
+            Self::Sent => "it was sent, and may have been executed",
+            Self::Handling => "its handler had started",
         })
     }
 }
@@ -255,7 +255,7 @@ impl<M> std::error::Error for CastError<M> {}
 #[non_exhaustive]
 pub enum CastFailure {
     /// The server's mailbox, or the queue towards its node, stayed full.
-    #[error("the server's mailbox or the queue towards it is full")]
+    #[error("the server's mailbox or the send queue is full")]
     Busy,
     /// No server has that name on this node.
     #[error("no server `{name}` on node `{node}`")]
@@ -288,7 +288,7 @@ pub enum CastFailure {
         version: u16,
     },
     /// The server has no route for the message.
-    #[error("the server does not take `{tag}` version {version}: it has no route for it")]
+    #[error("the server rejects `{tag}` version {version}: it has no route for it")]
     Unsupported {
         /// The message's tag.
         tag: &'static str,
@@ -301,8 +301,8 @@ pub enum CastFailure {
         /// How.
         exit: Exit,
     },
-    /// The server or this node is shutting down and takes nothing new.
-    #[error("the server is shutting down and takes nothing new")]
+    /// The server or this node is shutting down and rejects messages.
+    #[error("the server is shutting down and rejects messages")]
     Draining,
 }
 
@@ -311,7 +311,7 @@ pub enum CastFailure {
 #[non_exhaustive]
 pub enum StartError {
     /// Its name is malformed.
-    #[error("`{name}` cannot name a server")]
+    #[error("invalid server name `{name}`")]
     Name {
         /// The name.
         name: String,
@@ -319,7 +319,7 @@ pub enum StartError {
         source: NameError,
     },
     /// Its name starts with `#`, as those of the crate's own do.
-    #[error("`{name}` cannot name a server: names that start with `#` are reserved")]
+    #[error("invalid server name `{name}`: names that start with `#` are reserved")]
     Reserved {
         /// The name.
         name: String,
@@ -345,7 +345,7 @@ pub enum StartError {
         source: InitError,
     },
     /// It ended while it started: its `init` panicked, or it was stopped.
-    #[error("the server ended while it started: {exit}")]
+    #[error("the server exited during startup: {exit}")]
     Exited {
         /// How.
         exit: Exit,

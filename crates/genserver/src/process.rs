@@ -275,7 +275,7 @@ impl<S: GenServer> Expire for Process<S> {
                 server = %self.logged_as(),
                 message,
                 busy_ms = busy.as_millis(),
-                "a handler keeps its server waiting"
+                "a slow handler blocks its server"
             );
             // Again when it has lasted twice as long: a stuck handler does not flood the log.
             track.warn_at = Some(now + busy);

@@ -78,7 +78,7 @@ static TRACER: OnceLock<Box<dyn Tracer>> = OnceLock::new();
 
 /// The program has a tracer already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("the program has a tracer already")]
+#[error("a tracer is already installed")]
 pub struct HasTracer;
 
 /// Sets the tracer of the whole program, once.

@@ -36,7 +36,7 @@ pub struct ClientGroups {
 #[non_exhaustive]
 pub enum ClientError {
     /// The group name is invalid. Nothing was sent.
-    #[error("no group can have this name")]
+    #[error("invalid group name")]
     Name(#[from] NameError),
     /// The message cannot be encoded. Nothing was sent.
     #[error(transparent)]
@@ -215,7 +215,7 @@ impl<M: Wire> ClientSubscription<M> {
                     return Err(Missed);
                 }
                 Err(ClientError::Unanswered { source: CallError::ShuttingDown, .. }) => return Ok(None),
-                Err(error) => tracing::debug!(group = self.group, %error, "cannot subscribe again yet"),
+                Err(error) => tracing::debug!(group = self.group, %error, "cannot resubscribe yet"),
             }
             tokio::time::sleep(RETRY_AFTER).await;
         }

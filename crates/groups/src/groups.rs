@@ -35,13 +35,13 @@ struct Handle {
 #[non_exhaustive]
 pub enum JoinError {
     /// The group name is invalid.
-    #[error("no group can have this name")]
+    #[error("invalid group name")]
     Name(#[from] NameError),
     /// The server has exited, or runs on another node.
     #[error("the server does not run on this node")]
     Ended,
     /// This node's member list would exceed 3 MiB, which is about 140,000 members with ten-byte group names.
-    #[error("this node has no room for more members of groups")]
+    #[error("this node has reached its limit of group members")]
     Full,
 }
 

@@ -51,7 +51,7 @@ fn receive(shared: &Shared, from: &Peer, news: News, responder: &Responder) -> R
     state.announce(received.events);
     drop(state);
     if received.ignored > 0 {
-        tracing::warn!(peer = %from.node, members = received.ignored, "a node has more members of groups than fit into its list");
+        tracing::warn!(peer = %from.node, members = received.ignored, "a node's group members exceed the limit of its list");
     }
     Reply::Has(received.has)
 }

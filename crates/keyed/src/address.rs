@@ -249,7 +249,7 @@ impl<M> Sending<M> {
             if callers.may_log() {
                 // The key may be a user's input: the line has a limit, and no line break.
                 let shown: String = name.escape_debug().take(SHOWN_MAX).collect();
-                tracing::warn!(key = %shown, "no keyed server has such a kind or key: a key has 1 to 255 bytes");
+                tracing::warn!(key = %shown, "invalid kind or key of a keyed server: a key has 1 to 255 bytes");
             }
             CallError::NoProc { node: callers.system.node().clone(), name }
         })?;
@@ -260,7 +260,7 @@ impl<M> Sending<M> {
         if let Err(error @ (CallError::NoProc { .. } | CallError::Unsupported { .. })) = &sent
             && callers.may_log()
         {
-            tracing::warn!(%key, %error, "no keyed server takes a message: do all members keep this kind?");
+            tracing::warn!(%key, %error, "no keyed server accepts a message: do all members run this kind?");
         }
         sent
     }

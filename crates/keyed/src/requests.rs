@@ -182,7 +182,7 @@ impl Asking {
                 ask.requests.iter().map(|request| Some(nothing(request))).collect()
             }
             Err(error) => {
-                tracing::debug!(to = %self.to, %error, "a member does not answer about keys");
+                tracing::debug!(to = %self.to, %error, "a member does not answer key requests");
                 Vec::new()
             }
         };

@@ -94,7 +94,7 @@ pub struct Json(String);
 
 /// A text is not valid JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("this is no JSON: {0}")]
+#[error("invalid JSON: {0}")]
 pub struct NotJson(String);
 
 impl Json {

@@ -145,7 +145,7 @@ impl fmt::Debug for Key {
 #[non_exhaustive]
 pub enum KeyError {
     /// The row or the field is empty.
-    #[error("a key without bytes: expected 1 to {KEY_BYTES_MAX}")]
+    #[error("an empty key: expected 1 to {KEY_BYTES_MAX}")]
     Empty,
     /// The row or the field is too long.
     #[error("a key of {bytes} bytes: expected 1 to {KEY_BYTES_MAX}")]
@@ -154,7 +154,7 @@ pub enum KeyError {
         bytes: usize,
     },
     /// A peer or the store has supplied an invalid encoding.
-    #[error("bytes that are no key")]
+    #[error("invalid key encoding")]
     Malformed,
 }
 

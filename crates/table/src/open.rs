@@ -12,7 +12,7 @@ use crate::table::Table;
 use crate::tables::Tables;
 
 /// A table to be opened, from [`Tables::table`].
-#[must_use = "a table is not there until it is opened"]
+#[must_use = "a table does nothing until it is opened"]
 pub struct Open<T> {
     tables: Tables,
     name: String,

@@ -70,7 +70,7 @@ impl Outbox {
         }
         let kib = u32::try_from(bytes / 1_024 + 1).unwrap_or(u32::MAX);
         let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(kib) else {
-            return tracing::debug!(table, node = %to, "too many messages wait: one is lost");
+            return tracing::debug!(table, node = %to, "send queue full: a message is lost");
         };
         let (raw, server) = (Arc::clone(&self.raw), self.raw.server());
         let within = responder.as_ref().map_or(LATE_MAX, Responder::remaining);

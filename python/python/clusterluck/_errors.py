@@ -28,7 +28,7 @@ class CallFailed(Error):
         return executed
 
     def __str__(self) -> str:
-        return f"{self.reason} (carried out: {self.executed})"
+        return f"{self.reason} (executed: {self.executed})"
 
 
 class CallTimeout(CallFailed, TimeoutError):

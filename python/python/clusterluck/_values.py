@@ -53,7 +53,7 @@ def answer(text: str, kind: Any) -> Any:
     try:
         return load(text, kind)
     except Exception as error:
-        raise CallFailed(f"it was carried out, but its reply cannot be read: {error}", "yes") from None
+        raise CallFailed(f"it was executed, but its reply cannot be read: {error}", "yes") from None
 
 
 def read(plain: Any, kind: Any, at: str = "it") -> Any:

@@ -58,7 +58,7 @@ class Caller:
         asyncio.get_running_loop().remove_reader(self._base._native.bell)
         for future in self._waiting.values():
             if not future.done():
-                future.set_exception(CallFailed("it was closed meanwhile", "maybe"))
+                future.set_exception(CallFailed("it was closed mid-call", "maybe"))
         self._waiting.clear()
         await asyncio.to_thread(self._base.close, within)
 

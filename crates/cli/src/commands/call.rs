@@ -132,7 +132,7 @@ pub(crate) async fn send(
         let kind = printable(&message.server);
         ensure!(
             call.idempotency_key.is_none(),
-            "`{kind}` is no durable kind on this node, so it takes no idempotency key"
+            "`{kind}` is not a durable kind on this node, so it takes no idempotency key"
         );
     }
     if is_cast {

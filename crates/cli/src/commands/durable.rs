@@ -57,7 +57,7 @@ enum Online {
         /// The file to create
         file: PathBuf,
     },
-    /// Name the shards that have lost their quorum for good, and found them again
+    /// List the shards that have permanently lost their quorum, and recreate them
     Recover {
         /// Found them again from their most advanced replicas; their last writes may be lost
         #[arg(long)]

@@ -132,7 +132,7 @@ pub(crate) enum Question {
     Servers(servers::Servers),
     /// List the groups that gen_servers are in, on all nodes
     Groups(groups::Groups),
-    /// Show who votes on locks, who holds them and who waits; release one, or replace a voter
+    /// Show lock voters, holders and waiters; release one, or replace a voter
     Locks(locks::Locks),
     /// Call a gen_server with a message in JSON, and print its reply
     Call(call::Call),

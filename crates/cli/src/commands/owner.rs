@@ -15,7 +15,7 @@ use crate::render::text::place;
 
 #[derive(Debug, Args)]
 pub(crate) struct Owner {
-    /// The key, whatever its bytes are
+    /// The key, as arbitrary bytes
     #[arg(value_name = "KEY")]
     of_key: OsString,
     /// How many nodes to name: the owner, then the next replicas

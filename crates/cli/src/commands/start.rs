@@ -92,7 +92,7 @@ pub(crate) struct Start {
     #[arg(value_parser = Meant(str::parse::<Address>))]
     metrics_listen: Option<Address>,
 
-    /// Leave the ring for good when stopped, instead of staying a member that is down
+    /// Leave the ring permanently when stopped, instead of remaining a down member
     #[arg(long, env = "CLUSTERLUCK_LEAVE_ON_EXIT", value_parser = Meant(FalseyValueParser::new()))]
     leave_on_exit: bool,
 

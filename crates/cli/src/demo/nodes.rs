@@ -148,7 +148,7 @@ impl Nodes {
 
     /// Waits until every running node knows that `id` is at `address`.
     pub(super) async fn found(&self, id: &str, address: &Address) -> Result<()> {
-        until("all know where it is now", async || {
+        until("all know its new address", async || {
             for node in &self.running {
                 if node.ask(&Get { id: id.to_owned() }).await?.port != address.port() {
                     return Ok(None);
@@ -161,7 +161,7 @@ impl Nodes {
 
     /// Waits until every running node that `among` names has this member, or has it not.
     pub(super) async fn have(&self, among: impl Fn(&str) -> bool, id: &str, wanted: bool) -> Result<()> {
-        let what = if wanted { "the nodes know a new member" } else { "the nodes have let a member go" };
+        let what = if wanted { "the nodes know a new member" } else { "the nodes see the removal" };
         until(what, async || {
             for node in self.running.iter().filter(|node| among(node.id.as_str())) {
                 if node.ask(&Has { id: id.to_owned() }).await? != wanted {

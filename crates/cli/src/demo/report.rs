@@ -63,12 +63,12 @@ impl Figures {
         let latency = format!("{}, {}", time(self.calm.quantile(0.5)), time(self.calm.quantile(0.99)));
         let lines = [
             ("five nodes agree on a ring after", time(self.agree)),
-            ("a call to another node takes (median, 99 %)", latency),
-            ("a replica answers for a killed node after", time(self.takeover)),
-            ("all nodes know that it is gone after", time(self.noticed)),
-            ("the longest a caller waited meanwhile", time(self.load.quantile(1.0))),
-            ("started again, it answers for its keys after", time(self.back)),
-            ("after a partition, all have both sides' changes in", time(self.merged)),
+            ("remote call latency (median, p99)", latency),
+            ("failover from a killed node after", time(self.takeover)),
+            ("all nodes detect the failure after", time(self.noticed)),
+            ("maximum call latency meanwhile", time(self.load.quantile(1.0))),
+            ("the restarted node serves its keys after", time(self.back)),
+            ("a healed partition converges after", time(self.merged)),
             (
                 "calls made, answered by a replica, lost",
                 format!("{}, {}, {}", count(self.calls()), count(self.by_replica()), self.load.lost.len()),

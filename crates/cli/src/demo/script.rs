@@ -267,7 +267,7 @@ async fn heal(nodes: &Nodes, stage: &mut Stage) -> Result<Duration> {
     let merged = healed.elapsed();
     let [one, other] = INSERTED;
     stage.done(&format!("the partition has healed: all five nodes have both {one} and {other}"), merged);
-    stage.begin("taking them out again");
+    stage.begin("removing both members");
     let ids = INSERTED.map(str::to_owned).to_vec();
     nodes.node(IDS[0])?.ask(&Remove { ids, force: false, wait_ms: None }).await?;
     for newcomer in INSERTED {

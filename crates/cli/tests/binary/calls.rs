@@ -230,7 +230,7 @@ async fn what_is_wrong_with_a_message_is_one_line_that_says_what_to_do() {
         (&["cast", "account", "withdraw", "1"], "`withdraw` is always answered: use `call`"),
         (
             &["call", "account", "withdraw@1", "1"],
-            "`account` takes no `withdraw@1`, but deposit@1, repeat@1, wait@1, withdraw@2",
+            "`account` rejects `withdraw@1`; it accepts deposit@1, repeat@1, wait@1, withdraw@2",
         ),
         (
             &["call", "acount", "withdraw", "1"],
@@ -238,12 +238,12 @@ async fn what_is_wrong_with_a_message_is_one_line_that_says_what_to_do() {
         ),
         (
             &["call", "account", "repeat", large],
-            "`repeat` version 1 was carried out, but its reply takes 8000007 bytes, over the limit of 4194304: ask for \
-             less at once",
+            "`repeat` version 1 was executed, but its reply takes 8000007 bytes, over the limit of 4194304: request \
+             less data",
         ),
         (
             &["--timeout", "100ms", "call", "account", "wait"],
-            "no reply before the deadline: it had been sent, and may have been carried out; check before you retry",
+            "no reply before the deadline: it was sent, and may have been executed; check before you retry",
         ),
         (
             &["call", "account", "wait", "--on", "safe"],

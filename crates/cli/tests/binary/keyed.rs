@@ -85,7 +85,7 @@ async fn a_key_is_called_through_any_member_from_the_shell_and_over_http() {
     .await;
 
     for (arguments, says) in [
-        (&["drop", "--key", "ada"][..], "takes no `drop`, but add@1, touch@1; it was not executed"),
+        (&["drop", "--key", "ada"][..], "rejects `drop`; it accepts add@1, touch@1; it was not executed"),
         (&["add", "[]", "--key", "ada"], "key `ada` of kind `carts`: `add` version 1 cannot be read"),
         (&["add", "1", "--key", ""], "1 to 255 bytes"),
         (&["add", "1"], "add --key"),

@@ -292,7 +292,7 @@ async fn a_restarted_node_is_in_its_new_zone_and_says_that_the_old_weight_holds(
     node.signal(Signal::TERM);
     assert!(node.ended().await.0);
     let mut node = place.node("n1", &["--data-dir", &data, "--zone", "south", "-w", "300"]).await;
-    node.says("the weight that the ring knows holds").await;
+    node.says("the ring's stored weight applies").await;
     eventually("it is in its new zone", async || node.data(&["members"]).await[0]["zone"] == "south").await;
     assert_eq!(node.data(&["weight", "n1"]).await, 160);
 }

@@ -180,7 +180,7 @@ async fn a_node_that_the_others_refuse_says_that_it_is_alone_and_is_not_ready() 
     let ping = ["-p", &two.port, "--cookie-file", &other, "ping"];
     eventually("it is not ready, and says why", async || {
         let run = place.run(&[&ping[..], &["--ready"]].concat()).await;
-        !run.success && run.failure().contains("the cookies differ: give all nodes the same")
+        !run.success && run.failure().contains("the cookies differ: use one on all nodes")
     })
     .await;
     assert!(place.run(&ping).await.success);

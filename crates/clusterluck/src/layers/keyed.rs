@@ -192,14 +192,14 @@ impl Layer for KeyedLayer {
         }
         let counts = self.servers.counts();
         vec![
-            gauge("keyed_active", "Keys whose servers are on the node, asleep or not", number(counts.active)),
-            gauge("keyed_waiting", "Keys that are called for and wait for members", number(counts.waiting)),
-            gauge("keyed_moving", "Keys on their way to or from the node", number(counts.moving)),
             gauge(
-                "keyed_copies",
-                "States given away that are kept until they are received",
-                number(counts.copies),
+                "keyed_active",
+                "Keys whose servers are on the node, active or idle",
+                number(counts.active),
             ),
+            gauge("keyed_waiting", "Requested keys that are waiting for members", number(counts.waiting)),
+            gauge("keyed_moving", "Keys moving to or from the node", number(counts.moving)),
+            gauge("keyed_copies", "Handed-off states kept until they are received", number(counts.copies)),
         ]
     }
 

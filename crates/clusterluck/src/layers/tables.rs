@@ -155,12 +155,10 @@ impl Layer for TableLayer {
         };
         vec![
             each("table_keys", "Keys of the table that the node holds", |table| table.keys),
-            each("table_behind", "Parts of the table that answer no reads yet on the node", |table| {
+            each("table_behind", "Table partitions on the node that serve no reads yet", |table| {
                 table.behind
             }),
-            each("table_leaving", "Parts of the table that other nodes are yet to take", |table| {
-                table.leaving
-            }),
+            each("table_leaving", "Table partitions awaiting hand-off to other nodes", |table| table.leaving),
         ]
     }
 

@@ -78,7 +78,7 @@ pub enum JsonError {
         name: String,
     },
     /// The server has no route for such a message.
-    #[error("`{server}` takes no `{message}`, {}", but(taken))]
+    #[error("`{server}` rejects `{message}`; {}", but(taken))]
     Unsupported {
         /// The server's name.
         server: String,
@@ -113,7 +113,7 @@ pub enum JsonError {
     #[error(transparent)]
     Call(#[from] CallError),
     /// The message was executed, but its reply is too large or cannot be encoded as JSON.
-    #[error("`{tag}` version {version} was carried out, but its reply {reason}")]
+    #[error("`{tag}` version {version} was executed, but its reply {reason}")]
     Reply {
         /// The message's tag.
         tag: &'static str,
@@ -143,9 +143,9 @@ impl JsonError {
 /// Lists the messages that the server does accept.
 fn but(taken: &[String]) -> String {
     if taken.is_empty() {
-        "and nothing else from outside".to_owned()
+        "it has no JSON routes".to_owned()
     } else {
-        format!("but {}", taken.join(", "))
+        format!("it accepts {}", taken.join(", "))
     }
 }
 

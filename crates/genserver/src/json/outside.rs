@@ -67,7 +67,7 @@ pub enum JsonFailure {
         reason: String,
     },
     /// The message was carried out, and its reply is too large or cannot be written in JSON.
-    #[error("it was carried out, but its reply {reason}")]
+    #[error("it was executed, but its reply {reason}")]
     Reply {
         /// What is wrong with the reply.
         reason: String,
@@ -154,7 +154,7 @@ fn answer<R: Serialize>(responder: Responder, answer: &Result<R, JsonFailure>) {
 
 /// The answer in place of a reply that is over the limit of `max` bytes.
 pub(crate) fn too_large(bytes: usize, max: usize) -> Bytes {
-    let reason = format!("takes {bytes} bytes, over the limit of {max}: ask for less at once");
+    let reason = format!("takes {bytes} bytes, over the limit of {max}: request less data");
     encoded(&Err::<String, _>(JsonFailure::Reply { reason }))
 }
 

@@ -114,12 +114,12 @@ fn a_message_whose_shape_changed_without_a_version_is_a_decode_error_and_the_ses
         check(
             lab.call(WrongEcho("x".into(), 1)).await,
             Executed::No,
-            "the server could not decode `echo` version 1: the two nodes disagree about its shape",
+            "the server could not decode `echo` version 1: the two nodes have different schemas",
         );
         check(
             lab.call(EchoForText(300)).await,
             Executed::Yes,
-            "`echo` version 1 was carried out, but its reply is too large or cannot be read",
+            "`echo` version 1 was executed, but its reply is too large or cannot be read",
         );
         assert_eq!(a.lab_on(&b, "lab").call(Echo(1)).await, Ok(1));
     });
@@ -141,7 +141,7 @@ fn what_cannot_be_written_stays_where_it_is() {
         check(
             odd.call(AskUnwritable).await,
             Executed::Yes,
-            "`ask-unwritable` version 1 was carried out, but its reply is too large or cannot be read",
+            "`ask-unwritable` version 1 was executed, but its reply is too large or cannot be read",
         );
     });
 }
@@ -167,7 +167,7 @@ fn two_types_that_speak_the_same_messages_understand_each_other() {
         check(
             lab.call(WrongEcho("x".into(), 1)).await,
             Executed::No,
-            "the server could not decode `echo` version 1: the two nodes disagree about its shape",
+            "the server could not decode `echo` version 1: the two nodes have different schemas",
         );
         let fail = Fail("as told".into());
         let error = a.system.addr::<Lab>(&a.id(), "nobody").cast(fail).await.unwrap_err();
@@ -186,7 +186,7 @@ fn errors_of_reaching_nobody_name_whom() {
         settle().await;
         a.disconnect(&b);
         let held = held.join_all().await.remove(0);
-        check(held, Executed::Maybe, "the link to node `b` went down while the call was under way");
+        check(held, Executed::Maybe, "the link to node `b` went down during the call");
     });
 }
 
@@ -195,10 +195,10 @@ fn a_timeout_says_how_far_the_call_had_come() {
     on_each_network(|network| async move {
         let (a, b) = network.pair().await;
         let held = a.lab_on(&b, "lab").call(Hold).timeout(SECOND).await;
-        let sent = "no reply before the deadline: it had been sent, and may have been carried out";
+        let sent = "no reply before the deadline: it was sent, and may have been executed";
         check(held, Executed::Maybe, sent);
         let held = a.lab_on(&a, "lab").call(Hold).timeout(SECOND).await;
-        check(held, Executed::Maybe, "no reply before the deadline: its handler had begun");
+        check(held, Executed::Maybe, "no reply before the deadline: its handler had started");
     });
 }
 
@@ -251,10 +251,10 @@ fn errors_of_full_and_ending_servers_say_so() {
             small.try_cast(Toil(1)).unwrap();
             // Here a caller waits for room, until its deadline; elsewhere nobody may wait for it in the reader.
             let (error, message) = if node.id() == a.id() {
-                let late = "no reply before the deadline: it still waited, and was not carried out";
+                let late = "no reply before the deadline: it was still queued, and not executed";
                 (there.call(Echo(1)).timeout(MS).await, late)
             } else {
-                let full = "the server is overloaded: its mailbox or the queue towards it is full";
+                let full = "the server is overloaded: its mailbox or the send queue is full";
                 (there.call(Echo(1)).await, full)
             };
             check(error, Executed::No, message);
@@ -263,7 +263,7 @@ fn errors_of_full_and_ending_servers_say_so() {
                 async move { small.stop(Stop::graceful(5 * SECOND)).await }
             }]);
             settle().await;
-            let draining = "the server is shutting down and takes nothing new";
+            let draining = "the server is shutting down and rejects messages";
             check(there.call(Echo(1)).await, Executed::No, draining);
             assert_eq!(stopped.join_all().await, [Exit::Shutdown]);
             let name = node.id();
@@ -271,7 +271,7 @@ fn errors_of_full_and_ending_servers_say_so() {
             check(
                 small.call(Echo(1)).await,
                 Executed::No,
-                "the server ended before it answered: it was shut down",
+                "the server exited before replying: it was shut down",
             );
         }
     });
@@ -287,7 +287,7 @@ fn errors_of_handlers_say_what_they_did() {
             check(
                 lab.call(Unrouted).await,
                 Executed::No,
-                "the server does not take `unrouted` version 1: it has no route for it",
+                "the server rejects `unrouted` version 1: it has no route for it",
             );
             let circle = lab.call(Relay(lab.clone(), 1)).await.unwrap().unwrap_err();
             let name = node.id();
@@ -295,7 +295,7 @@ fn errors_of_handlers_say_what_they_did() {
             check(
                 lab.call(PanicInCall).await,
                 Executed::Maybe,
-                "the server ended before it answered: it panicked: told to",
+                "the server exited before replying: it panicked: told to",
             );
         }
     });
@@ -347,7 +347,7 @@ fn a_size_and_a_run_that_is_over_are_named() {
         assert_eq!(&bytes[..4], [1, 1, b'b', 0], "an instance, of node b, in its run 0");
         bytes[3] = 9;
         let earlier: Addr<Lab> = a.system.scope(|| postcard::from_bytes(&bytes)).unwrap();
-        let over = "the run 9 of node `b` is over, and the server with it";
+        let over = "the server ended with incarnation 9 of node `b`";
         check(earlier.call(Echo(1)).await, Executed::No, over);
     });
 }
@@ -373,7 +373,7 @@ fn a_node_that_takes_no_messages_says_so() {
             let b = network.start_closed("b", Arc::new(Closed(refusal))).await;
             a.connect(&b);
             let lab = a.lab_on(&b, "lab");
-            check(lab.call(Echo(1)).await, Executed::No, "node `b` takes no messages from this node");
+            check(lab.call(Echo(1)).await, Executed::No, "node `b` rejects messages from this node");
             a.shutdown().await;
             b.shutdown().await;
         }

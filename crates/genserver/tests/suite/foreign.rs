@@ -100,7 +100,7 @@ fn a_typed_server_answers_callers_in_another_language() {
                 "`echo` version 1 cannot be read: invalid type: string \"7\", expected u64",
             ),
             (json("log", "7"), "`log` is cast and never answered: use `cast`"),
-            (json("hello", "7"), "`lab` takes no `hello`, but drop@1, echo@1, "),
+            (json("hello", "7"), "`lab` rejects `hello`; it accepts drop@1, echo@1, "),
         ] {
             let refused = lab.call(message).await.unwrap().unwrap_err();
             assert!(refused.to_string().starts_with(said), "{refused}");
@@ -129,7 +129,7 @@ fn a_reply_over_the_limit_is_said_to_be_carried_out() {
         }
         let lost = lab.call(json("logged", "null")).await.unwrap().unwrap_err();
         assert_eq!(lost.executed(), Executed::Yes);
-        assert!(lost.to_string().contains("over the limit of 100: ask for less at once"), "{lost}");
+        assert!(lost.to_string().contains("over the limit of 100: request less data"), "{lost}");
     });
 }
 

@@ -205,10 +205,10 @@ async fn an_older_version_is_upgraded_and_what_is_no_number_is_null() {
 #[tokio::test(start_paused = true)]
 async fn what_is_wrong_is_said_and_not_carried_out() {
     let system = shops().await;
-    let taken = "but ask@1, count@1, forget@1, ignore@1, odd@1, order@1, order@2";
+    let taken = "it accepts ask@1, count@1, forget@1, ignore@1, odd@1, order@1, order@2";
     for (message, text, said) in [
-        ("hallo", "null", &*format!("`shop` takes no `hallo`, {taken}")),
-        ("order@3", "null", &format!("`shop` takes no `order@3`, {taken}")),
+        ("hallo", "null", &*format!("`shop` rejects `hallo`; {taken}")),
+        ("order@3", "null", &format!("`shop` rejects `order@3`; {taken}")),
         ("forget", "null", "`forget` is cast and never answered: use `cast`"),
         ("order@1", "Ada", "`order` version 1 cannot be read: expected value at line 1 column 1"),
         (
@@ -233,12 +233,11 @@ async fn what_is_wrong_is_said_and_not_carried_out() {
 async fn a_reply_that_does_not_come_back_is_said_to_be_carried_out() {
     let system = shops().await;
     let error = call(&system, "odd", "null").await.unwrap_err();
-    let said =
-        "`odd` version 1 was carried out, but its reply cannot be written in JSON: key must be a string";
+    let said = "`odd` version 1 was executed, but its reply cannot be written in JSON: key must be a string";
     assert_eq!((&*error.to_string(), error.executed()), (said, Executed::Yes));
     let long = format!("\"{}\"", "x".repeat(1_000));
     let error = call(&system, "order@1", &long).await.unwrap_err();
-    assert!(error.to_string().ends_with("over the limit of 1000: ask for less at once"), "{error}");
+    assert!(error.to_string().ends_with("over the limit of 1000: request less data"), "{error}");
     assert_eq!(error.executed(), Executed::Yes);
     assert_eq!(call(&system, "ignore", "null").await, Err(JsonError::Call(CallError::NoReply)));
     let shop = system.whereis::<Shop>("shop").unwrap();

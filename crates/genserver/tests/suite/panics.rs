@@ -103,7 +103,7 @@ async fn in_init_it_is_the_starters_error() {
     let system = System::local();
     let error = system.spawn("bomb", Bomb::at(Place::Init)).await.unwrap_err();
     assert!(matches!(&error, StartError::Exited { exit } if *exit == panicked(Place::Init)), "{error}");
-    assert_eq!(error.to_string(), "the server ended while it started: it panicked: at Init");
+    assert_eq!(error.to_string(), "the server exited during startup: it panicked: at Init");
     assert!(system.servers().is_empty());
 }
 

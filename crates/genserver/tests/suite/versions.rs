@@ -308,7 +308,7 @@ async fn what_is_not_listed_comes_back_even_to_a_sender_on_the_same_node() {
     let here = system.spawn("unlisted", Unlisted).await.unwrap();
     let error = here.addr().cast(Put { key: 1, value: 2 }).await.unwrap_err();
     assert_eq!(*error.reason(), CastFailure::Unsupported { tag: "put", version: 2 });
-    assert_eq!(error.to_string(), "the server does not take `put` version 2: it has no route for it");
+    assert_eq!(error.to_string(), "the server rejects `put` version 2: it has no route for it");
     assert_eq!(error.into_message(), Put { key: 1, value: 2 });
     // Its local address takes any message it handles.
     here.cast(Put { key: 1, value: 2 }).await.unwrap();
