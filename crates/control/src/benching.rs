@@ -29,11 +29,11 @@ pub struct Bench {
     pub each_ms: u64,
     /// How long the text of a message is: at most a mebibyte, and 4 MiB together with all that are sent at once.
     pub bytes: u64,
-    /// How many calls are under way in the second measurement: at most 1,024.
+    /// The number of concurrent calls in the second measurement: at most 1,024.
     pub at_once: u64,
 }
 
-/// What was measured: calls one at a time, calls at once, and casts.
+/// The results for sequential calls, concurrent calls and casts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 #[non_exhaustive]

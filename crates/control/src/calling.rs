@@ -29,7 +29,7 @@ pub struct JsonMessage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Call {
-    /// What with.
+    /// The request.
     pub message: JsonMessage,
     /// How long to wait for the reply, in milliseconds.
     pub wait_ms: u64,
@@ -62,7 +62,7 @@ pub struct CallKey {
     pub idempotency_key: Option<String>,
 }
 
-/// What a gen_server takes from outside.
+/// The messages a gen_server accepts as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Messages {
@@ -83,7 +83,7 @@ pub struct MessageInfo {
     pub call: bool,
     /// Whether it is cast to the gen_server.
     pub cast: bool,
-    /// What it looks like in JSON, such as `{"name": string, "age": null | u8}`; `None` if the node's program was built
+    /// Its shape in JSON, such as `{"name": string, "age": null | u8}`; `None` if the node's program was built
     /// without the feature `json`.
     pub shape: Option<String>,
 }

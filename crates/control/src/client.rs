@@ -143,7 +143,7 @@ impl Client {
     ///
     /// # Cancel safety
     ///
-    /// Dropped before it completes, the command may or may not have been carried out.
+    /// If it is dropped before it completes, the command may have been executed.
     pub async fn run<C: Command>(&self, command: &C) -> Result<C::Answer, ClientError> {
         self.run_within(command, self.timeout).await
     }
@@ -165,7 +165,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// As [`run`](Self::run). What the other member refuses, and that it cannot be reached, is a
+    /// As [`run`](Self::run). A rejection by the other member, or a failure to reach it, is a
     /// [`ClientError::Failure`], too.
     pub async fn run_on<C: Command>(
         &self,
@@ -202,7 +202,7 @@ impl fmt::Debug for Client {
 ///
 /// # Cancel safety
 ///
-/// Dropped before it completes, the command may or may not have been carried out.
+/// If it is dropped before it completes, the command may have been executed.
 pub async fn ask<C: Command>(
     kernel: &Kernel,
     node: &NodeId,

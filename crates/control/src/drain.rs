@@ -35,7 +35,7 @@ use crate::status::Remaining;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Depart {
-    /// Leave at once, whatever is lost.
+    /// Leave at once, even if data is lost.
     pub force: bool,
 }
 
@@ -44,7 +44,7 @@ pub struct Depart {
 #[serde(remote = "Self")]
 #[non_exhaustive]
 pub struct Departed {
-    /// What a forced leave has put at risk.
+    /// The risks of a forced leave.
     pub risks: Vec<Risk>,
 }
 

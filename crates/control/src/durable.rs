@@ -56,7 +56,7 @@ pub struct ShardReplica {
     pub behind: Option<u64>,
 }
 
-/// What is stored for one key of a durable kind.
+/// Reads the stored state of one durable key.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct InspectKey {
@@ -125,7 +125,7 @@ pub struct BackUpStore {
 #[serde(remote = "Self")]
 #[non_exhaustive]
 pub struct BackupPart {
-    /// What asks for the next part; `None` when the backup is complete.
+    /// The cursor for the next part; `None` when the backup is complete.
     pub cursor: Option<u64>,
     /// The next bytes of the file.
     pub bytes: Vec<u8>,
@@ -139,7 +139,7 @@ pub struct BackupPart {
     pub messages: u64,
 }
 
-/// Founds again each shard that has lost its quorum for good.
+/// Recreates each shard that has permanently lost its quorum.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct RecoverStore {

@@ -13,7 +13,7 @@ pub enum Event {
     Link(PeerEvent),
 }
 
-/// A stream of [`Event`]s, in order for each of the two kinds. A reader that falls more than 1,024 behind is told how
+/// A stream of [`Event`]s, in order for each of the two kinds. A reader that falls more than 1,024 behind learns how
 /// many it missed.
 #[derive(Debug)]
 pub struct Events {

@@ -5,9 +5,9 @@ use thiserror::Error;
 
 use crate::growing::{growing, padded};
 
-/// Why a node did not carry out a command. It is unharmed.
+/// Why a node did not execute a command. The node is unaffected.
 ///
-/// It travels together with its words, so that a reader that does not know a kind still has them: as
+/// It is sent with its message text, so a reader that does not know a variant still gets the text, as
 /// [`Failed`](Self::Failed).
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(remote = "Self")]
@@ -41,13 +41,13 @@ pub enum Failure {
     /// An argument makes no sense.
     #[error("{reason}")]
     Invalid {
-        /// Which, and what would.
+        /// The argument, and its valid values.
         reason: String,
     },
     /// The operation was tried and did not succeed.
     #[error("{reason}")]
     Failed {
-        /// What happened.
+        /// The cause.
         reason: String,
     },
     /// The protocol that the command came in is newer than the node.

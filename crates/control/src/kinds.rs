@@ -11,7 +11,7 @@ use crate::protocol::NodeInfo;
 #[serde(remote = "Self")]
 pub struct Kinds {}
 
-/// What a node has of one kind.
+/// A node's statistics for one kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 #[non_exhaustive]

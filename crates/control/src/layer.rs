@@ -18,16 +18,16 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// A feature of a node, such as tables or locks.
 ///
 /// Routing, metrics, readiness, `doctor`, `ok-to-stop`, `remove`, `leave`, `ring plan` and shutdown know a feature only through
-/// this trait. A layer reports facts about its own node. What follows from them for the cluster is decided in one place for all
+/// this trait. A layer reports facts about its own node. Their consequences for the cluster are decided in one place for all
 /// layers.
 ///
 /// Only [`status`](Self::status) has no default, so that no layer can keep data without saying so.
 pub trait Layer: Send + Sync + 'static {
-    /// Adds the data that this layer keeps on the node, and what is wrong with it. `status` holds what earlier layers have added.
-    /// It completes within two seconds, whatever other nodes do.
+    /// Adds the data that this layer keeps on the node, and its problems. `status` holds the entries of earlier layers.
+    /// It completes within two seconds, regardless of other nodes.
     fn status<'a>(&'a self, status: &'a mut NodeStatus) -> BoxFuture<'a, ()>;
 
-    /// What other members have yet to take over before this node can leave the ring. It is not empty while the ring places any of
+    /// The data to hand off to other members before this node can leave the ring. It is not empty while the ring places any of
     /// this layer's data here. A drain sets the node's weight to 0, and then polls this.
     fn remaining(&self) -> Vec<Remaining> {
         Vec::new()

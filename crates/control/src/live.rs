@@ -24,7 +24,7 @@ pub struct Follow {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Followed {
-    /// Tells this answer from others of the same node. Never 0.
+    /// Identifies this answer among the node's answers. Never 0.
     pub version: u64,
     /// The ring's name; `None` when the node is in none.
     pub ring: Option<String>,
@@ -46,27 +46,27 @@ pub struct RingNodeInfo {
     pub zone: Option<String>,
 }
 
-/// What happened since.
+/// Asks for later events.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Watch {
-    /// From where on; from now, if `None`.
+    /// The start position; now, if `None`.
     pub from: Option<Place>,
     /// How long to wait for something to happen, in milliseconds.
     pub wait_ms: u64,
 }
 
-/// How far a watcher has come.
+/// A position in the event log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Place {
-    /// Which run of the node it was. A later run tells all that happened in it.
+    /// The node's incarnation. A later incarnation reports all its events.
     pub run: u64,
     /// The number of the next event.
     pub next: u64,
 }
 
-/// What happened, in order.
+/// The events, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Watched {
@@ -78,13 +78,13 @@ pub struct Watched {
     pub events: Vec<WatchedEvent>,
 }
 
-/// Something that happened on the node, as it tells it.
+/// An event, as the node reports it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct WatchedEvent {
     /// How long ago, in milliseconds. Clocks of two machines are never compared.
     pub age_ms: u64,
-    /// What it is, such as `member_up`.
+    /// Its name, such as `member_up`.
     pub event: String,
     /// The node it is about, if it is about one.
     pub node: Option<String>,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::growing::growing;
 
-/// Who votes, who holds locks and who waits for them.
+/// Lists lock voters, holders and waiters.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Locks {
@@ -53,7 +53,7 @@ pub struct LockInfo {
     pub holders: Vec<LockHolderInfo>,
     /// How many there are.
     pub holders_total: u64,
-    /// Those who wait, the next one first: as many at most.
+    /// The waiters in queue order, with the same limit.
     pub waiting: Vec<LockWaiterInfo>,
     /// How many there are.
     pub waiting_total: u64,
@@ -71,7 +71,7 @@ pub struct LockHolderInfo {
     pub token: u64,
 }
 
-/// Somebody who waits for a lock.
+/// A waiter for a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct LockWaiterInfo {

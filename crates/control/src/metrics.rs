@@ -25,7 +25,7 @@ pub struct Metric {
     pub name: String,
     /// Whether it only grows.
     pub kind: Kind,
-    /// What it says.
+    /// Its help text.
     pub help: String,
     /// The values; none if there is nothing to measure now.
     pub samples: Vec<Sample>,
@@ -34,17 +34,17 @@ pub struct Metric {
 /// How a metric behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
-    /// It only grows, for as long as what it is measured of is there.
+    /// It only grows, for as long as the measured object exists.
     Counter,
     /// It goes up and down.
     Gauge,
 }
 
-/// A value of a metric, and what it is the value of.
+/// A value of a metric, with its labels.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Sample {
-    /// What it is measured of, as names and values; empty for the node itself.
+    /// The labels, as names and values; empty for the node itself.
     pub labels: Vec<(String, String)>,
     /// The value, in the unit of the name.
     pub value: f64,

@@ -11,17 +11,17 @@ use crate::protocol::{MemberInfo, NodeReport};
 use crate::server::Run;
 use crate::status::NodeStatus;
 
-/// What a node knows of itself and of the others.
+/// Asks for a node's view of itself and its peers.
 ///
 /// Nothing is measured for it, so that nodes can be asked every few seconds: round trips are those of the last heartbeats.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Observe {
-    /// From where on to tell what has happened; all that is remembered, if `None`.
+    /// The position to report events from; all retained events, if `None`.
     pub from: Option<Place>,
 }
 
-/// What a node has answered to [`Observe`].
+/// A node's answer to [`Observe`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 #[non_exhaustive]
@@ -34,9 +34,9 @@ pub struct Observation {
     pub fingerprint: String,
     /// Its counters. Of links there is only why they failed: `report` has the rest.
     pub metrics: Vec<Metric>,
-    /// What has happened on it.
+    /// Its events.
     pub watched: Watched,
-    /// What its layers report, without the replica sets. `None` from an older release.
+    /// Its layers' status, without the replica sets. `None` from an older release.
     pub status: Option<NodeStatus>,
 }
 

@@ -12,7 +12,7 @@ use crate::node::{Operated, REPLICAS, member};
 use crate::protocol::{Command, Request, VERSION};
 use crate::server::Run;
 
-/// Has another member carry out a command, and answers what that one answers.
+/// Forwards a command to another member, and returns that member's answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Pass {

@@ -41,7 +41,7 @@ use crate::tabling::{Table, TableAnswer, TableInfo, Tables};
 pub trait Command: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// Its name on the wire and on the command line.
     const NAME: &'static str;
-    /// What it answers.
+    /// The answer type.
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 }
 
@@ -100,7 +100,7 @@ pub struct Inspect {
     pub points: bool,
 }
 
-/// What a ring looks like.
+/// A description of a ring.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Inspection {
@@ -132,7 +132,7 @@ pub struct InspectedMember {
     pub connected: bool,
     /// Whether it was inserted and has not been heard from, so that it has its points still to come.
     pub joining: bool,
-    /// `alive`, `suspect` or `down`, as far as the node that was asked can tell; `unknown` while it was not heard from.
+    /// `alive`, `suspect` or `down`, as the queried node sees it; `unknown` until it is first heard from.
     pub liveness: String,
 }
 
@@ -184,7 +184,7 @@ pub struct Ready {}
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Readiness {
-    /// What stands in the way, and what to do about it; `None` if the node is ready.
+    /// The obstacle and its fix; `None` if the node is ready.
     pub obstacle: Option<String>,
 }
 
@@ -198,7 +198,7 @@ pub struct Join {
     pub wait_ms: Option<u64>,
 }
 
-/// Meets another node: both come to know what either knows.
+/// Meets another node: the two merge their membership.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Meet {
@@ -216,7 +216,7 @@ pub struct Meet {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Leave {
-    /// Leave at once, whatever is lost.
+    /// Leave at once, even if data is lost.
     pub force: bool,
 }
 
@@ -260,12 +260,12 @@ pub struct Remove {
     pub wait_ms: Option<u64>,
 }
 
-/// Every member with what is known of it.
+/// Lists every member with its details.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Members {}
 
-/// What is known of a member.
+/// The details of a member.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct MemberInfo {
@@ -285,13 +285,13 @@ pub struct MemberInfo {
     pub version: u16,
     /// The last round trip measured, in microseconds.
     pub round_trip_us: Option<u64>,
-    /// What its operator says of it.
+    /// Its operator-defined tags.
     pub tags: BTreeMap<String, String>,
-    /// `alive`, `suspect` or `down`, as far as the node that was asked can tell; `unknown` while it was not heard from.
+    /// `alive`, `suspect` or `down`, as the queried node sees it; `unknown` until it is first heard from.
     pub liveness: String,
 }
 
-/// Who holds a key.
+/// Finds a key's replicas.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Owner {
@@ -306,7 +306,7 @@ pub struct Owner {
 #[serde(remote = "Self")]
 pub struct Servers {}
 
-/// What is known of a gen_server.
+/// The details of a gen_server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct ServerInfo {
@@ -325,7 +325,7 @@ pub struct ServerInfo {
 #[serde(remote = "Self")]
 pub struct Info {}
 
-/// What a node says of itself.
+/// A node's report on itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct NodeReport {
@@ -363,11 +363,11 @@ pub struct LinkInfo {
     pub sent: u64,
     /// Messages received.
     pub received: u64,
-    /// Messages given up.
+    /// Messages dropped.
     pub dropped: u64,
     /// Sessions made.
     pub sessions: u64,
-    /// What the peer says it is: `node` or `client`; unknown before its first session.
+    /// The peer's declared role: `node` or `client`; unknown before its first session.
     pub role: Option<String>,
 }
 

@@ -41,7 +41,7 @@ pub struct RetireKey {
     pub name: String,
     /// Also if peers know no other: their sessions end.
     pub force: bool,
-    /// Nothing is retired. The answer comes as soon as nobody needs the key, or after a second.
+    /// Nothing is retired. The answer comes as soon as the key is unused, or after a second.
     pub asks: bool,
 }
 
@@ -55,7 +55,7 @@ pub struct KeysInfo {
     pub kept: bool,
 }
 
-/// A key of a node, and who would be cut off if it were retired.
+/// A node's key, and the peers that retiring it would cut off.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct KeyInfo {

@@ -162,7 +162,7 @@ impl Server {
         metrics::measure(&self.0.node)
     }
 
-    /// Whether the node is ready, and what is wrong on it. It takes three seconds at most.
+    /// The node's readiness and problems. It takes three seconds at most.
     #[must_use]
     pub fn health(&self) -> BoxFuture<'_, Health> {
         Box::pin(readiness::health(&self.0.node))
@@ -174,7 +174,7 @@ impl Server {
         Box::pin(drain::leave(&self.0.node, within.and_then(|within| Instant::now().checked_add(within))))
     }
 
-    /// Leaves the ring at once, and logs what that puts at risk.
+    /// Leaves the ring at once, and logs the resulting risks.
     #[must_use]
     pub fn leave_by_force(&self) -> BoxFuture<'_, Result<Operation, LeaveError>> {
         Box::pin(async { Ok(drain::force(&self.0.node).await?.0) })

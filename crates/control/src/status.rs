@@ -14,16 +14,16 @@ use crate::server::Run;
 #[serde(remote = "Self")]
 pub struct Status {}
 
-/// What the layers of one node report.
+/// The status of one node's layers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 #[non_exhaustive]
 pub struct NodeStatus {
-    /// What is wrong on the node.
+    /// The node's problems.
     pub findings: Vec<Finding>,
     /// The data that the node keeps.
     pub datasets: Vec<Dataset>,
-    /// While the node is leaving the ring: what other members have yet to take over.
+    /// While the node is leaving the ring: the data still to be handed off.
     pub remaining: Vec<Remaining>,
     /// The node is leaving the ring, or has left it. Its membership record says so too, and may arrive later.
     pub is_leaving: bool,
@@ -38,11 +38,11 @@ pub struct Finding {
     pub code: String,
     /// How bad it is.
     pub severity: Severity,
-    /// What it is about, such as ``table `people` ``.
+    /// The subject, such as ``table `people` ``.
     pub subject: String,
-    /// What is wrong, as a sentence about the subject that does not name it: `cannot be opened: …`.
+    /// The problem, as a sentence about the subject that does not name it: `cannot be opened: …`.
     pub problem: String,
-    /// What to do about it.
+    /// The suggested fix.
     pub advice: String,
 }
 
@@ -133,7 +133,7 @@ pub struct ReplicaSet {
     pub keys: u64,
 }
 
-/// What a leaving node has yet to hand over of one dataset.
+/// The part of one dataset that a leaving node has yet to hand off.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 #[non_exhaustive]

@@ -12,7 +12,7 @@ use crate::tabling::TableKey;
 pub struct AlterTable {
     /// The table's name.
     pub name: String,
-    /// What to change.
+    /// The change.
     pub change: TableChange,
 }
 

@@ -9,7 +9,7 @@ use crate::growing::growing;
 #[serde(remote = "Self")]
 pub struct Tables {}
 
-/// What a node has of one table.
+/// A node's statistics for one table.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 #[non_exhaustive]
@@ -42,13 +42,13 @@ pub struct TableInfo {
 pub struct Table {
     /// The table's name.
     pub name: String,
-    /// What to do.
+    /// The operation.
     pub request: TableRequest,
     /// How long to wait for the replicas, or for the next change, in milliseconds.
     pub wait_ms: u64,
 }
 
-/// What to do with a table.
+/// An operation on a table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TableRequest {
     /// Read a row with its fields, or one field.
@@ -72,7 +72,7 @@ pub enum TableRequest {
     },
     /// List the keys.
     Scan {
-        /// What their rows begin with.
+        /// The prefix of their rows.
         prefix: Vec<u8>,
         /// How many at most.
         max: u64,
@@ -83,7 +83,7 @@ pub enum TableRequest {
     Watch {
         /// Chosen at random.
         id: u64,
-        /// What the rows begin with.
+        /// The prefix of the rows.
         prefix: Vec<u8>,
     },
     /// Compare all replicas.
@@ -99,7 +99,7 @@ pub struct TableKey {
     pub field: Option<Vec<u8>>,
 }
 
-/// What came of it.
+/// The result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TableAnswer {
@@ -134,7 +134,7 @@ pub struct TableEntry {
     pub values: Vec<String>,
 }
 
-/// What one member has of a table.
+/// One member's replica of a table.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 #[non_exhaustive]

@@ -12,7 +12,7 @@ pub use signals::Signals;
 ///
 /// # Errors
 ///
-/// The text says what a valid time looks like.
+/// The text describes the valid format.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let digits = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
