@@ -5,12 +5,12 @@ use serde::{Deserialize, Serialize};
 
 /// Asks a gen_server to take a file, whose bytes come by a stream. `clusterluck send` does.
 ///
-/// The server opens the stream with its reply ([`ReplyTo::open`](genserver::ReplyTo::open)), or replies why it takes no file. It reads up
-/// to the end of the stream, and says that it has all by ending its own direction. What it writes there before, up to 4 KiB of text,
+/// The server opens the stream with its reply ([`ReplyTo::open`](genserver::ReplyTo::open)), or replies with an error. It reads
+/// to the end of the stream, and confirms receipt by closing its own direction. It may first write up to 4 KiB of text, which
 /// `clusterluck send` prints.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SendFile {
-    /// The file's name, without its folder. Whoever sends it may claim anything.
+    /// The file's name, without its folder. This is untrusted input.
     pub name: String,
     /// How long the file is, as its sender says.
     pub bytes: u64,

@@ -16,11 +16,11 @@ use crate::client::Client;
 use crate::cluster::Cluster;
 
 impl Cluster {
-    /// Calls the gen_server named `name` on a node that holds the key: on its owner or, where that cannot be asked, on the
-    /// next of up to `count` holders. Await it for the reply.
+    /// Calls the gen_server named `name` on a replica of the key: on its owner or, if that is unavailable, on the
+    /// next of up to `count` replicas. Await it for the reply.
     ///
-    /// Holders that are up and connected are asked first, each once. The next is asked only if the one before has
-    /// certainly not carried out the request, or if the request is [idempotent](HolderCall::idempotent).
+    /// Replicas that are up and connected are tried first, each once. The next is tried only if the previous replica has
+    /// certainly not executed the request, or if the request is [idempotent](HolderCall::idempotent).
     ///
     /// ```
     /// # use clusterluck::genserver::*;
@@ -59,7 +59,7 @@ impl Cluster {
 
 impl Client {
     /// Calls the gen_server named `name` on a node that holds the key, as [`Cluster::call_holder`] does. A session is kept
-    /// with each of the holders from now on.
+    /// with each of the replicas from now on.
     pub fn call_holder<S, M>(&self, key: &[u8], count: usize, name: &str, message: M) -> HolderCall<S, M>
     where
         S: HandleCall<M>,
@@ -71,11 +71,11 @@ impl Client {
     }
 }
 
-/// A call to the holders of a key, from [`Cluster::call_holder`] or [`Client::call_holder`]. Await it.
+/// A call to the replicas of a key, from [`Cluster::call_holder`] or [`Client::call_holder`]. Await it.
 ///
 /// # Cancel safety
 ///
-/// As of a [`Call`](genserver::Call): dropped before it completes, it is not known whether the request is carried out.
+/// As for a [`Call`](genserver::Call): if it is dropped before it completes, the request may have been executed.
 #[must_use = "nothing is sent unless it is awaited"]
 pub struct HolderCall<S, M> {
     /// In the order they are asked.
@@ -90,14 +90,14 @@ impl<S, M> HolderCall<S, M> {
         Self { holders, message, timeout: TIMEOUT, is_idempotent: false }
     }
 
-    /// How long to wait for the reply, whoever gives it. Default 5 s. In a handler, the handler's deadline holds, too.
+    /// How long to wait for a reply from any replica. Default 5 s. In a handler, the handler's deadline also applies.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// The request may be carried out twice, as one that only reads: the next holder is asked also where the one before may
-    /// have carried it out. Each has an equal part of the time that is left.
+    /// Marks the request as safe to execute twice, like a read: the next replica is tried even if the previous may
+    /// have executed it. Each gets an equal share of the remaining time.
     pub fn idempotent(mut self) -> Self {
         self.is_idempotent = true;
         self
@@ -154,23 +154,23 @@ impl<S: GenServer, M> fmt::Debug for HolderCall<S, M> {
     }
 }
 
-/// Why no holder of a key has answered.
+/// Why no replica of a key answered.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum HolderCallError {
     /// The ring is empty: this node is in none, as after it was removed, or no member has a weight.
     #[error("the key has no replica: the ring is empty")]
     NoHolder,
-    /// Every holder that was asked has failed.
+    /// Every replica that was tried failed.
     #[error("no replica of the key answered: {}", listed(tried))]
     Unanswered {
-        /// Those that were asked, in this order, each with how its call ended.
+        /// The replicas tried, in order, each with its error.
         tried: Vec<(NodeId, CallError)>,
     },
 }
 
 impl HolderCallError {
-    /// Whether any holder may have carried out the request.
+    /// Whether any replica may have executed the request.
     #[must_use]
     pub fn executed(&self) -> Executed {
         let Self::Unanswered { tried } = self else { return Executed::No };

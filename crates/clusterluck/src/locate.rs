@@ -68,14 +68,14 @@ impl Cluster {
 pub struct Replica<S: GenServer> {
     /// The gen_server.
     pub addr: Addr<S>,
-    /// Whether to ask it: its node takes part, is not about to stop, and is not down. One that is not up keeps its place, and
-    /// a caller passes it over for the next.
+    /// Whether to call it: its node is an active member, not stopping and not down. A replica that is not up keeps its place, and
+    /// callers skip to the next.
     pub up: bool,
 }
 
 impl Cluster {
-    /// Like [`addrs_of_key`](Self::addrs_of_key), each with whether its node is up as far as this one can tell, so that a
-    /// caller need not wait for what most likely does not answer.
+    /// Like [`addrs_of_key`](Self::addrs_of_key), each with whether this node considers its node up, so that a
+    /// caller need not wait for a node that is probably down.
     #[must_use]
     pub fn replicas_of_key<S: GenServer>(&self, key: &[u8], count: usize, name: &str) -> Vec<Replica<S>> {
         let view = self.view();

@@ -11,12 +11,12 @@ use crate::server::InitError;
 
 /// How a call ended, other than with a reply.
 ///
-/// [`executed`](Self::executed) says whether the server may have done what was asked, which is all that matters
-/// for the decision to ask again.
+/// [`executed`](Self::executed) says whether the server may have executed the request, which is all that matters
+/// for the decision to retry.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The deadline passed. A late reply is dropped. Ask again if `executed` says `No`, or if doing it twice is
+    /// The deadline passed. A late reply is dropped. Retry if `executed` says `No`, or if doing it twice is
     /// harmless.
     #[error("no reply before the deadline: {stage}")]
     Timeout {
@@ -32,8 +32,8 @@ pub enum CallError {
         /// The server's name or number.
         name: String,
     },
-    /// The link to the node was lost after the call had been sent, or the node was found to be down. Ask again only what may
-    /// happen twice.
+    /// The link to the node was lost after the call had been sent, or the node was found to be down. Retry only idempotent
+    /// requests.
     #[error("the link to node `{node}` went down during the call")]
     LinkDown {
         /// The node.
@@ -53,7 +53,7 @@ pub enum CallError {
         /// The node.
         node: NodeId,
     },
-    /// The server's mailbox, or the queue towards its node, is full. Ask again later, and less.
+    /// The server's mailbox, or the queue towards its node, is full. Retry later, with backoff.
     #[error("the server is overloaded: its mailbox or the send queue is full")]
     Overloaded,
     /// The request is over the network's limit for one message.
@@ -80,7 +80,7 @@ pub enum CallError {
         /// The message's version.
         version: u16,
     },
-    /// The request was executed, but its reply did not survive the way back: it was too large for a message, could
+    /// The request was executed, but its reply was lost: it was too large for a message, could
     /// not be written, or not be read here. The log of the node concerned says which.
     #[error("`{tag}` version {version} was executed, but its reply is too large or cannot be read")]
     Reply {
@@ -160,7 +160,7 @@ impl CallError {
         }
     }
 
-    /// Whether the server may have carried out what was asked.
+    /// Whether the server may have executed the request.
     #[must_use]
     pub fn executed(&self) -> Executed {
         match self {

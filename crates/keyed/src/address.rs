@@ -53,7 +53,7 @@ pub trait Owners: Send + Sync + 'static {
     }
 }
 
-/// What all callers of one node or client share.
+/// State shared by all callers of a node or client.
 pub struct Callers {
     system: System,
     owners: Arc<dyn Owners>,

@@ -57,8 +57,8 @@ pub struct Kind<S: GenServer> {
 type Reader<S> = fn(&System, &[u8]) -> Result<S, CallError>;
 
 impl<S: GenServer + Wire> Kind<S> {
-    /// Servers that begin with what `begin` makes for their key. It runs for every new key, between the messages of others:
-    /// what takes long belongs in [`GenServer::init`].
+    /// A kind whose servers `begin` creates from their key. It runs for every new key, between other keys' messages, so
+    /// slow work belongs in [`GenServer::init`].
     pub fn new(begin: impl Fn(&str) -> S + Send + Sync + 'static) -> Self {
         let read: Reader<S> = |system, state| system.decode::<S>(state);
         Self {

@@ -55,7 +55,7 @@ pub enum OpenError {
     Damaged {
         /// The file.
         path: String,
-        /// What the verification found.
+        /// The verification error.
         reason: String,
     },
 }
@@ -140,7 +140,7 @@ pub enum ReplaceError {
     /// No quorum of the voters answered. The voters may have been changed.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// Another change is under way. It continues.
+    /// Another change is in progress. It continues.
     #[error("a change to the voters {} is in progress: retry when it has finished", names(target))]
     InProgress {
         /// The voters after that change.
@@ -152,7 +152,7 @@ pub enum ReplaceError {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum SetVotersError {
-    /// Another change is under way. It continues.
+    /// Another change is in progress. It continues.
     #[error("a change to the voters {} is in progress: retry when it has finished", names(target))]
     InProgress {
         /// The voters after that change.

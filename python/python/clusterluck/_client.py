@@ -58,9 +58,9 @@ class Caller(Base):
         """Calls a gen_server, and returns its reply.
 
         The server is the one of that name on `node`, or else on a node that holds `key`: on its owner or, where that one
-        has certainly not carried out the call, on a replica. `reply` is the type to make of the reply: a dataclass, say.
+        has certainly not executed the call, on a replica. `reply` is the type to make of the reply: a dataclass, say.
 
-        Raises `CallFailed`, which says whether the call was carried out.
+        Raises `CallFailed`, which says whether the call was executed.
         """
         return self._send(place(server, node, key), message, value, reply, False, timeout)
 

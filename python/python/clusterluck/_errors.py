@@ -1,29 +1,29 @@
-"""What can go wrong."""
+"""The exceptions."""
 
 from typing import Literal
 
 
 class Error(Exception):
-    """Something could not be done. It says what, and why."""
+    """An operation failed. The message gives the cause."""
 
 
 class CallFailed(Error):
     """A call ended without a reply.
 
-    `executed` says whether the server may have done what was asked: after `"no"` it is safe to ask again, after `"maybe"`
-    only what may happen twice, after `"yes"` nothing but the reply was lost.
+    `executed` says whether the server may have executed the call: after `"no"` it is safe to retry, after `"maybe"`
+    only if it is idempotent, after `"yes"` nothing but the reply was lost.
     """
 
     # No `__init__`: the native part makes these where no code of Python's may run.
 
     @property
     def reason(self) -> str:
-        """What went wrong."""
+        """The cause."""
         return str(self.args[0])
 
     @property
     def executed(self) -> Literal["no", "maybe", "yes"]:
-        """Whether the server may have done what was asked."""
+        """Whether the server may have executed the call."""
         executed: Literal["no", "maybe", "yes"] = self.args[1]
         return executed
 

@@ -49,7 +49,7 @@ def load(text: str, kind: Any = Any) -> Any:
 
 
 def answer(text: str, kind: Any) -> Any:
-    """The reply to a call, as that type. Where it is of another, the call was carried out all the same."""
+    """The reply to a call, as that type. Where it is of another, the call was executed all the same."""
     try:
         return load(text, kind)
     except Exception as error:

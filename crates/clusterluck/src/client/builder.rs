@@ -18,7 +18,7 @@ use crate::user_cookie::{self, UserCookieError};
 
 /// Sets up a client; see [`Client::builder`].
 ///
-/// Nothing is checked before [`connect`](Builder::connect), which names the first thing that is wrong.
+/// Nothing is checked before [`connect`](Builder::connect), which reports the first invalid setting.
 #[must_use = "a builder does nothing until it connects"]
 pub struct Builder {
     cookie: Option<Secret>,
@@ -82,7 +82,7 @@ impl Builder {
         self
     }
 
-    /// A node to ask for the ring, as `host:port`. One is enough; several are for when it is away.
+    /// A seed node, as `host:port`. One is enough; more seeds provide failover.
     pub fn seed(mut self, address: impl Into<String>) -> Self {
         self.seeds.push(address.into());
         self
@@ -101,7 +101,7 @@ impl Builder {
         self
     }
 
-    /// How connections are made. Default TCP.
+    /// The transport for connections. Default TCP.
     pub fn transport(mut self, transport: impl Transport) -> Self {
         self.transport = Box::new(|config| config.transport(transport));
         self
@@ -118,11 +118,11 @@ impl Builder {
     ///
     /// # Errors
     ///
-    /// [`ConnectError`] names what is wrong; nothing goes on.
+    /// [`ConnectError`] gives the cause; nothing keeps running.
     ///
     /// # Cancel safety
     ///
-    /// Dropped before it completes, nothing goes on.
+    /// Dropping it leaves nothing running.
     pub async fn connect(self) -> Result<Client, ConnectError> {
         if self.seeds.is_empty() {
             return Err(ConnectError::NoSeed);
@@ -170,18 +170,18 @@ impl fmt::Debug for Builder {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// No node to ask was named.
+    /// No seed was given.
     #[error("no seed node was given; name one as host:port")]
     NoSeed,
-    /// The ring's name is not one.
+    /// The ring's name is invalid.
     #[error(transparent)]
     Ring(#[from] RingNameError),
-    /// An address is not one.
+    /// An address is invalid.
     #[error("`{address}` is not an address: {source}")]
     Address {
         /// The address given.
         address: String,
-        /// What is wrong with it.
+        /// The parse error.
         source: AddressError,
     },
     /// The cookie cannot be read.
@@ -200,12 +200,12 @@ pub enum ConnectError {
     /// This end could not be set up.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// No node told of a ring in time.
+    /// No node reported a ring in time.
     #[error("no node reported the ring within {within:?}")]
     NobodyAnswered {
         /// How long was waited.
         within: Duration,
-        /// What became of the last attempt, if one has ended.
+        /// The last attempt's error, if an attempt has ended.
         source: Option<Arc<FollowError>>,
     },
 }

@@ -327,7 +327,7 @@ impl Cluster {
     /// # }
     /// ```
     ///
-    /// While the ring is split, both sides run a key; see [`keyed`](crate::keyed) for what is promised.
+    /// During a partition, both sides run a key; see [`keyed`](crate::keyed) for the guarantees.
     ///
     /// # Errors
     ///

@@ -251,8 +251,8 @@ impl Cluster {
     /// # }
     /// ```
     ///
-    /// It is on disk where the node has a [data directory](crate::Builder::data_dir). See [`table`](crate::table) for what is
-    /// promised.
+    /// It is on disk where the node has a [data directory](crate::Builder::data_dir). See [`table`](crate::table) for the
+    /// guarantees.
     pub fn table<T: Wire>(&self, name: &str) -> Open<T> {
         self.layers().tables.tables().table(name)
     }

@@ -22,7 +22,7 @@ use crate::dns;
 pub struct EnvError {
     /// The variable's name.
     pub variable: String,
-    /// What is wrong with it.
+    /// Why it is invalid.
     pub reason: String,
 }
 

@@ -75,7 +75,7 @@ impl Builder {
         self.set(move |settings| settings.grace = Some(grace))
     }
 
-    /// Whether [`Cluster::run_until_signal`] leaves the ring for good. By default the node stays a member. A node that leaves on
+    /// Whether [`Cluster::run_until_signal`] leaves the ring permanently. By default it stays a member. A node that leaves on
     /// exit [rejoins](Self::rejoin) when it restarts.
     pub fn leave_on_exit(self, leaves: bool) -> Self {
         let builder = if leaves { self.rejoin(true) } else { self };

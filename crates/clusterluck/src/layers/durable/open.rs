@@ -18,8 +18,8 @@ pub struct OpenDurable {
 }
 
 impl OpenDurable {
-    /// Names the node that founds the store, the same on every node. It does so once every member and every address that it is to
-    /// meet has answered that it has no store. Without this, only a node with nobody to meet founds one.
+    /// Names the node that founds the store, the same on every node. It does so once every member and every seed
+    /// has answered that it has no store. Without this, only a node without seeds founds a store.
     pub fn founder(mut self, id: impl AsRef<str>) -> Self {
         self.settings = self.settings.founder(self.layer.base.servers.node().as_str() == id.as_ref());
         self

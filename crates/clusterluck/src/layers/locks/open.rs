@@ -157,7 +157,7 @@ impl Cluster {
     /// ```
     ///
     /// A voter keeps its state in the node's [data directory](crate::Builder::data_dir), or in memory if it has none.
-    /// [`lock`](crate::lock) says what is promised.
+    /// See [`lock`](crate::lock) for the guarantees.
     ///
     /// # Errors
     ///
