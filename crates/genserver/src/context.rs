@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -27,7 +27,8 @@ pub struct Cx<S: GenServer> {
     /// Only for a server that uses it: most have neither tasks nor timers.
     background: Option<Box<Background>>,
     monitors: BTreeMap<u64, Subject>,
-    extension: Option<Box<dyn Any + Send>>,
+    /// Never locked. It keeps `Cx` `Sync`, so that a handler can hold `&Cx` across an `await`.
+    extension: Option<Mutex<Box<dyn Any + Send>>>,
     pub(crate) resources: Resources,
 }
 
@@ -47,12 +48,12 @@ impl<S: GenServer> Cx<S> {
     }
 
     pub(crate) fn set_extension(&mut self, extension: Box<dyn Any + Send>) {
-        self.extension = Some(extension);
+        self.extension = Some(Mutex::new(extension));
     }
 
     /// The value that the owner of a [`Stepped`](crate::Stepped) server has given it, if that is a `T`.
     pub fn extension<T: Any>(&mut self) -> Option<&mut T> {
-        self.extension.as_mut()?.downcast_mut()
+        self.extension.as_mut()?.get_mut().ok()?.downcast_mut()
     }
 
     /// This node's value of type `T`, such as a connection pool. Keyed and durable servers get theirs from `Kind::resource`, and

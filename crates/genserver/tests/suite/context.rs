@@ -299,3 +299,6 @@ async fn tasks_inherit_the_deadline_of_the_call_that_started_them() {
     assert_eq!(lab.call(Echo(1)).await, Ok(1));
     assert_eq!(began.elapsed().as_millis(), 0);
 }
+
+/// A handler that holds `&Cx` across an `await` is `Send` only then.
+const _: fn(&genserver::Cx<crate::common::Lab>) -> &dyn Sync = |cx| cx;
