@@ -31,7 +31,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
         Step::new("deployment", || deployment(root)),
         Step::new("no_std", || no_std::run(root).map(|()| Outcome::Passed)),
         Step::new("licences", || licences(root)),
-        Step::new("api", || released::api(root)),
+        Step::new("api", || released::api::run(root)),
         Step::new("package", || {
             // Not built again from the packages: cargo keeps by version what it has unpacked of a local registry, so a
             // second run would build today's crates against yesterday's.
