@@ -24,13 +24,16 @@ pub(crate) fn frame(rates: &Rates, status: &str, size: Size) -> String {
         per_second(total.errors_per_second()),
     );
     // Two columns of names share what the numbers leave.
-    let name_columns = (size.columns.saturating_sub(56) / 2).max(8);
-    let name = |text: &str| Cell::from(cut(&printable(text), name_columns));
+    let beside = |numbers: usize| {
+        let columns = (size.columns.saturating_sub(numbers) / 2).max(8);
+        move |text: &str| Cell::from(cut(&printable(text), columns))
+    };
+    let name = beside(44);
     let lengths = [rates.members.len(), rates.series.len(), rates.hot_keys.len(), rates.mailboxes.len()];
     let shown = share(lengths, size.lines.saturating_sub(1));
     let tables = [
         members(rates, shown[0], &name),
-        series(rates, shown[1], &name),
+        series(rates, shown[1], &beside(52)),
         hot_keys(rates, shown[2], &name),
         mailboxes(rates, shown[3], &name),
     ];

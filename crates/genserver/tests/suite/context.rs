@@ -301,4 +301,4 @@ async fn tasks_inherit_the_deadline_of_the_call_that_started_them() {
 }
 
 /// A handler that holds `&Cx` across an `await` is `Send` only then.
-const _: fn(&genserver::Cx<crate::common::Lab>) -> &dyn Sync = |cx| cx;
+const _: fn(&Cx<Lab>) -> &dyn Sync = |cx| cx;
