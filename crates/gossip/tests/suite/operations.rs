@@ -258,6 +258,31 @@ fn a_leave_survives_an_immediate_crash_of_all_other_members() -> Result {
 }
 
 #[test]
+fn a_leave_during_the_first_meet_leaves_no_member_behind() -> Result {
+    for delay_ms in 0..40 {
+        let mut world = formed(9)?;
+        let newcomer = add(&mut world, &Detector::none())?;
+        world.command(newcomer, Command::Meet { address: address(0), expected: None })?;
+        world.run_for(delay_ms)?;
+        world.command(newcomer, Command::Leave { force: false })?;
+        let has_left = |(_, outcome): &(Ix, Outcome)| matches!(outcome, Outcome::Leave(Ok(_)));
+        for _ in 0..1_000 {
+            if world.outcomes().iter().any(has_left) {
+                break;
+            }
+            world.run_for(1)?;
+        }
+        assert!(world.outcomes().iter().any(has_left), "after {delay_ms} ms: {:?}", world.outcomes());
+        world.crash(newcomer, Disk::Kept);
+        world.run_for(5_000)?;
+        for ix in 0..4 {
+            assert_eq!(members(&world, ix), names([0, 1, 2, 3]), "after {delay_ms} ms");
+        }
+    }
+    Ok(())
+}
+
+#[test]
 fn leave_is_acknowledged_and_join_comes_back() -> Result {
     for force in [false, true] {
         let mut world = formed(5)?;

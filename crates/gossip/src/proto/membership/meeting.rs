@@ -67,6 +67,11 @@ impl Meetings {
         self.pending.values().find(|meet| meet.peer.as_ref() == Some(id)).map(|meet| meet.address.clone())
     }
 
+    /// The nodes that were sent this node's state and have not answered. They may count it as a member already.
+    pub(crate) fn greeted(&self) -> Vec<NodeId> {
+        self.pending.values().filter_map(|meet| meet.peer.clone()).collect()
+    }
+
     /// Whether a meet with this node is in progress.
     pub(crate) fn is_meeting(&self, id: &NodeId) -> bool {
         self.pending.values().any(|meet| meet.expected.as_ref() == Some(id))

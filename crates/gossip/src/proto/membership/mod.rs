@@ -350,7 +350,7 @@ impl Machine {
         }
         let others = self.others();
         let operation = self.spreading.propagation.begin(facts.to_vec());
-        if force || others.is_empty() {
+        if force || (others.is_empty() && self.meetings.greeted().is_empty()) {
             for to in self.random.choose(self.links.partners(), LEAVE_ACKNOWLEDGED_BY) {
                 self.send_rumour(&to, facts.to_vec());
             }

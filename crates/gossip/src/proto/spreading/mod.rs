@@ -244,7 +244,10 @@ impl Machine {
         if !self.spreading.propagation.is_waited_for() {
             return;
         }
-        let others = self.others();
+        let mut others = self.others();
+        if others.is_empty() && self.leaving.is_some() {
+            others = self.meetings.greeted();
+        }
         let is_up = |id: &&NodeId| self.liveness.of(id) != Liveness::Down;
         let reachable: Vec<_> = others.iter().filter(is_up).cloned().collect();
         for (token, result) in self.spreading.propagation.ended(now.mono_ms, &others, &reachable) {
