@@ -99,7 +99,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} sees {{ $value }} durable shards that take no calls"
+          summary: "{{ $labels.instance }} sees {{ $value }} durable shards that accept no calls"
       - alert: ClusterluckDurableReplicaLags
         expr: clusterluck_durable_lag_entries > 10000
         for: 10m

@@ -5,7 +5,7 @@ metadata:
   name: clusterluck
 spec:
   clusterIP: None
-  # A node has to be found before it is ready: it becomes so by finding the others.
+  # DNS must list a node before it is ready, because it becomes ready by reaching the others.
   publishNotReadyAddresses: true
   selector:
     app: clusterluck

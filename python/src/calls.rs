@@ -159,7 +159,7 @@ impl From<CallError> for Failure {
     fn from(error: CallError) -> Self {
         let reason = match &error {
             CallError::Unsupported { tag, .. } if tag == JsonRequest::TAG || tag == JsonCast::TAG => {
-                "its node is of an older release, which takes no messages in JSON: upgrade it".to_owned()
+                "its node runs an older release, which does not accept JSON messages: upgrade it".to_owned()
             }
             // Its tag is that of all messages in JSON, which says nothing here.
             CallError::Reply { .. } => {

@@ -168,7 +168,7 @@ impl Drop for Waiting<'_> {
 }
 
 pub(crate) fn of_parent() -> PyErr {
-    failed("it belongs to the process that forked this one: make another here", "no")
+    failed("it belongs to the parent process: create a new one after a fork", "no")
 }
 
 /// As a call fails, because most of what is asked of a client is one.

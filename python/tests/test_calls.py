@@ -25,10 +25,10 @@ def test_a_cast_returns_when_it_was_accepted(luck: Client) -> None:
     ("server", "message", "value", "executed", "said"),
     [
         ("greeter", "fail", None, "maybe", "KeyError: 'no such thing'"),
-        ("greeter", "hallo", None, "no", "there is no `hallo`, but count, fail, forget, hello"),
+        ("greeter", "hallo", None, "no", "there is no handler `hallo`; the server has: count, fail, forget, hello"),
         ("greeter", "hello", 5, "no", "expected str, got 5"),
         ("greeter", "count", 5, "no", "`count` cannot be read: it has no value"),
-        ("greeter", "_private", None, "no", "there is no `_private`"),
+        ("greeter", "_private", None, "no", "there is no handler `_private`"),
         ("nobody", "hello", None, "no", "no server `nobody` on node `snake`"),
     ],
 )
@@ -202,7 +202,7 @@ def test_a_handlers_defaults_are_for_what_a_message_lacks(node_of: NodeOf) -> No
     node.serve("shop", Shop())
     assert node.call("shop", "find", node="shop") == "3 tea"
     assert node.call("shop", "find", {"sku": "milk"}, node="shop") == "3 milk"
-    with pytest.raises(CallFailed, match="there is no `helper`") as failed:
+    with pytest.raises(CallFailed, match="there is no handler `helper`") as failed:
         node.call("shop", "helper", "tea", node="shop")
     assert failed.value.executed == "no"
 

@@ -135,7 +135,7 @@ def set_field(account: Account, value: Any) -> None:
         (lambda account, turn: turn.remind_cron("n", "* * * * *", "note", "", zone="Moon"), "unknown time zone"),
         (lambda account, turn: turn.remind("n", float("nan"), "note", ""), "finite number"),
         (lambda account, turn: turn.remind_every("n", 0, "note", ""), "positive number"),
-        (lambda account, turn: turn.remind("n", 1, "notes", ""), "there is no `notes`"),
+        (lambda account, turn: turn.remind("n", 1, "notes", ""), "there is no handler `notes`"),
         (lambda account, turn: turn.send("accounts", "bob", "note", 1), "expected str"),
         (lambda account, turn: turn.send("acounts", "bob", "note", ""), "no durable kind `acounts`"),
         (lambda account, turn: turn.send("accounts", "", "note", ""), "a key of 0 bytes"),
@@ -301,9 +301,9 @@ def test_mistakes_in_a_declaration_are_named(bank: Node, node_of: NodeOf, tmp_pa
     class Misplaced:
         def add(self, n: int, turn: Turn) -> None: ...
 
-    with pytest.raises(TypeError, match="has to be a dataclass"):
+    with pytest.raises(TypeError, match="must be a dataclass"):
         bank.serve_durable("wrong", str)
-    with pytest.raises(TypeError, match="`turn` has to be the first parameter"):
+    with pytest.raises(TypeError, match="`turn` must be the first parameter"):
         bank.serve_durable("wrong", Misplaced)
     with pytest.raises(ValueError, match="only earlier versions"):
         bank.serve_durable("wrong", Account, upgrades={1: dict})

@@ -196,5 +196,5 @@ print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 print(luck.call("greeter", "hello", "Ada", node="snake"))
 """
     )
-    said = "it belongs to the process that forked this one: make another here (executed: no)\nbonjour Bob\n7\nbonjour Ada\n"
+    said = "it belongs to the parent process: create a new one after a fork (executed: no)\nbonjour Bob\n7\nbonjour Ada\n"
     assert (ended.stdout, ended.returncode) == (said, 0), ended.stderr

@@ -54,7 +54,7 @@ def test_two_states_of_a_key_become_one(node_of: NodeOf) -> None:
 
 
 def test_only_a_dataclass_can_move(node_of: NodeOf) -> None:
-    with pytest.raises(TypeError, match="has to be a dataclass"):
+    with pytest.raises(TypeError, match="must be a dataclass"):
         node_of("one").serve_keyed("words", str)
 
 

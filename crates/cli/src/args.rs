@@ -56,7 +56,7 @@ pub(crate) enum Command {
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Options of every command")]
 pub(crate) struct Options {
-    /// Id of the node that must answer [default: whichever is there]
+    /// Id of the node that must answer [default: any]
     #[arg(short = 'I', long, global = true, value_name = "ID", env = "CLUSTERLUCK_INSTANCE")]
     #[arg(value_parser = Meant(str::parse::<NodeId>), value_hint = ValueHint::Other)]
     pub(crate) instance: Option<NodeId>,
@@ -82,7 +82,7 @@ pub(crate) struct Options {
     #[arg(value_parser = Meant(PathBufValueParser::new()))]
     pub(crate) cookie_file: Option<PathBuf>,
 
-    /// Folder with a certificate, for clusters that use TLS: tls.crt, tls.key and ca.crt
+    /// Directory with tls.crt, tls.key and ca.crt, for clusters that use TLS
     #[arg(long, global = true, value_name = "FOLDER", env = "CLUSTERLUCK_TLS")]
     #[arg(value_parser = Meant(PathBufValueParser::new()), value_hint = ValueHint::DirPath)]
     pub(crate) tls: Option<PathBuf>,
@@ -92,7 +92,7 @@ pub(crate) struct Options {
     #[arg(env = "CLUSTERLUCK_TIMEOUT", value_hint = ValueHint::Other)]
     pub(crate) timeout: Duration,
 
-    /// Print one JSON document, as is the default when the output is not a terminal
+    /// Print one JSON document; this is the default when the output is not a terminal
     #[arg(long, global = true, conflicts_with = "text")]
     json: bool,
 

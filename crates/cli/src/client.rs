@@ -93,8 +93,7 @@ impl Session {
         let done = done.map_err(|error| self.unanswered(C::NAME, within, error))?;
         if wait && done.propagated == Some(false) {
             return Err(anyhow!(
-                "`{}` has made the change, but not every reachable member had acknowledged it after {:?}; \
-                 it keeps propagating: see `clusterluck members`",
+                "`{}` applied the change, but not every reachable member had acknowledged it after {:?}; it keeps propagating: see `clusterluck members`",
                 self.node_id(),
                 self.timeout
             ));
@@ -134,7 +133,7 @@ impl Session {
             ),
             ClientError::Call { source: CallError::TooLarge { max, .. }, .. } => {
                 anyhow!(
-                    "this is more than the {max} bytes that `{node}` accepts in a message: send less at once"
+                    "the request exceeds the limit of {max} bytes per message on `{node}`: send less data at once"
                 )
             }
             ClientError::Call { source, .. } => {

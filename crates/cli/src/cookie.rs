@@ -105,8 +105,9 @@ pub(crate) fn write_new(path: &Path, passphrase_file: Option<&Path>) -> Result<(
     let cookie = match passphrase_file {
         None => Cookie::generate()?,
         Some(file) => {
-            let cookie = Cookie::from_passphrase_file(file)
-                .with_context(|| format!("the passphrase in {} makes no cookie", file.display()))?;
+            let cookie = Cookie::from_passphrase_file(file).with_context(|| {
+                format!("cannot derive a cookie from the passphrase in {}", file.display())
+            })?;
             // The file is small, or it would have been rejected.
             if let Some(format) = fs::read(file).ok().and_then(|text| format_of(&Zeroizing::new(text))) {
                 output::warn(&format!(
@@ -184,7 +185,9 @@ fn explained(path: &Path, error: &CookieError) -> anyhow::Error {
 
 fn advised(error: &CookieError) -> String {
     match error {
-        CookieError::Empty => format!("{error}, which would let everyone in; {}", CookieError::Malformed),
+        CookieError::Empty => {
+            format!("{error}, which would give everyone access; {}", CookieError::Malformed)
+        }
         _ => error.to_string(),
     }
 }
@@ -237,7 +240,7 @@ mod tests {
         };
         write("too short");
         let error = format!("{:#}", write_new(&cookies[0], Some(&passphrase)).unwrap_err());
-        assert!(error.contains("makes no cookie: a passphrase has at least 20 characters"), "{error}");
+        assert!(error.contains("a passphrase needs at least 20 characters"), "{error}");
         assert!(!error.contains("too short") && !cookies[0].exists());
         write("violet anchor pepper tundra mosaic velcro\n");
         for cookie in &cookies {

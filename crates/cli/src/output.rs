@@ -22,7 +22,7 @@ use crate::session::AlreadySaid;
 /// Whom the output is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// One JSON document, failures included
+    /// One JSON document, including failures
     Json,
     /// Tables and colours; failures on standard error
     Text,

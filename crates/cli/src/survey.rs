@@ -88,7 +88,7 @@ impl Survey {
                 Err(error) => drop(first_failure.get_or_insert(error)),
             }
         }
-        Err(first_failure.context("nobody was asked")?)
+        Err(first_failure.context("no member was queried")?)
     }
 
     /// What a member says, if it answers.
@@ -136,7 +136,7 @@ impl Entry {
         let ring = said.report.ring.clone().ok_or(Failure::NotInRing)?;
         if let Some(before) = &before {
             let id = session.node_id();
-            ensure!(ring == before.ring, "`{id}` is in ring `{ring}` by now, not in `{}`", before.ring);
+            ensure!(ring == before.ring, "`{id}` is now in ring `{ring}`, not in `{}`", before.ring);
         }
         Ok(Self { way, session, ring, said })
     }

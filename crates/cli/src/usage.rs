@@ -80,13 +80,14 @@ fn reject_what_says_nothing(matches: &ArgMatches) -> Result<(), clap::Error> {
     let typed = |option| start.value_source(option) == Some(ValueSource::CommandLine);
     for (option, flag) in [("instance", "-I"), ("hostname", "-H"), ("port", "-p")] {
         if typed(option) {
-            let message =
-                format!("{flag} is for talking to a node: `start` listens where --listen <host:port> says");
+            let message = format!(
+                "{flag} selects the node that a command connects to: `start` takes --listen <host:port>"
+            );
             return Err(Cli::command().error(ErrorKind::ArgumentConflict, message));
         }
     }
     if typed("remove_max") && start.value_source("remove_after").is_none() {
-        let message = "--remove-max limits what --remove-after <time> does: give that, too";
+        let message = "--remove-max requires --remove-after <time>";
         return Err(Cli::command().error(ErrorKind::MissingRequiredArgument, message));
     }
     Ok(())

@@ -91,7 +91,7 @@ async fn bidder(client: &Client, world: &sim::World) -> sim::Result {
     assert_eq!(lot.bid(9).await?, [5, 7, 9]);
     watch_until(&mut watch, &open, 9).await?;
     world.run_for(closes + SECOND - world.elapsed()).await;
-    assert_eq!(lot.bid(11).await?, [5, 7, 9], "it has closed on time");
+    assert_eq!(lot.bid(11).await?, [5, 7, 9], "the auction closed on time");
     assert!(open.scan("").next().await?.is_none());
     ["n1", "n2", "n3"].iter().for_each(|node| world.set_clock_ahead(node, 86_400 * SECOND));
     world.run_for(10 * SECOND).await;

@@ -154,7 +154,9 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
             }
             assert_eq!(*heard.borrow(), "ada has changed");
         }
-        _ => return Err("say `node`, `typed`, `waiting`, `foreign`, `traced`, `store` or `member`".into()),
+        _ => {
+            return Err("expected `node`, `typed`, `waiting`, `foreign`, `traced`, `store` or `member`".into());
+        }
     }
     Ok(())
 }

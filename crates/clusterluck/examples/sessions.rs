@@ -177,7 +177,7 @@ impl Site {
             "{what:32} {visits:>7} visits, {failed} failed, {wrong} begun afresh, slowest {slowest:.1?}"
         );
         let is_kept = visits > 0 && wrong == 0 && (failed == 0 || may_fail);
-        if is_kept { Ok(()) } else { Err("the store has let its callers down".into()) }
+        if is_kept { Ok(()) } else { Err("the store failed or lost visits".into()) }
     }
 
     /// Visits as one user, many times at once and by all nodes.
@@ -187,8 +187,8 @@ impl Site {
         let visits: JoinSet<_> = nodes.values().cycle().take(RUSH).cloned().map(visit).collect();
         let errors = visits.join_all().await.into_iter().filter_map(Result::err);
         let refused = errors.filter(|error| error.to_string().starts_with("HTTP/1.1 429")).count();
-        println!("{:32} {RUSH:>7} visits, {refused} refused", "one user comes too fast");
-        if refused > 0 { Ok(()) } else { Err("the rate has no limit".into()) }
+        println!("{:32} {RUSH:>7} visits, {refused} refused", "one user exceeds the rate");
+        if refused > 0 { Ok(()) } else { Err("the rate limit was not enforced".into()) }
     }
 }
 

@@ -21,7 +21,7 @@ pub(crate) async fn look_up(lookup: &Lookup, name: &Address) -> Result<Vec<Addre
         Ok(Ok(found)) if !found.is_empty() => Ok(found),
         Ok(Ok(_)) => Err("the name has no address".to_owned()),
         Ok(Err(error)) => Err(format!("the name cannot be looked up ({error})")),
-        Err(_elapsed) => Err("no name server answers".to_owned()),
+        Err(_elapsed) => Err("the DNS lookup timed out".to_owned()),
     }
 }
 

@@ -62,7 +62,7 @@ pub enum RegisterError {
     #[error(transparent)]
     Name(#[from] KeyError),
     /// Another server has it.
-    #[error("the name is held by {by}")]
+    #[error("the name is registered by {by}")]
     Taken {
         /// That server.
         by: Pid,

@@ -121,7 +121,9 @@ impl Run for Bench {
         let view = node.view()?;
         let peer = member(&view, &self.peer)?.id.clone();
         if peer == node.kernel.local().id {
-            return Err(Failure::Invalid { reason: "a link has two ends: name another member".to_owned() });
+            return Err(Failure::Invalid {
+                reason: "a benchmark needs two different members: name another member".to_owned(),
+            });
         }
         self.check()?;
         let name = ask(&node.kernel, &peer, &Stand {}, ANSWERS_WITHIN)

@@ -164,7 +164,7 @@ impl From<MeetError> for Failure {
                 failed(format!("{error}: check the address, and that a node with this cookie runs there"))
             }
             MeetError::ForeignRing { .. } | MeetError::PeerNotInRing { .. } => failed(format!(
-                "{error}: only nodes of one ring can meet; `clusterluck join <ring>` there, after `leave` if need be"
+                "{error}: only nodes of the same ring can meet; run `clusterluck join <ring>` on it, after `leave` if necessary"
             )),
             error => failed(error),
         }

@@ -136,11 +136,11 @@ fn log(event: &Event) {
             tracing::warn!(target: LOG,
                 reachable,
                 members,
-                "half of the ring's members or more are down as seen from here"
+                "at least half of the ring's members are unreachable from this node"
             );
         }
         Ring::MajorityReachable { reachable, members } => {
-            tracing::info!(target: LOG, reachable, members, "most of the ring's members can be reached again");
+            tracing::info!(target: LOG, reachable, members, "a majority of the ring's members is reachable again");
         }
         _ => {}
     }

@@ -72,10 +72,10 @@ pub(crate) fn measure_without_links(node: &Operated) -> Vec<Metric> {
     metrics.push(keys.measure());
     let peers = kernel.peers();
     let clients = peers.iter().filter(|peer| peer.connected && peer.role == Some(Role::Client));
-    metrics.push(gauge("clients", "Clients that are connected to the node", number(clients.count())));
+    metrics.push(gauge("clients", "Clients connected to the node", number(clients.count())));
     metrics.push(Metric {
         samples: links(&peers).into_iter().filter_map(failure).collect(),
-        ..metric(Kind::Gauge, "link_failure", "Why there is no session with the peer")
+        ..metric(Kind::Gauge, "link_failure", "Reason why there is no session with the peer")
     });
     metrics
 }
@@ -92,7 +92,7 @@ fn of_ring(kernel: &Kernel, gossip: &Gossip) -> [Metric; 5] {
     [
         gauge(
             "ring_members",
-            "Members of the ring, those not heard from yet included",
+            "Members of the ring, including those that are still joining",
             number(view.members().len()),
         ),
         gauge("ring_nodes", "Members placed on the ring", number(ring.len())),
@@ -123,7 +123,7 @@ fn of_gossip(report: &Report) -> Vec<Metric> {
     let mut metrics = vec![
         gauge(
             "gossip_tombstones_overdue",
-            "Tombstones old enough to be collected that wait for members",
+            "Expired tombstones that are waiting for acknowledgements",
             number(overdue.tombstones),
         ),
         Metric {
@@ -131,7 +131,7 @@ fn of_gossip(report: &Report) -> Vec<Metric> {
             ..metric(
                 Kind::Gauge,
                 "gossip_tombstones_blocked_by",
-                "Members that have not acknowledged tombstones old enough to be collected",
+                "Members that have not acknowledged expired tombstones",
             )
         },
         counter("gossip_tombstones_collected", "Tombstones collected", stats.collected),
@@ -140,21 +140,21 @@ fn of_gossip(report: &Report) -> Vec<Metric> {
             "Vector clock entries of earlier incarnations that were pruned",
             stats.retired,
         ),
-        counter("gossip_stores_failed", "Writes of the state that failed", stats.failed_stores),
-        counter("gossip_frames_unreadable", "Frames that could not be read", stats.bad_frames),
-        counter("gossip_frames_foreign", "Frames of another ring or layout", stats.foreign_frames),
-        counter("gossip_frames_of_removed", "Frames of nodes that were removed", stats.refused_frames),
+        counter("gossip_stores_failed", "Failed writes of the membership state", stats.failed_stores),
+        counter("gossip_frames_unreadable", "Frames that could not be decoded", stats.bad_frames),
+        counter("gossip_frames_foreign", "Frames from another ring or layout", stats.foreign_frames),
+        counter("gossip_frames_of_removed", "Frames from removed nodes", stats.refused_frames),
         counter(
             "gossip_frames_over_capacity",
             "Frames dropped because the membership state is at its size limit",
             stats.crowded_frames,
         ),
         counter("gossip_divergences", "Syncs that found equal clocks and different state", stats.divergences),
-        counter("gossip_event_collisions", "Different writes under one event id", stats.reused_dots),
+        counter("gossip_event_collisions", "Different writes with the same event id", stats.reused_dots),
         counter("gossip_records_oversized", "Records too large to be merged", stats.large_records),
         counter(
             "gossip_stale_restarts",
-            "Members that came back with state from before a removal",
+            "Members that rejoined with state from before a removal",
             stats.below_floor,
         ),
     ];
@@ -185,7 +185,7 @@ fn of_links(links: &[&PeerStatus]) -> Vec<Metric> {
         gauge("link_up", "Whether there is a session with the peer", |peer| {
             Some(f64::from(u8::from(peer.connected)))
         }),
-        gauge("link_round_trip_seconds", "The last round trip measured", |peer| {
+        gauge("link_round_trip_seconds", "Last measured round-trip time", |peer| {
             peer.round_trip.map(|time| time.as_secs_f64())
         }),
         gauge("link_queued_messages", "Messages queued for writing", |peer| {
@@ -204,7 +204,7 @@ fn of_links(links: &[&PeerStatus]) -> Vec<Metric> {
         counter("link_casts_refused", "Casts rejected by a full or missing mailbox", |peer| {
             of(peer, |traffic| traffic.casts_refused)
         }),
-        counter("link_sessions", "Sessions made", |peer| of(peer, |traffic| traffic.sessions)),
+        counter("link_sessions", "Sessions established", |peer| of(peer, |traffic| traffic.sessions)),
     ]
 }
 
@@ -224,14 +224,14 @@ fn of_servers(servers: &System) -> [Metric; 5] {
         samples.collect()
     };
     [
-        gauge("servers", "Gen_servers on the node, those without a name included", number(servers.len())),
+        gauge("servers", "Gen_servers on the node, including unnamed ones", number(servers.len())),
         Metric {
             samples: named(|server| number(server.mailbox_messages)),
-            ..metric(Kind::Gauge, "server_mailbox_messages", "Messages that wait for a named gen_server")
+            ..metric(Kind::Gauge, "server_mailbox_messages", "Messages in the mailbox of a named gen_server")
         },
         Metric {
             samples: named(|server| number(server.mailbox_capacity)),
-            ..metric(Kind::Gauge, "server_mailbox_capacity", "Messages that may wait for a named gen_server")
+            ..metric(Kind::Gauge, "server_mailbox_capacity", "Mailbox capacity of a named gen_server")
         },
         Metric {
             samples: servers.iter().filter_map(handling).collect(),

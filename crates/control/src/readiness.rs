@@ -149,7 +149,7 @@ impl Run for Ready {
     }
 }
 
-const NO_RING: &str = "it is in no ring: its log says why; `clusterluck join <ring>` puts it in one";
+const NO_RING: &str = "it is in no ring: check its log, and run `clusterluck join <ring>`";
 
 #[cfg(test)]
 mod tests {

@@ -174,8 +174,7 @@ impl Without<'_> {
     /// A file that is not open cannot be handed over, and nobody knows what is in it.
     fn closed(&self, id: &str, dataset: &Dataset) -> Option<Risk> {
         let subject = &dataset.subject;
-        let message =
-            format!("{subject} is not open on {id}, so what {id} has stored of it cannot be handed over");
+        let message = format!("{subject} is not open on {id}, so its data on {id} cannot be handed over");
         let advice = "`clusterluck doctor` names the cause and the fix";
         // A former voter keeps its file.
         let is_retired = |entry: &Entry| {
@@ -241,9 +240,11 @@ impl Without<'_> {
         };
         let is_syncing = part.unsynced.iter().any(|source| self.census.may_serve(source, dataset));
         let reason = match part.state {
-            ReplicaState::NoLeader => "knows no leader",
+            ReplicaState::NoLeader => "has no known leader",
             state if state != ReplicaState::Serving || is_syncing => "is catching up",
-            _ if part.replica_sets.iter().all(|own| own.nodes != set.nodes) => "has another view of the ring",
+            _ if part.replica_sets.iter().all(|own| own.nodes != set.nodes) => {
+                "has a different view of the ring"
+            }
             _ => return None,
         };
         Some(format!("{id} {reason}"))

@@ -95,7 +95,7 @@ impl Run for UseKey {
     async fn run(self, node: &Operated) -> Result<KeysInfo, Failure> {
         let key = name(&self.name)?;
         changed(node, move |ring| ring.prefer(key)).await?;
-        tracing::info!(target: LOG, %key, "this key is the primary one");
+        tracing::info!(target: LOG, %key, "the primary key has changed");
         Ok(node.keys.info())
     }
 }
@@ -125,7 +125,7 @@ async fn free(node: &Operated, key: KeyName) -> Result<(), Failure> {
         };
         if Instant::now() >= deadline {
             let node = node.kernel.local().id;
-            let reason = format!("the key {name} is in use: {users} would be cut off from `{node}`");
+            let reason = format!("the key {name} is in use: {users} would be disconnected from `{node}`");
             return Err(Failure::Failed { reason });
         }
         tokio::time::sleep(LOOKS_EVERY).await;

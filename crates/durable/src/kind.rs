@@ -190,7 +190,9 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
     }
 
     fn check(&self, system: &System, state: &Tagged) -> Result<(), Error> {
-        let unsound = |_| Error::rolled_back(format_args!("the state `{}` does not decode again", S::TAG));
+        let unsound = |_| {
+            Error::rolled_back(format_args!("the state `{}` cannot be decoded from its own encoding", S::TAG))
+        };
         self.read(system, state).map(drop).map_err(unsound)
     }
 

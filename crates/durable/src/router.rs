@@ -225,7 +225,9 @@ impl Router {
             Error::Unavailable { reason } if is_unknown => Error::Unknown { reason },
             error if is_unknown && error.executed() == Executed::No => {
                 let reason = error.to_string();
-                Error::Unknown { reason: format!("an attempt got no answer, and the next: {reason}") }
+                Error::Unknown {
+                    reason: format!("one attempt got no answer, and the retry failed: {reason}"),
+                }
             }
             error => error,
         })

@@ -150,7 +150,7 @@ impl<S: GenServer> Cx<S> {
         S: HandleCast<M>,
         M: Clone + Send + 'static,
     {
-        assert!(!period.is_zero(), "a period of zero would cast without end");
+        assert!(!period.is_zero(), "the period must not be zero");
         let process = Arc::clone(&self.process);
         let cancelled = Cancelled::default();
         let task = self.help(timer::every(process, cancelled.clone(), period, message));

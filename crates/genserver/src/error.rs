@@ -118,7 +118,7 @@ pub enum CallError {
         owner: NodeId,
     },
     /// The call would wait for a server that waits for this very call.
-    #[error("the call would wait for itself: {0}")]
+    #[error("the call would deadlock: {0}")]
     Cycle(Path),
     /// The node takes no such message from this one: it is of another ring, or this one's role forbids it.
     #[error("node `{node}` rejects messages from this node")]

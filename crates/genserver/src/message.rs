@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 ///
 /// A message that is only ever cast needs no trait at all.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` cannot be called with: it does not say what its reply is",
+    message = "`{Self}` cannot be used in a call: it has no reply type",
     label = "not a `Request`",
     note = "write `impl Request for {Self} {{ type Reply = …; }}`"
 )]
@@ -32,7 +32,7 @@ pub trait Request: Send + 'static {
     message = "`{Self}` cannot be sent to another node: it has no wire identity",
     label = "not `Wire`",
     note = "write `#[derive(Serialize, Deserialize, Wire)]` on `{Self}`, or implement `Wire` by hand",
-    note = "a server that is certainly on this node takes any message: use its `LocalAddr`"
+    note = "a server on this node accepts any message through its `LocalAddr`"
 )]
 pub trait Wire: Serialize + DeserializeOwned + Send + 'static {
     /// The message's name on the wire: 1 to 64 bytes, unique among one server's messages.

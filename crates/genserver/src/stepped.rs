@@ -81,7 +81,7 @@ impl Tagged {
 
 /// The encoded reply to a [staged call](Stepped::stage_call). It is ready when the handler has answered.
 #[derive(Debug)]
-#[must_use = "dropped, it tells the handler that its caller has left"]
+#[must_use = "dropping it notifies the handler that the call was cancelled"]
 pub struct SteppedReply {
     call: netkernel::Call,
     node: NodeId,

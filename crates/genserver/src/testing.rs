@@ -20,14 +20,22 @@ pub fn locate(locate: &dyn Locate) {
     for number in 0..200_u32 {
         let key = number.to_le_bytes();
         let all = locate.locate(&key, usize::MAX);
-        assert_eq!(locate.locate(&key, usize::MAX), all, "the same answer while nothing changes");
+        assert_eq!(
+            locate.locate(&key, usize::MAX),
+            all,
+            "the answer must not change while the ring does not"
+        );
         let different: BTreeSet<_> = all.nodes.iter().collect();
-        assert_eq!(different.len(), all.nodes.len(), "no node twice: {:?}", all.nodes);
+        assert_eq!(different.len(), all.nodes.len(), "a node is listed twice: {:?}", all.nodes);
         for count in 0..=all.nodes.len() {
             let some = locate.locate(&key, count);
-            assert_eq!(some.nodes[..], all.nodes[..count], "the first {count} of them");
-            assert_eq!(some.layout, layout, "one layout for all keys");
+            assert_eq!(
+                some.nodes[..],
+                all.nodes[..count],
+                "a shorter list must be the first {count} of a longer one"
+            );
+            assert_eq!(some.layout, layout, "all keys must use the same layout");
         }
-        assert_eq!(all.owner(), all.nodes.first(), "the owner comes first");
+        assert_eq!(all.owner(), all.nodes.first(), "the owner must come first");
     }
 }

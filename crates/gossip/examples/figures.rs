@@ -150,8 +150,8 @@ fn percentile(sorted: &[u64], percent: usize) -> u64 {
 fn arguments(mut words: VecDeque<String>) -> Result<Arguments, String> {
     let mut arguments = Arguments { least: 0, nodes: None, seed: 1, runs: 5, minute: false };
     while let Some(name) = words.pop_front() {
-        let value = words.pop_front().ok_or(format!("{name} wants a value"))?;
-        let number: u64 = value.parse().map_err(|_| format!("{name} wants a number, not `{value}`"))?;
+        let value = words.pop_front().ok_or(format!("{name} needs a value"))?;
+        let number: u64 = value.parse().map_err(|_| format!("{name} needs a number, not `{value}`"))?;
         match name.as_str() {
             "--nodes" => arguments.nodes = Some(usize::try_from(number).map_err(|_| "too many nodes")?),
             "--least" => arguments.least = usize::try_from(number).map_err(|_| "too many nodes")?,

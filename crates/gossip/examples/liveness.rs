@@ -174,12 +174,12 @@ fn soak(seed: u64, hours: u64) -> ExitCode {
 fn arguments(mut words: VecDeque<String>) -> Result<Arguments, String> {
     let mut arguments = Arguments { least: 0, nodes: 1_000, seed: 1, runs: RUNS, only: None, soak: 0 };
     while let Some(name) = words.pop_front() {
-        let value = words.pop_front().ok_or(format!("{name} wants a value"))?;
+        let value = words.pop_front().ok_or(format!("{name} needs a value"))?;
         if name == "--only" {
             arguments.only = Some(Table::named(&value).ok_or(format!("no table is called `{value}`"))?);
             continue;
         }
-        let number: u64 = value.parse().map_err(|_| format!("{name} wants a number, not `{value}`"))?;
+        let number: u64 = value.parse().map_err(|_| format!("{name} needs a number, not `{value}`"))?;
         match name.as_str() {
             "--nodes" => arguments.nodes = usize::try_from(number).map_err(|_| "too many nodes")?,
             "--least" => arguments.least = usize::try_from(number).map_err(|_| "too many nodes")?,

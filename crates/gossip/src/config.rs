@@ -123,7 +123,7 @@ impl Default for Config {
 
 /// Builds a [`Config`].
 #[derive(Debug, Clone)]
-#[must_use = "a builder does nothing until it builds"]
+#[must_use = "a builder does nothing until `build` is called"]
 pub struct Builder {
     config: Config,
 }

@@ -22,7 +22,7 @@ pub enum Unavailable {
     #[error("this node was removed from the ring, nothing was published")]
     Evicted,
     /// Too many operations are pending. Nothing changed.
-    #[error("too many operations are waiting")]
+    #[error("too many operations are queued")]
     Busy,
     /// Gossip has stopped on this node. Nothing changed.
     #[error("gossip has stopped on this node")]
@@ -192,7 +192,7 @@ pub enum LeaveError {
         needed: usize,
     },
     /// Other members did not take over this node's keyed servers in time. Only layers above gossip report this.
-    #[error("other members have not taken {keys} of this node's keys in time: still a member")]
+    #[error("other members did not take over {keys} of this node's keys in time: still a member")]
     NotHandedOver {
         /// The number of remaining keys.
         keys: usize,
@@ -287,7 +287,7 @@ pub enum StartError {
     #[error("the stored state cannot be used")]
     Image(#[from] ImageError),
     /// The stored state is another node's.
-    #[error("the stored state belongs to node `{stored}`, this is `{local}`")]
+    #[error("the stored state belongs to node `{stored}`, but this node is `{local}`")]
     OtherNode {
         /// The node that owns the state.
         stored: NodeId,
@@ -296,7 +296,7 @@ pub enum StartError {
     },
     /// The stored state is of another ring than the one configured: leave that ring first, or start without
     /// naming a ring.
-    #[error("the stored state is of ring `{stored}`, the configuration names `{configured}`")]
+    #[error("the stored state belongs to ring `{stored}`, but the configured ring is `{configured}`")]
     OtherRing {
         /// The ring of the state.
         stored: RingName,
@@ -304,7 +304,7 @@ pub enum StartError {
         configured: RingName,
     },
     /// The operating system's random number generator failed.
-    #[error("no random numbers: {reason}")]
+    #[error("the system's random number generator failed: {reason}")]
     Randomness {
         /// The error message.
         reason: String,

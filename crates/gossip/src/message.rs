@@ -200,7 +200,7 @@ pub enum InviteRefusal {
         ring: RingName,
     },
     /// It left, or never was in a ring: it has to join first.
-    #[error("it is in no ring and has not asked to be in one")]
+    #[error("it is in no ring, and is not trying to join one")]
     NotInRing,
     /// It has a different layout seed.
     #[error("its ring layout is configured differently")]

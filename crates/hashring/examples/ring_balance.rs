@@ -40,7 +40,7 @@ fn print_bars(plan: &Plan<&'static str>) {
     for (when, balance) in [("before", plan.balance().0), ("after", plan.balance().1)] {
         if let Some(balance) = balance {
             println!(
-                "{when:>6}: loads from {:.2} to {:.2} of what is due by weight",
+                "{when:>6}: loads from {:.2} to {:.2} times the weighted share",
                 balance.min, balance.max
             );
         }
@@ -65,7 +65,8 @@ fn picture(plan: &Plan<&'static str>) -> Document {
     let points = format!("{} nodes, {} points", plan.before().len(), plan.before().point_count());
     let moves = format!("{:.1} of all keys moved to {NEWCOMER}:", plan.moved());
     let before = drawing(plan.before(), ["before", &points, ""]);
-    let after = drawing(plan.after(), ["after", &moves, "the inner arcs show whose they were"]).add(moved);
+    let after =
+        drawing(plan.after(), ["after", &moves, "the inner arcs show their previous owners"]).add(moved);
     document
         .add(before.set("transform", "translate(225,220)"))
         .add(after.set("transform", "translate(675,220)"))

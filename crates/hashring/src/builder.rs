@@ -24,7 +24,7 @@ use crate::snapshot::{RestoreError, Snapshot};
 /// # Ok::<(), hashring::RingError>(())
 /// ```
 #[derive(Clone)]
-#[must_use = "a builder does nothing until it builds"]
+#[must_use = "a builder does nothing until `build` is called"]
 pub struct Builder<N> {
     default_weight: u32,
     seed: u64,

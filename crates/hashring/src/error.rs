@@ -62,7 +62,7 @@ impl fmt::Display for RingError {
                 write!(f, "{points} points are over the limit of {POINTS_MAX}")
             }
             RingError::NotEnoughZones { asked, present } => {
-                write!(f, "{asked} zones asked for where replicas can be in {present}")
+                write!(f, "{asked} zones were requested, but only {present} can hold replicas")
             }
             RingError::NoPoints => f.write_str("no node of the ring has points"),
             RingError::TableTooLarge { bits } => {

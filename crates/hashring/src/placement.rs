@@ -20,7 +20,7 @@ use crate::slots::{Slots, ZonesMet};
 /// # let _ = (anywhere, spread, strict);
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[must_use = "a placement does nothing until a ring is asked for it"]
+#[must_use = "a placement does nothing until it is passed to a ring"]
 pub struct Placement {
     replicas: usize,
     zones: Zones,

@@ -26,7 +26,9 @@ pub enum CombineError<N> {
 impl<N> fmt::Display for CombineError<N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            CombineError::Conflict { .. } => "both rings have a node of one id, with different payload",
+            CombineError::Conflict { .. } => {
+                "both rings have a node with the same id and a different payload"
+            }
             CombineError::Ring(_) => "the rings cannot be combined",
         })
     }

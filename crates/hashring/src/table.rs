@@ -122,7 +122,7 @@ impl<N: RingNode> PartitionTable<N> {
     ///
     /// Panics if the partition is not below [`len`](Self::len).
     pub fn range(&self, partition: usize) -> TokenRange {
-        assert!(partition < self.len(), "stretch {partition} of a table of {}", self.len());
+        assert!(partition < self.len(), "partition {partition} of a table of {}", self.len());
         let first = first_token(partition, self.bits);
         let last = first | u64::MAX >> self.bits;
         TokenRange::new(Token::new(first.wrapping_sub(1)), Token::new(last))

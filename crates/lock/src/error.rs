@@ -84,7 +84,7 @@ pub enum LockError {
         kind: Kind,
     },
     /// The state is too large for another request.
-    #[error("the voters have no room for more locks: over 30,000 are held or waited for")]
+    #[error("the voters have no capacity for more locks: over 30,000 holders and waiters exist")]
     Full,
     /// No quorum of the voters answered. The request was withdrawn.
     #[error(transparent)]
@@ -96,7 +96,9 @@ pub enum LockError {
 #[non_exhaustive]
 pub enum ReleaseError {
     /// The lock was already lost: its session ended, or an operator released it. Others may have held it since.
-    #[error("`{name}` was lost before it was released: others may have had it since token {token}")]
+    #[error(
+        "`{name}` was lost before it was released: another holder may have acquired it after token {token}"
+    )]
     Lost {
         /// Its name.
         name: String,
@@ -231,9 +233,9 @@ pub struct Unavailable {
 
 fn held(name: &str, within: Duration) -> String {
     if within.is_zero() {
-        return format!("others hold `{name}`");
+        return format!("`{name}` is already held");
     }
-    format!("others have held `{name}` for {within:?}")
+    format!("`{name}` was still held after {within:?}")
 }
 
 /// `ash, birch, cedar`, for people.

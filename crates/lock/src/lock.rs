@@ -20,7 +20,7 @@ use crate::wire::{Message, Reply};
 ///
 /// Nothing stops a process that was paused past its lease from writing once more: whatever it writes to has to check the
 /// [token](Self::token).
-#[must_use = "dropped, it is released"]
+#[must_use = "dropping it releases the lock"]
 pub struct Lock {
     handle: Arc<Handle>,
     session: SessionId,
@@ -117,7 +117,7 @@ impl fmt::Debug for Lock {
 }
 
 /// A lock to be waited for: `await` it.
-#[must_use = "nothing is asked for until it is awaited"]
+#[must_use = "nothing is requested until it is awaited"]
 #[derive(Debug)]
 pub struct Acquire {
     pub(crate) handle: Arc<Handle>,
@@ -168,7 +168,7 @@ impl Acquire {
             let outcome = match answer {
                 Ok((_, Reply::Outcome(outcome))) => outcome,
                 Ok((node, _)) => {
-                    return Err(unavailable(&format!("`{node}` has answered something else")).into());
+                    return Err(unavailable(&format!("`{node}` sent an unexpected reply")).into());
                 }
                 // The last attempt had only the rest of the caller's time. The request is withdrawn in the background.
                 Err(_) if !waits && !waited.is_zero() => {

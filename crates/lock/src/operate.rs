@@ -57,7 +57,7 @@ impl Route {
 }
 
 fn unexpected(node: &NodeId, within: Duration) -> Unavailable {
-    Unavailable { within, why: format!("`{node}` has answered something else") }
+    Unavailable { within, why: format!("`{node}` sent an unexpected reply") }
 }
 
 /// Less than the 5 s that the command line waits, which then shows what is wrong with the voters.

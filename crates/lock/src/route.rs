@@ -88,7 +88,8 @@ impl Route {
     /// The error of a request that has waited for a leader in vain, with what is known of each voter.
     pub(crate) fn unavailable(&self, within: Duration) -> Unavailable {
         let failures: Vec<String> = self.known().failures.values().cloned().collect();
-        let why = if failures.is_empty() { "its answer is late".to_owned() } else { failures.join(", ") };
+        let why =
+            if failures.is_empty() { "it did not answer in time".to_owned() } else { failures.join(", ") };
         Unavailable { within, why }
     }
 
@@ -164,13 +165,14 @@ impl Route {
                         redirects += 1;
                         continue;
                     }
-                    format!("`{voter}` does not lead")
+                    format!("`{voter}` is not the leader")
                 }
                 Ok(Ok(Reply::Forming(_))) if !self.known().voters.contains(&voter) => {
                     format!("`{voter}` is in no group")
                 }
                 Ok(Ok(Reply::Forming(Obstacle::Absent(absent)))) => {
-                    let waits = || format!("the voters come together, and wait for {}", names(&absent));
+                    let waits =
+                        || format!("the group of voters is forming, and is waiting for {}", names(&absent));
                     forming = (!absent.is_empty() && !has_group).then(waits);
                     format!("`{voter}` is in no group yet")
                 }
@@ -189,7 +191,7 @@ impl Route {
                     }
                     return Ok((voter, reply, asked));
                 }
-                Ok(Err(_)) => format!("`{voter}` answers in a way that this release does not know"),
+                Ok(Err(_)) => format!("`{voter}` sent a reply that this release cannot read"),
                 Err(CallError::NotConnected { .. }) => format!("no connection to `{voter}`"),
                 Err(error) => format!("`{voter}`: {error}"),
             };

@@ -31,7 +31,7 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(30 * 365 * 24 * 3_600)
 ///
 /// It completes exactly once, with the reply, a refusal, a lost link or a timeout. Dropping it earlier cancels the call at the
 /// peer.
-#[must_use = "a call does nothing more than queue its request unless it is awaited"]
+#[must_use = "the request is queued, but its reply is lost unless the call is awaited"]
 pub struct Call {
     state: State,
 }
@@ -178,7 +178,7 @@ impl Future for Opening {
 }
 
 /// Answers one call. Dropped without an answer, it answers `NoReply`.
-#[must_use = "dropping it answers the caller with NoReply"]
+#[must_use = "dropping it fails the call with NoReply"]
 pub struct Responder {
     inbound: Option<Arc<Inbound>>,
 }

@@ -20,7 +20,7 @@ pub enum SendError {
         body: Bytes,
     },
     /// The node is neither connected nor being connected to.
-    #[error("no connection to `{node}`, and none was asked for")]
+    #[error("no connection to `{node}`, and none was requested")]
     NotConnected {
         /// The destination.
         node: NodeId,
@@ -38,7 +38,7 @@ pub enum SendError {
         body: Bytes,
     },
     /// The local server rejected the message.
-    #[error("refused on this node: {refusal}")]
+    #[error("rejected on this node: {refusal}")]
     Refused {
         /// The reason.
         refusal: Refusal,
@@ -109,7 +109,7 @@ pub enum CallError {
     },
     /// The session ended after the call was written to it, or the node was found to be down
     /// ([`Kernel::fail_calls`](crate::Kernel::fail_calls)): the peer may or may not have executed it.
-    #[error("the link went down while the call was under way")]
+    #[error("the link went down during the call")]
     LinkDown,
     /// There is no session with the node, and the call did not wait: no connection is being attempted, or the node is down.
     #[error("no connection to `{node}`")]
@@ -139,7 +139,7 @@ pub enum CallError {
     ShuttingDown,
     /// The call requests a byte stream ([`Net::open`](crate::Net::open)), and the node's release does not support streams.
     /// Nothing was sent.
-    #[error("`{node}` is of a release without byte streams")]
+    #[error("`{node}` runs a release without byte streams")]
     NoStreams {
         /// The destination.
         node: NodeId,
@@ -217,7 +217,7 @@ pub enum Refusal {
     #[error("the server did not reply")]
     NoReply,
     /// Sender and receiver are not of one ring.
-    #[error("the node is of another ring")]
+    #[error("the node belongs to another ring")]
     ForeignRing,
     /// The node or server is stopping.
     #[error("the node is draining")]
@@ -226,7 +226,7 @@ pub enum Refusal {
     #[error("not allowed for this role")]
     NotAllowed,
     /// An error code that the layer above defines.
-    #[error("refused with code {code}")]
+    #[error("rejected with code {code}")]
     Layer {
         /// The layer's code.
         code: u8,
@@ -287,7 +287,7 @@ pub enum StreamError {
     #[error("the link went down while the stream was open")]
     LinkDown,
     /// One end has sent more than it may, or something after its last byte.
-    #[error("an end of the stream broke the protocol")]
+    #[error("one end of the stream violated the protocol")]
     Protocol,
     /// The stream exceeded the limit for [collecting](crate::ByteStream::collect) it.
     #[error("the stream has more than {max} bytes")]
@@ -391,7 +391,7 @@ pub enum HandshakeError {
         ours: u8,
     },
     /// The peer uses a different security mode. Modes are never negotiated down.
-    #[error("the peer uses {}, this node {}: all nodes of a cluster use the same", security(*theirs), security(*ours))]
+    #[error("the peer uses {}, this node {}: all nodes of a cluster must use the same security mode", security(*theirs), security(*ours))]
     Mode {
         /// The peer's security mode.
         theirs: u8,
@@ -408,13 +408,13 @@ pub enum HandshakeError {
     #[error("authentication failed: the cookies differ")]
     Authentication,
     /// The cookies match, but a later record was corrupted or modified in transit.
-    #[error("a record of the handshake was damaged or forged")]
+    #[error("a handshake record was damaged or forged")]
     Damaged,
     /// A message is longer than the protocol allows, or cannot be decoded.
     #[error("the peer sent a malformed handshake")]
     Malformed,
     /// The handshake timed out.
-    #[error("the handshake took too long")]
+    #[error("the handshake timed out")]
     Timeout,
     /// Two live nodes use one id: the peer keeps the one that already answers.
     #[error("another live node has this id (incarnation {incarnation})")]
@@ -432,7 +432,7 @@ pub enum HandshakeError {
     #[error("the peer is not accepting new sessions")]
     Unavailable,
     /// The dialer's first message was a replay.
-    #[error("a first message was replayed")]
+    #[error("the first handshake message was replayed")]
     Replayed,
 }
 

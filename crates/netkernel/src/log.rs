@@ -61,7 +61,7 @@ impl PeerLog {
     /// A session was closed because its peer broke the protocol.
     pub(crate) fn violation(&self, peer: &NodeId, violation: &dyn Error) {
         if let Some(more) = self.violations.event() {
-            tracing::warn!(%peer, %violation, more, "session closed: the peer broke the protocol");
+            tracing::warn!(%peer, %violation, more, "session closed: the peer violated the protocol");
         }
     }
 
@@ -70,12 +70,12 @@ impl PeerLog {
         match *dropped {
             Dropped::Reply { bytes, too_large } => {
                 if let Some(more) = self.replies.event() {
-                    tracing::warn!(%peer, bytes, too_large, more, "reply dropped, its caller is notified");
+                    tracing::warn!(%peer, bytes, too_large, more, "reply dropped; its caller is notified");
                 }
             }
             Dropped::Waiting { bytes, max } => {
                 if let Some(more) = self.too_large.event() {
-                    tracing::warn!(%peer, bytes, max, more, "a message that waited is too large for the peer");
+                    tracing::warn!(%peer, bytes, max, more, "a queued message is too large for the peer");
                 }
             }
         }
@@ -84,7 +84,7 @@ impl PeerLog {
     /// A session ended before its peer's casts had room in their servers.
     pub(crate) fn held_lost(&self, peer: &NodeId, casts: usize) {
         if let Some(more) = self.held.event() {
-            tracing::warn!(%peer, casts, more, "casts lost with their session before their servers had room");
+            tracing::warn!(%peer, casts, more, "casts that were waiting for mailbox space were lost with their session");
         }
     }
 }

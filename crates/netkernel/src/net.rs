@@ -269,7 +269,7 @@ impl Accepted {
 
     /// Records that the next cast was permanently rejected.
     pub fn refuse(&mut self, server: &ServerName, refusal: &Refusal) {
-        tracing::debug!(%server, %refusal, "cast refused");
+        tracing::debug!(%server, %refusal, "cast rejected");
         self.messages += 1;
         self.refused += 1;
     }

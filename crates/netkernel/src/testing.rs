@@ -36,18 +36,18 @@ use crate::transport::Transport;
 ///
 /// Panics if the transport does not conform.
 pub async fn transport(transport: &dyn Transport, listen: &Address) {
-    assert_eq!(listen.port(), 0, "the suite asks for any free port");
+    assert_eq!(listen.port(), 0, "the suite must be able to listen on any free port");
     let mut listener = transport.bind(listen).await.expect("a free port can be listened at");
     let address = listener.local_address();
-    assert_ne!(address.port(), 0, "a listener knows its port");
-    assert!(transport.bind(&address).await.is_err(), "a port in use was given twice");
+    assert_ne!(address.port(), 0, "a listener must report its port");
+    assert!(transport.bind(&address).await.is_err(), "a port in use was bound twice");
     {
         // Cancel safety: a cancelled accept loses no connection.
         let accepting = listener.accept();
         crate::host::select! {
             biased;
             () = tokio::task::yield_now() => {}
-            _ = accepting => panic!("nobody has connected yet"),
+            _ = accepting => panic!("a connection was accepted before any was made"),
         }
     }
     let (near, far) = tokio::join!(transport.connect(&address), listener.accept());
@@ -71,10 +71,10 @@ pub async fn transport(transport: &dyn Transport, listen: &Address) {
     assert_eq!(&answer, b"answer");
     drop(far);
     let end = near.read.read(&mut [0]).await;
-    assert!(matches!(end, Ok(0) | Err(_)), "the end of a connection is not seen");
+    assert!(matches!(end, Ok(0) | Err(_)), "the end of a connection was not reported");
     drop(listener);
     let refused = async { transport.connect(&address).await.is_err() };
-    assert!(refused.await, "nobody listens any more");
+    assert!(refused.await, "a closed listener accepted a connection");
 }
 
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -206,7 +206,7 @@ async fn a_flood_of_broken_sessions_writes_few_lines_that_account_for_all() {
         peer.record(&cast(77, b"body")).await;
         settle().await;
     }
-    let (lines, more) = told("message=session closed: the peer broke the protocol");
+    let (lines, more) = told("message=session closed: the peer violated the protocol");
     assert!(lines <= 3, "{lines} lines");
     assert_eq!(lines + more, 201);
 }
@@ -229,7 +229,7 @@ async fn a_flood_of_calls_whose_replies_are_not_read_writes_few_lines_that_accou
         let replies = b.kernel.peers()[0].traffic.dropped.replies;
         assert!(replies > 500, "{replies} replies were dropped");
         // The first line of the later flood has all that the first one left out.
-        let (lines, more) = told("message=reply dropped, its caller is notified");
+        let (lines, more) = told("message=reply dropped; its caller is notified");
         assert_eq!((lines + more) as u64, dropped + 1);
         dropped += replies;
         drop(peer);
@@ -254,7 +254,8 @@ async fn a_flood_of_links_that_end_with_casts_held_writes_few_lines_that_account
         drop(peer);
         settle().await;
     }
-    let (lines, more) = told("message=casts lost with their session before their servers had room");
+    let (lines, more) =
+        told("message=casts that were waiting for mailbox space were lost with their session");
     assert!(lines <= 3, "{lines} lines");
     assert_eq!(lines + more, 101);
 }

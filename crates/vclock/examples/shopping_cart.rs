@@ -33,7 +33,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     berlin.sync(&lisbon)?;
     assert_eq!(berlin, lisbon);
     assert_eq!(berlin.values().len(), 3);
-    show("the replicas exchange what they have", &berlin, &lisbon);
+    show("the replicas exchange their state", &berlin, &lisbon);
 
     // What siblings mean is for the application to say: a cart is the union of them. The result is one more
     // write, having read them all, so it replaces them wherever it arrives.

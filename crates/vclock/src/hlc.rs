@@ -142,7 +142,7 @@ pub struct HlcOverflow;
 
 impl fmt::Display for HlcOverflow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("no timestamp is higher; nothing was changed")
+        f.write_str("the timestamp is at its maximum; nothing was changed")
     }
 }
 

@@ -49,7 +49,7 @@ impl<'de, A: Deserialize<'de>> Deserialize<'de> for DotRange<A> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (actor, first, last) = Deserialize::deserialize(deserializer)?;
         Self::new(actor, first, last)
-            .ok_or_else(|| D::Error::custom(format_args!("no run of events goes from {first} to {last}")))
+            .ok_or_else(|| D::Error::custom(format_args!("invalid run of events from {first} to {last}")))
     }
 }
 
@@ -66,7 +66,9 @@ impl<'de, A: Deserialize<'de> + Ord> Deserialize<'de> for CausalContext<A> {
             left.actor < right.actor || (left.actor == right.actor && !right.follows(left.last()))
         })?;
         match ahead.iter().position(|run| run.follows(clock.get(&run.actor))) {
-            Some(at) => Err(D::Error::custom(format_args!("run ahead of the clock {at} belongs into it"))),
+            Some(at) => Err(D::Error::custom(format_args!(
+                "run ahead of the clock {at} is contiguous with the clock"
+            ))),
             None => Ok(Self::from_canonical(clock, ahead)),
         }
     }
@@ -142,7 +144,7 @@ fn seen_between<E: Error>(first_us: u64, last_us: u64) -> Result<Seen, E> {
 /// Rejects items that are not strictly ascending, and names the first such item.
 fn refuse_disorder<T, E: Error>(what: &str, items: &[T], in_order: impl Fn(&T, &T) -> bool) -> Result<(), E> {
     match items.windows(2).position(|pair| !in_order(&pair[0], &pair[1])) {
-        Some(at) => Err(E::custom(format_args!("{what} {} is not above the one before it", at + 1))),
+        Some(at) => Err(E::custom(format_args!("{what} {} is out of order or duplicated", at + 1))),
         None => Ok(()),
     }
 }

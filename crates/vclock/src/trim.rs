@@ -48,7 +48,7 @@ impl Default for TrimPolicy {
 /// The entries that [`trim`](crate::StampedVClock::trim) dropped, oldest first. The clock keeps no trace of them, so consider
 /// logging them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "it is the last trace of the events that were forgotten"]
+#[must_use = "it is the only record of the trimmed events"]
 pub struct Trimmed<A>(Vec<TrimmedEntry<A>>);
 
 /// One dropped entry.

@@ -115,7 +115,7 @@ class Registers(Generic[T]):
 
 
 class _Items(AsyncIterator[T]):
-    """Unlike a generator, it can go on after an exception or a cancellation."""
+    """Unlike a generator, it can continue after an exception or a cancellation."""
 
     def __init__(self, wait: Wait, cursor: _native.Cursor, read: Callable[[str], T]) -> None:
         self._wait, self._cursor, self._read = wait, cursor, read

@@ -1,4 +1,4 @@
-"""Calls that wait for their replies."""
+"""The blocking client."""
 
 import os
 from collections.abc import Iterable, Iterator
@@ -18,7 +18,7 @@ AnyClient = TypeVar("AnyClient", bound="Client")
 
 
 class Caller(Base):
-    """What calls gen_servers. Any number of threads may use it at the same time."""
+    """The calling interface of clients and nodes. It is thread-safe."""
 
     @overload
     def call(
@@ -57,8 +57,8 @@ class Caller(Base):
     ) -> Any:
         """Calls a gen_server, and returns its reply.
 
-        The server is the one of that name on `node`, or else on a node that holds `key`: on its owner or, where that one
-        has certainly not executed the call, on a replica. `reply` is the type to make of the reply: a dataclass, say.
+        The call goes to the named server on `node`, or on the owner of `key`. If the owner has certainly not executed
+        it, it is retried on a replica. The reply is decoded as the type `reply`, such as a dataclass.
 
         Raises `CallFailed`, which says whether the call was executed.
         """
@@ -74,7 +74,7 @@ class Caller(Base):
         key: str | bytes | None = None,
         timeout: float = TIMEOUT,
     ) -> None:
-        """Sends a message that is not answered, and returns when the server has accepted it."""
+        """Sends a message without a reply, and returns when the server has accepted it."""
         self._send(place(server, node, key), message, value, None, True, timeout)
 
     @overload
@@ -99,15 +99,15 @@ class Caller(Base):
         return Registers(self, name, of)
 
     def wait_for_store(self, within: float) -> None:
-        """Waits until every shard of the durable store takes calls. Raises `CallTimeout`, which says what is missing."""
+        """Waits until every shard of the durable store accepts calls. Raises `CallTimeout` with the reason."""
         run(_native.Store(self._native).ready(within))
 
     def events(self) -> Iterator[Event]:
-        """What happens in the cluster from now on, as a member tells it: a node itself, or one that the client knows."""
+        """Yields the cluster's events from now on. A node reports its own events, and a client those of one member."""
         return stream(self)
 
     def close(self, within: float = TIMEOUT) -> None:
-        """Ends it in good order, within so many seconds. Calls under way raise `CallFailed`."""
+        """Closes it gracefully, in at most `within` seconds. Calls in progress raise `CallFailed`."""
         if self._ends.detach():
             self._native.close(within)
 
@@ -139,21 +139,21 @@ class KeyedServer(Methods):
     @overload
     def call(self, message: str, value: object = None, *, reply: Any = Any, timeout: float = TIMEOUT) -> Any: ...
     def call(self, message: str, value: object = None, *, reply: Any = Any, timeout: float = TIMEOUT) -> Any:
-        """Calls the server, which starts if it does not run. As `Client.call`."""
+        """Calls the server, and starts it if necessary. See `Client.call`."""
         return self._caller._send(self._to, message, value, reply, False, timeout)
 
     def cast(self, message: str, value: object = None, *, timeout: float = TIMEOUT) -> None:
-        """Sends a message that is not answered, and returns when the server has accepted it."""
+        """Sends a message without a reply, and returns when the server has accepted it."""
         self._caller._send(self._to, message, value, None, True, timeout)
 
 
 class Client(Caller):
-    """A client of a cluster: it calls gen_servers and places keys as the members do, and is no member.
+    """A client of a cluster: it calls gen_servers and places keys like a member, but does not join the ring.
 
-    `seeds` are nodes to ask for the ring, as `host:port`: one is enough, others are for when it is away. Without a
-    `cookie_file` the user's own cookie is used. `keys_file` is the file `keys` in a node's data folder: with it the client knows
-    all cookies that the node does, while the cluster's is changed. `tls` is for clusters that use TLS: a folder with
-    `tls.crt`, `tls.key` and `ca.crt`.
+    `seeds` are the `host:port` addresses of nodes to fetch the ring from. One is enough, and the others are fallbacks.
+    Without a `cookie_file`, the user's own cookie is used. `keys_file` is the file `keys` in a node's data directory:
+    it gives the client all of the node's cookies during a rotation. For clusters that use TLS, `tls` is a directory
+    with `tls.crt`, `tls.key` and `ca.crt`.
     """
 
     def __init__(
@@ -175,7 +175,7 @@ class Client(Caller):
     def from_env(cls: type[AnyClient], seeds: str | Iterable[str] | None = None, *, within: float = TIMEOUT) -> AnyClient:
         """Connects as the command line does, by `CLUSTERLUCK_COOKIE_FILE` or `_COOKIE`, `_TLS` and `_RING`.
 
-        Without `seeds` it asks the node at `CLUSTERLUCK_HOSTNAME` and `_NODE_PORT`, by default 127.0.0.1:7022.
+        Without `seeds`, it connects to `CLUSTERLUCK_HOSTNAME` and `_NODE_PORT`, by default 127.0.0.1:7022.
         """
         client = cls.__new__(cls)
         Base.__init__(client, _native.Peer.connect(*_environment.client(seeds), within))

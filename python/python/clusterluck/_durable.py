@@ -21,7 +21,7 @@ class Register(Generic[T]):
 
     key: str
     value: T | None
-    """`None` if it has none."""
+    """The value, or `None` if there is none."""
     version: int
     """Identifies the write, for `if_version`. Later writes have higher versions. It is 0 without a value."""
 
@@ -128,14 +128,14 @@ class Registers(Generic[T]):
         return _Items(self._caller, self._store.scan(self._name, prefix, after), lambda text: register(text, self._of))
 
     def watch(self, prefix: str = "") -> Iterator[Register[T] | Missed]:
-        """Every later change of the keys that begin with `prefix`. The watch ends when nothing refers to it."""
+        """Every later change of the keys that begin with `prefix`. The watch ends when it is garbage-collected."""
         start, cursor = self._store.watch(self._name, prefix)
         run(start)
         return _Items(self._caller, cursor, lambda text: change(text, self._of))
 
 
 class _Items(Iterator[T]):
-    """Unlike a generator, it can go on after an exception."""
+    """Unlike a generator, it can continue after an exception."""
 
     def __init__(self, caller: Base, cursor: _native.Cursor, read: Callable[[str], T]) -> None:
         self._kept_open, self._cursor, self._read = caller, cursor, read

@@ -11,10 +11,10 @@ class CallFailed(Error):
     """A call ended without a reply.
 
     `executed` says whether the server may have executed the call: after `"no"` it is safe to retry, after `"maybe"`
-    only if it is idempotent, after `"yes"` nothing but the reply was lost.
+    only if it is idempotent, and after `"yes"` only the reply was lost.
     """
 
-    # No `__init__`: the native part makes these where no code of Python's may run.
+    # No `__init__`: the extension creates these exceptions where no Python code may run.
 
     @property
     def reason(self) -> str:

@@ -1,4 +1,4 @@
-"""What happens in a cluster."""
+"""Cluster events."""
 
 import json
 from collections.abc import Iterator
@@ -10,14 +10,14 @@ from clusterluck._peer import Base
 
 @dataclass(frozen=True)
 class Event:
-    """Something that happened, as a member tells it."""
+    """An event that a member has reported."""
 
     name: str
-    """What it was, such as `member_up`. `clusterluck watch` prints the same names."""
+    """The kind of event, such as `member_up`. `clusterluck watch` prints the same names."""
     node: str | None
-    """The node it is about, if it is about one."""
+    """The node that the event concerns, if any."""
     details: dict[str, str]
-    """The rest of it, by name."""
+    """The event's other fields, by name."""
 
 
 def events(text: str) -> list[Event]:
@@ -26,9 +26,9 @@ def events(text: str) -> list[Event]:
 
 
 def stream(owner: Base) -> Iterator[Event]:
-    """What happens from now on."""
+    """Yields the events from now on."""
     watcher = Watcher(owner._native)
-    watcher.next()  # says from where on
+    watcher.next()  # sets the starting position
 
     def follow(_kept_open: Base) -> Iterator[Event]:
         while True:

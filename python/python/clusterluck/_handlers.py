@@ -1,4 +1,4 @@
-"""Which method handles a message, and with which arguments."""
+"""Dispatches a message to a method, and binds its arguments."""
 
 import dataclasses
 import inspect
@@ -44,7 +44,7 @@ class Handlers:
         for name, method in methods.items():
             if inspect.iscoroutinefunction(method):
                 raise TypeError(
-                    f"{of.__name__}.{name} is a coroutine: handlers are plain methods, in threads of their own"
+                    f"{of.__name__}.{name} is a coroutine: handlers must be plain methods, which run in threads"
                 )
         self.methods = {name: Method(method, context, prefers_names) for name, method in methods.items()}
 
@@ -53,7 +53,7 @@ class Handlers:
         try:
             method = self.methods.get(tag.replace("-", "_").replace(" ", "_"))
             if method is None:
-                raise ValueError(f"there is no `{tag}`, but {', '.join(self.methods) or 'nothing at all'}")
+                raise ValueError(f"there is no handler `{tag}`; the server has: {', '.join(self.methods) or 'none'}")
             return method, method.read(text)
         except Exception as error:
             raise Refused(f"`{tag}` cannot be read: {error}") from None
@@ -73,7 +73,7 @@ class Method:
             )
         places = [at for at, each in enumerate(parameters) if context is not None and hints.get(each.name) is context]
         if places not in ([], [0]):
-            raise TypeError(f"{method.__qualname__}: `{parameters[places[-1]].name}` has to be the first parameter")
+            raise TypeError(f"{method.__qualname__}: `{parameters[places[-1]].name}` must be the first parameter")
         self.takes_context = bool(places)
         parameters = parameters[len(places) :]
         self.kinds = {parameter.name: hints.get(parameter.name, Any) for parameter in parameters}

@@ -78,7 +78,7 @@ class Turn:
     def _message(self, kind: str, message: str, value: object) -> list[str]:
         """A stored message that no handler can read is retried without end, so it is checked now."""
         if kind not in self._kinds:
-            raise ValueError(f"this node runs no durable kind `{kind}`, but {', '.join(self._kinds)}")
+            raise ValueError(f"this node runs no durable kind `{kind}`; it runs: {', '.join(self._kinds)}")
         text = _values.dump(value)
         try:
             self._kinds[kind].handlers.read(message, text)
@@ -102,7 +102,7 @@ class HostedKind:
         self, of: type, begin: Callable[[str], object] | None, version: int, upgrades: Mapping[int, Upgrade]
     ) -> None:
         if not (isinstance(of, type) and dataclasses.is_dataclass(of)):
-            raise TypeError(f"{of!r} has to be a dataclass: its fields are the stored state")
+            raise TypeError(f"{of!r} must be a dataclass: its fields are the stored state")
         if not 1 <= version < 2**32 or any(not 1 <= old < version for old in upgrades):
             raise ValueError("a version is a whole number from 1, and `upgrades` has only earlier versions")
         _values.check(of, of.__name__)

@@ -1,4 +1,4 @@
-"""What keyed and durable servers have in common for their callers: `counters["ada"].add(2)`."""
+"""The calling syntax that keyed and durable servers share: `counters["ada"].add(2)`."""
 
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
@@ -25,7 +25,7 @@ class Methods:
 
 
 class Kind(Generic[Server]):
-    """A kind of servers, of which every key has one: `kind[key]`."""
+    """A kind of servers, with one server for each key: `kind[key]`."""
 
     # Python would otherwise iterate by asking for the keys 0, 1, 2.
     __iter__ = None

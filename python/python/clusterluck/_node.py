@@ -21,7 +21,7 @@ T = TypeVar("T")
 AnyNode = TypeVar("AnyNode", bound="Node")
 
 COPIES = 3
-"""How many members hold each key of a table: one may fail, and a majority is left."""
+"""The default replication factor. A quorum remains if one replica fails."""
 SHARDS = 16
 """The shards of a new durable store."""
 
@@ -29,9 +29,9 @@ SHARDS = 16
 class Node(Caller):
     """A member of the ring, with gen_servers that are written in Python.
 
-    It listens at `listen`, `host:port`, and looks for the nodes at `meet`. With `within` it waits so many seconds until it has
-    met one, and raises an `Error` if there is none. `tls` is for clusters that use TLS: a folder with `tls.crt`, `tls.key`
-    and `ca.crt`, whose certificate names `id`.
+    It listens at `listen` (`host:port`), and connects to the seed nodes in `meet`. With `within`, it raises `Error`
+    unless it reaches a seed in that many seconds. For clusters that use TLS, `tls` is a directory with `tls.crt`,
+    `tls.key` and `ca.crt`. The certificate must name `id`.
 
     `durable` opens the durable store in `data_dir`. It is the id of the store's founder, the same on every node. `shards` and
     the replication factor `copies` are fixed when the store is founded.
@@ -84,11 +84,11 @@ class Node(Caller):
 
     @property
     def address(self) -> str:
-        """Where other nodes reach this one."""
+        """The address that this node advertises."""
         return self._native.address
 
     def run(self, within: float | None = None) -> None:
-        """Serves until SIGTERM or SIGINT arrives, then closes the node within so many seconds, and returns.
+        """Serves until SIGTERM or SIGINT arrives, then closes the node in at most `within` seconds, and returns.
 
         The node stays a member, and hands the state of its keyed servers to the others first. `run` also returns when another
         thread has closed the node. Call it in the main thread. The default of `within` is `CLUSTERLUCK_GRACE`
@@ -116,7 +116,7 @@ class Node(Caller):
             self._is_exporting = True
 
     def close(self, within: float = TIMEOUT) -> None:
-        """Shuts the node down gracefully, within so many seconds. Calls in progress raise `CallFailed`."""
+        """Shuts the node down gracefully, in at most `within` seconds. Calls in progress raise `CallFailed`."""
         if self._ends.detach():
             try:
                 self._native.close(within, self._is_exit)
@@ -124,33 +124,33 @@ class Node(Caller):
                 self._closed.set()
 
     def meet(self, address: str) -> None:
-        """Becomes one ring with the node at `address`, `host:port`, and with all that one knows."""
+        """Connects to the node at `address` (`host:port`), and merges the two nodes' membership."""
         self._native.meet(address)
 
     def leave(self) -> None:
-        """Leaves the ring for good: its keys pass to others. A node that is only closed stays a member."""
+        """Leaves the ring permanently, and hands its keys over. A node that is only closed stays a member."""
         self._native.leave()
 
     def serve(self, name: str, server: object, *, groups: str | Iterable[str] = ()) -> None:
         """Starts a gen_server: the object's public methods answer the calls and casts of their names, one at a time.
 
-        A method of one parameter gets the whole message, one of several gets its fields. Their types are checked, and an
-        exception is the answer to its caller: the server goes on. It also gets the casts to its `groups`.
+        A method with one parameter receives the whole message, and a method with several receives its fields. Types are
+        checked. An exception is returned to the caller, and the server continues. It also receives casts to its `groups`.
         """
         if isinstance(server, type):
-            raise TypeError(f"a server is an object, not a class: say {server.__name__}()")
+            raise TypeError(f"a server is an object, not a class: write {server.__name__}()")
         number, handlers = self._native.number(), Handlers(type(server))
         # Messages may come as soon as it starts.
         self._servers.objects[number] = (server, handlers)
         self._native.serve(name, number, texts(groups))
 
     def serve_keyed(self, kind: str, server: type, begin: Callable[[str], object] | None = None) -> Kind[KeyedServer]:
-        """Keeps a kind of servers: one object of a dataclass for each key, on the key's owner. It moves with its fields.
+        """Runs a kind of keyed servers: one dataclass object for each key, on the key's owner. Its fields move with the key.
 
-        `begin` makes the object of a new key; by default that is the class without arguments. A method `merge` makes one
-        object of two, after a partition in which both sides had one. Every member that may own keys says this once.
+        `begin` creates the object of a new key. By default the class is called without arguments. A method `merge`
+        combines two objects after a partition in which both sides ran the key. Every member that may own keys calls this once.
         """
-        # A second kind of this name is refused below, and the first goes on.
+        # A second kind of this name is rejected below, and the first keeps running.
         self._servers.kinds.setdefault(kind, KeyedKind(server, begin))
         self._native.serve_keyed(kind, hasattr(server, "merge"))
         return self.keyed(kind)
@@ -168,14 +168,14 @@ class Node(Caller):
         """Runs a kind of durable servers: one object of a dataclass for each key, whose fields are committed with each reply.
 
         Every node that opens the store calls this once. A node that was started without `durable` opens the store now, and
-        founds it only if it has nobody to meet.
+        founds it only if it has no seed nodes.
 
-        `begin` makes the object of a key that has never changed. `upgrades[1]` converts the stored fields of version 1 into
-        those of version 2, and so on up to `version`. `delete_after` deletes a key that has had no message for so many
+        `begin` creates the object of a key that has never changed. `upgrades[1]` converts the stored fields of version 1 into
+        those of version 2, and so on up to `version`. `delete_after` deletes a key that has had no message for that many
         seconds, and has no reminder.
         """
         hosted = HostedKind(server, begin, version, upgrades or {})
-        # Messages may come as soon as it is spawned. A second kind of this name is refused below, and the first goes on.
+        # Messages may come as soon as it is spawned. A second kind of this name is rejected below, and the first keeps running.
         is_first = self._servers.durable_kinds.setdefault(kind, hosted) is hosted
         try:
             self._native.serve_durable(kind, delete_after)
@@ -190,9 +190,9 @@ class Node(Caller):
     @overload
     def table(self, name: str, of: Any = Any, *, copies: int = COPIES) -> Table[Any]: ...
     def table(self, name: str, of: Any = Any, *, copies: int = COPIES) -> Table[Any]:
-        """Opens a table: values of the type `of`, each on the disks of several members.
+        """Opens a table: values of the type `of`, replicated on `copies` members.
 
-        Every member that may own keys opens it in the same way, right after it has started. Without a `data_dir` a node has
-        its part in memory alone.
+        Every member that may own keys opens it in the same way, right after it has started. Without a `data_dir`, a node keeps
+        its replicas only in memory.
         """
         return Table(self, self._native.table(name, copies), of)

@@ -1,4 +1,4 @@
-"""What clients and nodes have in common."""
+"""The common base of clients and nodes."""
 
 import os
 import weakref
@@ -14,30 +14,30 @@ To = tuple[str, Literal["node", "holder", "keyed"], bytes]
 TIMEOUT = 5.0
 """How long a call waits for its reply, in seconds."""
 EXIT_WITHIN = 1.0
-"""How long one that nobody closed may take when the program ends."""
+"""The seconds that an unclosed client or node may take to close when the program exits."""
 
 
 def place(server: str, node: str | None, key: str | bytes | None) -> To:
-    """Where a gen_server is."""
+    """The destination of a message."""
     if node is not None and key is None:
         return server, "node", node.encode()
     if key is not None and node is None:
         return server, "holder", key.encode() if isinstance(key, str) else key
-    raise ValueError(f"say where `{server}` is: either `node=` or `key=`")
+    raise ValueError(f"give the location of `{server}`: either `node=` or `key=`")
 
 
 def texts(one_or_more: str | Iterable[str]) -> list[str]:
-    """A list of texts, of which one alone may be given as it is."""
+    """Converts one string or several into a list."""
     return [one_or_more] if isinstance(one_or_more, str) else list(one_or_more)
 
 
 def settings(**given: str | os.PathLike[str] | None) -> dict[str, str]:
-    """Those that were given, as texts."""
+    """The settings that are not `None`, as strings."""
     return {name: os.fspath(value) for name, value in given.items() if value is not None}
 
 
 class Base:
-    """A client or a node. It is closed when nothing refers to it any more, and when the program ends."""
+    """A client or a node. It is closed when it is garbage-collected, and when the program exits."""
 
     def __init__(self, peer: _native.Peer) -> None:
         self._native = peer
@@ -45,7 +45,7 @@ class Base:
 
     @property
     def id(self) -> str:
-        """The id by which others know it."""
+        """Its id in the cluster."""
         return self._native.id
 
     def members(self) -> dict[str, str]:
@@ -53,5 +53,5 @@ class Base:
         return dict(self._native.members())
 
     def owners(self, key: str | bytes, count: int = 1) -> list[str]:
-        """The ids of the members that hold a key, its owner first."""
+        """The ids of a key's replicas, the owner first."""
         return self._native.owners(key.encode() if isinstance(key, str) else key, count)

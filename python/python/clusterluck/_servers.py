@@ -17,14 +17,14 @@ _log = logging.getLogger("clusterluck")
 THREADS_MAX = 64
 """The threads of a node for handlers, besides those that wait for a call. Other handlers wait for a thread."""
 ALL_THREADS_MAX = 1_024
-"""The same with those that wait for a call."""
+"""The limit on all handler threads, including those that wait for a call."""
 TEXT_MAX = 4_096
-"""The characters of an exception that travel. An answer over the limit of a message would say that the call was carried out."""
+"""How many characters of an exception are sent. An oversized reply would report the call as executed."""
 
 
 class _Thread(threading.local):
     servers: "Servers | None" = None
-    """Those whose messages this thread handles."""
+    """The servers whose messages this thread handles."""
 
 
 this_thread = _Thread()
@@ -35,7 +35,7 @@ class KeyedKind:
 
     def __init__(self, of: type, begin: Callable[[str], object] | None) -> None:
         if not dataclasses.is_dataclass(of):
-            raise TypeError(f"{of.__name__} has to be a dataclass: its fields are what moves with a key")
+            raise TypeError(f"{of.__name__} must be a dataclass: its fields are the state that moves with a key")
         _values.check(of, of.__name__)
         self.of = of
         self.handlers = Handlers(of)
@@ -56,7 +56,7 @@ class Servers:
         self.lock = threading.Lock()
 
     def start_thread(self) -> None:
-        """One more, unless there are enough."""
+        """Starts a handler thread, unless the limit is reached."""
         with self.lock:
             if self.threads - self.waiting >= THREADS_MAX or self.threads == ALL_THREADS_MAX:
                 return
@@ -65,7 +65,7 @@ class Servers:
         try:
             thread.start()
         except RuntimeError:  # the program is ending
-            _log.debug("no thread more", exc_info=True)
+            _log.debug("cannot start a handler thread", exc_info=True)
 
     def wait_for(self, call: Callable[..., str], *arguments: object) -> str:
         """Makes a handler's own call. Its server may be of this node, and then needs a thread as well."""
@@ -99,7 +99,7 @@ class Servers:
                 self.objects.pop(number, None)
 
     def handle(self, work: Work) -> None:
-        """Does one thing. Whatever an application's code raises is an answer."""
+        """Executes one job. An exception from the application's code becomes the reply."""
         if work.verb == "log":
             return _log.log(work.server, "%s", work.text)
         work.begun()
@@ -122,20 +122,20 @@ class Servers:
         return method.method(server, *arguments)
 
     def cast(self, work: Work) -> None:
-        """A message that is not answered."""
+        """A cast."""
         try:
             self.call(work)
         except Refused as refused:
             _log.warning("a cast was dropped: %s", refused)
 
     def begin(self, work: Work) -> None:
-        """The server of a key starts: from nothing, or from the state that it had elsewhere."""
+        """The server of a key starts: with a new state, or with a state that was handed over."""
         kind = self.kinds[work.name]
         server = kind.begin(work.key) if work.text is None else _values.load(work.text, kind.of)
         self.objects[work.server] = (server, kind.handlers)
 
     def rest(self, work: Work) -> None:
-        """A server ends: all that it has accepted was handled."""
+        """A server exits, after it has handled all accepted messages."""
 
     def save(self, work: Work) -> object:
         """The state of a server that moves."""
@@ -147,7 +147,7 @@ class Servers:
         one, other = (_values.read(state, of) for state in _values.load(work.text or ""))
         merged = one.merge(other)
         if not isinstance(merged, of):
-            raise TypeError(f"`merge` has to return the {of.__name__} that stays")
+            raise TypeError(f"`merge` must return the merged {of.__name__}")
         return merged
 
     def turn(self, work: Work) -> object:
@@ -163,7 +163,7 @@ class Servers:
 
 
 def _text(error: BaseException) -> str:
-    """What an exception says, as UTF-8 can carry it. To raise here would leave its server without a thread for ever."""
+    """An exception's message, as valid UTF-8. Raising here would leave its server without a thread permanently."""
     try:
         return str(error)[:TEXT_MAX].encode(errors="backslashreplace").decode()
     except Exception:

@@ -1,4 +1,4 @@
-"""Tables of values that several members hold."""
+"""Replicated tables."""
 
 import json
 from collections.abc import Iterator
@@ -13,62 +13,62 @@ Name = str | bytes
 Key = Name | tuple[Name, Name]
 """A row, or a row and a field of it."""
 Found = str | tuple[str, str]
-"""The same as a scan gives it. Bytes that are no text are as `os.fsdecode` has them."""
+"""A key as a scan returns it. Bytes that are not UTF-8 are escaped as by `os.fsdecode`."""
 
 _Wanted = tuple[Literal["get", "set", "remove"], bytes, bytes | None, str | None, float | None, float]
 
 
 class Table(Generic[T]):
-    """Values of one type, each at several members. From `Node.table`."""
+    """A replicated table with values of one type. `Node.table` opens it."""
 
     def __init__(self, node: Base, native: _native.Table, of: Any) -> None:
         self._kept_open, self._native, self._of = node, native, of
 
     def get(self, key: Key, *, timeout: float = TIMEOUT) -> T | None:
-        """The value of a key, or `None`. If writers did not see each other there are several, and this is one of them.
+        """The value of a key, or `None`. After concurrent writes, it returns one of the siblings.
 
-        Raises `CallFailed`, as all that a table does.
+        Raises `CallFailed`, as all table operations do.
         """
         found: T | None = value(self._native.run(getting(key, timeout)), self._of)
         return found
 
     def set(self, key: Key, value: T, *, expires: float | None = None, timeout: float = TIMEOUT) -> None:
-        """Sets a key to a value, which `expires` after so many seconds. It returns when a majority of holders have stored it."""
+        """Sets a key to a value, with a TTL of `expires` seconds. It returns when a quorum of replicas has stored it."""
         self._native.run(setting(key, value, expires, timeout))
 
     def remove(self, key: Key, *, timeout: float = TIMEOUT) -> None:
-        """Removes a row with its fields, or one field. It never comes back."""
+        """Removes a row with its fields, or one field. Removed values never reappear."""
         self._native.run(removing(key, timeout))
 
     def scan(self) -> Iterator[tuple[Found, T]]:
-        """All keys with their values, in no order. What is written meanwhile may or may not be among them."""
+        """All keys with their values, in no order. Concurrent writes may or may not be included."""
         pages = self._native.scan()
         while found := page(pages.next(), self._of):
             yield from found
 
 
 def getting(key: Key, timeout: float) -> _Wanted:
-    """What the native part is asked for."""
+    """A request to the extension."""
     return ("get", *_bytes(key), None, None, timeout)
 
 
 def setting(key: Key, value: object, expires: float | None, timeout: float) -> _Wanted:
-    """The same, for a value that is written."""
+    """A request that writes a value."""
     return ("set", *_bytes(key), _values.dump(value), expires, timeout)
 
 
 def removing(key: Key, timeout: float) -> _Wanted:
-    """The same, for one that is removed."""
+    """A request that removes a value."""
     return ("remove", *_bytes(key), None, None, timeout)
 
 
 def value(text: str, of: Any) -> Any:
-    """What was read."""
+    """Decodes the result of a read."""
     return None if text == "null" else _values.load(text, of)
 
 
 def page(text: str, of: Any) -> list[tuple[Found, Any]]:
-    """A part of a scan."""
+    """Decodes a page of a scan."""
     return [(_found(row, field), _values.read(plain, of)) for row, field, plain in json.loads(text)]
 
 

@@ -16,7 +16,7 @@ class Encoded(str):
 
 
 def dump(value: object) -> str:
-    """The value in JSON. Raises `TypeError` or `ValueError` if it has no place there."""
+    """The value in JSON. Raises `TypeError` or `ValueError` if it has no JSON form."""
     return str(value) if type(value) is Encoded else _encode(value)
 
 
@@ -38,7 +38,7 @@ _decode = json.JSONDecoder().raw_decode
 
 
 def load(text: str, kind: Any = Any) -> Any:
-    """The value of that type. Raises `ValueError` if it is of another."""
+    """The value of that type. Raises `ValueError` if it has another type."""
     try:
         plain, end = _decode(text)
     except ValueError:
@@ -49,7 +49,7 @@ def load(text: str, kind: Any = Any) -> Any:
 
 
 def answer(text: str, kind: Any) -> Any:
-    """The reply to a call, as that type. Where it is of another, the call was executed all the same."""
+    """The reply to a call, as that type. If it has another type, the call was still executed."""
     try:
         return load(text, kind)
     except Exception as error:
@@ -57,7 +57,7 @@ def answer(text: str, kind: Any) -> Any:
 
 
 def read(plain: Any, kind: Any, at: str = "it") -> Any:
-    """Makes a value of that type out of what JSON has."""
+    """Converts plain JSON data into a value of that type."""
     return _reader(kind)(plain, at)
 
 
@@ -71,7 +71,7 @@ def check(kind: Any, at: str, within: tuple[Any, ...] = ()) -> None:
     except TypeError as error:
         raise TypeError(f"{at}: {error}") from None
     if origin is dict and of and (get_origin(of[0]) or of[0]) in (tuple, frozenset, bytes):
-        raise TypeError(f"{at}: the keys of a dictionary are texts or numbers in JSON")
+        raise TypeError(f"{at}: the keys of a dictionary must be strings or numbers in JSON")
     parts = [(at, part) for part in of]
     if dataclasses.is_dataclass(origin):
         parts += [(f"{at}.{field.name}", get_type_hints(origin)[field.name]) for field in dataclasses.fields(origin)]
@@ -146,7 +146,7 @@ def _bytes(kind: Any, numbers: list[Any], at: str) -> Any:
 
 
 def _key(reader: _Reader, text: str, at: str) -> Any:
-    """JSON has texts for keys, also where they are numbers."""
+    """JSON keys are strings, even if they stand for numbers."""
     try:
         return reader(text, at)
     except ValueError as error:
@@ -157,7 +157,7 @@ def _key(reader: _Reader, text: str, at: str) -> Any:
 
 
 def _lazily(kind: Any) -> _Reader:
-    """A type may hold itself."""
+    """A type may be recursive."""
     return lambda plain, at: _reader(kind)(plain, at)
 
 

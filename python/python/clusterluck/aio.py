@@ -27,7 +27,7 @@ _Waiting = dict[int, "asyncio.Future[str]"]
 
 
 class Caller:
-    """What calls gen_servers, from one event loop."""
+    """The calling interface of clients and nodes, for one event loop."""
 
     def __init__(self, start: Callable[[], _client.Caller]) -> None:
         self._start = start
@@ -39,7 +39,7 @@ class Caller:
 
     async def __aenter__(self: Self) -> Self:
         if self._base is not None:
-            raise Error("it is open: make another")
+            raise Error("it is already open: create a new one")
         self._base, self._loop = await asyncio.to_thread(self._start), asyncio.get_running_loop()
         peer = self._base._native
         self._loop.add_reader(peer.bell, _settle, peer, self._waiting)
@@ -51,7 +51,7 @@ class Caller:
         await self.close()
 
     async def close(self, within: float = TIMEOUT) -> None:
-        """Ends it in good order, within so many seconds. Calls under way raise `CallFailed`."""
+        """Closes it gracefully, in at most `within` seconds. Calls in progress raise `CallFailed`."""
         if self._base is None or self._is_closed:
             return
         self._is_closed = True
@@ -67,7 +67,7 @@ class Caller:
         return self._open().members()
 
     def owners(self, key: str | bytes, count: int = 1) -> list[str]:
-        """The ids of the members that hold a key, its owner first."""
+        """The ids of a key's replicas, the owner first."""
         return self._open().owners(key, count)
 
     @overload
@@ -118,7 +118,7 @@ class Caller:
         key: str | bytes | None = None,
         timeout: float = TIMEOUT,
     ) -> None:
-        """Sends a message that is not answered, and returns when the server has accepted it."""
+        """Sends a message without a reply, and returns when the server has accepted it."""
         await self._send(place(server, node, key), message, value, None, True, timeout)
 
     @overload
@@ -143,11 +143,11 @@ class Caller:
         return Registers(self._store(), self._wait, name, of)
 
     async def wait_for_store(self, within: float) -> None:
-        """Waits until every shard of the durable store takes calls. Raises `CallTimeout`, which says what is missing."""
+        """Waits until every shard of the durable store accepts calls. Raises `CallTimeout` with the reason."""
         await self._wait(self._store().ready(within).begin)
 
     async def events(self) -> AsyncIterator[Event]:
-        """What happens in the cluster from the first step on, as a member tells it."""
+        """Yields the cluster's events as a member reports them, starting at the first iteration."""
         watcher = _native.Watcher(self._open()._native)
         while True:
             for event in events(await self._wait(watcher.begin)):
@@ -161,8 +161,8 @@ class Caller:
     async def _wait(self, begin: Callable[[int], _native.UnderWay]) -> str:
         loop = asyncio.get_running_loop()
         if loop is not self._loop:
-            raise Error("it belongs to another event loop: make another in this one")
-        if self._is_closed:  # the native part may be open for a moment yet, but nobody would hear its answer
+            raise Error("it belongs to another event loop: create a new one in this loop")
+        if self._is_closed:  # the extension may still be open, but nothing would receive its answer
             raise CallFailed("it is closed", "no")
         number = next(self._numbers)
         future: asyncio.Future[str] = loop.create_future()
@@ -259,7 +259,7 @@ class Node(Caller):
 
     @property
     def node(self) -> _node.Node:
-        """The node itself, which serves objects, meets others and leaves. Its methods block the event loop."""
+        """The underlying node, for `serve`, `meet` and `leave`. Its methods block the event loop."""
         node = self._open()
         assert isinstance(node, _node.Node)
         return node
@@ -285,7 +285,7 @@ class Node(Caller):
 
 
 class Table(Generic[T]):
-    """Values of one type, each at several members. As `clusterluck.Node.table` gives it."""
+    """A replicated table with values of one type. See `clusterluck.Node.table`."""
 
     def __init__(self, node: Node, native: _native.Table, of: Any) -> None:
         self._node, self._native, self._of = node, native, of
@@ -298,7 +298,7 @@ class Table(Generic[T]):
         return found
 
     async def set(self, key: Key, value: T, *, expires: float | None = None, timeout: float = TIMEOUT) -> None:
-        """Sets a key to a value, which `expires` after so many seconds."""
+        """Sets a key to a value, with a TTL of `expires` seconds."""
         wanted = _tables.setting(key, value, expires, timeout)
         await self._node._wait(lambda number: self._native.begin(number, wanted))
 
@@ -326,16 +326,16 @@ class KeyedServer(Methods):
     @overload
     async def call(self, message: str, value: object = None, *, reply: Any = Any, timeout: float = TIMEOUT) -> Any: ...
     async def call(self, message: str, value: object = None, *, reply: Any = Any, timeout: float = TIMEOUT) -> Any:
-        """Calls the server, which starts if it does not run. As `Client.call`."""
+        """Calls the server, and starts it if necessary. See `Client.call`."""
         return await self._caller._send(self._to, message, value, reply, False, timeout)
 
     async def cast(self, message: str, value: object = None, *, timeout: float = TIMEOUT) -> None:
-        """Sends a message that is not answered, and returns when the server has accepted it."""
+        """Sends a message without a reply, and returns when the server has accepted it."""
         await self._caller._send(self._to, message, value, None, True, timeout)
 
 
 def _settle(peer: _native.Peer, waiting: _Waiting) -> None:
-    """Hands over what has finished. It runs in the event loop."""
+    """Delivers the completed results. It runs in the event loop."""
     for number, text, error in peer.finished():
         future = waiting.get(number)
         if future is None or future.done():

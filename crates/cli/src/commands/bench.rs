@@ -17,10 +17,10 @@ use crate::render::text::{count, time};
 pub(crate) struct Bench {
     /// The member that is called
     peer: NodeId,
-    /// The member that calls it [default: the node that is asked]
+    /// The member that calls it [default: the connected node]
     #[arg(long, value_name = "ID")]
     from: Option<NodeId>,
-    /// How long to measure, in seconds: a third of it each for calls, calls at once, and casts
+    /// The duration in seconds, divided equally among sequential calls, concurrent calls and casts
     #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=30))]
     seconds: u64,
     /// The size of a message

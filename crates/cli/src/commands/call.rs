@@ -70,7 +70,7 @@ pub(crate) struct Message {
     /// The message in JSON, such as '"Ada"'; `-` reads it from standard input
     #[arg(value_name = "JSON", default_value = "null", allow_negative_numbers = true)]
     argument: String,
-    /// The member that has the gen_server [default: the node that is asked]
+    /// The member that runs the gen_server [default: the connected node]
     #[arg(long, value_name = "ID", conflicts_with = "of_key")]
     on: Option<NodeId>,
     /// Send it to the keyed server of this key; for a gen_server, to the key's owner or, while that is down, a replica
@@ -161,7 +161,7 @@ pub(super) async fn input() -> Result<String> {
     input.read_to_end(&mut bytes).await.context("cannot read standard input")?;
     ensure!(
         bytes.len() <= INPUT_BYTES_MAX,
-        "standard input holds more than the {INPUT_BYTES_MAX} bytes that a message may have: send less at once"
+        "standard input exceeds the limit of {INPUT_BYTES_MAX} bytes per message: send less data at once"
     );
     String::from_utf8(bytes).map_err(|_| anyhow!("standard input is not UTF-8"))
 }

@@ -14,7 +14,7 @@ use crate::render::text::{STRONG, place};
 /// How a change is made.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct How {
-    /// Run ahead of the node's queued operations; remove even if data or a quorum is lost
+    /// Skip the node's queue of operations; remove even if data or a quorum is lost
     #[arg(short, long)]
     force: bool,
     #[command(flatten)]
@@ -74,7 +74,7 @@ impl Minsert {
 pub(crate) struct Update {
     /// The node's id
     id: NodeId,
-    /// Its host, which must be the one the ring knows
+    /// Its host, which must match the ring's record
     #[arg(requires = "at_port")]
     host: Option<String>,
     /// Its port
@@ -83,7 +83,7 @@ pub(crate) struct Update {
     /// Its weight: the number of its points on the ring [default: the ring's]
     #[arg(value_parser = weight, allow_negative_numbers = true)]
     new_weight: Option<u32>,
-    /// The same, as an option
+    /// The weight, given as an option
     #[arg(short, long, value_parser = weight, allow_negative_numbers = true, conflicts_with = "new_weight")]
     weight: Option<u32>,
     #[command(flatten)]
@@ -109,7 +109,7 @@ impl Update {
 pub(crate) struct Remove {
     /// The node's id
     id: NodeId,
-    /// Its host, which must be the one the ring knows
+    /// Its host, which must match the ring's record
     #[arg(requires = "at_port")]
     host: Option<String>,
     /// Its port
@@ -225,7 +225,7 @@ fn listed<'a>(ids: impl Iterator<Item = &'a str>) -> String {
 
 /// What `--wait` adds to an answer.
 pub(super) fn spread(waited: bool) -> &'static str {
-    if waited { "; every reachable member knows" } else { "" }
+    if waited { "; acknowledged by every reachable member" } else { "" }
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ impl CookieCommand {
         Ok(Answer::new(
             json!({"path": shown.to_string()}),
             format!(
-                "a new cookie is in {STRONG}{shown}{STRONG:#}: give it to every node, and to nobody else"
+                "wrote a new cookie to {STRONG}{shown}{STRONG:#}: copy it to every node, and keep it secret"
             ),
         ))
     }

@@ -59,7 +59,7 @@ enum Online {
     },
     /// List the shards that have permanently lost their quorum, and recreate them
     Recover {
-        /// Found them again from their most advanced replicas; their last writes may be lost
+        /// Recreate them from their most advanced replicas; their last writes may be lost
         #[arg(long)]
         accept_loss: bool,
     },
@@ -296,11 +296,9 @@ async fn recover(session: &Session, accepts_loss: bool, format: Format) -> Resul
     }
     let verdict = match accepts_loss {
         true => {
-            "These shards were founded again. Their last writes may be lost, and their messages lost or doubled."
+            "These shards were recreated. Their last writes may be lost, and their messages lost or duplicated."
         }
-        false => {
-            "These shards have lost their quorum. Nothing has changed. `--accept-loss` founds them again."
-        }
+        false => "These shards have lost their quorum. Nothing has changed. `--accept-loss` recreates them.",
     };
     let shards: Value =
         lost.iter().map(|lost| json!({"shard": lost.shard, "survivor": lost.survivor})).collect();
@@ -317,7 +315,7 @@ async fn await_replication(session: &Session, lost: &[LostShard], mut progress: 
         let serving = lost.iter().filter(is_serving).count();
         if shown.replace(serving) != Some(serving) {
             changed = Instant::now();
-            progress.show(format!("{serving} of {} recovered shards take calls", lost.len()));
+            progress.show(format!("{serving} of {} recovered shards accept calls", lost.len()));
         }
         if serving == lost.len() {
             return;

@@ -22,18 +22,18 @@ use crate::render::text::{BAD, GOOD, STRONG, counted, listed, printable};
 pub(crate) enum Keys {
     /// List the cookies that members accept, by name, and which peers use each
     List,
-    /// Have all members accept an additional cookie: step 1
+    /// Make all members accept an additional cookie: step 1
     Add {
         /// The file that holds the cookie; `-` reads standard input
         file: PathBuf,
     },
-    /// Have all members connect with this cookie: step 2, once all accept it
+    /// Make all members connect with this cookie: step 2, once all accept it
     Use {
         /// Its name, as `keys list` shows it, or a file that holds it
         #[arg(value_name = "KEY|FILE")]
         which: String,
     },
-    /// Have all members reject this cookie: step 3, once no peer uses it
+    /// Make all members reject this cookie: step 3, once no peer uses it
     Retire {
         /// Its name, as `keys list` shows it, or a file that holds it
         #[arg(value_name = "KEY|FILE")]
@@ -123,23 +123,19 @@ async fn retire(options: &Options, members: &Everyone<'_>, name: KeyName, force:
     }
     if let Some(users) = key.users().filter(|_| !force) {
         bail!(
-            "the key {name} is in use, and nothing was changed: {users} would be cut off; give them another cookie first, or \
-             cut them off with --force"
+            "the key {name} is in use, and nothing was changed: {users} would be disconnected; give them another cookie first, or disconnect them with --force"
         );
     }
     if !table.missed.is_empty() && !force {
         let missed = listed(&table.missed.keys().map(String::as_str).collect::<Vec<_>>());
         bail!(
-            "no answer from {missed}, where the key {name} may be in use, and nothing was changed: retry when all members answer, remove those that will not come back, or cut them off with --force"
+            "no answer from {missed}, where the key {name} may be in use, and nothing was changed: retry when all members answer, remove those that are permanently lost, or disconnect them with --force"
         );
     }
     let retired = members.run(&RetireKey { asks: false, ..retire }).await;
     let own = cookie::find(options)?;
     if own.cookie.name() == name {
-        output::warn(&format!(
-            "the members refuse {} from now on: replace it with the new cookie",
-            own.source
-        ));
+        output::warn(&format!("the members now reject {}: replace it with the new cookie", own.source));
     }
     Ok(done(name, "refuse", &retired))
 }

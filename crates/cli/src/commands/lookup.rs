@@ -89,7 +89,7 @@ impl Weights {
 
 #[derive(Debug, Args)]
 pub(crate) struct Ping {
-    /// Fail unless the node is ready, too: in a ring, with its tables and its voter open and caught up
+    /// Also fail unless the node is ready: in a ring, with its tables and its voter open and caught up
     #[arg(long)]
     ready: bool,
 }

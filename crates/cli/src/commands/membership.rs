@@ -39,7 +39,7 @@ impl Join {
 
 #[derive(Debug, Args)]
 pub(crate) struct Meet {
-    /// The id the node must have; or its address as host:port, whatever its id, as `start --meet` takes it
+    /// The expected id of the node; or its address as host:port, as for `start --meet`, to accept any id
     #[arg(value_name = "ID")]
     target: String,
     /// Its host

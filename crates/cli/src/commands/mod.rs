@@ -47,7 +47,7 @@ pub(crate) enum NodeCommand {
     Top(top::Top),
     /// Query all members, and diagnose faults of the cluster
     Doctor(doctor::Doctor),
-    /// Show how each member sees one of them, and what has happened to it
+    /// Show each member's view of one member, and that member's recent events
     Why(why::Why),
     /// Rotate the cookie without downtime, in three steps: add, use, retire
     #[command(subcommand)]

@@ -36,7 +36,7 @@ impl OkToStop {
             let risks = if_known(session.ask_on_within(None, &question, CENSUS_WITHIN).await)?.with_context(
                 || {
                     format!(
-                        "`{}` runs an older release, which cannot tell: ask an upgraded member",
+                        "`{}` runs an older release, which does not support this check: ask an upgraded member",
                         session.node_id()
                     )
                 },

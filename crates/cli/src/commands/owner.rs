@@ -18,7 +18,7 @@ pub(crate) struct Owner {
     /// The key, as arbitrary bytes
     #[arg(value_name = "KEY")]
     of_key: OsString,
-    /// How many nodes to name: the owner, then the next replicas
+    /// How many nodes to list: the owner, then the next replicas
     #[arg(short = 'n', long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     replicas: u32,
 }

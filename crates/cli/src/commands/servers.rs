@@ -20,7 +20,7 @@ use crate::render::text::{count, printable, span};
 pub(crate) struct Servers {
     /// Show the messages that this gen_server accepts, and their JSON form
     name: Option<String>,
-    /// The member whose gen_servers they are [default: the node that is asked]
+    /// The member to query [default: the connected node]
     #[arg(long, value_name = "ID")]
     on: Option<NodeId>,
 }

@@ -69,7 +69,7 @@ pub(crate) struct Start {
     #[arg(long = "meet", value_name = "HOST:PORT", value_parser = Item(seed), env = "CLUSTERLUCK_MEET", value_delimiter = ',')]
     seeds: Vec<Option<Address>>,
 
-    /// How many members to expect: names are looked up every few seconds while there are fewer
+    /// The expected number of members: DNS names are resolved every few seconds while there are fewer
     #[arg(long, value_name = "MEMBERS", default_value_t = 2, env = "CLUSTERLUCK_EXPECT")]
     #[arg(value_parser = Meant(str::parse::<usize>))]
     expect: usize,
@@ -78,11 +78,11 @@ pub(crate) struct Start {
     #[arg(long = "table", value_name = "NAME[:COPIES]", value_parser = Item(table), env = "CLUSTERLUCK_TABLES", value_delimiter = ',')]
     tables: Vec<Option<(String, usize)>>,
 
-    /// Open locks on which these members vote: three or five, the same on every node
+    /// Open the lock service with these members as voters: three or five, the same on every node
     #[arg(long, value_name = "ID,ID,ID", value_parser = Item(str::parse::<NodeId>), env = "CLUSTERLUCK_LOCKS", value_delimiter = ',')]
     locks: Vec<Option<NodeId>>,
 
-    /// Keep replicas of the durable store, which this member founds: the same id on every node
+    /// Open the durable store with this member as its founder: the same id on every node
     #[arg(long, value_name = "FOUNDER", env = "CLUSTERLUCK_DURABLE", requires = "data_dir")]
     #[arg(value_parser = Meant(str::parse::<NodeId>))]
     durable: Option<NodeId>,
@@ -115,8 +115,7 @@ pub(crate) struct Start {
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = Meant(duration), env = "CLUSTERLUCK_GRACE")]
     grace: Duration,
 
-    /// Stop when standard input ends, unless a line `stay` came first: for a program that starts nodes and must not
-    /// leave them behind
+    /// Stop when standard input ends, unless it had a line `stay`: ties the node's lifetime to its parent process
     #[arg(long, hide = true)]
     stop_on_eof: bool,
 
@@ -159,7 +158,7 @@ impl Start {
             () = signals.next() => {
                 // Others may know it by now, so it says goodbye. That it has started takes milliseconds, unless its disk hangs.
                 let started = tokio::time::timeout(STARTS_WITHIN, starting).await;
-                (true, started.map_err(|_| anyhow!("`{}` was stopped before it had started", self.id))?)
+                (true, started.map_err(|_| anyhow!("`{}` was stopped during startup", self.id))?)
             }
         };
         let (exporter, cluster) = started?;

@@ -52,7 +52,7 @@ pub(super) async fn play(nodes: &mut Nodes, client: &Client, stage: &mut Stage) 
     let killed = Instant::now();
     nodes.take(&leader)?.kill().await?;
     let after_kill = depositors.resumed(killed).await?;
-    stage.done(&format!("its leader {leader} was killed; another replica takes deposits"), after_kill);
+    stage.done(&format!("its leader {leader} was killed; a new leader accepts deposits"), after_kill);
     stage.begin(&format!("restarting {leader}"));
     nodes.start_one(&leader).await?;
     nodes.agreed(IDS.len()).await?;
@@ -60,12 +60,12 @@ pub(super) async fn play(nodes: &mut Nodes, client: &Client, stage: &mut Stage) 
 
     // This process still reaches the leader, which must acknowledge nothing.
     let leader = leader_of(&account).await?;
-    stage.begin(&format!("cutting {leader}, the account's leader, off from the others"));
+    stage.begin(&format!("isolating {leader}, the account's leader, from the other nodes"));
     let others = IDS.iter().filter(|id| **id != leader).map(ToString::to_string).collect();
     let cut = Instant::now();
     nodes.network.obey(&Order::Cut([leader.clone()].into(), others));
     let after_cut = depositors.resumed(cut).await?;
-    stage.done(&format!("its leader {leader} was cut off; the majority takes deposits"), after_cut);
+    stage.done(&format!("its leader {leader} was isolated; the majority accepts deposits"), after_cut);
     stage.begin("healing the network");
     nodes.network.obey(&Order::Heal);
     depositors.progress(CALM_DEPOSITS).await?;
@@ -74,14 +74,14 @@ pub(super) async fn play(nodes: &mut Nodes, client: &Client, stage: &mut Stage) 
     let killed = Instant::now();
     nodes.crash().await?;
     stage.done(
-        "all five were killed at once and restarted; deposits go on",
+        "all five were killed at once and restarted; deposits continue",
         depositors.resumed(killed).await?,
     );
 
     stage.begin("auditing the account");
     let (began, receipts) = (Instant::now(), depositors.stop().await?);
     let Account { deposits, cents } = audit(receipts, account.call(Balance).timeout(PATIENCE).await?)?;
-    let verdict = format!("{} deposits were acknowledged, and the account has each once", count(deposits));
+    let verdict = format!("{} deposits were acknowledged, and each was applied once", count(deposits));
     stage.done(&verdict, began.elapsed());
     Ok(Banked { deposits, cents, after_kill, after_cut })
 }
@@ -105,9 +105,15 @@ fn audit(mut receipts: Vec<Receipt>, stored: Account) -> Result<Account> {
     let mut expected = Account::default();
     for (cents, after) in receipts {
         expected = Account { deposits: expected.deposits + 1, cents: expected.cents + u64::from(cents) };
-        ensure!(after == expected, "a deposit was lost or doubled: its reply is {after:?}, not {expected:?}");
+        ensure!(
+            after == expected,
+            "a deposit was lost or duplicated: its reply is {after:?}, not {expected:?}"
+        );
     }
-    ensure!(stored == expected, "a deposit was lost or doubled: the state is {stored:?}, not {expected:?}");
+    ensure!(
+        stored == expected,
+        "a deposit was lost or duplicated: the state is {stored:?}, not {expected:?}"
+    );
     Ok(stored)
 }
 

@@ -34,7 +34,7 @@ impl Caller {
         let Heard { text, node, .. } = call.idempotent().timeout(WITHIN).await.context(key.to_owned())?;
         let by = holders.iter().find(|holder| holder.as_str() == node);
         let (Some(owner), Some(by), true) = (holders.first(), by, text == key) else {
-            bail!("{holders:?} hold `{key}`, and `{node}` answered `{text}`");
+            bail!("the replicas of `{key}` are {holders:?}, but `{node}` answered `{text}`");
         };
         Ok(Answered { owner: owner.clone(), by: by.clone(), took: began.elapsed() })
     }

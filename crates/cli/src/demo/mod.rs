@@ -40,8 +40,8 @@ impl Demo {
         let mut signals = Signals::listen().context("cannot listen for signals")?;
         let mut stage = Stage::new(format);
         let folder = tempfile::Builder::new().prefix("clusterluck-demo-").tempdir();
-        let folder = folder
-            .context("cannot create a temporary directory: set TMPDIR to one that can be written to")?;
+        let folder =
+            folder.context("cannot create a temporary directory: set TMPDIR to a writable directory")?;
         let cookie = Cookie::generate()?;
         cookie.write_new_file(folder.path().join(nodes::COOKIE_FILE))?;
         let mut nodes = Nodes::new(folder.path().to_owned(), cookie);
@@ -96,6 +96,6 @@ async fn clean_up(stage: &mut Stage, nodes: Nodes, folder: TempDir) -> Result<()
     nodes.stop().await?;
     let place = folder.path().display().to_string();
     folder.close().with_context(|| format!("cannot remove {place}"))?;
-    stage.done("everything is stopped and its folder removed", began.elapsed());
+    stage.done("all nodes are stopped, and their files are removed", began.elapsed());
     Ok(())
 }

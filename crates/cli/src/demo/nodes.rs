@@ -48,7 +48,7 @@ impl Nodes {
     /// Starts one more, which meets a node that runs.
     pub(super) async fn start_one(&mut self, id: &str) -> Result<()> {
         let front = self.front(id).await?;
-        let known = self.running.first().context("no node runs")?.address.clone();
+        let known = self.running.first().context("no node is running")?.address.clone();
         let node = Process::start(&self.common, id, Some(&front), Some(&known)).await?;
         self.put(node);
         Ok(())
@@ -117,7 +117,7 @@ impl Nodes {
 
     /// Waits until every running node sees that `id` is gone.
     pub(super) async fn missed(&self, id: &str) -> Result<()> {
-        until("the others see that it is gone", async || {
+        until("the other nodes detect the failure", async || {
             for node in &self.running {
                 let members = node.ask(&Members {}).await?;
                 if members.iter().any(|member| member.node.id == id && member.connected) {
@@ -132,7 +132,7 @@ impl Nodes {
     /// Waits until no node of one side is connected to one of the other.
     pub(super) async fn parted(&self, side: &[&str]) -> Result<()> {
         let on_side = |id: &str| side.contains(&id);
-        until("each side sees that the other is gone", async || {
+        until("both sides detect the partition", async || {
             for node in &self.running {
                 let members = node.ask(&Members {}).await?;
                 let mut others =
@@ -148,7 +148,7 @@ impl Nodes {
 
     /// Waits until every running node knows that `id` is at `address`.
     pub(super) async fn found(&self, id: &str, address: &Address) -> Result<()> {
-        until("all know its new address", async || {
+        until("all nodes know its new address", async || {
             for node in &self.running {
                 if node.ask(&Get { id: id.to_owned() }).await?.port != address.port() {
                     return Ok(None);
@@ -161,7 +161,7 @@ impl Nodes {
 
     /// Waits until every running node that `among` names has this member, or has it not.
     pub(super) async fn have(&self, among: impl Fn(&str) -> bool, id: &str, wanted: bool) -> Result<()> {
-        let what = if wanted { "the nodes know a new member" } else { "the nodes see the removal" };
+        let what = if wanted { "the nodes know the new member" } else { "the nodes see the removal" };
         until(what, async || {
             for node in self.running.iter().filter(|node| among(node.id.as_str())) {
                 if node.ask(&Has { id: id.to_owned() }).await? != wanted {
@@ -176,13 +176,13 @@ impl Nodes {
     /// The process of this id.
     pub(super) fn node(&self, id: &str) -> Result<&Process> {
         let found = self.running.iter().find(|node| node.id.as_str() == id);
-        found.ok_or_else(|| anyhow!("no node `{id}` runs"))
+        found.ok_or_else(|| anyhow!("node `{id}` is not running"))
     }
 
     /// Takes the process of this id out of those that run.
     pub(super) fn take(&mut self, id: &str) -> Result<Process> {
         let at = self.running.iter().position(|node| node.id.as_str() == id);
-        Ok(self.running.remove(at.ok_or_else(|| anyhow!("no node `{id}` runs"))?))
+        Ok(self.running.remove(at.ok_or_else(|| anyhow!("node `{id}` is not running"))?))
     }
 
     /// Stops all of them in good order, together.

@@ -59,7 +59,7 @@ impl Process {
         match client {
             Ok(client) => Ok(Self { id, address, listens_at, child, life, client }),
             Err(error) => {
-                let error = anyhow::Error::new(error).context("cannot be operated");
+                let error = anyhow::Error::new(error).context("rejects control connections");
                 Err(abandoned(child, error, id.as_str()).await)
             }
         }
@@ -67,7 +67,7 @@ impl Process {
 
     /// Asks the node one thing, as the command line does.
     pub(super) async fn ask<C: ControlCommand>(&self, command: &C) -> Result<C::Answer> {
-        self.client.run(command).await.with_context(|| format!("`{}` did not do `{}`", self.id, C::NAME))
+        self.client.run(command).await.with_context(|| format!("`{}` did not execute `{}`", self.id, C::NAME))
     }
 
     /// Ends the process without a word (SIGKILL), as a crash would.
@@ -93,7 +93,7 @@ impl Process {
             life.write_all(STAY.as_bytes()).await?;
             life.shutdown().await
         };
-        told.await.with_context(|| format!("cannot tell `{}` to stay", self.id))?;
+        told.await.with_context(|| format!("cannot detach `{}`", self.id))?;
         let id = self.child.id();
         // What is dropped is killed.
         std::mem::forget(self.child);
@@ -145,11 +145,11 @@ async fn ready_line(child: &mut Child) -> Result<(Address, Address)> {
     let mut lines = BufReader::new(output).lines();
     let mut said = String::new();
     let document: Value = loop {
-        said += &lines.next_line().await?.context("it ended before it was ready")?;
+        said += &lines.next_line().await?.context("it exited before it was ready")?;
         // That it is ready is one line, and why it is not may be several.
         match serde_json::from_str(&said) {
             Err(error) if error.is_eof() => {}
-            document => break document.with_context(|| format!("it said `{said}`"))?,
+            document => break document.with_context(|| format!("it printed `{said}`"))?,
         }
     };
     if let Some(reason) = document["error"]["message"].as_str() {
@@ -157,15 +157,17 @@ async fn ready_line(child: &mut Child) -> Result<(Address, Address)> {
     }
     let data = &document["data"];
     let port = data["port"].as_u64().and_then(|port| u16::try_from(port).ok());
-    let (host, port) = data["host"].as_str().zip(port).with_context(|| format!("it said `{said}`"))?;
-    let listens_at = data["listens_at"].as_str().with_context(|| format!("it said `{said}`"))?;
+    let (host, port) = data["host"].as_str().zip(port).with_context(|| format!("it printed `{said}`"))?;
+    let listens_at = data["listens_at"].as_str().with_context(|| format!("it printed `{said}`"))?;
     Ok((Address::new(host, port)?, listens_at.parse()?))
 }
 
 async fn abandoned(mut child: Child, error: anyhow::Error, id: &str) -> anyhow::Error {
     match child.kill().await {
         Ok(()) => error.context(format!("`{id}` did not start")),
-        Err(left) => error.context(format!("`{id}` did not start, nor could its process be ended ({left})")),
+        Err(left) => {
+            error.context(format!("`{id}` did not start, and its process could not be killed ({left})"))
+        }
     }
 }
 

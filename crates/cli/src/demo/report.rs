@@ -74,11 +74,11 @@ impl Figures {
                 format!("{}, {}, {}", count(self.calls()), count(self.by_replica()), self.load.lost.len()),
             ),
             (
-                "deposits resume after the leader is killed, cut off",
+                "deposits resume after the leader is killed, isolated",
                 format!("{}, {}", time(self.banked.after_kill), time(self.banked.after_cut)),
             ),
             ("deposits acknowledged, each stored once", count(self.banked.deposits)),
-            ("the whole demo", time(self.whole)),
+            ("total time", time(self.whole)),
         ];
         let mut text = "\n".to_owned();
         for (what, figure) in lines {

@@ -26,7 +26,7 @@ use crate::survey::Survey;
 /// Plays it all. An error is a claim that did not come true.
 pub(super) async fn play(nodes: &mut Nodes, stage: &mut Stage, keep: bool) -> Result<Figures> {
     stage.text(&format!(
-        "{STRONG}Clusterluck{STRONG:#}: five nodes on this machine, each a process of its own\n"
+        "{STRONG}Clusterluck{STRONG:#}: five nodes on this machine, each in its own process\n"
     ));
     start(nodes, stage).await?;
     let agree = meet(nodes, stage).await?;
@@ -44,9 +44,14 @@ pub(super) async fn play(nodes: &mut Nodes, stage: &mut Stage, keep: bool) -> Re
     let parted = part(nodes, stage).await?;
     let merged = heal(nodes, stage).await?;
     seen.join(load.stop().await);
-    ensure!(seen.lost.is_empty(), "{} calls were lost, the first because {}", seen.lost.len(), seen.lost[0]);
+    ensure!(
+        seen.lost.is_empty(),
+        "{} calls were lost; the first error was: {}",
+        seen.lost.len(),
+        seen.lost[0]
+    );
     let others = seen.by_replica.keys().filter(|owner| owner.as_str() != victim).count();
-    ensure!(others == 0, "others answered for nodes that were up: {:?}", seen.by_replica);
+    ensure!(others == 0, "replicas answered for owners that were up: {:?}", seen.by_replica);
     let calls = count(seen.times.len() as u64);
     stage.done(&format!("{calls} calls were made throughout, and none was lost"), began.elapsed());
 
@@ -59,10 +64,7 @@ pub(super) async fn play(nodes: &mut Nodes, stage: &mut Stage, keep: bool) -> Re
         stage.begin("restarting all nodes, detached from this process");
         let began = Instant::now();
         nodes.start_for_good().await?;
-        stage.done(
-            "all nodes have restarted and agree; they keep running after this process",
-            began.elapsed(),
-        );
+        stage.done("all nodes have restarted and agree; they outlive this process", began.elapsed());
     }
     Ok(Figures {
         agree,
@@ -88,7 +90,7 @@ async fn start(nodes: &mut Nodes, stage: &mut Stage) -> Result<()> {
 
 /// Each meets the one before it. None is told of the others.
 async fn meet(nodes: &Nodes, stage: &mut Stage) -> Result<Duration> {
-    stage.begin("each meets the one before it");
+    stage.begin("connecting each node to the previous one");
     let began = Instant::now();
     for pair in nodes.running.windows(2) {
         let [known, newcomer] = pair else { continue };
@@ -96,7 +98,7 @@ async fn meet(nodes: &Nodes, stage: &mut Stage) -> Result<Duration> {
     }
     let agreed = nodes.agreed(IDS.len()).await?;
     let took = began.elapsed();
-    stage.done("each has met the one before it, and all agree on one ring", took);
+    stage.done("each node has met the previous one, and all agree on one ring", took);
     stage.text(&format!("\n{}\n", ring::drawn(&agreed, None, ring::terminal_columns().min(80))));
     Ok(took)
 }
@@ -117,7 +119,7 @@ async fn connect_client(nodes: &Nodes, stage: &mut Stage) -> Result<Caller> {
 }
 
 async fn place_keys(nodes: &Nodes, caller: &Caller, stage: &mut Stage) -> Result<()> {
-    stage.begin("asking every node where keys belong");
+    stage.begin("comparing the placement of keys on all nodes");
     let began = Instant::now();
     for at in 0..KEYS_COMPARED {
         let key = format!("user:{at}");
@@ -159,7 +161,7 @@ async fn call_owners(caller: &Caller, stage: &mut Stage) -> Result<Tally> {
         tally.add(caller.call(&format!("user:{}", at % KEYS)).await);
     }
     ensure!(tally.lost.is_empty(), "a call was lost with all nodes up: {}", tally.lost[0]);
-    ensure!(tally.by_replica.is_empty(), "with all nodes up, others answered for {:?}", tally.by_replica);
+    ensure!(tally.by_replica.is_empty(), "with all nodes up, replicas answered for {:?}", tally.by_replica);
     let calls = count(tally.times.len() as u64);
     stage.done(&format!("{calls} calls, each answered by its key's owner"), began.elapsed());
     Ok(tally)
@@ -174,10 +176,10 @@ struct Crash {
 
 /// Kills the node while callers go on calling.
 async fn crash(nodes: &mut Nodes, load: &Load, victim: &str, stage: &mut Stage) -> Result<Crash> {
-    stage.begin(&format!("killing {victim} while {CALLERS} callers go on"));
+    stage.begin(&format!("killing {victim} while {CALLERS} callers continue"));
     tokio::time::sleep(WATCHED / 2).await;
     let before = load.take();
-    ensure!(before.by_replica.is_empty(), "with all nodes up, others answered for {:?}", before.by_replica);
+    ensure!(before.by_replica.is_empty(), "with all nodes up, replicas answered for {:?}", before.by_replica);
     let process = nodes.take(victim)?;
     let killed = Instant::now();
     process.kill().await?;
@@ -185,10 +187,10 @@ async fn crash(nodes: &mut Nodes, load: &Load, victim: &str, stage: &mut Stage) 
         until("a replica answers for the dead node", async || Ok(load.look(|tally| tally.first_by_replica)));
     let takeover = first.await?.saturating_duration_since(killed);
     stage.done(&format!("{victim} was killed; the next replicas serve its keys"), takeover);
-    stage.begin("the others notice");
+    stage.begin("waiting for the other nodes to detect the failure");
     nodes.missed(victim).await?;
     let noticed = killed.elapsed();
-    stage.done("the other four have seen that it is gone", noticed);
+    stage.done("the other four nodes have detected the failure", noticed);
     stage.begin(&format!("{CALLERS} callers continue without {victim}"));
     tokio::time::sleep(WATCHED).await;
     let mut seen = before;
@@ -198,21 +200,21 @@ async fn crash(nodes: &mut Nodes, load: &Load, victim: &str, stage: &mut Stage) 
 
 /// Starts the node again: a new process on a new port, with the old one's data folder.
 async fn bring_back(nodes: &mut Nodes, load: &Load, victim: &str, stage: &mut Stage) -> Result<Duration> {
-    stage.begin(&format!("starting {victim} again"));
+    stage.begin(&format!("restarting {victim}"));
     let began = Instant::now();
     nodes.start_one(victim).await?;
     let node = nodes.node(victim)?;
     let (id, address) = (node.id.clone(), node.address.clone());
-    let first = until("it answers for its keys again", async || {
+    let first = until("it serves its keys again", async || {
         Ok(load.look(|tally| tally.first_answer.get(&id).copied()))
     });
     let back = first.await?.saturating_duration_since(began);
     stage.done(&format!("{victim} restarted, rejoined and serves its keys"), back);
 
-    stage.begin("all agree again");
+    stage.begin("waiting for the nodes to converge");
     nodes.agreed(IDS.len()).await?;
     nodes.found(victim, &address).await?;
-    stage.done("all agree again, and know its new port", began.elapsed());
+    stage.done("all nodes agree again, and know its new port", began.elapsed());
     Ok(back)
 }
 
@@ -226,7 +228,7 @@ async fn part(nodes: &Nodes, stage: &mut Stage) -> Result<Duration> {
     nodes.parted(SIDES[0]).await?;
     let parted = cut.elapsed();
     stage.done(&format!("the network is partitioned: {first} | {second}"), parted);
-    stage.begin("each side inserts a member of its own");
+    stage.begin("each side inserts a different member");
     let began = Instant::now();
     for (side, newcomer) in SIDES.iter().zip(INSERTED) {
         nodes.node(side[0])?.ask(&insertion(newcomer)).await?;
@@ -245,13 +247,13 @@ async fn part(nodes: &Nodes, stage: &mut Stage) -> Result<Duration> {
 
 /// Shows what `doctor` says of a network in two.
 async fn diagnose(nodes: &Nodes, stage: &mut Stage) -> Result<()> {
-    stage.begin("asking `clusterluck doctor` what is wrong");
+    stage.begin("running `clusterluck doctor`");
     let began = Instant::now();
     let options = Options::local(&nodes.node(IDS[0])?.listens_at, nodes.common.cookie_file.clone());
     let rounds = Rounds::begin(Survey::take(&options, Format::Text).await?);
     let parted = rounds.suspected().into_iter().find(|finding| finding.code == "no-way");
-    let parted = parted.context("`doctor` does not find that the network is partitioned")?;
-    stage.done("`clusterluck doctor` says what is wrong, and what to do", began.elapsed());
+    let parted = parted.context("`doctor` did not detect the partition")?;
+    stage.done("`clusterluck doctor` diagnoses the partition, and suggests a fix", began.elapsed());
     stage.text(&format!("\n{}\n", lines(&parted)));
     Ok(())
 }
@@ -274,7 +276,7 @@ async fn heal(nodes: &Nodes, stage: &mut Stage) -> Result<Duration> {
         nodes.have(|_| true, newcomer, false).await?;
     }
     nodes.agreed(IDS.len()).await?;
-    stage.done("both are removed, and all agree again", healed.elapsed().saturating_sub(merged));
+    stage.done("both are removed, and all nodes agree again", healed.elapsed().saturating_sub(merged));
     Ok(merged)
 }
 

@@ -103,7 +103,7 @@ pub(super) fn catching_up(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
             subject,
             &ids,
             says,
-            "stop no member until this is over; if it lasts, check that the other replicas are up",
+            "do not stop any member until this completes; if it stalls, check that the other replicas are up",
         )
     };
     behind.into_iter().map(finding).collect()

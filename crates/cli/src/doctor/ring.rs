@@ -15,7 +15,7 @@ pub(super) fn other_ring(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
             None => format!("{id} is in no ring"),
         };
         let advice =
-            "its log says why; run `clusterluck leave` on it if it is in another ring, then `clusterluck join` this one".to_owned();
+            "check its log; run `clusterluck leave` on it if it is in another ring, then `clusterluck join` this one".to_owned();
         Some(Found { about: vec![id.to_owned()], says, advice, ..Found::default() })
     });
     found.collect()

@@ -31,10 +31,10 @@ use crate::survey::Survey;
 #[derive(Debug, Args)]
 #[command(after_help = SCRIPT_HELP)]
 pub(crate) struct Proxy {
-    /// The nodes, and where each listens; the script can set that later
+    /// The nodes and their listen addresses; the script can also set the addresses
     #[arg(value_name = "ID[=HOST:PORT]", required = true, value_parser = node)]
     nodes: Vec<(NodeId, Option<Address>)>,
-    /// Port of the first node's proxy on this machine; the next ones follow it [default: any that are free]
+    /// Port of the first node's proxy on this machine; the others use the following ports [default: any free ports]
     #[arg(long, value_name = "PORT")]
     first_port: Option<u16>,
     /// File of an additional cookie that the nodes use during a rotation; may be repeated
@@ -186,7 +186,7 @@ async fn converged(ids: &[&str], options: &Options, format: Format, network: &Ne
     let within = options.timeout;
     let converged = tokio::time::timeout(within, converged).await;
     converged
-        .map_err(|_| anyhow!("the nodes had not converged after {within:?}: `clusterluck doctor` says why"))?
+        .map_err(|_| anyhow!("the nodes had not converged after {within:?}: run `clusterluck doctor`"))?
 }
 
 fn is_whole(ids: &[&str], survey: &Survey) -> bool {
@@ -197,7 +197,7 @@ fn is_whole(ids: &[&str], survey: &Survey) -> bool {
 
 /// Reads `ash`, or `ash=10.0.0.11:7022`.
 fn node(text: &str) -> Result<(NodeId, Option<Address>), String> {
-    let wanted = || "give an id, or an id and where it listens, such as ash=127.0.0.1:7022".to_owned();
+    let wanted = || "give an id, or an id and its listen address, such as ash=127.0.0.1:7022".to_owned();
     let (id, address) = match text.rsplit_once('=') {
         Some((id, address)) => (id, Some(address.parse().map_err(|_| wanted())?)),
         None => (text, None),
@@ -207,13 +207,13 @@ fn node(text: &str) -> Result<(NodeId, Option<Address>), String> {
 
 const SCRIPT_HELP: &str = "\
 Start each node with the --advertise that is printed. The proxy executes these commands from standard input:
-  cut ash | birch cedar             connections between the two sides end, and none are made
-  stall ash > birch                 what ash sends to birch is silently held back
+  cut ash | birch cedar             close all connections between the two sides, and block new ones
+  stall ash > birch                 silently hold back the traffic from ash to birch
   slow ash = birch 50ms 1MB/s       a delay each way, a rate, or both; 50ms +-10ms varies
-  heal                              everything passes again
+  heal                              remove all faults
   wait 10s                          without a time: until interrupted
-  until converged                   all reach each other and place keys alike; fails after --timeout
-  ash=127.0.0.1:7022                ash listens there from now on
+  until converged                   wait until all nodes are connected and agree; fails after --timeout
+  ash=127.0.0.1:7022                set the listen address of ash
 A failed command is reported, and the script continues. Lines that arrive together, as from a file, are executed only
 if all are valid. The proxy exits at the end of the script.";
 /// As much as a pipe holds.

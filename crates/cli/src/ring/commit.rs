@@ -20,7 +20,7 @@ use crate::render::text::{FAINT, counted, place, printable};
 
 #[derive(Debug, Args)]
 pub(crate) struct Commit {
-    /// The plan, as `ring plan -o` has written it
+    /// The plan file, from `ring plan -o`
     #[arg(value_name = "PATH")]
     plan: PathBuf,
 }
@@ -74,7 +74,7 @@ impl Commit {
             "all steps were applied, but the ring was also changed concurrently: see `clusterluck inspect`"
         );
         let steps = counted(plan.steps.len() as u64, "step");
-        Ok(Answer::done(format!("the plan is applied, in {steps}; every reachable member knows")))
+        Ok(Answer::done(format!("the plan is applied, in {steps}; acknowledged by every reachable member")))
     }
 }
 

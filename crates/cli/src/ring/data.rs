@@ -65,7 +65,7 @@ impl Moves {
         let mut text: String = self.moved.iter().map(line).collect();
         if !self.unknown.is_empty() && !self.moved.is_empty() {
             let unknown: Vec<&str> = self.unknown.iter().map(String::as_str).collect();
-            text += &format!("not counted, for lack of an answer: the data of {}\n", listed(&unknown));
+            text += &format!("not counted, because these members did not answer: {}\n", listed(&unknown));
         }
         text
     }

@@ -115,7 +115,7 @@ impl PlanCommand {
                 let path = shlex::try_quote(path.to_str().unwrap_or_default()).unwrap_or_default();
                 text += &format!("nothing has changed; to apply it: {} ring commit {path}\n", program());
             }
-            None => text += "nothing has changed; with -o it becomes a file that `ring commit` applies\n",
+            None => text += "nothing has changed; -o writes the plan to a file for `ring commit`\n",
         }
         Ok(Answer::new(document, text))
     }

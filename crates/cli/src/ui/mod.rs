@@ -54,7 +54,7 @@ use crate::survey::Survey;
 
 #[derive(Debug, Args)]
 pub(crate) struct Ui {
-    /// Port of the page on this machine [default: any that is free]
+    /// Port of the page on this machine [default: any free port]
     #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
     page_port: u16,
     /// Disable calls and casts from the page, and show no key's state
@@ -205,7 +205,9 @@ impl Page {
                 };
                 self.send(how, [server, tag], &body.to_bytes(), &target).await
             }
-            _ => return refused(StatusCode::NOT_FOUND, &anyhow!("`clusterluck ui` serves nothing there")),
+            _ => {
+                return refused(StatusCode::NOT_FOUND, &anyhow!("`clusterluck ui` does not serve this path"));
+            }
         };
         match answer {
             Ok(json) => in_json(StatusCode::OK, json),

@@ -57,7 +57,7 @@ function showFindings() {
     make("b", {}, says), " ", make("span", { className: "faint" }, code), make("div", {}, `→ ${advice}`),
     make("ul", {}, ...evidence.map(line => make("li", {}, line)))));
   for (const { says } of now.suspected) found.push(make("section", {}, says, make("span", { className: "faint" },
-    " – seen just now, and may pass")));
+    " – new, and may be transient")));
   if (!found.length) found.push(make("section", { className: "good" }, `✓ ${now.passed} checks found nothing`));
   $("found").replaceChildren(...found);
 }
@@ -180,10 +180,10 @@ function showRates() {
   fill("series", ["layer", "name", "operation", ">per second", ">p50", ">p99", ">pending", "errors per second"], series.map(({ layer, name, operation, rate }) =>
     make("tr", {}, cell(layer.replace("_", " "), "faint"), nameCell(name), cell(operation, "name"), cell(perSecond(rate.per_second), "n"),
       cell(time(rate.p50_seconds), "n"), cell(time(rate.p99_seconds), "n"), cell(String(rate.pending), "n"),
-      cell(Object.entries(rate.errors).map(([error, rate]) => `${perSecond(rate)} ${error}`).join(", "), "bad"))), "no calls or operations just now");
+      cell(Object.entries(rate.errors).map(([error, rate]) => `${perSecond(rate)} ${error}`).join(", "), "bad"))), "no recent calls or operations");
   if (old.length) $("series").append(remark(`not measured, because of an older release: ${old.join(", ")}`));
   fill("hot", ["key", "kind", "on", ">per second", ">waiting"], hot_keys.map(({ key, kind, on, per_second, waiting }) =>
-    make("tr", {}, nameCell(key), cell(kind), cell(on), cell(perSecond(per_second), "n"), cell(waiting ?? "–", "n"))), "no key stands out just now");
+    make("tr", {}, nameCell(key), cell(kind), cell(on), cell(perSecond(per_second), "n"), cell(waiting ?? "–", "n"))), "no hot keys");
 }
 
 function showParts() {

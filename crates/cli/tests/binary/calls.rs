@@ -179,7 +179,7 @@ async fn a_message_may_come_from_standard_input() {
     let called = bank.piped(&["call", "account", "repeat", "-"], input.as_bytes()).await;
     assert_eq!(called.document()["data"], text.repeat(2));
     for (input, said) in [
-        (vec![b' '; (4 << 20) + 1], "standard input holds more than the 4194304 bytes"),
+        (vec![b' '; (4 << 20) + 1], "standard input exceeds the limit of 4194304 bytes"),
         (vec![0xff], "standard input is not UTF-8"),
         (vec![], "standard input is not valid JSON: EOF while parsing a value"),
     ] {
@@ -226,8 +226,8 @@ async fn what_is_wrong_with_a_message_is_one_line_that_says_what_to_do() {
             &["call", "account", "withdraw", "-1"],
             &format!("`withdraw` version 2 cannot be read: number out of range at line 1 column 1{shown}"),
         ),
-        (&["call", "account", "deposit", "1"], "`deposit` is cast and never answered: use `cast`"),
-        (&["cast", "account", "withdraw", "1"], "`withdraw` is always answered: use `call`"),
+        (&["call", "account", "deposit", "1"], "`deposit` is a cast and has no reply: use `cast`"),
+        (&["cast", "account", "withdraw", "1"], "`withdraw` is a call and has a reply: use `call`"),
         (
             &["call", "account", "withdraw@1", "1"],
             "`account` rejects `withdraw@1`; it accepts deposit@1, repeat@1, wait@1, withdraw@2",

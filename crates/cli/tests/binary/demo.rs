@@ -81,7 +81,12 @@ async fn an_interrupt_ends_all_of_it() {
     let mut child = place.binary().arg("demo").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     // By now nodes run and have logged that one is gone, and there is more to come.
-    while !in_time(lines.next_line()).await.unwrap().expect("the demo goes on").contains("have seen that") {}
+    while !in_time(lines.next_line())
+        .await
+        .unwrap()
+        .expect("the demo goes on")
+        .contains("have detected the failure")
+    {}
     let pid = i32::try_from(child.id().unwrap()).unwrap();
     rustix::process::kill_process(Pid::from_raw(pid).unwrap(), Signal::INT).unwrap();
     while let Some(line) = in_time(lines.next_line()).await.unwrap() {

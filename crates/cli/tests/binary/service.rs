@@ -100,7 +100,7 @@ fn a_wrong_variable_is_named_and_a_cookie_is_not_shown() {
         ("MEET", "ash:1,birch", "invalid value `birch`"),
         ("WEIGHT", "-1", "a weight is a whole number"),
         ("GRACE", "soon", "such as 500ms"),
-        ("PACE", "fast", "lan, wan and busy"),
+        ("PACE", "fast", "lan, wan or busy"),
         ("TAGS", "=1", "key=value"),
         ("TABLES", "t:many", "name:replicas"),
         ("COOKIE", "", "empty"),

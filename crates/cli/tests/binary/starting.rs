@@ -95,7 +95,7 @@ async fn a_node_that_is_stopped_while_it_looks_for_others_says_goodbye() {
         .await
         .unwrap()
         .expect("it says that nobody is there")
-        .contains("no node met")
+        .contains("no other node was reached")
     {}
     let pid = Pid::from_raw(i32::try_from(node.id().unwrap()).unwrap()).unwrap();
     rustix::process::kill_process(pid, Signal::TERM).unwrap();
@@ -124,7 +124,7 @@ async fn an_interrupt_ends_a_node_that_cannot_start() {
     rustix::process::kill_process(pid, Signal::INT).unwrap();
     let output = in_time(node.wait_with_output()).await.unwrap();
     assert_eq!(output.status.code(), Some(1));
-    assert_eq!(output.stderr, b"error: `n1` was stopped before it had started\n");
+    assert_eq!(output.stderr, b"error: `n1` was stopped during startup\n");
 }
 
 #[cfg(target_os = "linux")]
@@ -180,7 +180,7 @@ async fn a_node_that_the_others_refuse_says_that_it_is_alone_and_is_not_ready() 
     let ping = ["-p", &two.port, "--cookie-file", &other, "ping"];
     eventually("it is not ready, and says why", async || {
         let run = place.run(&[&ping[..], &["--ready"]].concat()).await;
-        !run.success && run.failure().contains("the cookies differ: use one on all nodes")
+        !run.success && run.failure().contains("the cookies differ: use the same cookie on all nodes")
     })
     .await;
     assert!(place.run(&ping).await.success);

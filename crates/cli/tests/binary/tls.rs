@@ -71,9 +71,9 @@ async fn a_node_without_its_certificate_says_what_is_missing() {
     let missing = start("ash", "nowhere").await;
     assert!(missing.contains("give --tls a folder with tls.crt, tls.key and ca.crt"), "{missing}");
     let of_another = start("ash", "birch").await;
-    assert!(of_another.contains("`ash` has to be among its subject alternative names"), "{of_another}");
+    assert!(of_another.contains("`ash` must be among its subject alternative names"), "{of_another}");
     let of_an_operator = start("operator", "operator").await;
     assert!(of_an_operator.contains("it does not name this node"), "{of_an_operator}");
     let unnamed = start("no host", "ash").await;
-    assert!(unnamed.contains("under TLS a node's id is a host name"), "{unnamed}");
+    assert!(unnamed.contains("with TLS, a node id must be a host name"), "{unnamed}");
 }

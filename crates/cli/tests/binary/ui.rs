@@ -140,8 +140,8 @@ async fn programs_call_gen_servers_unless_it_is_forbidden() {
         ("POST /call/nobody/say", hello, 502, "no server `nobody` on node `n1`"),
         ("POST /call/echo/say?on=n3", hello, 502, "'n3' is not defined in this ring"),
         ("POST /call/echo/say?key=a&on=n2", hello, 502, "give `key` or `on`, not both"),
-        ("GET /call/echo/say", "", 404, "serves nothing there"),
-        ("DELETE /", "", 404, "serves nothing there"),
+        ("GET /call/echo/say", "", 404, "does not serve this path"),
+        ("DELETE /", "", 404, "does not serve this path"),
     ] {
         let (got, answer) = page.program(line, body).await;
         assert!(got == status && answer.contains(said), "{line} {body}: {got} {answer}");

@@ -132,7 +132,7 @@ impl LockLayer {
                 RESTART_VOTER,
             );
         } else if leader.is_none() {
-            report("no-leader", Severity::Fault, "reaches no leader".to_owned(), NO_LEADER);
+            report("no-leader", Severity::Fault, "cannot reach a leader".to_owned(), NO_LEADER);
         }
         if let Some(leader) = leader.as_ref().filter(|leader| leader.leader == self.me) {
             for voter in leader.voters.iter().filter(|voter| voter.behind.is_none()) {
@@ -261,14 +261,18 @@ impl Layer for LockLayer {
         let Some(figures) = self.service.figures() else { return Vec::new() };
         let granted = Sample { labels: Vec::new(), value: count(figures.last_token) };
         vec![
-            gauge("lock_leader", "Whether the node leads the voters", f64::from(u8::from(figures.is_leader))),
+            gauge(
+                "lock_leader",
+                "Whether the node is the leader of the lock voters",
+                f64::from(u8::from(figures.is_leader)),
+            ),
             gauge("lock_sessions", "Processes that may hold locks", number(figures.sessions)),
-            gauge("lock_names", "Names that are held or waited for", number(figures.names)),
-            gauge("lock_holders", "Holders of locks and of slots", number(figures.holders)),
-            gauge("lock_waiting", "Requests that wait for a lock", number(figures.waiting)),
+            gauge("lock_names", "Lock names with holders or waiters", number(figures.names)),
+            gauge("lock_holders", "Holders of locks and semaphore slots", number(figures.holders)),
+            gauge("lock_waiting", "Requests waiting for a lock", number(figures.waiting)),
             Metric {
                 samples: vec![granted],
-                ..metric(Kind::Counter, "lock_grants", "Locks that were granted: the highest token")
+                ..metric(Kind::Counter, "lock_grants", "Locks granted, which is the highest fencing token")
             },
         ]
     }

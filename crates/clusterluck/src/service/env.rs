@@ -205,7 +205,7 @@ fn pace(text: &str) -> Result<Pace, String> {
         "lan" => Ok(Pace::lan()),
         "wan" => Ok(Pace::wan()),
         "busy" => Ok(Pace::busy()),
-        _ => Err("the paces are lan, wan and busy".to_owned()),
+        _ => Err("expected lan, wan or busy".to_owned()),
     }
 }
 

@@ -76,7 +76,7 @@ async fn respond(request: Request<Incoming>, cluster: &Cluster) -> Response<Full
         _ => (
             StatusCode::NOT_FOUND,
             TEXT,
-            "the counters are at /metrics, the probes at /ready and /live\n".to_owned(),
+            "the metrics are at /metrics, the probes at /ready and /live\n".to_owned(),
         ),
     };
     let mut response = response_of(status, body);

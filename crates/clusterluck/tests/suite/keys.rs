@@ -198,7 +198,7 @@ async fn a_key_in_use_is_retired_only_by_force_and_its_users_are_named() {
     let refused = operate(&network, &a, 0, Step::Retire(0)).await.unwrap_err();
     assert_eq!(
         refused.to_string(),
-        format!("the key {} is in use: `b`, 1 client would be cut off from `a`", name(0))
+        format!("the key {} is in use: `b`, 1 client would be disconnected from `a`", name(0))
     );
     assert!(!operate(&network, &b, 0, Step::Add(1)).await.unwrap().kept, "b has no data folder");
     let refused = operate(&network, &a, 0, Step::Retire(0)).await.unwrap_err().to_string();
@@ -260,7 +260,7 @@ async fn keys_that_cannot_be_stored_or_read_change_nothing() {
     let keys = folder.path().join("a").join("keys");
     std::fs::create_dir(&keys).unwrap();
     let failed = operate(&network, &a, 0, Step::Add(1)).await.unwrap_err().to_string();
-    assert!(failed.starts_with("cannot use the file of keys"), "{failed}");
+    assert!(failed.starts_with("cannot use the key file"), "{failed}");
     assert_eq!(names(&operate(&network, &a, 0, Step::List).await.unwrap()), [name(0)]);
     a.shutdown(SECOND).await;
     let refused = builder(&network, "a").data_dir(folder.path().join("a")).start().await.unwrap_err();

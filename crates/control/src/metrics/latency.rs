@@ -23,23 +23,23 @@ pub(super) fn metrics(series: &[SeriesInfo]) -> Vec<Metric> {
     let mut metrics = vec![
         Metric {
             samples: pending.collect(),
-            ..metric(Kind::Gauge, "calls_pending", "Calls that have arrived, and have no reply yet")
+            ..metric(Kind::Gauge, "calls_pending", "Received calls that have no reply yet")
         },
-        errors("call_errors", "Calls to the node's servers that have failed", &calls),
-        errors("operation_errors", "Table, lock and durable operations that have failed", &operations),
+        errors("call_errors", "Failed calls to the node's servers", &calls),
+        errors("operation_errors", "Failed table, lock and durable operations", &operations),
         errors("outgoing_call_errors", "The node's failed calls to other nodes and to keys", &outgoing),
         Metric {
             samples: vec![Sample { labels: Vec::new(), value: count(failed_syncs) }],
-            ..metric(Kind::Counter, "fsync_errors", "Syncs of the process that have failed")
+            ..metric(Kind::Counter, "fsync_errors", "Failed fsyncs of the process")
         },
     ];
     metrics.extend(histogram("call", "Time from a call's arrival at a server to its reply", &calls));
     metrics.extend(histogram(
         "operation",
-        "Time of a table, lock or durable operation for its caller",
+        "Latency of a table, lock or durable operation, as seen by its caller",
         &operations,
     ));
-    metrics.extend(histogram("fsync", "Time of a sync of a file or directory by the process", &syncs));
+    metrics.extend(histogram("fsync", "Latency of an fsync of a file or directory", &syncs));
     metrics
 }
 

@@ -57,7 +57,7 @@ impl Acceptor {
                 Err(error) => {
                     // The process is out of file descriptors, and each attempt fails.
                     if is_worth_a_line(&mut warned, Instant::now()) {
-                        tracing::warn!(%error, "cannot accept connections over HTTP");
+                        tracing::warn!(%error, "cannot accept HTTP connections");
                     }
                     tokio::time::sleep(ACCEPTS_AGAIN_AFTER).await;
                 }

@@ -37,7 +37,7 @@ fn a_replica_counts_only_if_it_says_that_it_is_in_sync() {
         (has(table("abc", CatchingUp)), "is catching up"),
         (has(unsynced), "is catching up"),
         (has(table("abc", Failed)), "cannot store writes"),
-        (serving("bcd"), "has another view of the ring"),
+        (serving("bcd"), "has a different view of the ring"),
     ] {
         let census = census([serving("abc"), serving("abc"), c]);
         let expected = format!("table `t` would lose its quorum for 10 keys: c {reason}");

@@ -124,7 +124,7 @@ impl<R: Read> Frames<R> {
             postcard::from_bytes(&frame).map_err(|_| self.damaged("a record is malformed"))?;
         self.offset = self.hasher.count();
         if matches!(records.last(), Some(Record::End { .. })) && self.read(1).is_ok() {
-            return Err(self.damaged("it continues after its end"));
+            return Err(self.damaged("data follows the end of the backup"));
         }
         Ok(records)
     }

@@ -188,9 +188,7 @@ impl Active {
                 Ok(message) => return self.store_cast(ticket, responder, message),
                 Err(error) => error.into(),
             },
-            Ok(_) if timeout.is_zero() => {
-                Error::unavailable("the call waited for its key until its deadline")
-            }
+            Ok(_) if timeout.is_zero() => Error::unavailable("the call timed out while waiting for its key"),
             Ok(server) => match trace.within(|| server.stage_call(&call.message, timeout)) {
                 Ok(reply) => {
                     return self.turn(Cause::Call(Waiter { ticket, responder, reply })).await.map(drop);

@@ -101,7 +101,7 @@ pub(super) fn receive(
     let mut state = lead.state();
     if super::backup::is_paused(&mut state) || state.active.len() >= super::ACTIVE_MAX {
         drop(state);
-        Reply::retry("the shard takes no messages for a moment").send(responder);
+        Reply::retry("the shard is temporarily not accepting messages").send(responder);
         return Ok(());
     }
     let seen = state.gate.get::<u64>(source)?.filter(|_| lead.seat.rules.keep(Rule::DeliverOnce));

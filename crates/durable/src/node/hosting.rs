@@ -45,7 +45,7 @@ impl Node {
     ) {
         // Its presence would have shown that this node's folder is a restored copy.
         if *from != self.shared.me && !locked(&self.peers).knows(from) {
-            return Reply::retry("the nodes have not greeted each other yet").send(responder);
+            return Reply::retry("the nodes have not completed their handshake yet").send(responder);
         }
         let node = Arc::clone(self);
         self.spawn(async move {

@@ -255,4 +255,5 @@ pub(crate) fn reading<T>(system: &System, body: impl FnOnce() -> T) -> T {
     body()
 }
 
-const NO_SYSTEM: &str = "an address is read from a message, by a server, or within `System::scope`";
+const NO_SYSTEM: &str =
+    "an address can be deserialised only from a message, in a server, or within `System::scope`";

@@ -88,13 +88,13 @@ pub enum JsonError {
         taken: Vec<String>,
     },
     /// The message is accepted only as a cast: use [`cast_json`](System::cast_json).
-    #[error("`{tag}` is cast and never answered: use `cast`")]
+    #[error("`{tag}` is a cast and has no reply: use `cast`")]
     OnlyCast {
         /// The message's tag.
         tag: &'static str,
     },
     /// The message is accepted only as a call: use [`call_json`](System::call_json).
-    #[error("`{tag}` is always answered: use `call`")]
+    #[error("`{tag}` is a call and has a reply: use `call`")]
     OnlyCalled {
         /// The message's tag.
         tag: &'static str,

@@ -81,7 +81,7 @@ struct Refused;
 
 impl fmt::Display for Refused {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("it takes no such value")
+        formatter.write_str("no such value is accepted")
     }
 }
 

@@ -39,9 +39,9 @@ pub(crate) enum Target {
 /// Why a body's header cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HeaderError {
-    #[error("a message of an unknown layout")]
+    #[error("the message has an unknown layout")]
     Layout,
-    #[error("a malformed message header")]
+    #[error("the message header is malformed")]
     Malformed,
 }
 

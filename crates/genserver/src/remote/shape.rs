@@ -15,16 +15,16 @@ use serde::ser::{
 /// Why a value does not survive.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Fault {
-    #[error("`skip_serializing_if` left out field `{0}`, and what follows would be read in its place")]
+    #[error("`skip_serializing_if` omitted field `{0}`, so the next field would be decoded in its place")]
     Skipped(&'static str),
     #[error(
-        "a part of it is flattened, untagged or internally tagged, which takes a format with field names"
+        "a part of it is flattened, untagged or internally tagged, which requires a self-describing format"
     )]
     Untagged,
     #[error("it does not decode from its own encoding")]
     Unlike,
     /// Its own error, or more of it than is looked at: nothing is known to be wrong with its shape.
-    #[error("its shape is not known to be wrong")]
+    #[error("no fault was found in its shape")]
     Unknown,
 }
 

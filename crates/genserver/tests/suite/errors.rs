@@ -291,7 +291,7 @@ fn errors_of_handlers_say_what_they_did() {
             );
             let circle = lab.call(Relay(lab.clone(), 1)).await.unwrap().unwrap_err();
             let name = node.id();
-            assert_eq!(circle, format!("the call would wait for itself: lab@{name} → lab@{name}"));
+            assert_eq!(circle, format!("the call would deadlock: lab@{name} → lab@{name}"));
             check(
                 lab.call(PanicInCall).await,
                 Executed::Maybe,
@@ -306,7 +306,7 @@ fn a_circle_is_an_error_that_names_its_servers() {
     let path = on_a_circle();
     let error = CallError::Cycle(path.clone());
     assert_eq!((error.executed(), path.servers().len()), (Executed::No, 2));
-    assert_eq!(error.to_string(), "the call would wait for itself: ring@local → ring@local");
+    assert_eq!(error.to_string(), "the call would deadlock: ring@local → ring@local");
 }
 
 /// The path of a server that calls itself.

@@ -99,7 +99,7 @@ fn a_typed_server_answers_callers_in_another_language() {
                 json("echo", "\"7\""),
                 "`echo` version 1 cannot be read: invalid type: string \"7\", expected u64",
             ),
-            (json("log", "7"), "`log` is cast and never answered: use `cast`"),
+            (json("log", "7"), "`log` is a cast and has no reply: use `cast`"),
             (json("hello", "7"), "`lab` rejects `hello`; it accepts drop@1, echo@1, "),
         ] {
             let refused = lab.call(message).await.unwrap().unwrap_err();
@@ -107,7 +107,7 @@ fn a_typed_server_answers_callers_in_another_language() {
             assert_eq!(refused.executed(), Executed::No);
         }
         let refused = lab.call(JsonCast(json("echo", "7"))).await.unwrap().unwrap_err();
-        assert_eq!(refused.to_string(), "`echo` is always answered: use `call`");
+        assert_eq!(refused.to_string(), "`echo` is a call and has a reply: use `call`");
         // What happens to a call happens to one in JSON.
         assert_eq!(lab.call(json("drop", "null")).await, Err(CallError::NoReply));
         let held = lab.call(json(Hold::TAG, "null")).timeout(SECOND).await;

@@ -209,7 +209,7 @@ async fn what_is_wrong_is_said_and_not_carried_out() {
     for (message, text, said) in [
         ("hallo", "null", &*format!("`shop` rejects `hallo`; {taken}")),
         ("order@3", "null", &format!("`shop` rejects `order@3`; {taken}")),
-        ("forget", "null", "`forget` is cast and never answered: use `cast`"),
+        ("forget", "null", "`forget` is a cast and has no reply: use `cast`"),
         ("order@1", "Ada", "`order` version 1 cannot be read: expected value at line 1 column 1"),
         (
             "order@1",
@@ -223,7 +223,7 @@ async fn what_is_wrong_is_said_and_not_carried_out() {
         assert_eq!((&*error.to_string(), error.executed()), (said, Executed::No), "{message} {text}");
     }
     let error = system.cast_json("shop", json("count", "null")).unwrap_err();
-    assert_eq!(error.to_string(), "`count` is always answered: use `call`");
+    assert_eq!(error.to_string(), "`count` is a call and has a reply: use `call`");
     let error = system.cast_json("shoe", json("count", "null")).unwrap_err();
     assert_eq!(error.to_string(), "no server `shoe` on node `local`");
     assert_eq!(call(&system, "count", "null").await.unwrap(), "0");

@@ -235,11 +235,11 @@ fn a_call_that_would_wait_for_itself_is_refused_at_once() {
         let error = here.call(Relay(a.lab_on(&b, "lab"), 1)).await;
         assert_eq!(error, Ok(Ok(1)), "b answers by itself");
         let circle = here.call(RelayRelay(a.lab_on(&b, "lab"), a.lab_on(&a, "lab"), 1)).await.unwrap();
-        assert_eq!(circle, Err("the call would wait for itself: lab@a → lab@b → lab@a".into()));
+        assert_eq!(circle, Err("the call would deadlock: lab@a → lab@b → lab@a".into()));
         // Directly, and by name as well as by instance.
         for myself in [a.lab_on(&a, "lab"), here.addr()] {
             let circle = here.call(Relay(myself, 1)).await.unwrap();
-            assert_eq!(circle, Err("the call would wait for itself: lab@a → lab@a".into()));
+            assert_eq!(circle, Err("the call would deadlock: lab@a → lab@a".into()));
         }
         assert!(began.elapsed() < SECOND);
     });

@@ -126,9 +126,7 @@ async fn calls_of_every_ending(a: &TestNode, b: &TestNode, each: u64) {
             assert!(matches!(unrouted, Err(CallError::Unsupported { .. })), "{unrouted:?}");
             assert!(matches!(missing, Err(CallError::NoProc { .. })), "{missing:?}");
             let relayed = lab.call(Relay(lab.clone(), number)).await;
-            assert!(
-                matches!(&relayed, Ok(Err(circle)) if circle.starts_with("the call would wait for itself"))
-            );
+            assert!(matches!(&relayed, Ok(Err(circle)) if circle.starts_with("the call would deadlock")));
             let late = lab.call(Hold).timeout(5 * MS).await;
             assert!(matches!(late, Err(CallError::Timeout { .. })), "{late:?}");
             // Dropped: the first of them while it is handled, the others while they wait behind it.
@@ -214,7 +212,7 @@ fn a_long_way_round_is_found_to_be_a_circle_before_anyone_blocks() {
         let mut round = straight;
         round.via.insert(0, walls[2].clone());
         let circle = first.call(round).await.unwrap().unwrap_err();
-        assert!(circle.starts_with("the call would wait for itself: wall-1@a → wall-1@b → "), "{circle}");
+        assert!(circle.starts_with("the call would deadlock: wall-1@a → wall-1@b → "), "{circle}");
         assert!(circle.ends_with("wall-9@b → wall-1@a"), "{circle}");
         assert!(began.elapsed() < Duration::from_secs(2));
     });

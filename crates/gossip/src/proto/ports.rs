@@ -247,7 +247,7 @@ impl Command {
 
 /// A node to insert.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[must_use = "an insertion does nothing until it is handed to insert_many"]
+#[must_use = "an insertion does nothing until it is passed to insert_many"]
 pub struct Insertion {
     pub(crate) id: NodeId,
     pub(crate) address: Address,

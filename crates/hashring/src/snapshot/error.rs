@@ -52,14 +52,14 @@ impl fmt::Display for DecodeError {
         match self {
             DecodeError::NotASnapshot => f.write_str("the bytes are not a snapshot of a ring"),
             DecodeError::UnknownLayout { version } => write!(f, "layout version {version} is unknown"),
-            DecodeError::Truncated => f.write_str("the snapshot is cut short"),
+            DecodeError::Truncated => f.write_str("the snapshot is truncated"),
             DecodeError::TrailingBytes { bytes } => write!(f, "{bytes} bytes follow the snapshot"),
             DecodeError::TooManyNodes => write!(f, "a ring holds at most {NODES_MAX} nodes"),
             DecodeError::OutOfOrder { index } => {
-                write!(f, "the id of member {index} is not above the one before")
+                write!(f, "the id of member {index} is out of order or duplicated")
             }
-            DecodeError::BadId { index } => write!(f, "no node has the id of member {index}"),
-            DecodeError::BadZone { index } => write!(f, "the zone of member {index} is no name"),
+            DecodeError::BadId { index } => write!(f, "the id of member {index} is invalid"),
+            DecodeError::BadZone { index } => write!(f, "the zone of member {index} is invalid"),
             DecodeError::NoWeight { index } => write!(f, "member {index} has no weight"),
         }
     }
@@ -83,7 +83,7 @@ impl fmt::Display for RestoreError {
             RestoreError::FingerprintMismatch => {
                 f.write_str("the fingerprint does not match the seed and the members")
             }
-            RestoreError::Ring(_) => f.write_str("the members make no ring"),
+            RestoreError::Ring(_) => f.write_str("the members do not form a valid ring"),
         }
     }
 }

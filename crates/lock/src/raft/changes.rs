@@ -69,7 +69,7 @@ impl Voter {
                 return if is_done { Ok(()) } else { Err(Reply::OtherVoters(self.agreed(Agreed::voters))) };
             }
             if ids.contains_key(new) {
-                return Err(Reply::Failed(format!("`{new}` votes already: name a node that does not")));
+                return Err(Reply::Failed(format!("`{new}` is already a voter: name another node")));
             }
             let _under_way = self.announce(ids.keys().chain([new]).cloned().collect());
             let id = match id {
@@ -194,7 +194,7 @@ pub(super) async fn start_voter(net: &dyn Net, node: &NodeId) -> Result<ReplicaI
     match postcard::from_bytes(&reply) {
         Ok(Reply::Standing(standing)) => Ok(ReplicaId(standing.voter)),
         Ok(Reply::Failed(why)) => Err(why),
-        _ => Err("it is of another release".to_owned()),
+        _ => Err("it runs an incompatible release".to_owned()),
     }
 }
 

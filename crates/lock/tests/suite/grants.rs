@@ -27,7 +27,7 @@ async fn one_writes_at_a_time_and_tokens_rise() {
             let held = c.write("billing").at_once().await.unwrap_err();
             assert_eq!(
                 held.to_string(),
-                "others hold `billing`: `clusterluck locks billing` shows the holders"
+                "`billing` is already held: `clusterluck locks billing` shows the holders"
             );
             let token = c.write("other").await.unwrap().token();
             first.release().await.unwrap();
@@ -181,8 +181,7 @@ async fn wrong_requests_are_told_what_to_do() {
         );
     }
     let alone = nodes[0].service.open(&three, 10 * SECOND, 2 * SECOND).await.unwrap_err();
-    let says =
-        "no leader of the voters has answered within 2s: the voters come together, and wait for birch, cedar";
+    let says = "no leader of the voters has answered within 2s: the group of voters is forming, and is waiting for birch, cedar";
     assert_eq!(alone.to_string(), says);
 
     let others = nodes[1].open(&["ash", "birch", "dogwood"]).await.unwrap_err();

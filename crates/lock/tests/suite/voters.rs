@@ -41,7 +41,7 @@ async fn without_a_majority_all_voters_that_are_away_are_named() {
     cedar.stop().await;
     let status = locks.status(None).await.unwrap_err().to_string();
     assert!(
-        status.starts_with("no leader of the voters has answered within 4s: `ash` does not lead, "),
+        status.starts_with("no leader of the voters has answered within 4s: `ash` is not the leader, "),
         "{status}"
     );
     let lock = locks.write("billing").within(10 * SECOND).await.unwrap_err().to_string();

@@ -86,8 +86,8 @@ impl Limits {
             ("message_bytes_max", self.message_bytes_max, MESSAGE_BYTES_MAX, "1 GiB"),
             ("offline_queue.messages", self.offline_messages_max, window, "4,096"),
             ("offline_queue.bytes", self.offline_bytes_max, link, "16 MiB"),
-            ("sessions.max", self.sessions_max, Semaphore::MAX_PERMITS, "an eighth of what a `usize` holds"),
-            ("dials", self.dials_max, Semaphore::MAX_PERMITS, "an eighth of what a `usize` holds"),
+            ("sessions.max", self.sessions_max, Semaphore::MAX_PERMITS, "an eighth of `usize::MAX`"),
+            ("dials", self.dials_max, Semaphore::MAX_PERMITS, "an eighth of `usize::MAX`"),
         ] {
             if value > max {
                 return Err(ConfigError::Above { setting, most });

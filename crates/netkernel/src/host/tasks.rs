@@ -14,7 +14,7 @@ pub struct Tasks {
 
 /// Stops [`Tasks`] when it is dropped, so that a cancelled start leaves none running.
 #[derive(Debug)]
-#[must_use = "dropped, it stops the tasks"]
+#[must_use = "dropping it stops the tasks"]
 pub struct StopGuard(DropGuard);
 
 impl Tasks {

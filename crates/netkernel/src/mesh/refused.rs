@@ -126,7 +126,7 @@ impl Refused {
 
     /// A connection was not looked at, or was dropped for a newer one.
     pub(super) fn crowded(&self, remote: &Address) {
-        self.note(RefusedReason::Crowded, remote, &"too many connections are in mid-handshake");
+        self.note(RefusedReason::Crowded, remote, &"too many handshakes are in progress");
     }
 
     fn note(&self, reason: RefusedReason, remote: &Address, error: &dyn fmt::Display) {
@@ -136,7 +136,7 @@ impl Refused {
         let node = &self.node;
         if reason == RefusedReason::Closed {
             // What it missed here is known at its end alone.
-            tracing::debug!(%node, %remote, %reason, %error, more, "a connection was abandoned by its dialer");
+            tracing::debug!(%node, %remote, %reason, %error, more, "the peer abandoned a connection during the handshake");
         } else {
             tracing::info!(%node, %remote, %reason, %error, more, "connection refused");
         }

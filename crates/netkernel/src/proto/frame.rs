@@ -136,7 +136,7 @@ pub(crate) struct Frame {
 pub(crate) enum FrameError {
     #[error("a frame ends outside its record")]
     Truncated,
-    #[error("a frame of the unknown kind {0:#04x}")]
+    #[error("unknown frame kind {0:#04x}")]
     UnknownKind(u8),
 }
 

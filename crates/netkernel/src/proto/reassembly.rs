@@ -33,13 +33,13 @@ pub(crate) struct PartialKey {
 /// Why a part was refused. The session is closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub(crate) enum ReassemblyError {
-    #[error("a message over the limit")]
+    #[error("a message exceeds the size limit")]
     TooLarge,
     #[error("too many bytes of unfinished messages")]
     TooMuch,
-    #[error("a message that began twice")]
+    #[error("a message was started twice")]
     Duplicate,
-    #[error("a message that is not as long as it said")]
+    #[error("a message does not have its declared length")]
     Length,
 }
 

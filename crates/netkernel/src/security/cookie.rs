@@ -155,7 +155,7 @@ pub enum CookieError {
     #[error("the cookie is empty")]
     Empty,
     /// Not 64 hexadecimal digits.
-    #[error("a cookie is 64 hexadecimal digits; make one with `clusterluck cookie new`")]
+    #[error("a cookie is 64 hexadecimal digits; create one with `clusterluck cookie new`")]
     Malformed,
     /// The file cannot be read.
     #[error("cannot read the cookie file {path}")]

@@ -73,10 +73,10 @@ pub struct KeyRing {
 #[non_exhaustive]
 pub enum KeyRingError {
     /// The key ring is full.
-    #[error("a node holds {} keys at most: retire one first", KeyRing::MAX)]
+    #[error("a node holds at most {} keys: retire one first", KeyRing::MAX)]
     Full,
     /// The ring does not hold the key.
-    #[error("there is no key {name} here: add it first")]
+    #[error("this node has no key {name}: add it first")]
     Unknown {
         /// The key.
         name: KeyName,
@@ -91,7 +91,7 @@ pub enum KeyRingError {
     #[error("the name of a key is eight hexadecimal digits")]
     NoName,
     /// The file contains no valid keys, or cannot be read or written.
-    #[error("cannot use the file of keys {}: {source}", path.display())]
+    #[error("cannot use the key file {}: {source}", path.display())]
     File {
         /// The file.
         path: PathBuf,

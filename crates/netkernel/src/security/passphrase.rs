@@ -16,7 +16,7 @@ use super::secret_file::{self, FileError};
 #[non_exhaustive]
 pub enum PassphraseError {
     /// It is too short to withstand guessing.
-    #[error("a passphrase has at least {least} characters; six random words are a good one")]
+    #[error("a passphrase needs at least {least} characters; six random words are a good choice")]
     Short {
         /// The minimum number of characters, excluding surrounding whitespace.
         least: usize,

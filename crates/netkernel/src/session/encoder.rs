@@ -42,7 +42,7 @@ pub(crate) enum WriteError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Record(#[from] RecordError),
-    #[error("the connection took nothing for too long")]
+    #[error("writing to the connection timed out")]
     Stalled,
 }
 

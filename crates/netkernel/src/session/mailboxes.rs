@@ -200,7 +200,7 @@ impl Drop for Mailboxes {
         // After a panic of the layer above it is not asked again.
         let offer = AssertUnwindSafe(|| self.offer_again());
         if !std::thread::panicking() && catch_unwind(offer).is_err() {
-            tracing::error!(peer = %self.link.id(), "the layer above panicked at casts held for its servers");
+            tracing::error!(peer = %self.link.id(), "the dispatcher panicked while delivering held casts");
         }
         if self.held_load.messages > 0 {
             let casts = usize::try_from(self.held_load.messages).unwrap_or(usize::MAX);

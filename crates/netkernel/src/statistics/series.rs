@@ -33,7 +33,7 @@ pub struct Sample {
 
 /// An operation that is under way, for code that has no access to its [`Series`] when it ends.
 #[derive(Debug)]
-#[must_use = "dropped, the operation may not be counted"]
+#[must_use = "if it is dropped, the operation may not be counted"]
 pub struct Timer {
     lane: Arc<Lane>,
     /// Boxed, because it travels with every call and is mostly absent.

@@ -44,7 +44,11 @@ async fn refuses_what_is_for_nobody(dispatch: &dyn Dispatch, peer: &Arc<Peer>, a
         refuses_all(dispatch, peer, absent, body, body).await;
     }
     let accepted = dispatch.casts(peer, absent, &bodies);
-    assert_eq!((accepted.messages, accepted.refused), (3, 3), "casts to nobody are refused for good");
+    assert_eq!(
+        (accepted.messages, accepted.refused),
+        (3, 3),
+        "casts to an unknown server must be rejected permanently"
+    );
 }
 
 /// Casts and calls to a missing server are refused.
@@ -56,10 +60,13 @@ async fn refuses_all(
     call: &Bytes,
 ) {
     let refused = dispatch.cast(peer, absent, cast.clone());
-    assert!(refused.is_err(), "a cast to nobody was accepted");
-    assert_ne!(refused, Err(Refusal::Overloaded), "a cast to nobody would be offered for ever");
+    assert!(refused.is_err(), "a cast to an unknown server was accepted");
+    assert_ne!(refused, Err(Refusal::Overloaded), "a cast to an unknown server would be retried forever");
     let outcome = start(dispatch, peer, absent, call.clone()).await;
-    assert!(matches!(outcome, Err(CallError::Refused(_))), "a call to nobody was answered or forgotten");
+    assert!(
+        matches!(outcome, Err(CallError::Refused(_))),
+        "a call to an unknown server was answered or dropped"
+    );
 }
 
 /// A call as a kernel hands it on.
@@ -84,8 +91,8 @@ async fn reply(call: Call) -> Bytes {
 async fn refusal(call: Call) -> Refusal {
     match tokio::time::timeout(PATIENCE / 1_000, call).await {
         Ok(Err(CallError::Refused(refusal))) => refusal,
-        Ok(outcome) => panic!("a call that nobody answered ended as {outcome:?}"),
-        Err(_) => panic!("a call that nobody will answer was forgotten"),
+        Ok(outcome) => panic!("an unanswered call ended as {outcome:?}"),
+        Err(_) => panic!("an unanswerable call was dropped without an error"),
     }
 }
 
@@ -110,8 +117,8 @@ impl Suite<'_> {
     fn offer(&mut self, count: u32) -> u32 {
         let bodies = self.bodies(count);
         let accepted = self.dispatch.casts(&self.peer, &self.name, &bodies);
-        assert_eq!(accepted.refused, 0, "a cast to a server that is there was refused");
-        assert!(accepted.messages <= bodies.len(), "more casts were taken than there were");
+        assert_eq!(accepted.refused, 0, "a cast to a running server was rejected");
+        assert!(accepted.messages <= bodies.len(), "more casts were accepted than offered");
         let taken = u32::try_from(accepted.messages).expect("no more than were offered");
         self.sent += taken;
         taken
@@ -152,10 +159,10 @@ impl Suite<'_> {
     async fn delivers_one_by_one_and_together(&mut self) {
         for _ in 0..5 {
             let body = self.served.cast_body(self.sent);
-            assert_eq!(self.dispatch.cast(&self.peer, &self.name, body), Ok(()), "there is room");
+            assert_eq!(self.dispatch.cast(&self.peer, &self.name, body), Ok(()), "the mailbox has space");
             self.sent += 1;
         }
-        assert_eq!((self.offer(10), self.offer(0), self.offer(1)), (10, 0, 1), "there is room");
+        assert_eq!((self.offer(10), self.offer(0), self.offer(1)), (10, 0, 1), "the mailbox has space");
         self.deal_with(16).await;
     }
 
@@ -166,7 +173,11 @@ impl Suite<'_> {
         let good = self.bodies(3);
         let mixed = [&refused, &good[0], &good[1], &refused, &refused, &good[2]].map(Bytes::clone);
         let accepted = self.dispatch.casts(&self.peer, &self.name, &mixed);
-        assert_eq!((accepted.messages, accepted.refused), (6, 3), "all are dealt with, and three refused");
+        assert_eq!(
+            (accepted.messages, accepted.refused),
+            (6, 3),
+            "all casts must be processed, and three rejected"
+        );
         self.sent += 3;
         self.deal_with(3).await;
     }
@@ -179,59 +190,66 @@ impl Suite<'_> {
         }
         let numbers = [u32::MAX, 0, 7];
         for (asked, number) in asked.into_iter().zip(numbers).rev() {
-            assert!(!asked.is_cancelled(), "a call was cancelled that somebody waits for");
+            assert!(!asked.is_cancelled(), "a call was cancelled while its caller was waiting");
             asked.reply(number);
         }
         for (call, number) in calls.into_iter().zip(numbers) {
             assert_eq!(
                 reply(call).await,
                 self.served.reply_body(number),
-                "a caller has another answer than its own"
+                "a caller received the reply to another call"
             );
         }
     }
 
     async fn delivers_calls_behind_the_casts_before_them(&mut self) {
-        assert_eq!(self.offer(3), 3, "there is room");
+        assert_eq!(self.offer(3), 3, "the mailbox has space");
         let first = self.call();
         let body = self.served.cast_body(self.sent);
-        assert_eq!(self.dispatch.cast(&self.peer, &self.name, body), Ok(()), "there is room");
+        assert_eq!(self.dispatch.cast(&self.peer, &self.name, body), Ok(()), "the mailbox has space");
         self.sent += 1;
         let second = self.call();
         self.deal_with(3).await;
         self.deal_with_call().await.reply(1);
         self.deal_with(1).await;
         self.deal_with_call().await.reply(2);
-        assert_eq!(reply(first).await, self.served.reply_body(1), "a caller has another answer than its own");
+        assert_eq!(
+            reply(first).await,
+            self.served.reply_body(1),
+            "a caller received the reply to another call"
+        );
         assert_eq!(
             reply(second).await,
             self.served.reply_body(2),
-            "a caller has another answer than its own"
+            "a caller received the reply to another call"
         );
     }
 
     async fn tells_the_callee_that_its_caller_has_left(&mut self) {
         let call = self.call();
         let mut asked = self.deal_with_call().await;
-        assert!(!asked.is_cancelled(), "a call was cancelled that somebody waits for");
+        assert!(!asked.is_cancelled(), "a call was cancelled while its caller was waiting");
         let leaving = async {
             tokio::task::yield_now().await;
             drop(call);
         };
         let told = async { tokio::join!(asked.cancelled(), leaving) };
         let told = tokio::time::timeout(PATIENCE, told).await;
-        assert!(told.is_ok() && asked.is_cancelled(), "a callee was not told that its caller has left");
+        assert!(
+            told.is_ok() && asked.is_cancelled(),
+            "a callee was not notified that its call was cancelled"
+        );
         asked.reply(0);
         // One that leaves before the server comes to its call.
-        assert_eq!(self.offer(1), 1, "there is room");
+        assert_eq!(self.offer(1), 1, "the mailbox has space");
         drop(self.call());
-        assert_eq!(self.offer(1), 1, "there is room");
+        assert_eq!(self.offer(1), 1, "the mailbox has space");
         self.deal_with(1).await;
         let next = tokio::time::timeout(PATIENCE, self.served.next()).await;
         let cast = match next.expect("a message that was taken was not delivered") {
             Taken::Call(number, asked) => {
                 assert_eq!(number, self.dealt_with, "messages were lost, repeated or out of order");
-                assert!(asked.is_cancelled(), "a callee was not told that its caller has left");
+                assert!(asked.is_cancelled(), "a callee was not notified that its call was cancelled");
                 self.dealt_with += 1;
                 return self.deal_with(1).await;
             }
@@ -261,9 +279,9 @@ impl Suite<'_> {
         }
         let body = self.served.cast_body(self.sent);
         let full = self.dispatch.cast(&self.peer, &self.name, body);
-        assert_eq!(full, Err(Refusal::Overloaded), "a full server is not refused for good");
+        assert_eq!(full, Err(Refusal::Overloaded), "a full mailbox must not reject casts permanently");
         let call = start(self.dispatch, &self.peer, &self.name, self.served.call_body(self.sent));
-        assert_eq!(refusal(call).await, Refusal::Overloaded, "a full server takes no calls");
+        assert_eq!(refusal(call).await, Refusal::Overloaded, "a full mailbox must reject calls");
     }
 
     async fn takes_what_there_is_room_for_and_tells_of_more(&mut self) {
@@ -277,14 +295,14 @@ impl Suite<'_> {
             let next = self.served.cast_body(self.sent);
             wakes.reset();
             self.dispatch.wake_with_room(&self.name, &next, &waker);
-            assert!(!wakes.come_soon().await, "room was told of, and there is none");
+            assert!(!wakes.come_soon().await, "mailbox space was reported, but there is none");
             self.deal_with(2).await;
-            assert_eq!(wakes.come_soon().await, self.tells, "nobody was told of room");
-            assert!(self.offer(2) >= 1, "there is room, and nothing was taken");
+            assert_eq!(wakes.come_soon().await, self.tells, "mailbox space was not reported");
+            assert!(self.offer(2) >= 1, "the mailbox has space, but accepted nothing");
         }
         self.deal_with(self.sent - self.dealt_with).await;
         let none = tokio::time::timeout(PATIENCE / 1_000, self.served.next()).await;
-        assert!(none.is_err(), "the server has dealt with more than was taken");
+        assert!(none.is_err(), "the server handled more messages than were accepted");
     }
 
     async fn ends_the_calls_of_a_server_that_ends(&mut self) {
@@ -295,23 +313,31 @@ impl Suite<'_> {
         let wakes = Arc::new(WakeCount::default());
         let next = self.served.cast_body(self.sent);
         self.dispatch.wake_with_room(&self.name, &next, &Waker::from(Arc::clone(&wakes)));
-        assert!(!wakes.come_soon().await, "room was told of, and there is none");
+        assert!(!wakes.come_soon().await, "mailbox space was reported, but there is none");
         self.served.end().await;
         for call in waiting {
             refusal(call).await;
         }
-        assert_eq!(wakes.come_soon().await, self.tells, "nobody was told that a full server ended");
+        assert_eq!(
+            wakes.come_soon().await,
+            self.tells,
+            "the exit of a server with a full mailbox was not reported"
+        );
         // The responder was passed on, so its new owner answers even if the server has ended.
         asked.reply(3);
         assert_eq!(
             reply(answered).await,
             self.served.reply_body(3),
-            "a caller has another answer than its own"
+            "a caller received the reply to another call"
         );
         let call = self.served.call_body(self.sent);
         refuses_all(self.dispatch, &self.peer, &self.name, &next, &call).await;
         let accepted = self.dispatch.casts(&self.peer, &self.name, &[next.clone(), next]);
-        assert_eq!((accepted.messages, accepted.refused), (2, 2), "casts to nobody are refused for good");
+        assert_eq!(
+            (accepted.messages, accepted.refused),
+            (2, 2),
+            "casts to an unknown server must be rejected permanently"
+        );
     }
 }
 

@@ -84,7 +84,7 @@ impl LocalMesh {
         let mut inner = self.inner();
         let entry = Entry { node, dispatch, events: EventLog::new(), targets: BTreeMap::new() };
         let known = inner.nodes.insert(id.clone(), entry);
-        assert!(known.is_none(), "there is a node `{id}` already");
+        assert!(known.is_none(), "node `{id}` already exists");
         let dialing: Vec<NodeId> = inner
             .nodes
             .iter()

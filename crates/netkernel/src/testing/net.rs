@@ -79,11 +79,13 @@ async fn full_server(a: &dyn Net, b_node: &Node, at_b: &Recorder) {
     let busy = (0..ACCEPTED_MAX)
         .find_map(|number| Some((number, a.try_cast(&b_node.id, &sink, numbered(number)).err()?)));
     let Some((accepted, SendError::Busy { body, .. })) = busy else {
-        panic!("no sender is told that a server is full: {busy:?}");
+        panic!("a full mailbox was not reported to the sender: {busy:?}");
     };
-    assert_eq!(body, numbered(accepted), "a message comes back as it was");
+    assert_eq!(body, numbered(accepted), "a rejected message must be returned unchanged");
     let waited = a.cast(&b_node.id, &sink, body, Duration::from_millis(50)).await;
-    let Err(SendError::Busy { body, .. }) = waited else { panic!("a full server has room: {waited:?}") };
+    let Err(SendError::Busy { body, .. }) = waited else {
+        panic!("a full mailbox reported space: {waited:?}")
+    };
     let waiting = a.cast(&b_node.id, &sink, body, PATIENCE);
     let taking = async {
         tokio::task::yield_now().await;
@@ -93,7 +95,7 @@ async fn full_server(a: &dyn Net, b_node: &Node, at_b: &Recorder) {
     waited.expect("a cast that waits goes when there is room");
     let arrived = at_b.casts(accepted as usize + 1).await;
     for (number, (_, body)) in (0..).zip(arrived) {
-        assert_eq!(body, numbered(number), "what was accepted arrives in order");
+        assert_eq!(body, numbered(number), "accepted messages must arrive in order");
     }
 }
 
@@ -116,7 +118,7 @@ async fn executing(a: &dyn Net, b_node: &Node, at_b: &Recorder) -> (Call, Respon
 
 async fn is_told(executing: &Responder) {
     let told = tokio::time::timeout(PATIENCE, executing.cancelled()).await;
-    assert!(told.is_ok(), "a callee learns that nobody waits any more");
+    assert!(told.is_ok(), "a callee must be notified that its call was cancelled");
 }
 
 /// A later instance of a node is down and up again for its peers; an earlier one is ignored.

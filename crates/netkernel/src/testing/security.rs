@@ -31,11 +31,11 @@ pub async fn security(security: &dyn Security, stranger: Option<&dyn Security>) 
     let (near, mut far) = pair();
     far.write.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("a pipe takes bytes");
     drop(far);
-    let never = || panic!("nonsense was found authentic");
-    assert!(security.server(near, b"welcome".to_vec(), &never).await.is_err(), "nonsense was accepted");
+    let never = || panic!("random bytes were authenticated");
+    assert!(security.server(near, b"welcome".to_vec(), &never).await.is_err(), "random bytes were accepted");
     let (near, far) = pair();
     drop(far);
-    assert!(security.client(near, b"hello".to_vec()).await.is_err(), "nobody was accepted");
+    assert!(security.client(near, b"hello".to_vec()).await.is_err(), "no peer was accepted");
 }
 
 /// Both ends of a channel, after they have told each other something.
@@ -64,7 +64,7 @@ fn sealed(seal: &mut dyn Seal, plain: &[u8]) -> ([u8; 2], Vec<u8>) {
     let header = u16::try_from(bytes).expect("a record's length fits its header").to_be_bytes();
     let mut record = [&header[..], plain].concat();
     seal.seal(header, &mut record, header.len()).expect("a record can be sealed");
-    assert_eq!(record.len(), header.len() + bytes, "sealing adds what it says");
+    assert_eq!(record.len(), header.len() + bytes, "sealing must add the declared overhead");
     (header, record.split_off(header.len()))
 }
 
@@ -110,12 +110,12 @@ async fn forgeries_are_refused(security: &dyn Security) {
 
 async fn strangers_are_refused(dialer: &dyn Security, acceptor: &dyn Security) {
     let (near, far) = pair();
-    let never = || panic!("a stranger was found authentic");
+    let never = || panic!("a peer with other credentials was authenticated");
     let (dialed, accepted) = tokio::join!(
         dialer.client(near, b"hello".to_vec()),
         acceptor.server(far, b"welcome".to_vec(), &never)
     );
-    assert!(dialed.is_err() && accepted.is_err(), "a stranger was accepted");
+    assert!(dialed.is_err() && accepted.is_err(), "a peer with other credentials was accepted");
 }
 
 /// Two ends of one connection.

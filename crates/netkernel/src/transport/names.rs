@@ -35,7 +35,7 @@ impl Names {
             }
             Ok(Ok(_)) => io::Error::new(io::ErrorKind::NotFound, "the name has no address"),
             Ok(Err(error)) => error,
-            Err(_elapsed) => io::Error::new(io::ErrorKind::TimedOut, "no name server answers"),
+            Err(_elapsed) => io::Error::new(io::ErrorKind::TimedOut, "the DNS lookup timed out"),
         };
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         Found { addresses: known.get(name).cloned().unwrap_or_default(), error: Some(error) }

@@ -85,7 +85,7 @@ async fn a_record_0_that_was_damaged_is_not_told_as_another_cookie() {
     let (dialed, _shim) = tokio::join!(a.kernel.dial(&address, None, SECOND), answering);
     let Err(ConnectError::Handshake { source, .. }) = dialed else { panic!("{dialed:?}") };
     assert!(matches!(source, HandshakeError::Damaged), "{source:?}");
-    assert_eq!(source.to_string(), "a record of the handshake was damaged or forged");
+    assert_eq!(source.to_string(), "a handshake record was damaged or forged");
 }
 
 /// READY may have been swallowed on its way. The dialer tries again then.

@@ -71,7 +71,7 @@ async fn a_peer_has_the_id_that_its_certificate_names() {
         let is_known = b.kernel.peers().iter().any(|peer| peer.state == PeerState::Connected);
         assert_eq!((dialed.is_err(), is_known), (is_refused, !is_refused), "{name}, {role:?}: {dialed:?}");
         if let Err(ConnectError::Handshake { source, .. }) = dialed {
-            let said = format!("the peer refuses this node's certificate: it does not name `{name}`");
+            let said = format!("the peer rejected this node's certificate: it does not name `{name}`");
             assert_eq!(reason(source), said);
         }
         thief.kernel.shutdown(SECOND).await;
@@ -94,17 +94,14 @@ async fn another_authority_is_refused_at_both_ends_and_both_say_so() {
     let (a, a_folder) = good(&network, "a", &authority).await;
     let (b, _b_folder) = good(&network, "b", &other).await;
     let (theirs, ours) =
-        ("the peer's certificate is refused: ", "the peer refuses this node's certificate: ");
-    assert_eq!(
-        reason(refusal(&a, &b).await),
-        format!("{theirs}it is signed by another authority than those in ca.crt")
-    );
+        ("the peer's certificate was rejected: ", "the peer rejected this node's certificate: ");
+    assert_eq!(reason(refusal(&a, &b).await), format!("{theirs}it is not signed by an authority in ca.crt"));
     settle().await;
     assert_eq!(b.kernel.refused(), [(RefusedReason::Tls, 1)]);
 
     // Node `a` accepts both authorities, and `b` its own alone: the acceptor refuses when the dialer believes that TLS is made.
     certificates::write(a_folder.path(), "ca.crt", &(authority.pem() + &other.pem()));
-    assert_eq!(reason(refusal(&a, &b).await), format!("{ours}it is signed by another authority"));
+    assert_eq!(reason(refusal(&a, &b).await), format!("{ours}it is signed by an unknown authority"));
     assert!(a.kernel.peers().is_empty() && b.kernel.peers().is_empty());
 }
 
@@ -138,7 +135,10 @@ async fn a_cluster_is_not_made_of_nodes_with_tls_and_without() {
     ] {
         let error = refusal(from, to).await;
         assert!(matches!(error, HandshakeError::Mode { .. }), "{error:?}");
-        assert_eq!(error.to_string(), format!("{said}: all nodes of a cluster use the same"));
+        assert_eq!(
+            error.to_string(),
+            format!("{said}: all nodes of a cluster must use the same security mode")
+        );
     }
     settle().await;
     assert_eq!(tls.kernel.refused(), [(RefusedReason::Version, 2)]);
@@ -183,7 +183,7 @@ async fn certificates_change_while_sessions_go_on() {
     let (d, _d_folder) = good(&network, "d", &new).await;
     a.kernel.dial(&d.address(), None, SECOND).await.unwrap();
     let refused = reason(refusal(&b, &d).await);
-    assert_eq!(refused, "the peer refuses this node's certificate: it is signed by another authority");
+    assert_eq!(refused, "the peer rejected this node's certificate: it is signed by an unknown authority");
 
     a.echo(&b, "after").await.unwrap();
     let sessions = a.kernel.peers().iter().find(|peer| peer.id == b.id()).map(|peer| peer.traffic.sessions);
@@ -226,7 +226,7 @@ async fn certificates_that_did_not_work_are_tried_again_though_their_files_are_t
         |mode| fs::set_permissions(folder.path().join("tls.key"), fs::Permissions::from_mode(mode));
     new.write(folder.path(), &["a"], |_| {});
     set_mode(0o644).unwrap();
-    assert!(reason(refusal(&a, &b).await).contains("another authority"));
+    assert!(reason(refusal(&a, &b).await).contains("not signed by an authority"));
     set_mode(0o600).unwrap();
     tokio::time::sleep(65 * SECOND).await;
     a.kernel.dial(&b.address(), None, SECOND).await.unwrap();
@@ -282,20 +282,20 @@ fn a_node_does_not_begin_with_certificates_that_do_not_work() {
     let written = |names: &[&str], change: fn(&mut CertificateParams)| authority.write(path, names, change);
     written(&["b"], |_| {});
     says(
-        "tls.crt cannot be used: it does not name this node: `a` has to be among its subject alternative names",
+        "tls.crt cannot be used: it does not name this node: `a` must be among its subject alternative names",
     );
     written(&["a"], |params| params.not_after = date_time_ymd(2020, 1, 1));
     says("tls.crt cannot be used: it has expired");
     written(&["a"], |params| params.not_before = date_time_ymd(2400, 1, 1));
-    says("tls.crt cannot be used: it is not valid yet by the clock of this machine");
+    says("tls.crt cannot be used: it is not valid yet, according to this machine's clock");
     written(&["a"], |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
-    says("tls.crt cannot be used: it is a CA certificate: make it with basicConstraints=CA:FALSE");
+    says("tls.crt cannot be used: it is a CA certificate: issue it with basicConstraints=CA:FALSE");
     for usage in [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth] {
         authority.write(path, &["a"], |params| params.extended_key_usages = vec![usage]);
-        says("tls.crt cannot be used: its extended key usage has to be for both servers and clients");
+        says("tls.crt cannot be used: its extended key usage must allow both servers and clients");
     }
     certificates::write(path, "ca.crt", &Authority::new().pem());
-    says("tls.crt cannot be used: it is signed by another authority than those in ca.crt");
+    says("tls.crt cannot be used: it is not signed by an authority in ca.crt");
     written(&["a"], |_| {});
     certificates::write(path, "tls.key", &authority.sign(&["a"], |_| {}).1.serialize_pem());
     says("tls.key cannot be used: it is not the private key of tls.crt");
@@ -304,9 +304,9 @@ fn a_node_does_not_begin_with_certificates_that_do_not_work() {
         "tls.key cannot be used: it is not a P-256, P-384 or Ed25519 key, or an RSA key of 2,048 bits or more",
     );
     certificates::write(path, "tls.key", "-----BEGIN ENCRYPTED PRIVATE KEY-----\n");
-    says("tls.key cannot be used: it holds no private key in PEM without a passphrase");
+    says("tls.key cannot be used: it contains no unencrypted PEM private key");
     certificates::write(path, "tls.crt", "");
-    says("tls.crt cannot be used: it holds no certificate in PEM");
+    says("tls.crt cannot be used: it contains no PEM certificate");
 
     written(&["a"], |_| {});
     Tls::node(path, &id("a"), &keys()).unwrap();

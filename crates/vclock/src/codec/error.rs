@@ -51,14 +51,14 @@ pub enum DecodeError {
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Form { found: Some(form) } => write!(f, "form {form} is not the one expected"),
-            Self::Form { found: None } => f.write_str("no bytes"),
+            Self::Form { found: Some(form) } => write!(f, "unexpected encoding format {form}"),
+            Self::Form { found: None } => f.write_str("the input is empty"),
             Self::TooMany { announced, max } => {
-                write!(f, "{announced} entries announced where at most {max} are possible")
+                write!(f, "{announced} entries are declared, but at most {max} are possible")
             }
-            Self::Truncated { entry } => write!(f, "the bytes end within entry {entry}"),
-            Self::Disorder { entry } => write!(f, "entry {entry} does not come after the one before it"),
-            Self::Zero { entry } => write!(f, "entry {entry} counts no event"),
+            Self::Truncated { entry } => write!(f, "the input is truncated in entry {entry}"),
+            Self::Disorder { entry } => write!(f, "entry {entry} is out of order or duplicated"),
+            Self::Zero { entry } => write!(f, "entry {entry} has a counter of zero"),
             Self::Malformed { entry } => write!(f, "entry {entry} is not in canonical form"),
             Self::Trailing { bytes } => write!(f, "{bytes} bytes are left over"),
         }

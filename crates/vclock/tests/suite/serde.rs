@@ -54,24 +54,24 @@ fn every_type_round_trips() {
 
 #[test]
 fn entries_that_encoding_never_writes_are_refused_by_position() {
-    assert!(refusal::<VClock<String>>(r#"[["a",1],["c",1],["b",1]]"#).contains("actor 2 is not above"));
-    assert!(refusal::<VClock<String>>(r#"[["a",1],["a",1]]"#).contains("actor 1 is not above"));
+    assert!(refusal::<VClock<String>>(r#"[["a",1],["c",1],["b",1]]"#).contains("actor 2 is out of order"));
+    assert!(refusal::<VClock<String>>(r#"[["a",1],["a",1]]"#).contains("actor 1 is out of order"));
     assert!(refusal::<VClock<String>>(r#"[["a",0]]"#).contains('0'));
     assert!(refusal::<Dot<u64>>("[1,0]").contains('0'));
-    assert!(refusal::<DotRange<u64>>("[1,3,2]").contains("no run"));
-    assert!(refusal::<CausalContext<u64>>("[[],[[1,5,6],[1,7,8]]]").contains("1 is not above"));
-    assert!(refusal::<CausalContext<u64>>("[[],[[2,5,6],[1,7,8]]]").contains("1 is not above"));
-    assert!(refusal::<CausalContext<u64>>("[[[1,4]],[[1,5,6]]]").contains("0 belongs into"));
-    assert!(refusal::<CausalContext<u64>>("[[],[[1,1,6]]]").contains("0 belongs into"));
+    assert!(refusal::<DotRange<u64>>("[1,3,2]").contains("invalid run"));
+    assert!(refusal::<CausalContext<u64>>("[[],[[1,5,6],[1,7,8]]]").contains("1 is out of order"));
+    assert!(refusal::<CausalContext<u64>>("[[],[[2,5,6],[1,7,8]]]").contains("1 is out of order"));
+    assert!(refusal::<CausalContext<u64>>("[[[1,4]],[[1,5,6]]]").contains("0 is contiguous"));
+    assert!(refusal::<CausalContext<u64>>("[[],[[1,1,6]]]").contains("0 is contiguous"));
     assert!(refusal::<StampedVClock<u64>>("[[3,1,9,8]]").contains("before first seen"));
-    assert!(refusal::<StampedVClock<u64>>("[[3,1,9,9],[3,1,9,9]]").contains("actor 1 is not above"));
+    assert!(refusal::<StampedVClock<u64>>("[[3,1,9,9],[3,1,9,9]]").contains("actor 1 is out of order"));
     assert!(refusal::<Seen>("[9,8]").contains("before first seen"));
     assert!(refusal::<TrimPolicy>(r#"{"min_entires": 7}"#).contains("min_entires"));
     let sibling = |actor: u64, counter: u64| format!(r#"[[{actor},{counter}],"v"]"#);
     let set = |siblings: &[String]| format!("[[[1,4]],[{}]]", siblings.join(","));
     assert!(refusal::<DvvSet<u64, String>>(&set(&[sibling(2, 1)])).contains("not seen"));
     let backwards = set(&[sibling(1, 2), sibling(1, 1)]);
-    assert!(refusal::<DvvSet<u64, String>>(&backwards).contains("sibling 1 is not above"));
+    assert!(refusal::<DvvSet<u64, String>>(&backwards).contains("sibling 1 is out of order"));
 }
 
 #[test]

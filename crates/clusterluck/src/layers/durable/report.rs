@@ -24,7 +24,7 @@ pub(super) fn open(store: &Status, status: &mut NodeStatus) {
         status.findings.push(Finding::new("no-leader", Severity::Fault, SUBJECT, problem, NO_LEADER));
     }
     if let Some(shards) = numbers(|shard| shard.leader.is_some() && !shard.is_serving) {
-        let problem = format!("takes no calls yet for {shards}");
+        let problem = format!("does not accept calls yet for {shards}");
         status.findings.push(Finding::new(
             "not-replicated",
             Severity::Fault,
@@ -91,7 +91,7 @@ pub(super) fn finding(problem: &Problem) -> Option<Finding> {
         Problem::RestoredFolder => (
             "restored-folder",
             Severity::NotReady,
-            "is older here than the other members remember".to_owned(),
+            "was rolled back on this node: other members remember a later state".to_owned(),
             RESTORED,
         ),
         // Not `NotReady`: the founder may be started after this node is ready.
@@ -144,18 +144,18 @@ pub(super) fn metrics(store: &Status, me: &NodeId) -> Vec<Metric> {
     vec![
         gauge(
             "durable_replicas",
-            "Shards that have a replica on the node",
+            "Shards with a replica on the node",
             shards(&|shard| shard.here != Part::None),
         ),
         gauge("durable_shards_led", "Shards that the node leads", number(led().count())),
         gauge(
             "durable_shards_unavailable",
-            "Shards without a leader that takes calls",
+            "Shards without a leader that accepts calls",
             shards(&|shard| !shard.is_serving),
         ),
         gauge(
             "durable_lag_entries",
-            "The most that a replica lags behind the node as its leader",
+            "Largest replication lag among the shards that the node leads",
             count(lag.unwrap_or(0)),
         ),
         gauge(
@@ -174,24 +174,24 @@ pub(super) fn metrics(store: &Status, me: &NodeId) -> Vec<Metric> {
             "Reminders and messages whose last turn has failed, up to 8 for each shard that the node leads",
             number(store.problems.iter().filter(|problem| matches!(problem, Problem::Failing(_))).count()),
         ),
-        counter("durable_turns", "Handlers of durable servers that have run", counts.turns),
+        counter("durable_turns", "Executed handlers of durable servers", counts.turns),
         counter(
             "durable_turns_failed",
-            "Turns that were rolled back, also those of reminders",
+            "Turns that were rolled back, including those of reminders",
             counts.failed_turns,
         ),
         counter(
             "durable_publications_dropped",
-            "Messages to groups that found their queue full",
+            "Group messages dropped because their queue was full",
             counts.dropped_publications,
         ),
     ]
 }
 
-const NO_LEADER: &str = "start a quorum of their replicas and check connectivity; if those are gone for good, see `clusterluck durable recover`";
+const NO_LEADER: &str = "start a quorum of their replicas and check connectivity; if they are permanently lost, see `clusterluck durable recover`";
 const NOT_REPLICATED: &str =
     "a new shard waits for a replica on each member, up to the replication factor: open the store on all";
-const DISK: &str = "free space or repair the disk; the node retries by itself";
+const DISK: &str = "free space or repair the disk; the node retries automatically";
 const RESTORED: &str =
     "stop the node, delete its folder `durable`, and start it: the other replicas rebuild it";
 const NOT_FOUNDED: &str = "the node keeps retrying";
@@ -199,5 +199,4 @@ const STORE_UNKNOWN: &str = "start that member with the store open, or remove it
 const TWO_STORES: &str =
     "two stores never merge: stop the nodes of the wrong one, delete their folders `durable`, and start them";
 const MISSING_KIND: &str = "spawn the same kinds on every node that opens the store";
-const FAILING: &str =
-    "fix its handler, or drop it with `clusterluck durable discard <kind> <key>`; other keys go on";
+const FAILING: &str = "fix its handler, or drop it with `clusterluck durable discard <kind> <key>`; other keys are not affected";

@@ -163,7 +163,7 @@ fn more_zones_than_are_kept_in_place_are_told_apart() {
 }
 
 #[test]
-#[should_panic(expected = "stretch 8 of a table of 8")]
+#[should_panic(expected = "partition 8 of a table of 8")]
 fn a_stretch_beyond_the_table_has_no_range() {
     let ring = HashRing::from_nodes(0..5_u64).expect("within the limits");
     let table = ring.partition_table(3, LoadFactor::percent_over(5)).expect("the ring has points");

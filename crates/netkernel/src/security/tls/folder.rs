@@ -30,7 +30,7 @@ use crate::security::secret_file::{self, FileError};
 pub enum TlsError {
     /// The node's id is not a valid name for a certificate.
     #[error(
-        "`{id}` cannot be a name in a certificate: under TLS a node's id is a host name, as `ash` or `ash.example`, or an IP address"
+        "`{id}` cannot be a name in a certificate: with TLS, a node id must be a host name, such as `ash` or `ash.example`, or an IP address"
     )]
     Id {
         /// The id.
@@ -155,7 +155,7 @@ impl Folder {
         servers.verify(own, between, UnixTime::now())?;
         verify_server_name(&ParsedCertificate::try_from(own)?, name).map_err(|_| {
             Error::General(format!(
-                "it does not name this node: `{id}` has to be among its subject alternative names"
+                "it does not name this node: `{id}` must be among its subject alternative names"
             ))
         })
     }
@@ -173,7 +173,7 @@ impl Folder {
         let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
         match certificates {
             Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-            _ => Err(self.unusable(file, "it holds no certificate in PEM".to_owned())),
+            _ => Err(self.unusable(file, "it contains no PEM certificate".to_owned())),
         }
     }
 
@@ -186,7 +186,7 @@ impl Folder {
             Err(FileError::Shared(mode)) => return Err(TlsError::Shared { path, mode }),
         };
         PrivateKeyDer::from_pem_slice(text.as_bytes())
-            .map_err(|_| self.unusable(KEY, "it holds no private key in PEM without a passphrase".to_owned()))
+            .map_err(|_| self.unusable(KEY, "it contains no unencrypted PEM private key".to_owned()))
     }
 
     fn unusable(&self, file: &str, reason: String) -> TlsError {
@@ -283,19 +283,21 @@ pub(super) fn fault_of(error: &CertificateError) -> String {
     use CertificateError as E;
     let fault = match error {
         E::Expired | E::ExpiredContext { .. } => "it has expired",
-        E::NotValidYet | E::NotValidYetContext { .. } => "it is not valid yet by the clock of this machine",
+        E::NotValidYet | E::NotValidYetContext { .. } => {
+            "it is not valid yet, according to this machine's clock"
+        }
         // The second where an authority of that name has another key.
-        E::UnknownIssuer | E::BadSignature => "it is signed by another authority than those in ca.crt",
+        E::UnknownIssuer | E::BadSignature => "it is not signed by an authority in ca.crt",
         E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
-            "its extended key usage has to be for both servers and clients"
+            "its extended key usage must allow both servers and clients"
         }
         E::UnsupportedSignatureAlgorithmContext { .. } => {
-            "it is signed in a way that is not accepted: by SHA-1, say, or with a key of P-521"
+            "its signature algorithm is not supported, for example SHA-1 or P-521"
         }
         // The inner type is not from rustls, so only its name identifies it.
         E::Other(other) => match &*other.to_string() {
-            "CaUsedAsEndEntity" => "it is a CA certificate: make it with basicConstraints=CA:FALSE",
-            "UnsupportedCertVersion" => "it is of X.509 version 1: make it with extensions",
+            "CaUsedAsEndEntity" => "it is a CA certificate: issue it with basicConstraints=CA:FALSE",
+            "UnsupportedCertVersion" => "it is an X.509 version 1 certificate: issue it with extensions",
             other => return other.to_owned(),
         },
         error => return error.to_string(),

@@ -126,12 +126,12 @@ impl Loaded {
         match folder.read() {
             Ok(ends) => {
                 if self.is_stale || self.stamp != stamp {
-                    tracing::info!(%folder, "the certificates have changed and are in use");
+                    tracing::info!(%folder, "reloaded the changed certificates");
                 }
                 *self = Self { stamp, ends, is_stale: false };
             }
             Err(error) => {
-                tracing::warn!(%error, "the certificates on disk do not work: those read before stay in use");
+                tracing::warn!(%error, "the certificates on disk are unusable; the previous ones stay in use");
                 (self.stamp, self.is_stale) = (stamp, true);
             }
         }
@@ -221,7 +221,7 @@ impl Security for Tls {
         let left = loaded.ends.expires.as_secs().saturating_sub(UnixTime::now().as_secs());
         if left < 7 * DAY.as_secs() && self.warnings.event().is_some() {
             let hours = left / 3_600;
-            tracing::warn!(folder = %self.folder, hours, "the certificate expires soon, and no session begins after that: renew it");
+            tracing::warn!(folder = %self.folder, hours, "the certificate expires soon, and new sessions will then fail: renew it");
         }
     }
 }
@@ -376,12 +376,12 @@ pub(crate) fn after_proofs<'a>(keys: &SessionKeys, message: &'a [u8]) -> Result<
 fn fault(error: Error) -> HandshakeError {
     let reason = match error {
         Error::InvalidCertificate(error) => {
-            format!("the peer's certificate is refused: {}", fault_of(&error))
+            format!("the peer's certificate was rejected: {}", fault_of(&error))
         }
-        Error::NoCertificatesPresented => "the peer has sent no certificate".to_owned(),
+        Error::NoCertificatesPresented => "the peer sent no certificate".to_owned(),
         Error::AlertReceived(alert) => match refusal(alert) {
-            Some(fault) => format!("the peer refuses this node's certificate: {fault}"),
-            None => format!("the peer has ended it: {alert:?}"),
+            Some(fault) => format!("the peer rejected this node's certificate: {fault}"),
+            None => format!("the peer sent the alert {alert:?}"),
         },
         error => error.to_string(),
     };
@@ -394,12 +394,12 @@ fn refusal(alert: AlertDescription) -> Option<&'static str> {
         AlertDescription::CertificateExpired => Some("it has expired, or is not valid yet"),
         // The second where an authority of that name has another key.
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {
-            Some("it is signed by another authority")
+            Some("it is signed by an unknown authority")
         }
-        AlertDescription::UnsupportedCertificate => Some("it is not for both servers and clients"),
+        AlertDescription::UnsupportedCertificate => Some("it does not allow both servers and clients"),
         AlertDescription::CertificateRevoked => Some("it was revoked"),
         AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => {
-            Some("it does not work there")
+            Some("the peer cannot use it")
         }
         _ => None,
     }
