@@ -1,11 +1,11 @@
-//! The Rust side of what Python is tested and measured beside: `python/tests/test_rust.py`, `python/bench/calls.py`.
+//! The Rust peer for Python's tests and benchmarks: `python/tests/test_rust.py`, `python/bench/calls.py`.
 //!
 //! - `node <cookie>`: a node `ash` with a gen_server `echo`. It prints its address, and ends with its input.
 //! - `typed <cookie> <address> <node> <calls>`: calls that node's `echo`, and prints the median and the 99th percentile in
 //!   microseconds.
 //! - `waiting <cookie> <address> <node> <calls>`: the same from a thread that waits for each reply, as Python's do.
 //! - `traced <cookie> <address> <node>`: calls `relay` there, which is written in Python and asks `ash` for the trace of its call.
-//!   It has to be the trace of the first call.
+//!   It must be the trace of the first call.
 //! - `foreign <cookie> <address> <node> <calls>`: the same, where `echo` is written in Python.
 //! - `store <cookie> <folder>`: as `node`, with the durable kind `counters` and the register `flags/rust`.
 //! - `member <cookie> <address>`: a member without replicas. It calls the durable `counters` there, which are written in Python,
@@ -35,7 +35,7 @@ impl Wire for Say {
     const TAG: &'static str = "say";
 }
 
-/// The trace in which it is called, as the headers `traceparent` and `tracestate` have it.
+/// Returns the trace of the call, as the headers `traceparent` and `tracestate`.
 #[derive(Clone, Serialize, Deserialize)]
 struct Which;
 
@@ -155,7 +155,9 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
             assert_eq!(*heard.borrow(), "ada has changed");
         }
         _ => {
-            return Err("expected `node`, `typed`, `waiting`, `foreign`, `traced`, `store` or `member`".into());
+            return Err(
+                "expected `node`, `typed`, `waiting`, `foreign`, `traced`, `store` or `member`".into()
+            );
         }
     }
     Ok(())

@@ -53,7 +53,7 @@ impl HandleCall<Name> for Guest {
 
 const ROOM: &str = "room:7";
 
-/// A guest comes in by a node, and stays until its connection ends.
+/// A guest connects through a node, and stays until its connection ends.
 async fn enter(node: &Cluster, name: &str) -> Result<LocalAddr<Guest>, Box<dyn std::error::Error>> {
     let guest = node.servers().spawn_unnamed(Guest { name: name.into() }).await?;
     node.groups().join(ROOM, &guest)?;

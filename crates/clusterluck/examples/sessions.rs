@@ -1,4 +1,4 @@
-//! A session store behind HTTP, on processes that come and go under load.
+//! A session store behind HTTP, on processes that start and stop under load.
 //!
 //! ```text
 //! cargo run --release -p clusterluck --features durable --example sessions
@@ -30,7 +30,7 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 struct Visit;
 
 impl Request for Visit {
-    /// How many there were with this one, or `None` if they come too fast.
+    /// The number of visits including this one, or `None` if the rate limit is exceeded.
     type Reply = Option<u64>;
 }
 
@@ -70,7 +70,7 @@ impl HandleCall<Visit> for Session {
     }
 }
 
-/// A node: it prints where it answers HTTP and where others meet it, and stops in good order when its input ends.
+/// Runs a node. It prints its HTTP and cluster addresses, and stops gracefully when its input ends.
 async fn node(name: &str, cookie: &str, seed: Option<String>) -> Result<(), Failure> {
     let data = Path::new(cookie).with_file_name(name);
     let builder = Cluster::builder(name).cookie_file(cookie).data_dir(data);
@@ -105,7 +105,7 @@ async fn node(name: &str, cookie: &str, seed: Option<String>) -> Result<(), Fail
     Ok(())
 }
 
-/// Answers `GET /<user>` with how often that user came.
+/// Answers `GET /<user>` with that user's number of visits.
 async fn answer(mut stream: TcpStream, sessions: &Durable<Session>) -> Result<(), Failure> {
     let mut request = [0; 1_024];
     let length = stream.read(&mut request).await?;
@@ -123,7 +123,7 @@ async fn answer(mut stream: TcpStream, sessions: &Durable<Session>) -> Result<()
     Ok(())
 }
 
-/// What callers saw since they were last asked.
+/// The callers' results since the last report.
 #[derive(Default)]
 struct Seen {
     visits: u64,
@@ -132,7 +132,7 @@ struct Seen {
     slowest: Duration,
 }
 
-/// The nodes that answer HTTP, by name, and what callers see of them.
+/// The HTTP nodes by name, and the callers' results.
 #[derive(Default)]
 struct Site {
     nodes: Mutex<BTreeMap<String, String>>,
@@ -140,7 +140,7 @@ struct Site {
 }
 
 impl Site {
-    /// Visits as one user after the other, again and again.
+    /// Visits as each user in turn, in a loop.
     async fn visit(self: Arc<Self>, caller: u64) {
         let mut known = vec![0; USERS_A_CALLER];
         for turn in 0.. {
@@ -158,7 +158,7 @@ impl Site {
         }
     }
 
-    /// Counts a visit: whether the session knew of those before, or `None` if it failed.
+    /// Counts a visit: whether the session remembered the earlier visits, or `None` if it failed.
     fn note(&self, took: Duration, is_right: Option<bool>) {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         seen.slowest = seen.slowest.max(took);
@@ -180,7 +180,7 @@ impl Site {
         if is_kept { Ok(()) } else { Err("the store failed or lost visits".into()) }
     }
 
-    /// Visits as one user, many times at once and by all nodes.
+    /// Sends many concurrent visits of one user, through all nodes.
     async fn rush(&self) -> Result<(), Failure> {
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let visit = |node: String| async move { get(&node, "user:hasty").await };
@@ -227,7 +227,7 @@ impl Processes {
     fn stop(&mut self, name: &str) -> Result<(), Failure> {
         self.nodes(|nodes| nodes.remove(name));
         if let Some((mut child, _)) = self.running.remove(name) {
-            // Whoever had chosen this node before has connected by then.
+            // Callers that had already chosen this node have connected by then.
             std::thread::sleep(PAUSE * 100);
             drop(child.stdin.take());
             child.wait()?;
@@ -252,7 +252,7 @@ impl Processes {
 impl Drop for Processes {
     fn drop(&mut self) {
         for (mut child, _) in std::mem::take(&mut self.running).into_values() {
-            // One that has ended needs no end.
+            // Killing fails only if the process has already exited.
             let _ended = child.kill().and_then(|()| child.wait());
         }
     }
@@ -302,6 +302,6 @@ const VISITS_A_SECOND: u32 = 5;
 const RUSH: usize = 20;
 const CALLERS: u64 = 8;
 const USERS_A_CALLER: usize = 100;
-/// A bounded load, so that what is seen is the store and not the machine.
+/// A bounded load, so that the results show the store and not the machine.
 const PAUSE: Duration = Duration::from_millis(2);
 const PHASE: Duration = Duration::from_secs(3);

@@ -1,4 +1,4 @@
-//! What all kinds of address have in common. The typed methods that [`server`](crate::server) generates are built on it.
+//! The traits that all kinds of address share. The typed methods that [`server`](crate::server) generates are built on them.
 //!
 //! A typed method returns what the address's own `call` or `cast` returns, so it has the same options and errors:
 //!

@@ -1,4 +1,4 @@
-//! Nodes that are down, or cut off from this one: no call waits for them.
+//! Fails calls early if their node is down, or partitioned from this one.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,15 +12,15 @@ use tokio::time::Instant;
 
 use crate::{Event, Events};
 
-/// Which members are down as far as calls of this node are concerned.
+/// The members that this node's calls treat as down.
 pub(crate) struct Away {
     gossip: Gossip,
-    /// Members whose ports refuse connections, and the run of each that has ended so. Gossip waits for a second witness before
-    /// it finds such a member down; a call would wait with it.
+    /// Members whose ports refuse connections, with the incarnation that has exited. Gossip needs a second witness to declare
+    /// such a member down, and calls must not wait for that.
     refusing: Mutex<BTreeMap<NodeId, Incarnation>>,
     /// Members that are alive and have no session with this node, and since when.
     unlinked: Mutex<BTreeMap<NodeId, Instant>>,
-    /// Spares every call to a key that lock.
+    /// Lets most calls to a key skip that lock.
     has_unlinked: AtomicBool,
 }
 
@@ -34,7 +34,7 @@ impl Away {
         }
     }
 
-    /// Whether the member is down, and was not started again since.
+    /// Whether the member is down, and has not restarted since.
     pub(crate) fn is_down(&self, id: &NodeId) -> bool {
         let view = self.gossip.view();
         view.member(id).is_some_and(|member| {
@@ -42,12 +42,12 @@ impl Away {
         })
     }
 
-    /// Whether only this node's link to a member is broken. A member that has died is suspected sooner than this says so.
+    /// Whether only this node's link to a member is broken. A dead member becomes suspect before this returns true.
     pub(crate) fn is_cut_off(&self, kernel: &Kernel, id: &NodeId) -> bool {
         if !self.has_unlinked.load(Ordering::Relaxed) {
             return false;
         }
-        // A session that has outlasted a silence takes calls again without any event.
+        // A session that recovers from a silence accepts calls again without any event.
         let is_connected = kernel.is_connected(id);
         let since =
             self.with_unlinked(
@@ -91,7 +91,7 @@ impl Away {
         outcome
     }
 
-    /// Ends the calls to members that turn out to be down, until the node stops.
+    /// Fails the calls to members that are declared down, until the node stops.
     pub(crate) async fn watch(&self, kernel: Kernel, mut events: Events) {
         loop {
             let event = events.recv().await;
@@ -131,12 +131,12 @@ impl Away {
     }
 }
 
-/// Ends a client's calls to nodes that it cannot reach: it has no part in gossip.
+/// Fails a client's calls to nodes that it cannot reach. A client does not take part in gossip.
 pub(crate) async fn fail_unreachable(kernel: Kernel, mut links: PeerEvents) {
     loop {
         match links.recv().await {
             Ok(Some(PeerEvent::Unreachable { id, .. })) => kernel.fail_calls(&id),
-            // What was missed is told again: the node is dialed on.
+            // Missed events recur, because the kernel keeps dialing the node.
             Ok(Some(_)) | Err(Lagged { .. }) => {}
             Ok(None) => return,
         }

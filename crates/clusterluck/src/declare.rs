@@ -1,4 +1,4 @@
-//! What a node sets up before it serves anything, so that it never runs without it.
+//! The features that a node sets up before it serves, so that it never runs without them.
 
 use control::server::BoxFuture;
 use genserver::{GenServer, Wire};
@@ -7,13 +7,13 @@ use keyed::Kind;
 use crate::builder::{Builder, StartError};
 use crate::cluster::Cluster;
 
-/// Sets one thing up on a node that serves nobody yet.
+/// Sets up one feature on a node that does not serve yet.
 pub(crate) type Declaration = Box<dyn FnOnce(Cluster) -> BoxFuture<'static, Result<(), StartError>> + Send>;
 
 impl Builder {
     /// Declares a kind of keyed servers, as [`Cluster::spawn_keyed`] does on a running node. [`Cluster::keyed`] then calls them.
     ///
-    /// The node serves no key until it has met another node, or has found that none is there.
+    /// The node serves no key until it has met another node, or has found that none is running.
     pub fn keyed<S: GenServer + Wire>(self, kind: &str, how: impl Into<Kind<S>>) -> Self {
         let (kind, how) = (kind.to_owned(), how.into());
         self.declare(|cluster| async move {
@@ -48,7 +48,7 @@ impl Builder {
         self.table_with::<T>(name, |open| open)
     }
 
-    /// Declares a table with settings of its own: `.table_with::<String>("people", |table| table.copies(5))`. A handle is opened
+    /// Declares a table with custom settings: `.table_with::<String>("people", |table| table.copies(5))`. A handle is opened
     /// with the same settings.
     #[cfg(feature = "table")]
     pub fn table_with<T: Wire>(
@@ -70,7 +70,7 @@ impl Builder {
         self.durable_with(founder, |open| open)
     }
 
-    /// Declares the durable store with settings of its own: `.durable_with("ash", |store| store.shards(64))`.
+    /// Declares the durable store with custom settings: `.durable_with("ash", |store| store.shards(64))`.
     #[cfg(feature = "durable")]
     pub fn durable_with(
         self,
@@ -91,7 +91,7 @@ impl Builder {
         self.declare(|cluster| async move { Ok(cluster.layers().durable.service.declare(&kind, how)?) })
     }
 
-    /// Declares the voters on locks, the same on every node. If this node is one of them, it votes from its start on, and is not
+    /// Declares the lock voters, the same on every node. If this node is one of them, it votes from its start on, and is not
     /// [ready](Cluster::health) while its voter cannot start or is behind. [`Cluster::locks`] opens a session for the program.
     ///
     /// The start does not wait for the other voters, because they may be started after this node.

@@ -10,12 +10,12 @@ use netkernel::{Address, AddressError, BoxFuture};
 /// Finds the addresses of a name and a port.
 pub(crate) type Lookup = Arc<dyn Fn(Address) -> BoxFuture<'static, io::Result<Vec<Address>>> + Send + Sync>;
 
-/// Reads `host:port`, or `dns:host:port`, which means the same.
+/// Reads `host:port`, or `dns:host:port`, which is equivalent.
 pub(crate) fn parse(text: &str) -> Result<Address, AddressError> {
     text.strip_prefix("dns:").unwrap_or(text).parse()
 }
 
-/// The addresses of a name, one at least, or why there is none.
+/// Resolves a name to at least one address, or returns the reason for the failure.
 pub(crate) async fn look_up(lookup: &Lookup, name: &Address) -> Result<Vec<Address>, String> {
     match tokio::time::timeout(LOOKUP_MAX, lookup(name.clone())).await {
         Ok(Ok(found)) if !found.is_empty() => Ok(found),
@@ -25,7 +25,7 @@ pub(crate) async fn look_up(lookup: &Lookup, name: &Address) -> Result<Vec<Addre
     }
 }
 
-/// Asks the system. An IP address stands for itself.
+/// Uses the system's resolver. An IP address resolves to itself.
 pub(crate) fn system() -> Lookup {
     Arc::new(|name| {
         Box::pin(async move {
@@ -43,5 +43,5 @@ pub(crate) fn as_given() -> Lookup {
     Arc::new(|name| Box::pin(async move { Ok(vec![name]) }))
 }
 
-/// A resolver waits 5 s for each of its servers. So the second of them can answer, or the only one at the second attempt.
+/// A resolver waits 5 s for each of its servers. This allows for a second server, or a second attempt.
 pub(crate) const LOOKUP_MAX: Duration = Duration::from_secs(10);

@@ -1,18 +1,18 @@
-//! The message by which files are sent.
+//! The message that sends a file.
 
 use genserver::{Request, Wire};
 use serde::{Deserialize, Serialize};
 
-/// Asks a gen_server to take a file, whose bytes come by a stream. `clusterluck send` does.
+/// Asks a gen_server to accept a file, whose bytes follow on a stream. `clusterluck send` sends it.
 ///
 /// The server opens the stream with its reply ([`ReplyTo::open`](genserver::ReplyTo::open)), or replies with an error. It reads
 /// to the end of the stream, and confirms receipt by closing its own direction. It may first write up to 4 KiB of text, which
 /// `clusterluck send` prints.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SendFile {
-    /// The file's name, without its folder. This is untrusted input.
+    /// The file's name, without its directory. This is untrusted input.
     pub name: String,
-    /// How long the file is, as its sender says.
+    /// The file's length, according to its sender.
     pub bytes: u64,
 }
 

@@ -1,4 +1,4 @@
-//! One call to whoever holds a key.
+//! A call to the replicas of a key.
 
 use std::fmt;
 use std::future::IntoFuture;
@@ -58,8 +58,8 @@ impl Cluster {
 }
 
 impl Client {
-    /// Calls the gen_server named `name` on a node that holds the key, as [`Cluster::call_holder`] does. A session is kept
-    /// with each of the replicas from now on.
+    /// Calls the gen_server named `name` on a replica of the key, as [`Cluster::call_holder`] does. A session is kept with
+    /// each of the replicas from now on.
     pub fn call_holder<S, M>(&self, key: &[u8], count: usize, name: &str, message: M) -> HolderCall<S, M>
     where
         S: HandleCall<M>,
@@ -78,7 +78,7 @@ impl Client {
 /// As for a [`Call`](genserver::Call): if it is dropped before it completes, the request may have been executed.
 #[must_use = "nothing is sent unless it is awaited"]
 pub struct HolderCall<S, M> {
-    /// In the order they are asked.
+    /// In the order in which they are tried.
     holders: Vec<Addr<S>>,
     message: M,
     timeout: Duration,
@@ -158,7 +158,7 @@ impl<S: GenServer, M> fmt::Debug for HolderCall<S, M> {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum HolderCallError {
-    /// The ring is empty: this node is in none, as after it was removed, or no member has a weight.
+    /// The ring is empty: this node is in no ring, for example after its removal, or all members have weight 0.
     #[error("the key has no replica: the ring is empty")]
     NoHolder,
     /// Every replica that was tried failed.
@@ -185,5 +185,5 @@ fn listed(tried: &[(NodeId, CallError)]) -> String {
     each.collect::<Vec<_>>().join("; ")
 }
 
-/// As of a call to one server.
+/// The same as for a call to one server.
 const TIMEOUT: Duration = Duration::from_secs(5);

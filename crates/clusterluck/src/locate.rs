@@ -1,4 +1,4 @@
-//! Keys to nodes, by the ring.
+//! Maps keys to nodes, by the ring.
 
 use genserver::{Addr, GenServer, Locate, Located};
 use gossip::{Preference, RingMember};
@@ -7,7 +7,7 @@ use hashring::{Fingerprint, HashRing};
 use crate::client::Client;
 use crate::cluster::Cluster;
 
-/// By the ring as this node sees it now. Members that are down keep their places.
+/// Uses this node's current view of the ring. Down members keep their places.
 impl Locate for Cluster {
     fn locate(&self, key: &[u8], count: usize) -> Located {
         let view = self.view();
@@ -15,7 +15,7 @@ impl Locate for Cluster {
     }
 }
 
-/// By the ring as the member that is followed sees it now.
+/// Uses the followed member's current view of the ring.
 impl Locate for Client {
     fn locate(&self, key: &[u8], count: usize) -> Located {
         let known = self.known();
@@ -29,8 +29,8 @@ fn located(ring: &HashRing<RingMember>, fingerprint: &Fingerprint, key: &[u8], c
 }
 
 impl Cluster {
-    /// The gen_servers named `name` on the nodes that hold a key, up to `count`: the owner's first, then those of the
-    /// replicas, to be asked in turn.
+    /// The gen_servers named `name` on up to `count` replicas of a key, in the order in which to try them: the owner
+    /// first.
     ///
     /// ```
     /// # use clusterluck::genserver::*;
@@ -63,7 +63,7 @@ impl Cluster {
     }
 }
 
-/// A gen_server on one of the nodes that hold a key.
+/// A gen_server on a replica of a key.
 #[derive(Debug)]
 pub struct Replica<S: GenServer> {
     /// The gen_server.
@@ -88,7 +88,7 @@ impl Cluster {
 }
 
 impl Client {
-    /// The gen_servers named `name` on the nodes that hold a key, up to `count`: the owner's first. A session is kept
+    /// The gen_servers named `name` on up to `count` replicas of a key, the owner first. The client keeps a session
     /// with each of these nodes from now on.
     #[must_use]
     pub fn addrs_of_key<S: GenServer>(&self, key: &[u8], count: usize, name: &str) -> Vec<Addr<S>> {

@@ -1,4 +1,4 @@
-//! The macros with their documentation, and what their generated code refers to.
+//! The macros, their documentation, and the items that their generated code uses.
 
 /// Implements [`Wire`](genserver::Wire): the tag and version of a state, a message or a stored value.
 ///

@@ -1,4 +1,4 @@
-//! Names that one gen_server of the cluster has at a time. Each is a keyed server that knows who has the name.
+//! The cluster-wide name registry. Each name is a keyed server that records the registered gen_server.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,7 +19,8 @@ use tokio::time::Instant;
 use crate::cluster::Cluster;
 use crate::{Event, Events};
 
-/// Names that one gen_server of the cluster has at a time, from [`Cluster::spawn_names`]. Clones are the same.
+/// The cluster-wide name registry, from [`Cluster::spawn_names`]. A name refers to one gen_server at a time. Clones
+/// share the registry.
 #[derive(Clone)]
 pub struct Names(Arc<Shared>);
 
@@ -33,7 +34,7 @@ struct Shared {
     open: AtomicUsize,
 }
 
-/// The server of this node that has a name.
+/// The local server that is registered under a name.
 #[derive(Clone)]
 struct Held {
     pid: Pid,
@@ -54,27 +55,27 @@ pub struct NameLost {
     pub by: Pid,
 }
 
-/// Why a server does not have a name.
+/// Why a name could not be registered.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RegisterError {
-    /// No server can have the name.
+    /// The name is invalid.
     #[error(transparent)]
     Name(#[from] KeyError),
-    /// Another server has it.
+    /// Another server is registered under the name.
     #[error("the name is registered by {by}")]
     Taken {
         /// That server.
         by: Pid,
     },
-    /// The name's owner on the ring did not answer. The server may have the name.
+    /// The name's owner on the ring did not answer. The name may have been registered.
     #[error("the name's owner did not answer")]
     Owner(#[from] CallError),
 }
 
 impl Cluster {
-    /// Names that one gen_server of the cluster has at a time. Every member that may own keys calls this once, right after it
-    /// has started, as with [`spawn_keyed`](Self::spawn_keyed).
+    /// Starts the cluster-wide name registry. Every member that may own keys calls this once, right after it has started, as
+    /// with [`spawn_keyed`](Self::spawn_keyed).
     ///
     /// ```
     /// # use clusterluck::genserver::GenServer;
@@ -92,8 +93,8 @@ impl Cluster {
     /// # }
     /// ```
     ///
-    /// A name is **no lock**: while the network is split, each side may have a server of that name. After it one of them keeps
-    /// the name, and the other is [notified](Names::register_and_notify).
+    /// A name is **not a lock**: in a partition, each side may register a server under it. After the partition heals, one
+    /// server keeps the name, and the other is [notified](Names::register_and_notify).
     ///
     /// # Errors
     ///
@@ -113,7 +114,8 @@ impl Cluster {
         Ok(names)
     }
 
-    /// The names of this node, if [`Builder::names`](crate::Builder::names) or [`spawn_names`](Self::spawn_names) has set them up.
+    /// This node's name registry, if [`Builder::names`](crate::Builder::names) or [`spawn_names`](Self::spawn_names) has started
+    /// it.
     #[must_use]
     pub fn names(&self) -> Option<Names> {
         self.declared_names().get().cloned()
@@ -133,9 +135,9 @@ impl crate::Client {
 }
 
 impl Names {
-    /// Gives a server of this node a name, which it has until it ends. If it has the name already, nothing happens.
+    /// Registers a local server under a name, until the server exits. Registering the same server again has no effect.
     ///
-    /// A name that another server has is waited for, for up to a second: that one may have just ended.
+    /// If another server has the name, this waits for up to a second, because that server may have just exited.
     ///
     /// # Errors
     ///
@@ -143,7 +145,7 @@ impl Names {
     ///
     /// # Cancel safety
     ///
-    /// Dropped before it completes, the server may have the name.
+    /// If the future is dropped, the name may have been registered.
     pub async fn register<S: GenServer>(
         &self,
         name: &str,
@@ -180,7 +182,7 @@ impl Names {
         if let Some(other) = before.filter(|other| other.pid != pid && (other.is_open)()) {
             return Err(RegisterError::Taken { by: other.pid });
         }
-        // Each time the names have doubled, so that a name costs the same however many there are.
+        // Prune whenever the number of names has doubled, so that the amortised cost of a name is constant.
         if self.held().len() > 2 * self.0.open.load(Ordering::Relaxed) {
             self.forget_ended();
         }
@@ -193,7 +195,7 @@ impl Names {
         claimed
     }
 
-    /// Takes a name from a server of this node. False if it did not have it.
+    /// Unregisters a local server's name. Returns `false` if the server did not have it.
     ///
     /// # Errors
     ///
@@ -207,7 +209,7 @@ impl Names {
         self.0.names.key(name).call(Free(server.pid().clone())).await
     }
 
-    /// The server that has the name, on any node. That it is an `S` is for the program to know.
+    /// The server that is registered under the name, on any node. The server type `S` is not checked.
     ///
     /// # Errors
     ///
@@ -217,7 +219,7 @@ impl Names {
         Ok(pid.map(|pid| self.0.system.addr_of_instance(pid.node(), pid.incarnation(), pid.number())))
     }
 
-    /// Waits for a name that another server has until then.
+    /// If another server has the name, it retries until the deadline.
     async fn claim(&self, name: &str, pid: &Pid, until: Instant) -> Result<(), RegisterError> {
         while let Some(by) = self.0.names.key(name).call(Claim(pid.clone())).await? {
             if Instant::now() >= until {
@@ -228,15 +230,15 @@ impl Names {
         Ok(())
     }
 
-    /// Claims the names of this node's servers whenever members or connections have changed: what a member knew that is gone is
-    /// known to its successor again.
+    /// Reclaims the names of this node's servers whenever members or connections change, so that the successor of a lost owner
+    /// learns them.
     async fn claim_again(self, mut events: Events) {
         let mut all_claimed = true;
         loop {
             let within = if all_claimed { VERIFIED_EVERY } else { SETTLED };
             match tokio::time::timeout(within, changed(&mut events)).await {
                 Ok(false) => return,
-                // Changes come many at a time.
+                // Changes arrive in bursts.
                 Ok(true) => tokio::time::sleep(SETTLED).await,
                 // A claim may have been answered just before the two sides' names were merged.
                 Err(_elapsed) if all_claimed => {
@@ -250,8 +252,8 @@ impl Names {
         }
     }
 
-    /// A name that has moved to this node sleeps, and monitors nobody until its first message. If the node of its server is
-    /// gone, no claim brings that message.
+    /// A name that has moved to this node is idle, and monitors its server only after its first message. If that server's
+    /// node is gone, no claim sends such a message.
     async fn wake_all(&self) {
         for name in self.0.servers.active_keys(KIND) {
             if let Err(error) = self.0.names.key(&name).call(Find).await {
@@ -269,11 +271,11 @@ impl Names {
             .filter(|(_, held)| select(held))
             .map(|(name, held)| (name.clone(), held.clone()))
             .collect();
-        // One wait for all: names that are lost must not hold up the others.
+        // All names share one wait, so that lost names do not delay the others.
         let until = Instant::now() + PATIENCE;
         let mut all_claimed = true;
         for (name, Held { pid, notify, .. }) in all {
-            // Its server may have given it up since, or does so while it is claimed.
+            // Its server may have unregistered it since, or may do so during the claim.
             let is_held = || self.held().get(&name).is_some_and(|held| held.pid == pid);
             if !is_held() {
                 continue;
@@ -320,7 +322,7 @@ impl Names {
     }
 }
 
-/// Waits for a change after which a name may be unknown; false once the node has stopped.
+/// Waits for a change that may have lost a name. Returns `false` once the node has stopped.
 async fn changed(events: &mut Events) -> bool {
     loop {
         match events.recv().await {
@@ -339,7 +341,7 @@ impl fmt::Debug for Names {
     }
 }
 
-/// Who has a name.
+/// The registration of one name.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Name {
     holder: Option<Pid>,
@@ -351,7 +353,7 @@ impl Wire for Name {
     const TAG: &'static str = "name";
 }
 
-/// This server wants the name.
+/// Registers this server.
 #[derive(Debug, Serialize, Deserialize)]
 struct Claim(Pid);
 
@@ -360,11 +362,11 @@ impl Wire for Claim {
 }
 
 impl Request for Claim {
-    /// The server that has it instead.
+    /// The other server, if the name is taken.
     type Reply = Option<Pid>;
 }
 
-/// This server gives the name up.
+/// Unregisters this server.
 #[derive(Debug, Serialize, Deserialize)]
 struct Free(Pid);
 
@@ -373,7 +375,7 @@ impl Wire for Free {
 }
 
 impl Request for Free {
-    /// Whether it had it.
+    /// Whether it was registered.
     type Reply = bool;
 }
 
@@ -413,7 +415,7 @@ impl GenServer for Name {
         routes.call::<Claim>().call::<Free>().call::<Find>();
     }
 
-    /// The server has ended or is out of reach. If it lives, its node claims the name again when it is back.
+    /// The server has exited or is unreachable. If it is alive, its node reclaims the name after reconnecting.
     async fn info(&mut self, info: Info, _cx: &mut Cx<Self>) -> Outcome {
         match info {
             Info::Down(down) if Some(down.monitor) == self.monitor => Outcome::Stop,
@@ -443,7 +445,8 @@ impl HandleCall<Free> for Name {
 impl HandleCall<Find> for Name {
     async fn call(&mut self, _: Find, reply: ReplyTo<Option<Pid>>, cx: &mut Cx<Self>) -> Outcome {
         let _answered = reply.send(self.holder.clone());
-        // A free name has nothing to keep. Its server ends after the calls in its mailbox, or else each would need a new one.
+        // A free name has no state to keep. Its server exits only after the calls in its mailbox, or each of them would start
+        // a new server.
         let goes_on = self.holder.is_some() || cx.addr().try_cast(EndIfFree).is_ok();
         if goes_on { Outcome::Continue } else { Outcome::Stop }
     }
@@ -459,10 +462,10 @@ impl HandleCast<EndIfFree> for Name {
 
 /// The kind of the keyed servers.
 pub(crate) const KIND: &str = "$names";
-/// A supervisor may start a server again before the end of the one before is known where the name is.
+/// A supervisor may restart a server before the name's owner learns that the previous instance has exited.
 const PATIENCE: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
 /// The longest delay of a notification while the members do not change.
 const VERIFIED_EVERY: Duration = Duration::from_secs(10);
-/// Within this the changes that belong together have come.
+/// Related changes arrive within this time.
 const SETTLED: Duration = Duration::from_millis(100);

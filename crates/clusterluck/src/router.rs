@@ -1,4 +1,4 @@
-//! Decides which layer a message is for, and whether its sender may send it.
+//! Routes each message to its layer, and authorises its sender.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::away::Away;
 use crate::newcomers::Newcomers;
 
-/// What arrives at a node, by layer.
+/// Dispatches a node's incoming messages to its layers.
 pub(crate) struct Router {
     pub(crate) local: NodeId,
     pub(crate) gossip: Gossip,
@@ -28,7 +28,7 @@ pub(crate) struct Router {
 /// Whether a peer may send messages to servers.
 enum Admission {
     Admitted,
-    /// It may turn out to be a member by then.
+    /// It may become a member before this deadline.
     Unknown(Instant),
     Refused(Refusal),
 }
@@ -66,7 +66,7 @@ impl Dispatch for Router {
         let layer = self.receiver(server).ok_or(Refusal::NoProc)?;
         match self.admit(from) {
             Admission::Admitted => layer.cast(from, server, body),
-            // It is offered again.
+            // The kernel retries it.
             Admission::Unknown(_) => Err(Refusal::Overloaded),
             Admission::Refused(refusal) => Err(refusal),
         }

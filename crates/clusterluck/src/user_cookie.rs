@@ -1,9 +1,8 @@
-//! The cookie of whoever runs a node and gives it none.
+//! The user's own cookie, for nodes that are started without one.
 //!
-//! It is kept in the user's configuration directory, readable by its owner only, and made by the first node that needs
-//! it; the command line looks for it there too. So the nodes and commands of one user on one machine find each other
-//! without any configuration, as Erlang's do by `~/.erlang.cookie`. Other machines, and services without a home, are
-//! given a cookie.
+//! It is stored in the user's configuration directory, readable only by its owner. The first node that needs it creates
+//! it, and the command line reads it too. One user's nodes and commands on one machine therefore need no configuration,
+//! as with Erlang's `~/.erlang.cookie`. Other machines, and services without a home directory, need an explicit cookie.
 
 use std::fs;
 use std::io;
@@ -13,19 +12,19 @@ use etcetera::BaseStrategy;
 use netkernel::{Cookie, CookieError};
 use thiserror::Error;
 
-/// Why there is no cookie of the user's own.
+/// Why the user's own cookie is unavailable.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum UserCookieError {
-    /// There is no place for it.
+    /// The user has no home directory.
     #[error("this user has no home directory for a cookie: configure a cookie")]
     NoHome,
-    /// It cannot be read or made.
+    /// It cannot be read or created.
     #[error(transparent)]
     Cookie(#[from] CookieError),
 }
 
-/// Where the user's own cookie is kept, whether or not it is there.
+/// The path of the user's own cookie, whether or not the file exists.
 ///
 /// # Errors
 ///
@@ -35,11 +34,11 @@ pub fn path() -> Result<PathBuf, UserCookieError> {
     Ok(folders.config_dir().join("clusterluck").join("cookie"))
 }
 
-/// The user's own cookie, made if there is none.
+/// Reads the user's own cookie, and creates it if necessary.
 ///
 /// # Errors
 ///
-/// [`UserCookieError`]; one that is there is as it was.
+/// [`UserCookieError`]; an existing cookie is unchanged.
 pub fn read_or_make() -> Result<Cookie, UserCookieError> {
     Ok(read_or_make_at(&path()?)?)
 }
@@ -51,11 +50,11 @@ fn read_or_make_at(path: &Path) -> Result<Cookie, CookieError> {
     Cookie::read_file(path)
 }
 
-/// Makes the cookie beside its place and links it there: whoever sees the file sees all of it, and of two nodes
-/// started at once one makes it and the other reads it.
+/// Writes the cookie to a temporary file, and links it into place. Readers then never see a partial file. If two nodes
+/// start at once, one creates the cookie and the other reads it.
 ///
-/// `link` is [`fs::hard_link`]. FAT, and many file systems of networks and containers, refuse it. There the cookie is
-/// written in its place: still by one node alone, but another may find it half written, and has to be started again.
+/// `link` is [`fs::hard_link`]. FAT and many network and container file systems do not support it. There the cookie is
+/// written in place. Still only one node writes it, but another may read it half written, and must then be restarted.
 fn make(path: &Path, link: impl Fn(&Path, &Path) -> io::Result<()>) -> Result<(), CookieError> {
     let unwritable = |path: &Path| {
         let path = path.display().to_string();
@@ -64,7 +63,7 @@ fn make(path: &Path, link: impl Fn(&Path, &Path) -> io::Result<()>) -> Result<()
     if let Some(folder) = path.parent() {
         storage::create_dir_all(folder).map_err(|error| unwritable(path)(error.source))?;
     }
-    // In containers every node is process 1, and one that was killed may have left its draft.
+    // In containers every node is process 1, and a killed node may have left its temporary file.
     let number = getrandom::u64().map_err(|_| CookieError::Randomness)?;
     let draft = path.with_extension(format!("{number:016x}.draft"));
     let cookie = Cookie::generate()?;

@@ -16,8 +16,8 @@ use crate::remote::refusal;
 use crate::server::GenServer;
 use crate::system::System;
 
-/// A cast that is encoded once, for any number of servers, whatever their types. Each has to have a
-/// [route](crate::Routes::cast) for it.
+/// A cast that is encoded once, for any number of servers, of any types. Each must have a [route](crate::Routes::cast)
+/// for it.
 ///
 /// ```
 /// # use genserver::*;
@@ -84,8 +84,8 @@ impl Broadcast {
     ///
     /// # Errors
     ///
-    /// [`Refusal::NoProc`] if there is none, [`Refusal::Overloaded`] if its mailbox is full. Any other says that the server
-    /// cannot take the message.
+    /// [`Refusal::NoProc`] if there is none, [`Refusal::Overloaded`] if its mailbox is full. Any other refusal means that
+    /// the server cannot handle the message.
     pub fn deliver(&self, system: &System, number: u64) -> Result<(), Refusal> {
         let (header, message) = body::split(&self.0).map_err(|_| refusal::undecodable("", 0))?;
         let key = ServerKey::Number { incarnation: system.incarnation(), number };

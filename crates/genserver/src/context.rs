@@ -1,4 +1,4 @@
-//! What a handler is given besides its server's state.
+//! A handler's context.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use crate::system::System;
 use crate::timer::{self, Cancelled, Timer};
 use crate::trace;
 
-/// The server's own view of itself, given to each of its handlers.
+/// A server's context, which is passed to each of its handlers.
 pub struct Cx<S: GenServer> {
     process: Arc<Process<S>>,
     /// Only for a server that uses it: most have neither tasks nor timers.
@@ -87,18 +87,18 @@ impl<S: GenServer> Cx<S> {
         &self.process.system
     }
 
-    /// How long the caller of the running handler still waits, `None` if for ever; calls made from here end by then
-    /// at the latest.
+    /// The time until the current call's deadline, or `None` if it has none. Calls from this handler inherit the
+    /// deadline.
     #[must_use]
     pub fn remaining(&self) -> Option<Duration> {
         scope::remaining()
     }
 
-    /// Runs `task` beside the server, which goes on with its next message. It ends with the server at the latest.
+    /// Runs `task` in the background, while the server continues with its next message. The task is aborted when the server exits.
     ///
-    /// Move the [`ReplyTo`](crate::ReplyTo) into it to answer from there. Calls made in the task end by the deadline
-    /// of the handler that starts it. While [`tasks_max`](crate::Config::tasks_max) tasks run, the server takes no
-    /// ordinary messages. A task that panics is logged, and changes nothing else.
+    /// Move the [`ReplyTo`](crate::ReplyTo) into the task to reply from there. Calls in the task inherit the deadline
+    /// of the handler that starts it. While [`tasks_max`](crate::Config::tasks_max) tasks are running, the server
+    /// handles no ordinary messages. A panic in a task is logged, and has no other effect.
     pub fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
         let process = Arc::clone(&self.process);
         let tasks = &mut self.background().tasks;
@@ -108,10 +108,10 @@ impl<S: GenServer> Cx<S> {
         tasks.spawn_on(scope::carry(&process.pid, task), process.system.runtime());
     }
 
-    /// Runs `future` beside the server, as [`spawn`](Self::spawn), and casts its output to the server.
+    /// Runs `future` in the background, like [`spawn`](Self::spawn), and casts its output to the server.
     ///
-    /// The way for slow work that has to come back to the state: let the output carry the
-    /// [`ReplyTo`](crate::ReplyTo).
+    /// Use it for slow work whose result needs the state. Include the [`ReplyTo`](crate::ReplyTo) in the output to
+    /// reply afterwards.
     pub fn cast_when<M>(&mut self, future: impl Future<Output = M> + Send + 'static)
     where
         S: HandleCast<M>,
@@ -125,7 +125,7 @@ impl<S: GenServer> Cx<S> {
         });
     }
 
-    /// Casts `message` to this server after `delay`, unless the timer is cancelled or the server ends before.
+    /// Casts `message` to this server after `delay`, unless the timer is cancelled or the server exits first.
     pub fn cast_after<M>(&mut self, delay: Duration, message: M) -> Timer
     where
         S: HandleCast<M>,
@@ -157,8 +157,8 @@ impl<S: GenServer> Cx<S> {
         Timer::new(cancelled, task)
     }
 
-    /// Watches a server, here or on another node: its end comes exactly once, as [`Info::Down`]. If there is no
-    /// such server, it comes at once.
+    /// Monitors a local or remote server. Its exit is reported exactly once, as [`Info::Down`]. If there is no such
+    /// server, that happens immediately.
     pub fn monitor<T: Watch>(&mut self, server: &T) -> MonitorRef {
         let number = self.process.system.number();
         let me: Arc<dyn AnyProcess> = self.process.clone();
@@ -168,15 +168,15 @@ impl<S: GenServer> Cx<S> {
         MonitorRef(number)
     }
 
-    /// Stops watching. No [`Info::Down`] of this monitor comes any more, even if it waits already.
+    /// Removes a monitor. Its [`Info::Down`] is not delivered, even if it is already queued.
     pub fn demonitor(&mut self, monitor: MonitorRef) {
         if let Some(subject) = self.monitors.remove(&monitor.0) {
             self.process.system.demonitor(monitor.0, &subject);
         }
     }
 
-    /// Lets [`Info::NodeUp`] and [`Info::NodeDown`] come from now on; the nodes that are connected already come
-    /// first. A node that comes and goes while the server is busy is told once. Asked again it changes nothing.
+    /// Subscribes to [`Info::NodeUp`] and [`Info::NodeDown`], starting with the nodes that are already connected.
+    /// Changes of one node are coalesced while the server is busy. Calling it again has no effect.
     pub fn watch_nodes(&mut self) {
         let watches = std::mem::replace(&mut self.background().watches_nodes, true);
         if let Some(net) = self.process.system.net().filter(|_| !watches) {

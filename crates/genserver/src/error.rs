@@ -1,4 +1,4 @@
-//! What can go wrong with a call, a cast and a start, and what each failure says of the message.
+//! The errors of calls, casts and starts, and whether the message was executed.
 
 use std::fmt;
 
@@ -9,25 +9,23 @@ use crate::chain::Path;
 use crate::exit::Exit;
 use crate::server::InitError;
 
-/// How a call ended, other than with a reply.
+/// Why a call got no reply.
 ///
-/// [`executed`](Self::executed) says whether the server may have executed the request, which is all that matters
-/// for the decision to retry.
+/// [`executed`](Self::executed) reports whether the server may have executed the request, and therefore whether a retry
+/// is safe.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The deadline passed. A late reply is dropped. Retry if `executed` says `No`, or if doing it twice is
-    /// harmless.
+    /// The deadline passed. A late reply is dropped. Retry if `executed` returns `No`, or if the request is idempotent.
     #[error("no reply before the deadline: {stage}")]
     Timeout {
-        /// How far the call had come.
+        /// The call's progress at the deadline.
         stage: Stage,
     },
-    /// No server has that name (or, of an address to one instance, that instance has ended). Start it, or look
-    /// for the name.
+    /// No server has that name, or the addressed instance has exited. Start it, or check the name.
     #[error("no server `{name}` on node `{node}`")]
     NoProc {
-        /// Where it was looked for.
+        /// The node that was called.
         node: NodeId,
         /// The server's name or number.
         name: String,
@@ -39,21 +37,21 @@ pub enum CallError {
         /// The node.
         node: NodeId,
     },
-    /// The address is one server of a run of the node that is over.
+    /// The address belongs to an earlier incarnation of the node.
     #[error("the server ended with incarnation {incarnation} of node `{node}`")]
     NodeDown {
         /// The node.
         node: NodeId,
-        /// Which run of it.
+        /// That incarnation.
         incarnation: Incarnation,
     },
-    /// There is no link to the node, and the call does not wait for one: none is being made, or the node is down.
+    /// There is no link to the node, and the call does not wait for one: the node is not being dialed, or is down.
     #[error("no connection to node `{node}`")]
     NotConnected {
         /// The node.
         node: NodeId,
     },
-    /// The server's mailbox, or the queue towards its node, is full. Retry later, with backoff.
+    /// The server's mailbox, or the link's queue, is full. Retry later, with backoff.
     #[error("the server is overloaded: its mailbox or the send queue is full")]
     Overloaded,
     /// The request is over the network's limit for one message.
@@ -64,7 +62,7 @@ pub enum CallError {
         /// The limit.
         max: usize,
     },
-    /// The request cannot be written: its `Serialize` failed.
+    /// The request cannot be encoded: its `Serialize` failed.
     #[error("the request `{tag}` version {version} cannot be encoded")]
     Encode {
         /// The message's tag.
@@ -72,7 +70,7 @@ pub enum CallError {
         /// The message's version.
         version: u16,
     },
-    /// The server could not read the request: its type has changed without a new version.
+    /// The server could not decode the request: its type has changed without a new version.
     #[error("the server could not decode `{tag}` version {version}: the two nodes have different schemas")]
     Decode {
         /// The message's tag.
@@ -80,8 +78,8 @@ pub enum CallError {
         /// The message's version.
         version: u16,
     },
-    /// The request was executed, but its reply was lost: it was too large for a message, could
-    /// not be written, or not be read here. The log of the node concerned says which.
+    /// The request was executed, but its reply was too large, or could not be encoded or decoded. The affected node
+    /// logs the cause.
     #[error("`{tag}` version {version} was executed, but its reply is too large or cannot be read")]
     Reply {
         /// The message's tag.
@@ -89,7 +87,7 @@ pub enum CallError {
         /// The message's version.
         version: u16,
     },
-    /// The server takes no such message from other nodes: it has no route for it.
+    /// The server has no route for this message, so it does not accept it from other nodes.
     #[error("the server rejects `{tag}` version {version}: it has no route for it")]
     Unsupported {
         /// The message's tag.
@@ -97,15 +95,15 @@ pub enum CallError {
         /// The message's version.
         version: u16,
     },
-    /// The handler let go of its `ReplyTo` without an answer.
+    /// The handler dropped its `ReplyTo` without replying.
     #[error("the server dropped the call without a reply")]
     NoReply,
-    /// The server ended before it answered.
+    /// The server exited before it replied.
     #[error("the server exited before replying: {exit}")]
     Exited {
-        /// How it ended.
+        /// The exit reason.
         exit: Exit,
-        /// How far the call had come.
+        /// The call's progress at the deadline.
         stage: Stage,
     },
     /// The server or its node is shutting down and rejects messages.
@@ -117,16 +115,16 @@ pub enum CallError {
         /// The owner.
         owner: NodeId,
     },
-    /// The call would wait for a server that waits for this very call.
+    /// The call would deadlock: the server is waiting for this call's caller.
     #[error("the call would deadlock: {0}")]
     Cycle(Path),
-    /// The node takes no such message from this one: it is of another ring, or this one's role forbids it.
+    /// The node rejects this message: it is in another ring, or this node's role does not allow it.
     #[error("node `{node}` rejects messages from this node")]
     Refused {
         /// The node.
         node: NodeId,
     },
-    /// The call takes a byte stream ([`Call::open`](crate::Call::open)), and the node is of a release that opens none.
+    /// The call requests a byte stream ([`Call::open`](crate::Call::open)), and the node's release does not support them.
     #[error("node `{node}` runs a release without byte streams")]
     NoStreams {
         /// The node.
@@ -184,14 +182,14 @@ impl CallError {
     }
 }
 
-/// How far a call had come when it ended.
+/// The progress of a call when it ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Stage {
-    /// It still waited: its handler had not begun, and never will.
+    /// It was still queued: its handler had not started, and never will.
     Queued,
-    /// It was on its way to another node; nobody knows how far it came.
+    /// It was sent to another node, and may have been executed.
     Sent,
-    /// Its handler had begun.
+    /// Its handler had started.
     Handling,
 }
 
@@ -214,7 +212,7 @@ impl fmt::Display for Stage {
     }
 }
 
-/// A cast that was not accepted: why, and the message itself.
+/// A rejected cast, with the reason and the message.
 pub struct CastError<M> {
     reason: CastFailure,
     message: M,
@@ -225,12 +223,12 @@ impl<M> CastError<M> {
         Self { reason, message }
     }
 
-    /// Why.
+    /// The reason.
     pub fn reason(&self) -> &CastFailure {
         &self.reason
     }
 
-    /// The message, as it was given.
+    /// Returns the unsent message.
     pub fn into_message(self) -> M {
         self.message
     }
@@ -254,18 +252,18 @@ impl<M> std::error::Error for CastError<M> {}
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CastFailure {
-    /// The server's mailbox, or the queue towards its node, stayed full.
+    /// The server's mailbox, or the link's queue, stayed full.
     #[error("the server's mailbox or the send queue is full")]
     Busy,
     /// No server has that name on this node.
     #[error("no server `{name}` on node `{node}`")]
     NoProc {
-        /// Where it was looked for.
+        /// The node that was called.
         node: NodeId,
         /// The server's name or number.
         name: String,
     },
-    /// There is no link to the node, and none is being made.
+    /// There is no link to the node, and it is not being dialed.
     #[error("no connection to node `{node}`")]
     NotConnected {
         /// The node.
@@ -279,7 +277,7 @@ pub enum CastFailure {
         /// The limit.
         max: usize,
     },
-    /// The message cannot be written: its `Serialize` failed.
+    /// The message cannot be encoded: its `Serialize` failed.
     #[error("the message `{tag}` version {version} cannot be encoded")]
     Encode {
         /// The message's tag.
@@ -295,10 +293,10 @@ pub enum CastFailure {
         /// The message's version.
         version: u16,
     },
-    /// The server has ended.
+    /// The server has exited.
     #[error("the server has ended: {exit}")]
     Exited {
-        /// How.
+        /// The exit reason.
         exit: Exit,
     },
     /// The server or this node is shutting down and rejects messages.
@@ -306,7 +304,7 @@ pub enum CastFailure {
     Draining,
 }
 
-/// Why a server could not be started. Nothing of it is left.
+/// Why a server could not be started. The server is not running.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
@@ -315,10 +313,10 @@ pub enum StartError {
     Name {
         /// The name.
         name: String,
-        /// What is wrong with it.
+        /// The validation error.
         source: NameError,
     },
-    /// Its name starts with `#`, as those of the crate's own do.
+    /// Its name starts with `#`, which is reserved for this crate.
     #[error("invalid server name `{name}`: names that start with `#` are reserved")]
     Reserved {
         /// The name.
@@ -330,7 +328,7 @@ pub enum StartError {
         /// The name.
         name: String,
     },
-    /// Its `routes` name two messages alike, or one by a tag that is empty or over 64 bytes.
+    /// Its `routes` have a duplicate tag and version, or a tag that is empty or over 64 bytes.
     #[error("the route `{tag}` version {version} is malformed or given twice")]
     Route {
         /// The tag.
@@ -344,13 +342,13 @@ pub enum StartError {
         /// The error.
         source: InitError,
     },
-    /// It ended while it started: its `init` panicked, or it was stopped.
+    /// It exited during startup: its `init` panicked, or it was stopped.
     #[error("the server exited during startup: {exit}")]
     Exited {
-        /// How.
+        /// The exit reason.
         exit: Exit,
     },
-    /// Its `init` took longer than the configuration allows; it was ended.
+    /// Its `init` exceeded the start timeout, and was aborted.
     #[error("the server's init did not finish in time")]
     Timeout,
     /// The system is shutting down.

@@ -26,7 +26,7 @@ pub enum Exit {
     /// A handler panicked: `terminate` did not run, and the state is gone.
     #[error("it panicked: {message}")]
     Panicked {
-        /// The panic's message, its first 1,024 bytes.
+        /// The panic's message, truncated to 1,024 bytes.
         message: String,
     },
 }
@@ -75,8 +75,8 @@ pub enum Stop {
         /// The timeout.
         within: Duration,
     },
-    /// The running handler is dropped where it awaits, messages that wait are refused, and `terminate` does not
-    /// run. A handler that never awaits cannot be stopped before it returns.
+    /// Aborts the running handler at its next await, and rejects queued messages. `terminate` does not run. A handler
+    /// that never awaits cannot be stopped before it returns.
     Now,
 }
 

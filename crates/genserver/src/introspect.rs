@@ -1,4 +1,4 @@
-//! What can be seen of a running server.
+//! Introspection of running servers.
 
 use std::time::Duration;
 
@@ -12,27 +12,27 @@ pub struct ServerInfo {
     pub pid: Pid,
     /// Its Rust type.
     pub type_name: &'static str,
-    /// Messages that wait in its mailbox.
+    /// The number of messages in its mailbox.
     pub mailbox_messages: usize,
-    /// How many fit.
+    /// The capacity of its mailbox.
     pub mailbox_capacity: usize,
-    /// Messages handled since it started, the running one included.
+    /// Messages handled since it started, including the current message.
     pub handled: u64,
     /// Whether it was paused.
     pub paused: bool,
     /// How long it has run.
     pub uptime: Duration,
-    /// The handler that takes its time now: it awaits, or was found running.
+    /// The current handler, if it is suspended or was sampled while running.
     pub handling: Option<Handling>,
 }
 
-/// A handler that takes its time.
+/// A handler that has not finished immediately.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Handling {
     /// The type of its message.
     pub message: &'static str,
-    /// How long ago it suspended first, or was found running.
+    /// The time since it first suspended, or was first sampled.
     pub busy: Duration,
 }
 

@@ -127,14 +127,14 @@
 //! | Erlang/OTP | here |
 //! |---|---|
 //! | `gen_server:start_link({local, echo}, …)` | [`System::spawn`]`("echo", Echo)`; linked by a [`Supervisor`] |
-//! | `init/1` | the value itself, and [`GenServer::init`] for what needs the server to exist |
+//! | `init/1` | the value itself, and [`GenServer::init`] for setup that needs a running server |
 //! | `handle_call/3`, `{reply, R, S}` | [`HandleCall<M>`](HandleCall), [`reply.send(r)`](ReplyTo::send) |
 //! | `{noreply, S}` and `gen_server:reply/2` later | keep the [`ReplyTo`], [`Outcome::Continue`] |
 //! | `handle_cast/2`, `handle_info/2` | [`HandleCast<M>`](HandleCast), [`GenServer::info`] |
 //! | `{stop, normal, S}`, `{stop, Reason, S}` | [`Outcome::Stop`], [`Outcome::fail`] |
 //! | `terminate/2` | [`GenServer::terminate`]; not after a panic |
 //! | `gen_server:call(S, M, T)` | `s.call(m).timeout(t).await`: a failure is a value, never an exit |
-//! | `gen_server:cast/2` | `s.cast(m).await`, which waits for room, or [`try_cast`](LocalAddr::try_cast) |
+//! | `gen_server:cast/2` | `s.cast(m).await`, which waits for capacity, or [`try_cast`](LocalAddr::try_cast) |
 //! | `{Name, Node}`, a pid | [`System::addr`], [`LocalAddr::addr`]; both are [`Addr`], and can be sent |
 //! | `multi_call`, `abcast` | [`System::multicall`] (a result for each node), [`System::abcast`] |
 //! | `monitor/2`, `'DOWN'` | [`Cx::monitor`], [`Info::Down`] |
@@ -151,7 +151,7 @@
 //! |---|---|
 //! | a task around `while let Some(message) = receiver.recv().await` | [`System::spawn`]: the task, its mailbox and its name |
 //! | an enum of all messages | a type for each, with its own handler and its own reply |
-//! | a `oneshot::Sender` in the message | [`ReplyTo`]; dropped, the caller gets an error that says why |
+//! | a `oneshot::Sender` in the message | [`ReplyTo`]; if it is dropped, the caller gets an error with the reason |
 //! | `sender.send(m).await`, `sender.try_send(m)` | `s.cast(m).await`, [`s.try_cast(m)`](LocalAddr::try_cast) |
 //! | `timeout(t, receiver).await` | `s.call(m).timeout(t).await`; 5 s by default |
 //! | `select!` over timers and other work | [`Cx::cast_after`], [`Cx::cast_every`], [`Cx::cast_when`]: they come back as messages |
@@ -166,7 +166,7 @@
 //! |---|---|
 //! | `new GenServer(kernel)`, `start(name)` | [`System::spawn`]; a taken name is [`StartError::AlreadyRegistered`] |
 //! | `on("event", (data, from) => …)` | [`HandleCall`] or [`HandleCast`] for a type, listed in [`GenServer::routes`] |
-//! | `call({node, id}, event, data, cb, timeout)` | [`System::addr`]`(…).call(message).timeout(…).await`; 5 s, not for ever |
+//! | `call({node, id}, event, data, cb, timeout)` | [`System::addr`]`(…).call(message).timeout(…).await`; 5 s, not unlimited |
 //! | `reply(from, data)` | [`ReplyTo::send`], once, checked by the compiler |
 //! | `cast`, `abcast`, `multicall` | the same; one node's failure does not fail the others |
 //! | `pause`, `resume`, `idle` | the same, of [`LocalAddr`] |
@@ -272,7 +272,7 @@
 //! - its messages: [`Request`], [`Wire`], [`Routes`]
 //! - addresses: [`LocalAddr`], [`Addr`], [`Pid`], [`Locate`]; futures: [`Call`], [`Cast`], [`Multicall`]
 //! - bytes of any length: [`ByteStream`], from [`Call::open`] and [`ReplyTo::open`]
-//! - servers that a layer above places by itself: [`Prepared`], [`Undecoded`], [`Spawn::on_end`], [`LocalAddr::reclaim`]
+//! - servers that a higher layer places: [`Prepared`], [`Undecoded`], [`Spawn::on_end`], [`LocalAddr::reclaim`]
 //! - one message for many servers of any types: [`Broadcast`]
 //! - the runtime: [`System`], [`Config`], [`Spawn`], [`Supervisor`], [`Child`]
 //! - monitoring: [`Info`], [`Down`], [`ServerInfo`]

@@ -23,7 +23,7 @@ pub trait Locate: Send + Sync {
 pub struct Located {
     /// The owner first. Empty if no node owns any key.
     pub nodes: Vec<NodeId>,
-    /// Identifies the placement of all keys: nodes whose layouts are equal place every key alike.
+    /// Identifies the placement of all keys: nodes whose layouts are equal place every key identically.
     pub layout: [u8; 32],
 }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// A message that is answered: what a caller sends with `call`.
+/// A message with a reply, which a caller sends with `call`.
 ///
 /// A message that is only ever cast needs no trait at all.
 #[diagnostic::on_unimplemented(
@@ -18,16 +18,16 @@ pub trait Request: Send + 'static {
     type Reply: Send + 'static;
 }
 
-/// A message that may cross the network, under a name and version of its own.
+/// A message that can cross the network, with its own tag and version.
 ///
-/// The tag and the version are what identify a message between nodes, never the path of its type, so types may
-/// be renamed and moved freely. Bodies are [postcard](https://postcard.jamesmunns.com), which carries no field
-/// names: **a struct that gains, loses or reorders a field is a new version** of its message. Of an enum, new
-/// variants may be appended. See [`Routes::upgrade`](crate::Routes::upgrade) for how a server understands both.
+/// The tag and the version identify a message between nodes, never the path of its type, so types may be renamed and
+/// moved freely. Bodies are [postcard](https://postcard.jamesmunns.com), which carries no field names: **a struct that
+/// gains, loses or reorders a field is a new version** of its message. An enum may append variants. See
+/// [`Routes::upgrade`](crate::Routes::upgrade) for how a server accepts both versions.
 ///
-/// Without field names, `#[serde(skip_serializing_if)]` makes a reader take the next field for the missing one, and what is
-/// `untagged`, internally tagged or flattened cannot be read. Debug builds refuse to encode such messages and replies, and
-/// log why.
+/// Without field names, `#[serde(skip_serializing_if)]` makes the decoder read the next field in place of the missing one.
+/// Untagged, internally tagged and flattened types cannot be decoded. Debug builds reject such messages and replies, and
+/// log the reason.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be sent to another node: it has no wire identity",
     label = "not `Wire`",

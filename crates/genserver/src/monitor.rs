@@ -92,7 +92,7 @@ impl<S: GenServer> Watch for Addr<S> {
     }
 }
 
-/// A server that is watched.
+/// A monitored server.
 #[derive(Clone)]
 #[doc(hidden)]
 pub struct Subject(pub(crate) Place);

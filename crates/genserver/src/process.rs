@@ -1,4 +1,4 @@
-//! What everyone who knows a server shares: its mailbox, its figures, and who wants to know of its end.
+//! A server's shared state: its mailbox, its statistics and its monitors.
 
 mod any;
 mod calls;

@@ -1,4 +1,4 @@
-//! Which servers there are, by number and by name.
+//! The servers of a system, by number and by name.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};

@@ -1,4 +1,4 @@
-//! Messages for servers that a layer above places and finds by itself, such as one for each key.
+//! Messages for servers that a higher layer places and locates, such as keyed servers.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -24,7 +24,7 @@ use crate::system::System;
 use crate::trace::{self, Trace};
 
 impl System {
-    /// Encodes a message, or a server's state, as it would travel: for a layer above that keeps or moves it.
+    /// Encodes a message or a server's state in the wire format, for a higher layer that stores or moves it.
     ///
     /// # Errors
     ///
@@ -34,7 +34,7 @@ impl System {
         encoded.map_err(|_| CallError::Encode { tag: M::TAG.to_owned(), version: M::VERSION })
     }
 
-    /// Decodes what [`encode`](Self::encode) made of an `M`, here or on another node. Addresses in it belong to this system.
+    /// Decodes an `M` that [`encode`](Self::encode) produced on any node. Addresses in it belong to this system.
     ///
     /// # Errors
     ///
@@ -57,8 +57,7 @@ impl System {
             .map_err(|_| CallError::Reply { tag: M::TAG.to_owned(), version: M::VERSION })
     }
 
-    /// How long a call that is made now may take: `timeout` or the system's default, and no longer than the running handler's
-    /// caller waits.
+    /// The timeout of a call made now: `timeout` or the system's default, limited by the running handler's deadline.
     #[must_use]
     pub fn time_allowed(&self, timeout: Option<Duration>) -> Duration {
         let deadline =
@@ -67,10 +66,10 @@ impl System {
     }
 }
 
-/// A message that is encoded once and sent to one node after another until one takes it, all within one deadline: that of a
-/// [`Call`](crate::Call). `R` is its reply.
+/// A message that is encoded once, and tried on several nodes until one accepts it. All attempts share one deadline, like
+/// that of a [`Call`](crate::Call). `R` is its reply.
 ///
-/// It goes to a layer above on the other node, which takes off the prefix and hands the rest to a server as [`Undecoded`].
+/// A higher layer on the receiving node strips the prefix, and passes the rest to a server as [`Undecoded`].
 pub struct Prepared<R> {
     system: System,
     body: Bytes,
@@ -81,7 +80,7 @@ pub struct Prepared<R> {
 }
 
 impl<R> Prepared<R> {
-    /// Encodes a request after `prefix`. Without a `timeout` it waits as long as any call of this system.
+    /// Encodes a request after `prefix`. Without a `timeout`, the system's default applies.
     ///
     /// # Errors
     ///
@@ -115,7 +114,7 @@ impl<R> Prepared<R> {
         Ok(Self { system: system.clone(), body, deadline, tag, version, reply: PhantomData })
     }
 
-    /// How long its sender still waits.
+    /// The time until its deadline.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.deadline.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()))
@@ -125,11 +124,11 @@ impl<R> Prepared<R> {
     ///
     /// # Errors
     ///
-    /// [`CallError`]. After one that says it was not [executed](CallError::executed), the message may be sent again.
+    /// [`CallError`]. If it was not [executed](CallError::executed), the message may be retried.
     ///
     /// # Cancel safety
     ///
-    /// As of a [`Call`](crate::Call).
+    /// As for a [`Call`](crate::Call).
     pub async fn send(&self, node: &NodeId, layer: &ServerName) -> Result<R, CallError>
     where
         R: DeserializeOwned,
@@ -185,9 +184,9 @@ impl<R> fmt::Debug for Prepared<R> {
     }
 }
 
-/// A [`Prepared`] message on the node it was sent to, for a layer above to [deliver](Self::deliver) to a server.
+/// A [`Prepared`] message on the receiving node, for a higher layer to [deliver](Self::deliver) to a server.
 ///
-/// Dropped, it tells its sender [`NoReply`](CallError::NoReply).
+/// If it is dropped, its sender gets [`NoReply`](CallError::NoReply).
 pub struct Undecoded {
     body: Bytes,
     responder: Responder,
@@ -203,23 +202,23 @@ enum Kind {
 }
 
 impl Undecoded {
-    /// A call: what came, without the prefix.
+    /// Wraps a received call, without its prefix.
     #[must_use]
     pub fn call(body: Bytes, responder: Responder) -> Self {
         Self { body, responder, kind: Kind::Call, trace: trace::capture() }
     }
 
-    /// A cast: what came, without the prefix.
+    /// Wraps a received cast, without its prefix.
     #[must_use]
     pub fn cast(body: Bytes, responder: Responder) -> Self {
         Self { body, responder, kind: Kind::Cast, trace: trace::capture() }
     }
 
-    /// Puts the message into the server's mailbox, or tells its sender why that is not possible.
+    /// Puts the message into the server's mailbox, or reports the failure to its sender.
     ///
     /// # Errors
     ///
-    /// The message, if the server has ended or is about to: another may take it.
+    /// Returns the message if the server has exited or is stopping, so that another server can handle it.
     pub fn deliver<S: GenServer>(self, server: &LocalAddr<S>) -> Result<(), Self> {
         let Self { body, responder, kind, trace } = self;
         let Ok((header, message)) = body::split(&body) else {
@@ -261,22 +260,22 @@ impl Undecoded {
         }
     }
 
-    /// Tells the sender which node to ask: it gets [`NotOwner`](CallError::NotOwner).
+    /// Redirects the sender to another node: it gets [`NotOwner`](CallError::NotOwner).
     pub fn not_owner(self, owner: &NodeId) {
         self.responder.refuse(refusal::not_owner(owner));
     }
 
-    /// Tells the sender why no server takes the message.
+    /// Rejects the message, and reports the reason to the sender.
     pub fn refuse(self, refusal: Refusal) {
         self.responder.refuse(refusal);
     }
 
-    /// Tells the sender that the server ended as it started.
+    /// Reports to the sender that the server exited during startup.
     pub fn failed(self, exit: &crate::Exit) {
         self.responder.refuse(refusal::exited(exit, Stage::Queued));
     }
 
-    /// What a message of the type `M` begins with, for a layer that judges messages before a server takes them.
+    /// Decodes the first field of a message of type `M`, for a layer that checks messages before they are delivered.
     #[must_use]
     pub fn first_field<M: Wire, T: DeserializeOwned>(&self) -> Option<T> {
         let (header, message) = body::split(&self.body).ok()?;

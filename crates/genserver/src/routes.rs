@@ -1,4 +1,4 @@
-//! What other nodes may send to a server.
+//! The messages that other nodes may send to a server.
 
 use std::any::type_name;
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ use crate::scope;
 use crate::server::{GenServer, HandleCall, HandleCast};
 use crate::trace::{self, SpanKind};
 
-/// The messages a server takes from other nodes, by tag and version. Filled in [`GenServer::routes`].
+/// The messages that a server accepts from other nodes, by tag and version. Filled in [`GenServer::routes`].
 ///
 /// ```
 /// # use genserver::*;
@@ -48,7 +48,7 @@ use crate::trace::{self, SpanKind};
 /// # }
 /// ```
 ///
-/// A route without its handler does not compile, and the error names what is missing:
+/// A route without its handler does not compile, and the error names the missing handler:
 ///
 /// ```compile_fail,E0277
 /// # use genserver::*;
@@ -126,8 +126,7 @@ impl<S: GenServer> Routes<S> {
         self.upgrade_cast::<M, M>()
     }
 
-    /// Lets nodes that know only the older message `Old` call with it: it is handled as a `New`, and the reply is
-    /// turned back into what they expect.
+    /// Accepts calls of the older message `Old`. Each is handled as a `New`, and the reply is converted back.
     pub fn upgrade<Old, New>(&mut self) -> &mut Self
     where
         S: HandleCall<New>,
@@ -139,7 +138,7 @@ impl<S: GenServer> Routes<S> {
         self.add::<Old>(Some(CallRoutes { encoded, json, letter: call_letter::<S, Old, New> }), None)
     }
 
-    /// Lets nodes that know only the older message `Old` cast it: it is handled as a `New`.
+    /// Accepts casts of the older message `Old`. Each is handled as a `New`.
     pub fn upgrade_cast<Old, New>(&mut self) -> &mut Self
     where
         S: HandleCast<New>,

@@ -1,7 +1,7 @@
-//! What a call made here and now inherits: the deadline and the callers of the handler that is running.
+//! The context that a call inherits from the running handler: its deadline and its chain of callers.
 //!
-//! The scope is put in place around each poll of a handler and taken away after it, so a future that a handler
-//! hands to another task inherits nothing.
+//! The scope is installed around each poll of a handler and removed after it, so a future that a handler hands to
+//! another task inherits nothing.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -133,7 +133,7 @@ pub(crate) fn deadline() -> Option<Instant> {
     CURRENT.with_borrow(|current| current.as_ref().and_then(|scope| scope.deadline))
 }
 
-/// How long the caller of the running handler still waits. `None` outside a handler and its tasks, or if the caller waits for ever.
+/// The time until the running handler's deadline. `None` outside a handler and its tasks, or if there is no deadline.
 ///
 /// This is [`Cx::remaining`](crate::Cx::remaining) for code that has no `Cx`.
 #[must_use]

@@ -1,4 +1,4 @@
-//! A sender's place in the queue for room in a mailbox.
+//! A sender's place in the queue for mailbox capacity.
 
 use std::task::{Context, Poll, Waker};
 

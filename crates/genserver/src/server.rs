@@ -60,7 +60,7 @@ pub trait GenServer: Sized + Send + 'static {
         async { Outcome::Continue }
     }
 
-    /// The last thing a server does. Does not run after a panic or [`Stop::Now`](crate::Stop::Now).
+    /// Runs when the server stops. It does not run after a panic or [`Stop::Now`](crate::Stop::Now).
     fn terminate(self, why: Exit) -> impl Future<Output = ()> + Send {
         let _ = why;
         async {}

@@ -50,7 +50,7 @@ impl<S: GenServer> Spawn<S> {
         }
     }
 
-    /// How many messages its mailbox holds, instead of what the [`Config`](crate::Config) says. Zero counts as one.
+    /// Sets the mailbox capacity in messages, overriding the [`Config`](crate::Config). Zero counts as one.
     pub fn mailbox(mut self, messages: usize) -> Self {
         self.options.mailbox_messages = messages.max(1);
         self
@@ -62,13 +62,13 @@ impl<S: GenServer> Spawn<S> {
         self
     }
 
-    /// Leaves the server out of [`System::servers`]: for a layer above that has very many, and shows them in its own way.
+    /// Omits the server from [`System::servers`]. This is for higher layers that run very many servers, and report them separately.
     pub fn unlisted(mut self) -> Self {
         self.options.listed = false;
         self
     }
 
-    /// Names the server in log lines, in place of its pid: for a server that has no name, and stands for something that has one.
+    /// Sets the name that log lines use instead of the pid, such as the key of an unnamed server.
     pub fn logged_as(mut self, role: impl fmt::Display + Send + Sync + 'static) -> Self {
         self.role = Some(Box::new(role));
         self
@@ -80,9 +80,8 @@ impl<S: GenServer> Spawn<S> {
         self
     }
 
-    /// Runs `then` once the server has ended, with what is left of it: for a layer above that keeps the states of servers. It
-    /// runs on the server's task, before the next message of anything else there, and must not block. If the server never
-    /// starts, it does not run.
+    /// Runs `then` with the server's result once it has exited. This is for higher layers that keep servers' states. It runs
+    /// on the server's task, before any other message there, and must not block. It does not run if the server never starts.
     ///
     /// ```
     /// # use genserver::*;
@@ -113,7 +112,7 @@ impl<S: GenServer> Spawn<S> {
     ///
     /// # Errors
     ///
-    /// [`StartError`], except for those of `init`; nothing of the server is left.
+    /// [`StartError`], except for those of `init`; the server is not running.
     pub fn begin(self) -> Result<LocalAddr<S>, StartError> {
         self.launch(None).map(LocalAddr::new)
     }
@@ -171,7 +170,7 @@ impl<S: GenServer> Drop for Unfinished<'_, S> {
 
 /// # Cancel safety
 ///
-/// Dropped before it completes, the server is ended, or never started.
+/// If the future is dropped, the server is stopped, or never started.
 impl<S: GenServer> IntoFuture for Spawn<S> {
     type Output = Result<LocalAddr<S>, StartError>;
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;

@@ -1,4 +1,4 @@
-//! A server without a task, which a layer above runs one handler at a time.
+//! A server without a task, which a higher layer runs one handler at a time.
 
 use std::any::Any;
 use std::fmt;
@@ -188,7 +188,7 @@ impl<S: GenServer> Stepped<S> {
     ///
     /// # Errors
     ///
-    /// As of [`check_cast`](Self::check_cast).
+    /// As for [`check_cast`](Self::check_cast).
     pub fn stage_cast(&mut self, message: &Tagged) -> Result<(), JsonError> {
         let message = self.check_cast(message)?;
         let letter = self.process.routes.cast_letter(&message.tag, message.version);

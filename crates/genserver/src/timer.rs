@@ -1,4 +1,4 @@
-//! Casts of a server to itself, later.
+//! A server's timers.
 
 use std::any::type_name;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::process::Process;
 use crate::server::HandleCast;
 use crate::trace::Trace;
 
-/// A timer of a server. Dropping it changes nothing; it ends with the server.
+/// A timer of a server. Dropping it does not cancel it. It ends with the server.
 #[derive(Debug, Clone)]
 pub struct Timer {
     cancelled: Cancelled,
@@ -26,7 +26,7 @@ impl Timer {
         Self { cancelled, task }
     }
 
-    /// Cancels the timer. Called by the server itself, it is exact: no cast of this timer is handled any more.
+    /// Cancels the timer. If the server itself cancels it, no further cast of this timer is handled.
     pub fn cancel(&self) {
         self.cancelled.0.store(true, Ordering::Release);
         self.task.abort();

@@ -1,21 +1,21 @@
-//! Traces: what one request makes servers do, on every node that it reaches.
+//! Distributed tracing: follows a request through all servers and nodes that it reaches.
 //!
-//! A message is part of the trace of whoever sends it. So is what its handler does, wherever that goes on:
+//! A message belongs to its sender's trace. So does the work of its handler, wherever that continues:
 //!
-//! | what | is part of the trace of |
+//! | operation | belongs to the trace of |
 //! |---|---|
 //! | a call or cast, to this node or another | the handler, task or span that sends it |
 //! | a task of [`Cx::spawn`](crate::Cx::spawn) or [`Cx::cast_when`](crate::Cx::cast_when), and the reply that it sends later | the handler that starts it |
 //! | the cast of [`Cx::cast_after`](crate::Cx::cast_after) | the handler that sets the timer |
-//! | a server's [`init`](crate::GenServer::init) | whoever starts the server |
+//! | a server's [`init`](crate::GenServer::init) | the code that starts the server |
 //! | [`Info::Down`](crate::Info::Down), and so a supervisor's restart | the handler that ended the server |
 //!
-//! Casts of [`Cx::cast_every`](crate::Cx::cast_every), and of timers that `init` sets, are a server's own rhythm. They outlast
-//! every request and are part of no trace.
+//! Casts of [`Cx::cast_every`](crate::Cx::cast_every), and of timers that `init` sets, are periodic work. They outlast every
+//! request, and belong to no trace.
 //!
-//! Nobody sees anything of it by default. A [`Tracer`] gives each message, task and `init` of a trace a `tracing` span of the
-//! target `genserver::trace`, and says which span sends. A node without a tracer passes the trace on: its
-//! messages have the parent that it was given.
+//! Nothing is recorded by default. A [`Tracer`] gives each message, task and `init` of a trace a `tracing` span with the
+//! target `genserver::trace`, and supplies the sender's span. A node without a tracer propagates the trace: its messages keep
+//! the parent that it received.
 //!
 //! A span has the kind `server` for a call that arrives encoded (from another node, or to a key), `consumer` for a cast, and
 //! `internal` otherwise. It has the status `ERROR` if its handler fails, panics, or leaves a waiting caller without a reply.
@@ -54,12 +54,12 @@ use crate::pid::Pid;
 
 /// Connects the spans of this program with those of other nodes.
 ///
-/// Its methods run on the tasks of servers and of those who send. They must not block.
+/// Its methods run on the tasks of servers and senders. They must not block.
 pub trait Tracer: Send + Sync + 'static {
-    /// The context of the span that this thread is in. `None` outside of any, or if nobody records it.
+    /// The context of this thread's current span. `None` outside a span, or if the span is not recorded.
     fn current(&self) -> Option<TraceContext>;
 
-    /// Makes `span` a child of `parent`, which may be a span of another node. It is new, and nobody has entered it.
+    /// Makes `span` a child of `parent`, which may be a span of another node. The span is new, and has not been entered.
     fn adopt(&self, span: &Span, parent: TraceContext);
 
     /// The `tracestate` of the [current](Self::current) span. With `None`, the state that the message came with is passed on.
@@ -90,7 +90,7 @@ pub fn set_tracer(tracer: impl Tracer) -> Result<(), HasTracer> {
     TRACER.set(Box::new(tracer)).map_err(|_| HasTracer)
 }
 
-/// The trace context of what is done now: that of the tracer's span, or else the one that the message came with.
+/// The current trace context: that of the tracer's span, or else that of the incoming message.
 #[must_use]
 #[inline]
 pub fn current() -> Option<TraceContext> {

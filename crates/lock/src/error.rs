@@ -209,7 +209,7 @@ pub enum RecoverError {
         "tokens cannot continue at {token}, which is above 2^62: check the token that you gave, and this node's clock"
     )]
     TokenTooHigh {
-        /// Where they would have to continue.
+        /// The token at which they would have to continue.
         token: u64,
     },
     /// The recovery started but did not finish. The old voters may be unable to grant locks.
@@ -238,7 +238,7 @@ fn held(name: &str, within: Duration) -> String {
     format!("`{name}` was still held after {within:?}")
 }
 
-/// `ash, birch, cedar`, for people.
+/// Formats node ids as `ash, birch, cedar`.
 pub(crate) fn names(nodes: &BTreeSet<NodeId>) -> impl fmt::Display {
     let nodes: Vec<&str> = nodes.iter().map(NodeId::as_str).collect();
     nodes.join(", ")

@@ -1,4 +1,4 @@
-//! A lock that is held, and the way to it.
+//! A held lock, and the request for it.
 
 use std::fmt;
 use std::future::IntoFuture;
@@ -16,9 +16,9 @@ use crate::proto::{Ask, Mode, Outcome, SessionId, Token};
 use crate::session::{ANSWERED_WITHIN, Session, Ticket};
 use crate::wire::{Message, Reply};
 
-/// A lock, or a slot of a semaphore, that this process holds until it releases it, drops this, or loses it.
+/// A lock or semaphore slot. This process holds it until it is released, dropped or lost.
 ///
-/// Nothing stops a process that was paused past its lease from writing once more: whatever it writes to has to check the
+/// A process that is paused beyond its lease can still write once more. The resource that it writes to must check the
 /// [token](Self::token).
 #[must_use = "dropping it releases the lock"]
 pub struct Lock {
@@ -29,8 +29,8 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// The fencing token: higher than that of every earlier grant, whatever its name. Give it along with each write, and
-    /// refuse writes with a token lower than the highest seen.
+    /// The fencing token, which is higher than that of every earlier grant of any name. Send it with each write, and
+    /// reject writes whose token is lower than the highest seen.
     #[must_use]
     pub fn token(&self) -> u64 {
         self.token.0
@@ -42,23 +42,23 @@ impl Lock {
         self.name.as_str()
     }
 
-    /// Whether it is surely held at this moment. It may be lost in the next: see [`token`](Self::token).
+    /// Whether the lock is certainly held now. It can be lost immediately afterwards: see [`token`](Self::token).
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.handle.session.holds(self.session, self.token)
     }
 
-    /// Waits until the lock is lost: the lease is over because no majority of the voters could be reached, or an operator has
-    /// released the lock. Others get it later than this ends.
+    /// Waits until the lock is lost: the lease expired because no quorum of the voters was reachable, or an operator released
+    /// the lock. This completes before the lock is granted to another holder.
     ///
     /// # Cancel safety
     ///
-    /// It only waits.
+    /// Cancel safe.
     pub async fn lost(&self) {
         self.handle.session.until_lost(self.session, self.token).await;
     }
 
-    /// Gives the lock back, and waits until the next in line may have it.
+    /// Releases the lock, and waits until the next waiter can acquire it.
     ///
     /// # Errors
     ///
@@ -66,7 +66,7 @@ impl Lock {
     ///
     /// # Cancel safety
     ///
-    /// Dropped before it completes, the lock is released in the background.
+    /// If the future is dropped, the lock is released in the background.
     pub async fn release(self) -> Result<(), ReleaseError> {
         let (session, name, token) = (&self.handle.session, self.name.clone(), self.token);
         let lost = || ReleaseError::Lost { name: self.name.to_string(), token: token.0 };
@@ -74,7 +74,7 @@ impl Lock {
         let mut releasing = Releasing(Some(&self));
         let within = session.route.allowed(ANSWERED_WITHIN * 2);
         match timeout(within, receipt).await {
-            // If it was sent again, the first attempt may have released it.
+            // If it was retried, the first attempt may have released it.
             Ok(Ok((Reply::Outcome(Outcome::NotHeld), 1))) => {
                 releasing.0 = None;
                 session.lost(vec![(name, token)]);
@@ -116,19 +116,19 @@ impl fmt::Debug for Lock {
     }
 }
 
-/// A lock to be waited for: `await` it.
+/// A request for a lock. Await it to acquire the lock.
 #[must_use = "nothing is requested until it is awaited"]
 #[derive(Debug)]
 pub struct Acquire {
     pub(crate) handle: Arc<Handle>,
     pub(crate) name: String,
     pub(crate) mode: Mode,
-    /// `None`: not at all.
+    /// `None` means not to wait.
     pub(crate) within: Option<Duration>,
 }
 
 impl Acquire {
-    /// How long to wait in line. Default 30 s. Inside a handler the wait ends before the deadline of the handler's caller.
+    /// How long to wait in the queue. Default 30 s. Inside a handler the wait ends before the deadline of the handler's caller.
     ///
     /// After the wait it is requested once more [at once](Self::at_once), so a short wait never reports a free lock as held.
     pub fn within(mut self, within: Duration) -> Self {
@@ -136,7 +136,7 @@ impl Acquire {
         self
     }
 
-    /// Does not wait in line: if others hold it, or wait for it, it is [`LockError::Held`] at once.
+    /// Does not wait. If the lock has other holders or waiters, it fails with [`LockError::Held`].
     pub fn at_once(mut self) -> Self {
         self.within = None;
         self
@@ -174,7 +174,7 @@ impl Acquire {
                 Err(_) if !waits && !waited.is_zero() => {
                     return Err(LockError::Held { name: name.to_string(), within: waited });
                 }
-                // A leader is reachable. The request has waited in line, or the time was too short for its answer.
+                // A leader is reachable. The request was queued, or the time was too short for its answer.
                 Err(_) if pending.withdraw().await && waits => {
                     (waits, deadline) =
                         (false, Instant::now() + session.route.allowed(2 * WITHDRAWN_WITHIN) / 2);
@@ -192,7 +192,7 @@ impl Acquire {
                 Outcome::Held => LockError::Held { name: text, within: waited },
                 Outcome::InUseAs(kind) => LockError::InUseAs { name: text, kind },
                 Outcome::Full => LockError::Full,
-                // The session has ended while this waited. Another one begins.
+                // The session ended during the wait. A new session begins.
                 _ => {
                     session.end(ticket.session);
                     continue;
@@ -220,7 +220,7 @@ impl IntoFuture for Acquire {
     }
 }
 
-/// A request that is taken back unless it is settled, also when its future is dropped.
+/// A request that is withdrawn unless it is settled, also when its future is dropped.
 struct Pending<'a> {
     session: &'a Arc<Session>,
     ticket: &'a Ticket,
@@ -247,7 +247,7 @@ impl Drop for Pending<'_> {
     }
 }
 
-/// Longer than anyone waits; keeps the clock from overflowing.
+/// A limit that keeps the deadline from overflowing.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// A withdrawal takes two round trips, or three with a redirect.
 const WITHDRAWN_WITHIN: Duration = Duration::from_secs(2);

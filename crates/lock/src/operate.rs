@@ -62,5 +62,5 @@ fn unexpected(node: &NodeId, within: Duration) -> Unavailable {
 
 /// Less than the 5 s that the command line waits, which then shows what is wrong with the voters.
 const WITHIN: Duration = Duration::from_secs(4);
-/// So that the others are asked as well if the leader has just died.
+/// The timeout for one voter, so that the others are also tried if the leader has just died.
 const ONCE: Duration = Duration::from_secs(1);

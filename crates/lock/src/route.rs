@@ -13,10 +13,10 @@ use tokio::time::Instant;
 use crate::error::{Unavailable, names};
 use crate::wire::{Message, Obstacle, Reply, encode, server_name};
 
-/// How long the caller of the running task still waits, if it has one.
+/// Returns the time until the current task's deadline, if it has one.
 pub(crate) type TimeLeft = fn() -> Option<Duration>;
 
-/// Finds the leader, and remembers it. Clones share what they know.
+/// Finds the leader, and remembers it. Clones share that state.
 #[derive(Clone, Debug)]
 pub(crate) struct Route {
     net: Arc<dyn Net>,
@@ -33,7 +33,7 @@ struct Known {
     voters: BTreeSet<NodeId>,
     /// The voters as a leader has last reported them.
     confirmed: Option<BTreeSet<NodeId>>,
-    /// Who is asked next.
+    /// The next node to try.
     next: NodeId,
     /// The last voter that has answered as the leader, and when.
     answered: Option<(NodeId, Instant)>,
@@ -80,12 +80,12 @@ impl Route {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How long a request that begins now may take, if it would take `within` by itself.
+    /// The timeout of a request that starts now: `within`, limited by the inherited deadline.
     pub(crate) fn allowed(&self, within: Duration) -> Duration {
         (self.time_left)().map_or(within, |left| left.min(within))
     }
 
-    /// The error of a request that has waited for a leader in vain, with what is known of each voter.
+    /// The error of a request that found no leader, with each voter's last failure.
     pub(crate) fn unavailable(&self, within: Duration) -> Unavailable {
         let failures: Vec<String> = self.known().failures.values().cloned().collect();
         let why =
@@ -104,8 +104,8 @@ impl Route {
         self.known().confirmed.clone()
     }
 
-    /// Asks the leader, and goes on until one answers or the time is over. `once`: how long a single voter is waited for,
-    /// unless the network has been slower than that.
+    /// Sends a request to the leader, and retries until the deadline. `once` is the timeout for a single voter, unless
+    /// the network has been slower than that.
     ///
     /// # Errors
     ///
@@ -120,7 +120,7 @@ impl Route {
         Ok((node, reply))
     }
 
-    /// The same, and says how often it asked. An earlier question may have been carried out although its answer was lost.
+    /// Also returns the number of attempts. An earlier attempt may have been executed although its reply was lost.
     pub(crate) async fn ask_counted(
         &self,
         message: &Message,
@@ -195,12 +195,12 @@ impl Route {
                 Err(CallError::NotConnected { .. }) => format!("no connection to `{voter}`"),
                 Err(error) => format!("`{voter}`: {error}"),
             };
-            // An attempt that the deadline cut short says less than an earlier one.
+            // An attempt that the deadline interrupted is less informative than an earlier one.
             if Instant::now() < deadline || !self.known().failures.contains_key(&voter) {
                 self.known().failures.insert(voter.clone(), why);
             }
             let is_over = deadline.saturating_duration_since(Instant::now()) <= RETRY_PAUSE_MAX;
-            // A request in line is not answered by a healthy leader either. Any other must leave the next a different voter.
+            // Even a healthy leader does not answer a queued request. After any other request, the next must try a different voter.
             if !(is_over && matches!(message, Message::Ask(_))) {
                 self.pass(&voter, redirected_by.take().as_ref(), sent);
             }
@@ -215,8 +215,8 @@ impl Route {
         }
     }
 
-    /// Calls one voter. It gives up if there is no connection, because the mesh would hold the call until a dead voter is back.
-    /// It also gives up when another request finds the leader elsewhere, because a voter that is cut off never answers.
+    /// Calls one voter. It fails if there is no connection, because the mesh would hold the call until a dead voter is back. It
+    /// also fails when another request finds the leader elsewhere, because a partitioned voter never answers.
     async fn call(
         &self,
         voter: &NodeId,
@@ -296,7 +296,7 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_millis(5);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(50);
 /// Listing the connections is not free, and most calls have ended by then.
 const CONNECTION_CHECKED_AFTER: Duration = Duration::from_millis(20);
-/// Voters that disagree on who leads would send a caller to and fro.
+/// Voters that disagree on who leads would send a caller back and forth.
 const REDIRECTS_MAX: usize = 2;
 /// Longer than an election.
 const STRANGERS_ASKED_AFTER: Duration = Duration::from_secs(1);

@@ -19,7 +19,7 @@ pub enum VotersError {
         /// The number of nodes named.
         voters: usize,
     },
-    /// One was named twice.
+    /// A node was named twice.
     #[error("`{voter}` was named twice: name three or five different nodes")]
     Twice {
         /// That node.

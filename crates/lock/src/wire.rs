@@ -16,14 +16,14 @@ pub fn server_name() -> ServerName {
     ServerName::system("locks").expect("a well-formed name")
 }
 
-/// A request. Later versions append variants, which this one refuses.
+/// A request. Later versions append variants, which this one rejects.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Message {
-    /// From one voter to the one of this number.
+    /// A message to the voter with this id.
     Raft { to: u64, message: RaftMessage },
     /// Asks the receiver for its [`Standing`], if it is a voter.
     Who,
-    /// The same, and has the receiver start a voter if it has none.
+    /// Like `Who`, but the receiver starts a voter if it has none.
     Vote,
     /// The sender has a new disk, and is this voter from now on.
     Join { voter: u64 },
@@ -52,7 +52,7 @@ pub(crate) enum Message {
 }
 
 impl Message {
-    /// The command in a request that goes straight into the log. Such requests are small, so this takes no time to speak of.
+    /// The command in a request that goes straight into the log. Such requests are small, so this is cheap.
     pub(crate) fn command(body: &[u8]) -> Option<Command> {
         if body.len() > COMMAND_BYTES_MAX {
             return None;
@@ -80,7 +80,7 @@ pub(crate) enum Reply {
     Renewed { grants: Vec<Grant>, voters: BTreeSet<NodeId> },
     /// To a status request.
     Status(Status),
-    /// This voter does not lead. Another may.
+    /// This voter is not the leader. Another may be.
     Elsewhere { leader: Option<NodeId>, voters: BTreeSet<NodeId> },
     /// This voter is in no group yet.
     Forming(Obstacle),
@@ -88,7 +88,7 @@ pub(crate) enum Reply {
     OtherVoters(BTreeSet<NodeId>),
     /// The request cannot be executed now.
     Failed(String),
-    /// A change to these voters is under way.
+    /// A change to these voters is in progress.
     Changing(BTreeSet<NodeId>),
     /// One of the new voters is not ready, so nothing was changed.
     CannotVote { node: NodeId, why: String },
@@ -123,7 +123,7 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
 /// A name has 255 bytes at most.
 const COMMAND_BYTES_MAX: usize = 320;
 
-/// Under which number `wire.lock` keeps the shape of these.
+/// The version under which `wire.lock` records these messages.
 #[expect(dead_code, reason = "read by `cargo xtask wire` from the sources")]
 const PROTOCOL: u16 = 1;
 

@@ -1,4 +1,4 @@
-//! How a client is set up.
+//! Client configuration and connection.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use super::follower::FollowError;
 use super::handle::{Client, Parts};
 use crate::user_cookie::{self, UserCookieError};
 
-/// Sets up a client; see [`Client::builder`].
+/// Configures a client; see [`Client::builder`].
 ///
 /// Nothing is checked before [`connect`](Builder::connect), which reports the first invalid setting.
 #[must_use = "a builder does nothing until it connects"]
@@ -30,10 +30,10 @@ pub struct Builder {
     transport: Box<dyn FnOnce(netkernel::Builder) -> netkernel::Builder + Send>,
 }
 
-/// Makes what secures the connections of a client with these cookies.
+/// Builds the client's connection security from its cookies.
 type Secure = dyn FnOnce(&KeyRing) -> Result<Arc<dyn Security>, ConnectError> + Send;
 
-/// Where the cookie comes from.
+/// The source of the cookie.
 enum Secret {
     Given(Cookie),
     File(PathBuf),
@@ -52,29 +52,29 @@ impl Builder {
         }
     }
 
-    /// The cluster's secret. Without this or [`cookie_file`](Self::cookie_file) it is the
-    /// [user's own](crate::user_cookie), which is made if there is none.
+    /// The cluster's secret. Without this or [`cookie_file`](Self::cookie_file) the client uses the
+    /// [user's own](crate::user_cookie), which is created if necessary.
     pub fn cookie(mut self, cookie: Cookie) -> Self {
         self.cookie = Some(Secret::Given(cookie));
         self
     }
 
-    /// The file that holds the cluster's secret; only its owner may be able to read it.
+    /// The file that holds the cluster's secret. It must be readable only by its owner.
     pub fn cookie_file(mut self, path: impl AsRef<Path>) -> Self {
         self.cookie = Some(Secret::File(path.as_ref().to_owned()));
         self
     }
 
-    /// The file in which a node keeps its cookies while the cluster's is changed for another: `keys` in the node's data folder. The
-    /// client goes by all of them, and by the cookie that it is given. It reads the file once. Where there is none, the cookie has
-    /// not been changed yet, and counts alone.
+    /// The file `keys` in a node's data directory, which holds its cookies during a rotation. The client uses all of them in
+    /// addition to its own cookie, and reads the file once. If the file does not exist, no rotation has happened, and the client
+    /// uses only its own cookie.
     pub fn keys_file(mut self, path: impl AsRef<Path>) -> Self {
         self.keys_file = Some(path.as_ref().to_owned());
         self
     }
 
-    /// Shows a certificate, and asks the nodes for theirs: for clusters that use TLS. `folder` holds this client's, as
-    /// [`netkernel::Tls`] says: any that the cluster's authority has signed.
+    /// Enables mutual TLS, for clusters that use it. `folder` holds this client's files, as [`netkernel::Tls`]
+    /// describes. Any certificate signed by the cluster's authority is accepted.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, folder: impl AsRef<Path>) -> Self {
         let folder = folder.as_ref().to_owned();
@@ -88,8 +88,7 @@ impl Builder {
         self
     }
 
-    /// The ring to be a client of: nodes of another are passed over. Without it, the ring of the first node that
-    /// answers.
+    /// The ring to connect to. Nodes of other rings are skipped. Default: the ring of the first node that answers.
     pub fn ring(mut self, name: impl Into<String>) -> Self {
         self.ring = Some(name.into());
         self
@@ -107,7 +106,7 @@ impl Builder {
         self
     }
 
-    /// Seals no session, so that a simulation can compare the bytes of two runs.
+    /// Disables encryption, so that a simulation can compare the bytes of two runs.
     #[cfg(feature = "sim")]
     pub(crate) fn unsealed(mut self) -> Self {
         self.security = Box::new(|_| Ok(Arc::new(netkernel::Insecure)));
@@ -134,7 +133,7 @@ impl Builder {
         let seeds = self.seeds.iter().map(seed).collect::<Result<Vec<_>, _>>()?;
         let keys = keys(self.cookie, self.keys_file.as_deref())?;
         let random = || host::try_random().map_err(|_| BindError::Randomness);
-        // No host is called so. Under TLS a client's certificate has to name its id if it may be a host's.
+        // This id is not a valid host name. With TLS, a client's certificate must name its id only if it could be one.
         let id = NodeId::new(format!("client:{:016x}{:016x}", random()?, random()?))
             .expect("a prefix and 32 digits are a valid id");
         let config = Config::builder(id, (self.security)(&keys)?).role(Role::Client);
@@ -145,7 +144,7 @@ impl Builder {
     }
 }
 
-/// The cookies to go by, as a node finds those in its data folder.
+/// The cookies to use, loaded as a node loads those in its data directory.
 fn keys(cookie: Option<Secret>, file: Option<&Path>) -> Result<KeyRing, ConnectError> {
     let kept = file.map(KeyRing::read_file).transpose()?.flatten();
     let cookie = match (cookie, &kept) {
@@ -155,7 +154,7 @@ fn keys(cookie: Option<Secret>, file: Option<&Path>) -> Result<KeyRing, ConnectE
         (None, None) => user_cookie::read_or_make()?,
     };
     let Some(mut keys) = kept else { return Ok(KeyRing::new(cookie)) };
-    // One that is retired stays out.
+    // A retired cookie is not used.
     let _is_in = keys.start_with(cookie);
     Ok(keys)
 }
@@ -166,7 +165,7 @@ impl fmt::Debug for Builder {
     }
 }
 
-/// Why there is no client.
+/// Why a client failed to connect.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ConnectError {
@@ -187,23 +186,23 @@ pub enum ConnectError {
     /// The cookie cannot be read.
     #[error(transparent)]
     Cookie(#[from] CookieError),
-    /// The file of keys cannot be read.
+    /// The key file cannot be read.
     #[error(transparent)]
     Keys(#[from] KeyRingError),
-    /// No cookie was given, and there is none of the user's own.
+    /// No cookie was given, and the user's own is unavailable.
     #[error(transparent)]
     UserCookie(#[from] UserCookieError),
     /// The certificates cannot be used.
     #[cfg(feature = "tls")]
     #[error(transparent)]
     Tls(#[from] netkernel::TlsError),
-    /// This end could not be set up.
+    /// The client's kernel could not start.
     #[error(transparent)]
     Bind(#[from] BindError),
     /// No node reported a ring in time.
     #[error("no node reported the ring within {within:?}")]
     NobodyAnswered {
-        /// How long was waited.
+        /// The timeout.
         within: Duration,
         /// The last attempt's error, if an attempt has ended.
         source: Option<Arc<FollowError>>,

@@ -1,4 +1,4 @@
-//! A client of a cluster: it sends and receives, places keys as the members do, and is no member itself.
+//! A client of a cluster. It sends and receives messages, and places keys like a member, but does not join the ring.
 //!
 //! ```
 //! # tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
@@ -14,8 +14,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! It follows the ring of one member and goes over to another when that one is gone; it has sessions with the nodes it
-//! talks to, and with no others. What it sees is what that member sees: in a partition, one side.
+//! It follows one member's view of the ring, and fails over to another member. It keeps sessions only with the nodes
+//! that it talks to. In a partition, it sees the side of the member that it follows.
 
 mod builder;
 mod follower;

@@ -1,4 +1,4 @@
-//! Finding other nodes, as readiness and operators see it.
+//! Reports seed discovery to readiness and to operators.
 
 use std::fmt;
 use std::sync::Arc;

@@ -50,7 +50,7 @@ impl DurableLayer {
         self.backup.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether this node has files of a store that it cannot say anything about.
+    /// Whether this node has store files that are not open, so that it cannot report on them.
     async fn has_closed_files(&self) -> bool {
         let service = self.service.clone();
         self.base.data_dir.is_some() && host::blocking(move || service.has_files()).await.unwrap_or(true)

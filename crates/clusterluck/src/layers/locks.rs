@@ -35,7 +35,7 @@ pub(crate) struct LockLayer {
 /// What this node knows without asking the leader.
 #[derive(Clone, Default)]
 struct Opened {
-    /// As the program has named them, or as the leader reported them last. Empty until the locks are opened.
+    /// As the program configured them, or as the leader last reported them. Empty until the locks are opened.
     voters: Vec<NodeId>,
     /// Why the last attempt to open the locks has failed, if a retry alone will not help.
     error: Option<String>,
@@ -218,7 +218,7 @@ impl LockLayer {
     }
 }
 
-/// What is wrong with a voter that does not answer the leader. One that is down is reported as any such member is.
+/// The finding for a voter that does not answer the leader. A down voter is reported like any other down member.
 fn absent(view: &View, voter: &NodeId) -> Option<(String, &'static str)> {
     match view.member(voter) {
         None => Some((format!("has the voter {voter}, which is not a member"), REPLACE_VOTER)),
@@ -236,7 +236,7 @@ impl Layer for LockLayer {
 
     fn stop(&self, within: Duration) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            // Others need not wait until the leases of this node's locks are over.
+            // Other nodes then need not wait for the leases of this node's locks to expire.
             let _freed = tokio::time::timeout(within / 2, self.service.close()).await;
             let _handed_over = tokio::time::timeout(within / 2, self.service.hand_over()).await;
             self.service.shutdown().await;
@@ -256,7 +256,7 @@ impl Layer for LockLayer {
         commands.add(&self, Self::recover);
     }
 
-    /// What a voter counts; nothing on other nodes.
+    /// A voter's metrics. Other nodes have none.
     fn metrics(&self) -> Vec<Metric> {
         let Some(figures) = self.service.figures() else { return Vec::new() };
         let granted = Sample { labels: Vec::new(), value: count(figures.last_token) };

@@ -1,4 +1,4 @@
-//! The features of a node. Each implements [`Layer`], and nothing else in the node knows them one by one.
+//! The features of a node. Each implements [`Layer`], and nothing else in the node names them individually.
 
 mod discovery;
 mod disk;

@@ -1,4 +1,4 @@
-//! Serves a node's counters and its probes over HTTP: `/metrics` for Prometheus, `/ready` and `/live` for an orchestrator.
+//! Serves a node's metrics and its probes over HTTP: `/metrics` for Prometheus, `/ready` and `/live` for an orchestrator.
 
 use std::convert::Infallible;
 use std::io;
@@ -60,14 +60,14 @@ async fn serve(Connection { read, write, .. }: Connection, cluster: Cluster) {
 
 async fn respond(request: Request<Incoming>, cluster: &Cluster) -> Response<Full<Bytes>> {
     let (status, content_type, body) = match request.uri().path() {
-        // Of an answer to HEAD, hyper sends the head alone.
+        // For a HEAD request, hyper omits the body.
         "/metrics" | "/ready" | "/live" if ![Method::GET, Method::HEAD].contains(request.method()) => {
             let mut response = response_of(StatusCode::METHOD_NOT_ALLOWED, "");
             response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return response;
         }
         "/metrics" => (StatusCode::OK, OPEN_METRICS, open_metrics(&cluster.metrics())),
-        // The node runs on the runtime that answers, so an answer shows that it runs. A restart cures nothing else.
+        // The node shares this runtime, so an answer proves that it is running. A restart fixes no other fault.
         "/live" => (StatusCode::OK, TEXT, "live\n".to_owned()),
         "/ready" => match cluster.health().await {
             health if health.is_ready() => (StatusCode::OK, TEXT, "ready\n".to_owned()),
@@ -95,5 +95,5 @@ fn response_of(status: StatusCode, body: impl Into<Bytes>) -> Response<Full<Byte
 const HEAD_BYTES_MAX: usize = 8_192;
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
-/// A client that takes longer than this to ask and to read holds a place for nothing.
+/// A client that takes longer to send its request and read the response wastes a connection slot.
 const SERVED_WITHIN: Duration = Duration::from_secs(10);

@@ -47,7 +47,7 @@ pub enum RunError {
         /// The system's error.
         source: io::Error,
     },
-    /// The node was to leave the ring, and could not. It has stopped, and keeps its data.
+    /// The node could not leave the ring. It has stopped, and keeps its data.
     #[error("the node stopped without leaving the ring: {0}")]
     NotLeft(#[source] LeaveError),
     /// The node has stopped, and dropped the work that remained after the grace period.
@@ -56,7 +56,7 @@ pub enum RunError {
         /// The grace period.
         grace: Duration,
     },
-    /// A second signal has cut the stop short. The program is to exit now.
+    /// A second signal interrupted the shutdown. The program should exit now.
     #[error("a second signal interrupted the stop; work in progress is lost")]
     Interrupted,
 }
@@ -111,7 +111,7 @@ impl Cluster {
     ///
     /// # Cancel safety
     ///
-    /// Dropped before a signal, the node keeps running. Dropped later, the stop is incomplete.
+    /// If the future is dropped before a signal, the node keeps running. If it is dropped later, the shutdown is incomplete.
     pub async fn run_until_signal(&self) -> Result<(), RunError> {
         let Settings { grace, leave_on_exit, metrics_listen } =
             self.with_settings(|settings| settings.clone());

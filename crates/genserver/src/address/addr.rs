@@ -62,7 +62,7 @@ impl<S: GenServer> Addr<S> {
 
     /// Sends a request and waits for its reply. A local server is looked up immediately.
     ///
-    /// A message that has no wire identity is refused by the compiler:
+    /// A message without a wire identity is a compile error:
     ///
     /// ```compile_fail,E0277
     /// # use genserver::*;

@@ -31,13 +31,12 @@ use crate::trace;
 /// A call, from [`LocalAddr::call`](crate::LocalAddr::call) or [`Addr::call`](crate::Addr::call). Await it for the
 /// reply.
 ///
-/// It is sent when it is first polled, and ends exactly once: with the reply, an error, or its deadline, which is
-/// [`timeout`](Self::timeout) from then or the deadline of the handler it is made in, whichever is earlier.
+/// It is sent when it is first polled, and ends exactly once: with the reply, an error, or its deadline. The deadline
+/// is [`timeout`](Self::timeout) after the first poll, or the calling handler's deadline if that is earlier.
 ///
 /// # Cancel safety
 ///
-/// Dropped before it completes, the callee learns that nobody waits; whether it does what was asked is then
-/// not known.
+/// Dropping the future cancels the call, and notifies the callee. The request may or may not be executed.
 #[must_use = "a call is not sent unless it is awaited"]
 pub struct Call<M: Request> {
     state: State<M>,
@@ -157,26 +156,26 @@ impl<M: Request> Call<M> {
         Self { state, limit: Limit::Default, stream: None, sample: None }
     }
 
-    /// How long to wait for the reply, instead of what the [`Config`] says.
+    /// Sets the timeout, overriding the [`Config`].
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.limit = Limit::After(timeout);
         self
     }
 
-    /// Waits without a limit of its own. In a handler, the handler's deadline still holds.
+    /// Disables the call's own timeout. In a handler, the handler's deadline still applies.
     pub fn without_timeout(mut self) -> Self {
         self.limit = Limit::Never;
         self
     }
 
-    /// Sends the call, and gives the reply with the byte stream that the server opens by it ([`ReplyTo::open`]), if it does.
+    /// Sends the call, and returns the reply with the byte stream, if the server opens one ([`ReplyTo::open`]).
     ///
-    /// The [`timeout`](Self::timeout) is for the reply. The stream has an
-    /// [idle time](ByteStream::set_idle_timeout) of its own.
+    /// The [`timeout`](Self::timeout) applies to the reply. The stream has its own
+    /// [idle timeout](ByteStream::set_idle_timeout).
     ///
     /// # Errors
     ///
-    /// As of any call, and [`CallError::NoStreams`].
+    /// The errors of any call, and [`CallError::NoStreams`].
     pub async fn open(mut self) -> Result<(M::Reply, Option<ByteStream>), CallError> {
         let place = Place::new();
         self.stream = Some(place.clone());

@@ -18,17 +18,16 @@ use crate::scope;
 use crate::seat::Admitted;
 use crate::trace;
 
-/// A cast, from [`LocalAddr::cast`](crate::LocalAddr::cast) or [`Addr::cast`](crate::Addr::cast). Await it: it
-/// completes when the message is accepted, which takes no time unless the mailbox, or the queue towards its node,
-/// is full.
+/// A cast, from [`LocalAddr::cast`](crate::LocalAddr::cast) or [`Addr::cast`](crate::Addr::cast). It completes when the
+/// message is accepted. That is immediate, unless the mailbox or the link's queue is full.
 ///
-/// Accepted by a mailbox on this node, it will be handled unless the server ends first. Accepted for another
-/// node, it arrives at most once: it is lost with the link, and dropped (and counted) where the server is missing.
-/// Where the mailbox is full it waits, and those who send on wait for credit here.
+/// A local cast that was accepted is handled unless the server exits first. A remote cast is delivered at most once: it
+/// is lost with the link, and is dropped and counted if the server is missing. If the remote mailbox is full, the cast
+/// is buffered, and further senders wait for credit.
 ///
 /// # Cancel safety
 ///
-/// Dropped before it completes, nothing was sent.
+/// If the future is dropped before it completes, nothing was sent.
 #[must_use = "a cast is not sent unless it is awaited"]
 pub struct Cast<M: 'static> {
     state: State<M>,
@@ -85,7 +84,7 @@ impl<M: Send + 'static> Cast<M> {
         Self { state: State::Failed(error), limit: Limit::Default }
     }
 
-    /// How long to wait for room, instead of what the [`Config`](crate::Config) says.
+    /// Sets how long to wait for capacity, overriding the [`Config`](crate::Config).
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.limit = Limit::After(timeout);
         self

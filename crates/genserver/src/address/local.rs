@@ -16,9 +16,9 @@ use crate::pid::Pid;
 use crate::process::{self, AnyProcess, Process};
 use crate::server::{GenServer, HandleCall, HandleCast};
 
-/// One server of this system, for good: when it ends, messages fail with
-/// [`Exited`](crate::CallError::Exited), even if another takes its name. Takes any message its server handles, and
-/// never encodes one.
+/// The address of one local server instance. After that server exits, messages fail with
+/// [`Exited`](crate::CallError::Exited), even if another takes its name. It accepts any message that the server
+/// handles, without encoding it.
 ///
 /// Cloning costs one reference count. Holding an address does not keep the server running, nor does dropping
 /// the last one end it.
@@ -53,7 +53,7 @@ impl<S: GenServer> LocalAddr<S> {
         Call::here(self.process(), message)
     }
 
-    /// Sends a message, waiting for room in the mailbox.
+    /// Sends a message, waiting for capacity in the mailbox.
     pub fn cast<M>(&self, message: M) -> Cast<M>
     where
         S: HandleCast<M>,
@@ -62,7 +62,7 @@ impl<S: GenServer> LocalAddr<S> {
         Cast::here(self.process(), message)
     }
 
-    /// Sends a message if there is room in the mailbox.
+    /// Sends a message if the mailbox has capacity.
     ///
     /// # Errors
     ///
@@ -82,33 +82,33 @@ impl<S: GenServer> LocalAddr<S> {
         drop(self.0.mailbox.push(Box::pin(Peek(Some(read))), 0, false));
     }
 
-    /// Who this is.
+    /// The server's identity.
     #[must_use]
     pub fn pid(&self) -> &Pid {
         &self.0.pid
     }
 
-    /// The address of this one server for other nodes. Use [`System::addr`](crate::System::addr) for whichever has
-    /// the name.
+    /// The address of this instance for other nodes. Use [`System::addr`](crate::System::addr) to address a server by
+    /// name.
     #[must_use]
     pub fn addr(&self) -> Addr<S> {
         Addr::instance(self.0.system.clone(), self.0.pid.clone())
     }
 
-    /// Stops the server and waits for its end. When this returns, `terminate` has run if it was to, and the name is
-    /// free.
+    /// Stops the server and waits for it to exit. When this returns, the name is free, and `terminate` has run if the
+    /// mode allows it.
     ///
     /// # Cancel safety
     ///
-    /// Dropped before it completes, the server still stops.
+    /// If the future is dropped, the server still stops.
     pub async fn stop(&self, stop: Stop) -> Exit {
         self.0.stop(stop);
         self.ended().await
     }
 
-    /// Stops the server as [`Stop::Graceful`] does, and gives its state to [`Spawn::on_end`](crate::Spawn::on_end) in place of
-    /// letting it [`terminate`](GenServer::terminate): for whoever starts it again elsewhere. It returns at once. One that was
-    /// started without `on_end` terminates.
+    /// Stops the server as [`Stop::Graceful`] does, but passes its state to [`Spawn::on_end`](crate::Spawn::on_end) instead of
+    /// running [`terminate`](GenServer::terminate). Use it to restart the server elsewhere. It returns immediately. A server
+    /// without `on_end` terminates normally.
     ///
     /// Calls that the server has begun and not answered end with [`NoReply`](crate::CallError::NoReply) when the state is
     /// dropped.
@@ -116,13 +116,13 @@ impl<S: GenServer> LocalAddr<S> {
         self.0.reclaim(within);
     }
 
-    /// Waits for the end of the server.
+    /// Waits for the server to exit.
     pub async fn ended(&self) -> Exit {
         process::when_ended(&self.0.system, &*self.0).await
     }
 
-    /// Lets the server handle no messages until [`resume`](Self::resume); they wait in the mailbox. What the system
-    /// says, timers among it, is still handled, and so is the handler that runs.
+    /// Suspends message handling until [`resume`](Self::resume). Messages wait in the mailbox. The running handler
+    /// finishes, and system messages, including timers, are still handled.
     pub fn pause(&self) {
         self.0.mailbox.pause(true);
     }
@@ -132,19 +132,19 @@ impl<S: GenServer> LocalAddr<S> {
         self.0.mailbox.pause(false);
     }
 
-    /// Waits until the server has handled all there is, or has ended.
+    /// Waits until the server has handled all its messages, or has exited.
     pub async fn idle(&self) {
         // An error means that it ended.
         let _ended = self.0.mailbox.when_idle().await;
     }
 
-    /// Whether it has not ended or been told to stop.
+    /// Whether the server is running, and has not been asked to stop.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.0.mailbox.check().is_ok()
     }
 
-    /// How it is now.
+    /// The server's current status.
     #[must_use]
     pub fn info(&self) -> ServerInfo {
         self.0.info()

@@ -16,14 +16,14 @@ use crate::remote::body;
 use crate::remote::refusal;
 use crate::server::GenServer;
 
-/// A call in JSON, which every server takes from other nodes: it is read as the message that the tag names.
+/// A call in JSON, which every server accepts from other nodes. It is decoded as the message that its tag names.
 ///
-/// A server that is written in another language has a [route](crate::Routes::call) for it, and gets all its calls so.
+/// A server that is written in another language has a [route](crate::Routes::call) for it, and receives all its calls in this form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JsonRequest {
     /// The [tag](Wire::TAG) of the message.
     pub tag: String,
-    /// The [version](Wire::VERSION) of the message; the newest that the server takes, if `None`.
+    /// The [version](Wire::VERSION) of the message. `None` selects the newest that the server accepts.
     pub version: Option<u16>,
     /// The message itself, as serde writes its type.
     pub text: String,
@@ -38,7 +38,7 @@ impl Request for JsonRequest {
     type Reply = Result<String, JsonFailure>;
 }
 
-/// A cast in JSON whose sender is told that the server has accepted it. Every server takes it from other nodes.
+/// A cast in JSON, which is acknowledged once the server has accepted it. Every server accepts it from other nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JsonCast(pub JsonRequest);
 
@@ -54,28 +54,28 @@ impl Request for JsonCast {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
 #[non_exhaustive]
 pub enum JsonFailure {
-    /// The server has no such message, or cannot read this one. It was not carried out.
+    /// The server has no such message, or cannot decode this one. It was not executed.
     #[error("{reason}")]
     Refused {
-        /// What is wrong with it.
+        /// The reason.
         reason: String,
     },
-    /// Its handler failed, as by an exception. The server goes on.
+    /// Its handler failed, for example with an exception. The server keeps running.
     #[error("its handler failed: {reason}")]
     Failed {
-        /// What the handler says.
+        /// The handler's error message.
         reason: String,
     },
-    /// The message was carried out, and its reply is too large or cannot be written in JSON.
+    /// The message was executed, but its reply is too large or cannot be encoded as JSON.
     #[error("it was executed, but its reply {reason}")]
     Reply {
-        /// What is wrong with the reply.
+        /// The encoding error.
         reason: String,
     },
 }
 
 impl JsonFailure {
-    /// Whether the server may have carried out what was asked.
+    /// Whether the server may have executed the request.
     #[must_use]
     pub fn executed(&self) -> Executed {
         match self {

@@ -1,4 +1,4 @@
-//! A server that keeps others running.
+//! Supervisors.
 
 mod child;
 mod intensity;

@@ -47,11 +47,11 @@ impl Gated {
     ///
     /// # Errors
     ///
-    /// [`StartError`]; nothing of the server is left.
+    /// [`StartError`]; the server is not running.
     ///
     /// # Panics
     ///
-    /// If `name` names no server.
+    /// If `name` is not a valid server name.
     pub async fn start(system: &System, name: &str) -> Result<Self, StartError> {
         let (sender, turns) = mpsc::channel(1);
         let server = system.spawn(name, Gate { turns }).await?;

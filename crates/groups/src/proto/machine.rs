@@ -30,7 +30,7 @@ pub(crate) struct Machine {
 struct Reader {
     /// The number of changes that the node has acknowledged.
     has: u64,
-    /// The sequence number of the update in flight to it.
+    /// The sequence number of the update that is in flight to the node.
     awaits: Option<u64>,
 }
 

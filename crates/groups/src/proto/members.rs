@@ -49,7 +49,7 @@ pub(crate) struct Change {
     pub(crate) joined: bool,
 }
 
-/// The list of a node has no room for another member.
+/// The list of a node is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ListFull;
 

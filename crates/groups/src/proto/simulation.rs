@@ -197,7 +197,7 @@ impl World {
         }
     }
 
-    /// Both learn of a change, one perhaps long after the other.
+    /// Notifies both nodes of a change, with independent delays.
     fn look(&mut self, (one, other): Pair) {
         for (at, peer) in [(one, other), (other, one)] {
             let (delay, run) = (self.delay(), self.nodes[at].run);

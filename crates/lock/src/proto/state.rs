@@ -120,9 +120,9 @@ pub enum Command {
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// It was done.
+    /// The command was applied.
     Done,
-    /// The lock is the caller's.
+    /// The lock was granted to the caller.
     Granted(Token),
     /// The request is queued.
     Waiting,
@@ -134,7 +134,7 @@ pub enum Outcome {
     InUseAs(Kind),
     /// The token does not hold that name.
     NotHeld,
-    /// There is no room for more locks.
+    /// The state has no capacity for more locks.
     Full,
 }
 
@@ -334,7 +334,7 @@ impl State {
         self.sessions.get(&session).map(|session| &session.node)
     }
 
-    /// Whether a request waits in line.
+    /// Whether a request is queued.
     #[must_use]
     pub fn is_waiting(&self, session: SessionId, request: RequestId) -> bool {
         let known = self.sessions.get(&session).and_then(|session| session.requests.get(&request));
@@ -355,7 +355,7 @@ impl State {
         self.lines.iter()
     }
 
-    /// One of them.
+    /// The holders and waiters of one name.
     #[must_use]
     pub fn line(&self, name: &ServerName) -> Option<&Line> {
         self.lines.get(name)
@@ -374,7 +374,7 @@ impl State {
 }
 
 impl Line {
-    /// Whether there is room beside the holders.
+    /// Whether a request is compatible with the current holders.
     fn admits(&self, mode: Mode) -> bool {
         match mode {
             Mode::Write => self.holders.is_empty(),

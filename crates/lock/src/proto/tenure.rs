@@ -35,7 +35,7 @@ pub(crate) enum Debt {
 #[derive(Debug, Clone, Copy)]
 pub struct Asked {
     at: Duration,
-    /// The highest token held then: whatever is missing from the answer below it is lost.
+    /// The highest token held at that time. A grant up to this token that the answer omits is lost.
     newest: Option<Token>,
 }
 
@@ -87,7 +87,7 @@ impl Tenure {
         self.held.remove(&token).is_some()
     }
 
-    /// A release or a withdrawal is on its way to the voters.
+    /// Records a release or a withdrawal that is in flight to the voters.
     pub(crate) fn owe(&mut self, name: ServerName, debt: Debt) {
         self.debts.insert((name, debt));
     }
@@ -104,7 +104,7 @@ impl Tenure {
         self.debts.len() < DEBTS_MAX && first.is_none_or(|(owed, _)| owed != name)
     }
 
-    /// Before a renewal is sent.
+    /// Call it before a renewal is sent.
     #[must_use]
     pub fn begin_renewal(&self, now: Duration) -> Asked {
         Asked { at: now, newest: self.held.last_key_value().map(|(token, _)| *token) }
@@ -128,7 +128,7 @@ impl Tenure {
         Renewed { lost, strays: strays.collect() }
     }
 
-    /// Whether a lock is surely this process's alone, or shared as it asked.
+    /// Whether this process certainly holds the lock in the requested mode.
     #[must_use]
     pub fn holds(&self, token: Token, now: Duration) -> bool {
         now < self.until && self.held.contains_key(&token)

@@ -123,7 +123,7 @@ impl Voter {
         Ok(voters.map(|(id, node)| (node.clone(), *id)).collect())
     }
 
-    /// Has a node start a voter, and returns its id. A voter of another group is rejected, because logs cannot be merged.
+    /// Makes a node start a voter, and returns its id. A voter of another group is rejected, because logs cannot be merged.
     async fn enlist(&self, node: &NodeId) -> Result<ReplicaId, Reply> {
         let cannot_vote = |why| Reply::CannotVote { node: node.clone(), why };
         let id = start_voter(&*self.net, node).await.map_err(cannot_vote)?;
@@ -187,7 +187,7 @@ impl Voter {
     }
 }
 
-/// Has a node start a voter unless it has one, and returns that voter's id.
+/// Makes a node start a voter unless it has one, and returns that voter's id.
 pub(super) async fn start_voter(net: &dyn Net, node: &NodeId) -> Result<ReplicaId, String> {
     let reply = net.call(node, &server_name(), encode(&Message::Vote), START_TIMEOUT).await;
     let reply = reply.map_err(|error| format!("{error}; it has to be running, with the locks open"))?;

@@ -80,7 +80,7 @@ impl Voter {
         if self.state.disk.must_rejoin {
             return self.join(self.voters.clone()).await;
         }
-        // One of them does it, so that all begin with the same ids.
+        // Only one voter founds the group, so that all start with the same ids.
         if differing.is_none() && absent.is_empty() && self.voters.first() == Some(&self.node) {
             let others = standings.into_iter().map(|(node, standing)| (ReplicaId(standing.voter), node));
             if let Err(error) =
@@ -99,7 +99,7 @@ impl Voter {
         lists.find_map(|mut lists| lists.pop().filter(|last| *last != self.voters))
     }
 
-    /// Asks for the place that this node had before it lost its disk. The leader then sends it the state.
+    /// Requests the vote that this node had before it lost its disk. The leader then sends it the state.
     async fn join(&self, voters: BTreeSet<NodeId>) {
         let route = Route::new(Arc::clone(&self.net), voters, || None);
         let answer = route.ask(&Message::Join { voter: self.id.0 }, CHANGE_TIMEOUT, CHANGE_TIMEOUT).await;

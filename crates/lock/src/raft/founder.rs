@@ -36,7 +36,7 @@ impl Voter {
     }
 
     /// Also asks the nodes that send no request here, because they have found the real group. One that has not opened its locks yet
-    /// is asked again, ever more rarely.
+    /// is asked again, with backoff.
     pub(super) async fn vet_peers(self: Arc<Self>) {
         let (mut events, mut pause) = (self.net.events(), PAUSE_MIN);
         while self.voters.len() == 1 {

@@ -1,4 +1,4 @@
-//! Commands on their way into the log, in the order of their arrival.
+//! Proposed commands, in the order of their arrival.
 //!
 //! The mesh delivers a node's requests in order. They are queued without an await in between, so a withdrawal never overtakes
 //! the request that it withdraws.
@@ -81,5 +81,5 @@ impl Voter {
 
 /// A command takes 300 bytes at most, so an entry has some 80 kB.
 const COMMANDS_MAX: usize = 256;
-/// Further commands are refused, and their callers retry.
+/// Further commands are rejected, and their callers retry.
 pub(super) const PROPOSALS_MAX: usize = 16_384;

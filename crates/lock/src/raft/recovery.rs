@@ -29,7 +29,7 @@ use crate::proto::{Command, SessionId, State, Token};
 use crate::route::Route;
 use crate::wire::{Message, Reply, encode, server_name};
 
-/// What one node knows about the locks.
+/// One node's report on the locks.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Survey {
     /// The lists of voters that its program has named.
@@ -41,7 +41,7 @@ pub(crate) struct Survey {
     pub(crate) confirmed: Option<BTreeSet<NodeId>>,
 }
 
-/// What one voter knows. It may be far behind.
+/// One voter's report. It may be far behind.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct VoterReport {
     id: u64,
@@ -92,7 +92,7 @@ impl Voter {
     }
 }
 
-/// Asks each node what it knows.
+/// Requests each node's report.
 pub(super) async fn survey(
     net: &dyn Net,
     nodes: &BTreeSet<NodeId>,
@@ -179,7 +179,7 @@ pub(crate) async fn recover(
     }
 }
 
-/// What is left of the old group.
+/// The surviving state of the old group.
 struct Remains {
     reports: BTreeMap<NodeId, VoterReport>,
     /// Every list of voters that a node may name. Those that programs name now come last, because old ones are dropped first.

@@ -1,4 +1,4 @@
-//! A process that asks for locks, writes under them, and is paused and cut off at the worst moments.
+//! A process that requests locks and writes under them, and is paused and partitioned at the worst moments.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -14,7 +14,7 @@ pub(super) struct Holder {
     pub(super) clock: Drifting,
     pub(super) session: Option<(SessionId, Tenure)>,
     pub(super) job: Job,
-    /// The process does nothing until then, and its clock runs on.
+    /// The process is paused until then, while its clock keeps running.
     pub(super) paused_until: u64,
     /// It reaches this voter alone, or none, until then.
     pub(super) side: Option<(Option<usize>, u64)>,
@@ -23,7 +23,7 @@ pub(super) struct Holder {
     rules: Rules,
 }
 
-/// What a process is about.
+/// A process's current task.
 #[derive(Debug)]
 pub(super) enum Job {
     Idle,
@@ -31,11 +31,11 @@ pub(super) enum Job {
     Holding { name: ServerName, mode: Mode, token: Token, read: Option<u64>, is_written: bool },
 }
 
-/// What a process does next.
+/// A process's next action.
 #[derive(Debug)]
 pub(super) enum Deed {
     Send(Question),
-    /// The same, once more and late: the answer to the first was lost.
+    /// Also sends a late duplicate, as if the first reply was lost.
     SendTwice(Question),
     Claim(ServerName, Token),
     Write {
@@ -46,14 +46,14 @@ pub(super) enum Deed {
     Lost,
 }
 
-/// What a process sends to a voter.
+/// A request to a voter.
 #[derive(Debug, Clone)]
 pub(super) enum Question {
     Do(Command, Duration),
     Renew(SessionId, Asked),
 }
 
-/// What comes back.
+/// A voter's reply.
 #[derive(Debug, Clone)]
 pub(super) enum Answer {
     Opened(SessionId, Duration),
@@ -61,7 +61,7 @@ pub(super) enum Answer {
     Renewed { session: SessionId, asked: Asked, grants: Option<Vec<Grant>> },
 }
 
-/// A clock that is too fast or too slow, by parts of a million.
+/// A clock that drifts, in parts per million.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Drifting(pub(super) i64);
 
@@ -83,14 +83,14 @@ impl Holder {
         Self { clock, session: None, job: Job::Idle, paused_until: 0, side: None, renewed_at: 0, rules }
     }
 
-    /// What it surely holds at this moment, as it believes.
+    /// The lock that it believes it certainly holds now.
     pub(super) fn believes(&self, now: u64) -> Option<(&ServerName, Mode, Token)> {
         let Job::Holding { name, mode, token, .. } = &self.job else { return None };
         let (_, tenure) = self.session.as_ref()?;
         tenure.holds(*token, self.clock.at(now)).then_some((name, *mode, *token))
     }
 
-    /// Goes on with its work.
+    /// Runs its next step.
     pub(super) fn step(
         &mut self,
         now: u64,
@@ -170,7 +170,7 @@ impl Holder {
         was_holding.then_some(Deed::Lost)
     }
 
-    /// Takes an answer in. True if it got a lock.
+    /// Handles a reply. Returns whether it got a lock.
     pub(super) fn hear(&mut self, now: u64, answer: Answer) -> (bool, Vec<Deed>) {
         let clock = self.clock.at(now);
         match answer {

@@ -1,7 +1,7 @@
-//! A seeded simulation of holders, and of voters that lead in turn: virtual time, clocks that drift, processes that are paused,
-//! leaders that do not know that they lead no more, and an oracle that sees all of it.
+//! A seeded simulation of holders and changing leaders, on virtual time. It has drifting clocks, paused processes and stale
+//! leaders, and an oracle checks every step.
 //!
-//! Raft itself is taken as given: what a majority has agreed on is one log, and a leader that was cut off adds nothing to it.
+//! Raft itself is assumed to be correct: there is one committed log, and a partitioned leader adds nothing to it.
 //!
 //! ```
 //! use lock::sim::Scenario;
@@ -27,11 +27,11 @@ pub struct Scenario {
     trace: Option<Trace>,
 }
 
-/// Takes what happens in a run, with the virtual time in microseconds.
+/// Receives a run's events, with the virtual time in microseconds.
 pub type Trace = fn(u64, &str);
 
 impl Scenario {
-    /// The run that this seed makes.
+    /// The run for this seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self { seed, without: None, trace: None }
@@ -44,7 +44,7 @@ impl Scenario {
         self
     }
 
-    /// Tells `trace` of all that happens.
+    /// Reports every event to `trace`.
     #[must_use]
     pub fn traced(mut self, trace: Trace) -> Self {
         self.trace = Some(trace);
@@ -61,7 +61,7 @@ impl Scenario {
     }
 }
 
-/// A promise that was broken.
+/// A violated guarantee.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// The seed that shows it.
@@ -78,7 +78,7 @@ impl fmt::Display for Violation {
 
 impl std::error::Error for Violation {}
 
-/// Counts of one run, or of many added up.
+/// The statistics of one run, or the sum of several.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report {
@@ -90,7 +90,7 @@ pub struct Report {
     pub lost: u64,
     /// Writes under a lock that were accepted.
     pub written: u64,
-    /// Writes that were refused because a later holder had been there.
+    /// Writes that were rejected because of a higher fencing token.
     pub refused: u64,
     /// Changes of the leader.
     pub elections: u64,

@@ -20,7 +20,7 @@ pub(super) struct Oracle {
     pub(super) refused: u64,
 }
 
-/// What a lock protects: a counter that checks fencing tokens, as the guide tells users to.
+/// The resource that a lock protects: a counter that checks fencing tokens, as the guide tells users to.
 #[derive(Debug, Default)]
 struct Counter {
     value: u64,
@@ -76,7 +76,7 @@ impl Oracle {
     }
 }
 
-/// What all processes believe that they hold at one moment must be compatible.
+/// The locks that all processes believe they hold at one moment must be compatible.
 pub(super) fn check_holders(believed: &[(&ServerName, Mode, Token)]) -> Result<(), String> {
     for (name, mode, _) in believed {
         let holders = believed.iter().filter(|(other, ..)| other == name).map(|(.., token)| token.0);

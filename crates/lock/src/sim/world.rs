@@ -1,4 +1,4 @@
-//! The network, the voters, and all that goes wrong.
+//! The simulated network, voters and faults.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,12 +18,12 @@ pub(super) struct World {
     events: BTreeMap<(u64, u64), Happening>,
     numbers: u64,
     voters: Vec<Voter>,
-    /// Who really leads.
+    /// The actual leader.
     leader: usize,
     term: u64,
-    /// What a majority has agreed on.
+    /// The committed state.
     state: State,
-    /// What the leader has written and no majority has yet.
+    /// The leader's uncommitted entries.
     pending: VecDeque<Entry>,
     holders: Vec<Holder>,
     oracle: Oracle,
@@ -35,7 +35,7 @@ struct Voter {
     /// The term in which it leads, as far as it knows.
     leads: Option<u64>,
     leases: Leases,
-    /// What it knew when it was cut off.
+    /// Its state when it was partitioned.
     copy: State,
 }
 
@@ -48,21 +48,21 @@ struct Entry {
 
 #[derive(Debug)]
 enum Happening {
-    /// A process goes on.
+    /// A process runs its next step.
     Step(usize),
-    /// A question reaches a voter.
+    /// A request reaches a voter.
     Arrive {
         from: usize,
         to: usize,
         question: Question,
     },
-    /// A majority has the leader's next entry.
+    /// The leader's next entry is committed.
     Commit {
         term: u64,
     },
-    /// A voter that leads looks at its sessions.
+    /// A leader checks its sessions.
     Tick(usize),
-    /// What it decided goes into the log.
+    /// Its decision to expire a session enters the log.
     Expire {
         voter: usize,
         command: Command,
@@ -86,7 +86,7 @@ enum Happening {
     },
     /// Another voter leads.
     Elect,
-    /// The voter learns that it leads no more.
+    /// The voter learns that it is no longer the leader.
     Depose {
         voter: usize,
         term: u64,
@@ -162,7 +162,7 @@ impl World {
         self.now > CALM_AT
     }
 
-    /// How long a message takes. Now and then that is seconds.
+    /// A message's delay, which occasionally is seconds.
     fn delay(&mut self) -> u64 {
         let is_late = !self.is_calm() && self.random.one_in(40);
         200 + self.random.below(if is_late { 4_000_000 } else { 20_000 })
@@ -243,7 +243,7 @@ impl World {
                 Deed::Claim(name, token) => {
                     let value = self.oracle.claim(name, token);
                     if let Job::Holding { read, is_written, .. } = &mut self.holders[at].job {
-                        // A later holder has been there: there is nothing to do but to let go.
+                        // A higher token has fenced this holder off, so it releases the lock.
                         (*read, *is_written) = (value.or(Some(0)), value.is_none());
                     }
                 }
@@ -271,7 +271,7 @@ impl World {
     fn arrive(&mut self, from: usize, to: usize, question: Question) {
         let Some(term) = self.voters[to].leads else { return };
         match question {
-            // A leader that was cut off writes what nobody will ever agree on.
+            // A partitioned leader's entries are never committed.
             Question::Do(command, asked) if to == self.leader => self.write(command, Some((from, asked))),
             Question::Do(..) => {}
             Question::Renew(session, _) => {
@@ -360,7 +360,7 @@ impl World {
         if self.term > 0 {
             self.voters[before].copy = self.state.clone();
         }
-        // The new leader has some of what the old one wrote, and applies that first.
+        // The new leader has some of the old leader's entries, and applies them first.
         let kept = self.random.index(self.pending.len() + 1);
         let entries: Vec<Entry> = self.pending.drain(..).take(kept).collect();
         for entry in entries {
@@ -390,6 +390,6 @@ impl World {
 
 const VOTERS: usize = 3;
 const HOLDERS: usize = 5;
-/// From here on nothing breaks, nobody asks, and all is given back: two leases and more.
+/// After this there are no faults or new requests, and all locks are released. The rest lasts over two leases.
 const CALM_AT: u64 = 120_000_000;
 const ENDS_AT: u64 = CALM_AT + 45_000_000;

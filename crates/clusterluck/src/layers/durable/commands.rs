@@ -64,7 +64,7 @@ impl DurableLayer {
         Ok(stored)
     }
 
-    /// Each part has a cursor of its own, so that a part which was lost on its way fails the backup and leaves no gap.
+    /// Each part has its own cursor, so that a lost part fails the backup instead of leaving a gap.
     async fn back_up(self: Arc<Self>, BackUpStore { cursor }: BackUpStore) -> Result<BackupPart, Failure> {
         let running = self.backup().take_if(|(expected, _)| Some(*expected) == cursor);
         let mut backup = match (running, cursor) {

@@ -25,7 +25,7 @@ impl OpenDurable {
         self
     }
 
-    /// The number of shards, fixed at founding: a power of two from 1 to 256. Default 16. Take 64 to outgrow eight nodes.
+    /// The number of shards, fixed at founding: a power of two from 1 to 256. Default 16. Choose 64 to grow beyond eight nodes.
     pub fn shards(mut self, shards: u16) -> Self {
         self.settings = self.settings.shards(shards);
         self

@@ -1,4 +1,4 @@
-//! Where the ring wants the replicas of each shard.
+//! The preferred placement of each shard's replicas, derived from the ring.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::LockLayer;
 use crate::cluster::Cluster;
 
-/// A session with the voters that is to be opened: `await` it.
+/// A pending session with the voters. Await it to open the session.
 #[must_use = "nothing is opened until it is awaited"]
 pub struct OpenLocks {
     layer: Arc<LockLayer>,
@@ -24,22 +24,22 @@ pub struct OpenLocks {
     within: Duration,
 }
 
-/// Why there are no locks.
+/// Why the locks could not be opened.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum LocksError {
-    /// These cannot be the voters.
+    /// The list of voters is invalid.
     #[error(transparent)]
     Voters(#[from] VotersError),
-    /// A voter is no member of the ring.
+    /// A voter is not a member of the ring.
     #[error(
         "`{voter}` is configured as a lock voter, but is not a member of the ring: start it, or name a member"
     )]
     NotMember {
-        /// Which.
+        /// The voter's id.
         voter: NodeId,
     },
-    /// There is no session.
+    /// The session could not be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
 }
@@ -52,7 +52,7 @@ impl OpenLocks {
         self
     }
 
-    /// How long to wait until the voters have come together. Default 30 s.
+    /// How long to wait for the voters to form a quorum. Default 30 s.
     pub fn within(mut self, within: Duration) -> Self {
         self.within = within;
         self
@@ -66,7 +66,7 @@ impl OpenLocks {
             voters.ids().iter().filter(|voter| view.member(voter).is_none()).cloned().collect()
         };
         // A majority is enough: a voter that was removed must not keep the others from restarting. A voter with a file
-        // waits for nobody, because the voters may have changed since this list was configured.
+        // does not wait, because the voters may have changed since this list was configured.
         let mut views = layer.gossip.watch();
         let has_file = layer.service.has_file();
         let has_majority = views.until(|view| has_file || absent(view).len() <= voters.ids().len() / 2);
@@ -99,7 +99,7 @@ impl OpenLocks {
         })
     }
 
-    /// Opens a session and keeps it for ever, so that this node votes if it is a voter. It retries with backoff, and logs each
+    /// Opens a session and keeps it open, so that this node votes if it is a voter. It retries with backoff, and logs each
     /// distinct failure once.
     pub(crate) fn keep(self) -> Result<impl Future<Output = ()> + Send + use<>, LocksError> {
         let (voters, layer, lease, within) = (self.voters?, self.layer, self.lease, self.within);
@@ -139,8 +139,8 @@ impl fmt::Debug for OpenLocks {
 }
 
 impl Cluster {
-    /// Opens locks and semaphores on which three or five members vote. Every node names the same ones, whether it votes or
-    /// not; keep the session that this gives, and clone it.
+    /// Opens locks and semaphores on which three or five members vote. Every node must name the same voters, even if it
+    /// does not vote. Keep the returned session, and clone it.
     ///
     /// ```
     /// # use clusterluck::{Cluster, netkernel::Cookie};
@@ -161,7 +161,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// [`LocksError`], when awaited. This node's voter goes on, so that the others find it: call this again.
+    /// [`LocksError`], when awaited. This node's voter keeps running, so that the others can reach it. Retry the call.
     pub fn locks<I: AsRef<str>>(&self, voters: impl IntoIterator<Item = I>) -> OpenLocks {
         OpenLocks {
             layer: Arc::clone(&self.layers().locks),
@@ -172,7 +172,7 @@ impl Cluster {
     }
 }
 
-/// Long enough for an election and a slow network, short enough to wait for the dead.
+/// Long enough for an election on a slow network, and short enough to wait for a dead holder's locks.
 const LEASE: Duration = Duration::from_secs(10);
 const WITHIN: Duration = Duration::from_secs(30);
 const COMPANY_WITHIN: Duration = Duration::from_secs(5);
