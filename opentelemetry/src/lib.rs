@@ -9,10 +9,10 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::registry::LookupSpan;
 
-/// A layer of the program's subscriber, which exports what gen_servers do for a request, by `tracer`.
+/// A layer for the program's subscriber, which exports the spans of gen_servers through `tracer`.
 ///
-/// Of gen_servers it exports the spans of [`genserver::trace`] alone. `targets` names what else it exports: the modules of the
-/// program in which requests begin, say. A target stands for all that begin with it.
+/// From gen_servers, it exports only the spans of [`genserver::trace`]. `targets` lists other targets to export, such as the
+/// modules in which requests begin. A target matches by prefix.
 ///
 /// It also makes OpenTelemetry the tracer of the program's gen_servers, unless they have [another](set_tracer).
 pub fn layer<S, T>(tracer: T, targets: &[&str]) -> impl Layer<S> + use<S, T>

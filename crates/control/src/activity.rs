@@ -1,4 +1,4 @@
-//! What a node is busy with, for `clusterluck top` and the page.
+//! A node's load, for `clusterluck top` and the dashboard.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -46,7 +46,7 @@ pub struct SeriesInfo {
     pub name: String,
     /// The type of the message, or the operation.
     pub operation: String,
-    /// The latency of all that have ended, failed ones included. It is empty in the layer `outgoing`.
+    /// The latency of all completed operations, including failed ones. It is empty in the layer `outgoing`.
     pub latency: Histogram,
     /// The failed ones, by error.
     pub errors: BTreeMap<String, u64>,
@@ -78,9 +78,9 @@ pub struct HotKeyInfo {
 pub struct MailboxInfo {
     /// The server's name.
     pub server: String,
-    /// The messages that wait.
+    /// The number of queued messages.
     pub waiting: u64,
-    /// How many fit.
+    /// The mailbox's capacity.
     pub capacity: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Answers that are larger than a message: the node keeps them for a moment, and the operator fetches them in parts.
+//! Answers that exceed the message limit. The node keeps them briefly, and the operator fetches them in parts.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 use crate::failure::Failure;
 use crate::growing::growing;
 
-/// A part of an answer that was too large for one message, as [`Failure::TooLarge`] says.
+/// A part of an answer that was too large for one message, after [`Failure::TooLarge`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Part {
-    /// Which answer.
+    /// The answer's number.
     pub answer: u64,
-    /// Where in it the part begins.
+    /// The offset of the part.
     pub from: u64,
 }
 
@@ -33,7 +33,7 @@ struct Kept {
 }
 
 impl Answers {
-    /// Keeps an answer under a number. The oldest makes way if there are too many.
+    /// Stores an answer under a number. If there are too many, the oldest is evicted.
     pub(crate) fn keep(&self, answer: Vec<u8>) -> u64 {
         self.with(|kept| {
             kept.last += 1;
@@ -45,7 +45,7 @@ impl Answers {
         })
     }
 
-    /// Gives a part of an answer, and forgets the answer with its last part.
+    /// Returns a part of an answer, and deletes the answer after its last part.
     pub(crate) fn part(&self, part: &Part) -> Result<Vec<u8>, Failure> {
         self.with(|kept| {
             let position = kept.answers.iter().position(|(number, _)| *number == part.answer);
@@ -79,7 +79,7 @@ fn range(length: usize, from: u64) -> Range<usize> {
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// Small enough that other messages of the session do not wait long.
 const PART_BYTES: usize = 1 << 20;
-/// More operators than usually ask for so much at once. The largest ring has an answer of some 200 MB.
+/// Enough for the operators that fetch large answers concurrently. The largest ring's answer has about 200 MB.
 const ANSWERS_MAX: usize = 4;
 
 #[cfg(test)]

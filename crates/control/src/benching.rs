@@ -1,4 +1,4 @@
-//! How fast one member reaches another, measured over the link that they have and the code that users have.
+//! Benchmarks calls and casts between two members, over their real link and the public API.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::node::{Operated, member};
 use crate::passing::unasked;
 use crate::server::Run;
 
-/// Has a node call and cast another member for a while. It loads a live link.
+/// Makes a node call and cast to another member for a while. It loads a live link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Bench {
@@ -27,7 +27,7 @@ pub struct Bench {
     pub peer: String,
     /// How long each of the measurements takes, in milliseconds: at most 10,000.
     pub each_ms: u64,
-    /// How long the text of a message is: at most a mebibyte, and 4 MiB together with all that are sent at once.
+    /// The size of a message's text: at most 1 MiB, and 4 MiB for all concurrent messages together.
     pub bytes: u64,
     /// The number of concurrent calls in the second measurement: at most 1,024.
     pub at_once: u64,
@@ -40,24 +40,24 @@ pub struct Bench {
 pub struct Measurement {
     /// Messages that were handled.
     pub messages: u64,
-    /// How long they took together, in microseconds.
+    /// The total duration, in microseconds.
     pub took_us: u64,
-    /// Of calls, how long half of them took at most, in microseconds.
+    /// The median latency of calls, in microseconds.
     pub median_us: Option<u64>,
-    /// How long 99 of 100 took at most.
+    /// The 99th percentile latency.
     pub most_us: Option<u64>,
-    /// How long the slowest took.
+    /// The maximum latency.
     pub longest_us: Option<u64>,
 }
 
-/// Has a node run a gen_server for [`Bench`], for half a minute; answers its name.
+/// Makes a node run a target gen_server for [`Bench`], for half a minute. The answer is its name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Stand {}
 
 growing!(Bench, Measurement, Stand);
 
-/// Takes whatever comes, and ends by itself: whoever asked for it may be gone.
+/// Accepts every message, and stops after a timeout, because its requester may be gone.
 struct Target;
 
 #[derive(Serialize, Deserialize)]
@@ -161,7 +161,7 @@ impl Bench {
     }
 }
 
-/// Makes calls, so many at the same time.
+/// Makes calls with the given concurrency.
 async fn calls(
     target: &Addr<Target>,
     text: &str,
@@ -208,7 +208,7 @@ async fn casts(target: &Addr<Target>, text: &str, each: Duration) -> Result<Meas
         target.cast(Tell(text.to_owned())).await.map_err(failed)?;
         messages += 1;
     }
-    // It stands behind all of them, and is turned away for as long as some have no room in the mailbox.
+    // This call queues behind all casts, and is rejected while some of them wait for mailbox capacity.
     let deadline = Instant::now() + ANSWERS_WITHIN;
     while let Err(error) = target.call(Ask(String::new())).timeout(ANSWERS_WITHIN).await {
         if !matches!(error, CallError::Overloaded) || Instant::now() > deadline {
@@ -220,7 +220,7 @@ async fn casts(target: &Addr<Target>, text: &str, each: Duration) -> Result<Meas
     Ok(Measurement { messages, took_us, median_us: None, most_us: None, longest_us: None })
 }
 
-/// Others use the link and the other member, too.
+/// Other traffic shares the link and the other member.
 fn uncalled(error: CallError) -> Failure {
     match error {
         CallError::Overloaded => failed(format!("{error}: use fewer concurrent calls, or fewer bytes")),
@@ -236,14 +236,14 @@ fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// As long as three measurements take at most.
+/// The maximum duration of three measurements.
 const STANDS_FOR: Duration = Duration::from_secs(35);
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
 const TRIES_AGAIN_AFTER: Duration = Duration::from_millis(1);
 const EACH_MAX_MS: u64 = 10_000;
 const BYTES_MAX: u64 = 1 << 20;
 const AT_ONCE_MAX: u64 = 1_024;
-/// Half of what waits for a link unless configured otherwise: the rest is for those who use it in earnest.
+/// Half of a link's default queue. The rest is left for production traffic.
 const UNDER_WAY_BYTES_MAX: u64 = 4 << 20;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Commands that send messages in JSON to the gen_servers of the node that is asked.
+//! Commands that send JSON messages to the queried node's gen_servers.
 
 use std::time::Duration;
 
@@ -19,13 +19,13 @@ pub struct JsonMessage {
     pub server: String,
     /// The message's tag.
     pub tag: String,
-    /// Its version; the newest that the server takes, if `None`.
+    /// Its version. `None` selects the newest that the server accepts.
     pub version: Option<u16>,
     /// The message itself, as serde writes its type.
     pub text: String,
 }
 
-/// Calls a gen_server, and answers its reply in JSON.
+/// Calls a gen_server. The answer is its reply in JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Call {
@@ -39,7 +39,7 @@ pub struct Call {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Cast {
-    /// Which.
+    /// The message.
     pub message: JsonMessage,
 }
 
@@ -70,7 +70,7 @@ pub struct Messages {
     pub server: String,
 }
 
-/// A message that a gen_server takes from outside.
+/// A message that a gen_server accepts from other nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 #[non_exhaustive]
@@ -79,9 +79,9 @@ pub struct MessageInfo {
     pub tag: String,
     /// Its version.
     pub version: u16,
-    /// Whether the gen_server is called with it.
+    /// Whether it is accepted as a call.
     pub call: bool,
-    /// Whether it is cast to the gen_server.
+    /// Whether it is accepted as a cast.
     pub cast: bool,
     /// Its shape in JSON, such as `{"name": string, "age": null | u8}`; `None` if the node's program was built
     /// without the feature `json`.
@@ -140,7 +140,7 @@ impl From<genserver::MessageInfo> for MessageInfo {
 }
 
 impl Operated {
-    /// What went wrong, and what to do about it.
+    /// The error, with the suggested fix.
     fn failure(&self, server: &str, error: &JsonError) -> Failure {
         let on = self.kernel.local().id;
         let advice = match (error, error.executed()) {

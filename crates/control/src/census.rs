@@ -1,4 +1,4 @@
-//! The status of all members, as one of them has collected it.
+//! The status of all members, as collected by one of them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(crate) struct Entry {
     pub(crate) is_draining: bool,
 }
 
-/// What a member has answered.
+/// A member's answer.
 #[derive(Debug, Clone)]
 pub(crate) enum Reply {
     Status(NodeStatus),
@@ -57,7 +57,7 @@ impl Census {
         while let Some(answered) = asked.join_next().await {
             replies.extend(answered);
         }
-        // The later view: a member may have gone down, or begun to drain, while it was asked.
+        // Use the later view: a member may have gone down, or begun to drain, during the query.
         let view = node.gossip.view();
         let entries = view.members().iter().map(|member| {
             let unanswered = if is_down(member) { Reply::Down } else { Reply::Silent };

@@ -17,7 +17,7 @@ use crate::risk::{Departure, RiskKind, risks};
 use crate::server::Run;
 
 impl Done {
-    /// The answer to a change of the ring. With `wait_ms` it waits until every reachable member has the change.
+    /// The answer to a change of the ring. With `wait_ms` it waits until every reachable member has acknowledged the change.
     pub async fn of(gossip: &Gossip, operation: Operation, wait_ms: Option<u64>) -> Self {
         let Some(wait_ms) = wait_ms else { return Self { propagated: None } };
         let within = Duration::from_millis(wait_ms).min(WAIT_MAX);
@@ -46,7 +46,7 @@ impl Run for Insert {
             insertions.push((id, self.weight.into_iter().fold(insertion, Insertion::weight)));
         }
         if self.nodes.len() > 1 {
-            // As in the original, a list given to all nodes may name the node it is given to.
+            // As in the node.js library, a list that is sent to all nodes may include the receiving node.
             insertions.retain(|(id, _)| *id != own);
         }
         let insertions = insertions.into_iter().map(|(_, insertion)| insertion).collect();
@@ -71,11 +71,11 @@ impl Run for Remove {
         let mut ids: Vec<NodeId> =
             self.ids.iter().map(|id| Ok(member(&view, id)?.id.clone())).collect::<Result<_, Failure>>()?;
         if ids.len() > 1 {
-            // As with inserts: a list given to all nodes may name the node it is given to.
+            // As with inserts, a list that is sent to all nodes may include the receiving node.
             let own = node.kernel.local().id;
             ids.retain(|id| *id != own);
         }
-        // Gossip has its own words for a node that is to remove itself.
+        // Gossip has its own error for a node that removes itself.
         if !self.force && !ids.contains(&node.kernel.local().id) {
             check_removal(node, &ids).await?;
         }
@@ -89,7 +89,7 @@ async fn check_removal(node: &Operated, ids: &[NodeId]) -> Result<(), Failure> {
     let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
     let mut found = risks(&Census::take(node).await, &ids, Departure::Remove);
     if found.iter().any(|risk| risk.kind == RiskKind::Unknown) {
-        // A member that was killed a moment ago is about to be found down.
+        // A member that was killed a moment ago is about to be declared down.
         tokio::time::sleep(FOUND_DOWN_WITHIN).await;
         found = risks(&Census::take(node).await, &ids, Departure::Remove);
     }
@@ -108,7 +108,7 @@ fn failed(error: impl fmt::Display) -> Failure {
     Failure::Failed { reason: error.to_string() }
 }
 
-/// What an operation of gossip came to, with what to do where the error does not say.
+/// Converts a gossip operation's result, and adds advice if the error has none.
 macro_rules! told_as_failures {
     ($($error:ident),+) => { $(
         impl From<$error> for Failure {
@@ -172,5 +172,5 @@ impl From<MeetError> for Failure {
 }
 
 const FOUND_DOWN_WITHIN: Duration = Duration::from_secs(1);
-/// The longest an operator may wait for a change to spread.
+/// The longest an operator may wait for a change to propagate.
 const WAIT_MAX: Duration = Duration::from_secs(600);

@@ -42,21 +42,21 @@ pub struct Client {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// No session with the node could be made.
+    /// No session with the node could be established.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// This end could not be set up.
+    /// The client's kernel could not start.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// The node refused, and says why.
+    /// The node rejected the command.
     #[error(transparent)]
     Failure(#[from] Failure),
     /// The call failed.
     #[error("no answer from `{node}`")]
     Call {
-        /// The node asked.
+        /// The queried node.
         node: NodeId,
-        /// How the call ended.
+        /// The call's error.
         source: CallError,
     },
     /// The answer cannot be read.
@@ -64,7 +64,7 @@ pub enum ClientError {
         "the answer of `{node}` to `{command}` cannot be read; the command line and the node differ in version"
     )]
     Answer {
-        /// The node asked.
+        /// The queried node.
         node: NodeId,
         /// The command sent.
         command: &'static str,
@@ -72,8 +72,8 @@ pub enum ClientError {
 }
 
 impl Client {
-    /// Connects to the node at `address` over TCP. With `instance`, another node there is an error. `timeout` is
-    /// for all of this, looking a name up included, and for each later command.
+    /// Connects to the node at `address` over TCP. With `instance`, it fails if the node has another id. `timeout`
+    /// covers connecting, including the DNS lookup, and also applies to each later command.
     ///
     /// # Errors
     ///
@@ -102,8 +102,7 @@ impl Client {
         Self::connect_by(Noise::new(cookie), transport, address, instance, timeout).await
     }
 
-    /// Like [`connect_over`](Self::connect_over), by another security than the cookie alone: by `netkernel::Tls`, for clusters
-    /// that use it.
+    /// Like [`connect_over`](Self::connect_over), with custom security, such as `netkernel::Tls`.
     ///
     /// # Errors
     ///
@@ -116,10 +115,10 @@ impl Client {
         timeout: Duration,
     ) -> Result<Self, ClientError> {
         let random = || host::try_random().map_err(|_| BindError::Randomness);
-        // No host is called so. Under TLS a certificate has to name an id that may be a host's.
+        // This id is not a valid host name. With TLS, a certificate must name any id that could be one.
         let id = NodeId::new(format!("control:{:016x}{:016x}", random()?, random()?))
             .expect("a prefix and 32 digits are a valid id");
-        // Each part of the way may take all of the time: a kernel's own limits are for links that are dialed again.
+        // Each step may use the whole timeout. The kernel's own limits are meant for links that are redialed.
         let whole = timeout.max(Duration::from_millis(1));
         let config = netkernel::Config::builder(id, security).role(Role::Control);
         let config = config.transport(transport).handshake_time(whole, whole);
@@ -139,7 +138,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`ClientError::Failure`] if the node refused, [`ClientError::Call`] if it did not answer in time.
+    /// [`ClientError::Failure`] if the node rejected the command, [`ClientError::Call`] if it did not answer in time.
     ///
     /// # Cancel safety
     ///
@@ -161,7 +160,7 @@ impl Client {
         ask(&self.kernel, &self.node.id, command, timeout).await
     }
 
-    /// Has the node pass one command on to another member, for those that are not reached from here.
+    /// Runs a command on another member via this node, for members that are not directly reachable.
     ///
     /// # Errors
     ///
@@ -177,12 +176,12 @@ impl Client {
         let Request { command, arguments, .. } = request(node, command)?;
         let wait_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         let pass = Pass { to, command, arguments, wait_ms };
-        // So that this node has time to say that the other gave no answer.
+        // Leave this node time to report that the other did not answer.
         let answer = self.run_within(&pass, timeout.saturating_add(Duration::from_secs(1))).await?;
         postcard::from_bytes(&answer).map_err(|_| unreadable(node, C::NAME))
     }
 
-    /// Ends the session in good order.
+    /// Closes the session gracefully.
     pub async fn close(self) {
         self.kernel.shutdown(Duration::from_secs(1)).await;
     }
@@ -213,7 +212,7 @@ pub async fn ask<C: Command>(
     postcard::from_bytes(&answer).map_err(|_| unreadable(node, C::NAME))
 }
 
-/// Gives the answer as it came. One that is larger than a message is fetched in parts.
+/// Returns the encoded answer. An answer that exceeds the message limit is fetched in parts.
 pub(crate) async fn ask_encoded(
     kernel: &Kernel,
     node: &NodeId,

@@ -1,7 +1,7 @@
-//! The cookies of this node, while one is changed for another.
+//! This node's cookies during a rotation.
 //!
-//! They are kept in the data folder and not in the file that the cookie was given in: that may be a secret that is mounted for
-//! reading alone, and other programs read it, too.
+//! They are stored in the data directory, not in the configured cookie file. That file may be a read-only secret, and other
+//! programs read it too.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,16 +11,16 @@ use netkernel::{Cookie, Kernel, KeyName, KeyRing, KeyRingError, Net, Role};
 use crate::metrics::{Kind, Metric, Sample, metric, number};
 use crate::{KeyInfo, KeysInfo};
 
-/// The keys of this node. Clones are the same.
+/// This node's keys. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Keys(Arc<Held>);
 
 struct Held {
     kernel: Kernel,
     ring: Mutex<KeyRing>,
-    /// Held while the keys are changed, for as long as the disk takes.
+    /// Held during a change of the keys, including the write to disk.
     changing: Mutex<()>,
-    /// Where they are kept; nowhere without a data folder.
+    /// The key file. `None` without a data directory.
     path: Option<PathBuf>,
 }
 
@@ -56,7 +56,7 @@ impl Keys {
         Self(Arc::new(Held { kernel, ring: Mutex::new(ring), changing: Mutex::default(), path }))
     }
 
-    /// The keys with those who would be cut off without them. Operators do not count: they come and go.
+    /// The keys, with the peers that depend on each. Operators' sessions are short-lived, and do not count.
     pub(crate) fn info(&self) -> KeysInfo {
         let peers = self.0.kernel.peers();
         let key = |name: KeyName| {
@@ -68,7 +68,7 @@ impl Keys {
         KeysInfo { keys: self.ring().names().map(key).collect(), kept: self.0.path.is_some() }
     }
 
-    /// Changes the keys: first where they are kept, then in effect. It blocks while the disk works.
+    /// Changes the keys on disk, and then in the kernel. It blocks.
     pub(crate) fn change(
         &self,
         change: impl FnOnce(&mut KeyRing) -> Result<(), KeyRingError>,
@@ -92,7 +92,7 @@ impl Keys {
         self.0.ring.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How many sessions go by each key.
+    /// The number of sessions that use each key.
     pub(crate) fn measure(&self) -> Metric {
         let peers = self.0.kernel.peers();
         let ring = self.ring();

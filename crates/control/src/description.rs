@@ -1,11 +1,11 @@
-//! Events put into words that travel: a name each, the node it is about, and details by name.
+//! The wire form of events: a name, the affected node, and named details.
 
 use gossip::{Event as RingEvent, Standing};
 use netkernel::{NodeId, PeerEvent};
 
 use crate::events::Event;
 
-/// An event in words.
+/// An event's name, node and details.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Description {
     pub(crate) event: &'static str,
@@ -28,7 +28,7 @@ impl Description {
     }
 }
 
-/// The event in words.
+/// Describes an event.
 pub(crate) fn describe(event: &Event) -> Description {
     match event {
         Event::Ring(event) => of_ring(event),
@@ -36,7 +36,7 @@ pub(crate) fn describe(event: &Event) -> Description {
     }
 }
 
-/// Events were lost before they could be put into words.
+/// Describes a gap of missed events.
 pub(crate) fn missed(count: u64) -> Description {
     Description::of("events_missed").with("count", &count)
 }
@@ -49,7 +49,7 @@ fn of_ring(event: &RingEvent) -> Description {
                 .with("fingerprint", &new.fingerprint());
             match old.diff(new) {
                 Ok(moves) => {
-                    // Not a sum, which of nothing is -0.0.
+                    // Not `sum`, which is -0.0 for no items.
                     let moved = moves.iter().fold(0.0, |all, moved| all + moved.range.share().as_f64());
                     told.with("moved_percent", &format_args!("{:.1}", moved * 100.0))
                 }
@@ -95,7 +95,7 @@ fn of_ring(event: &RingEvent) -> Description {
         RingEvent::NotStored { reason } => Description::of("not_stored").with("reason", reason),
         RingEvent::RingCrowded { points } => Description::of("ring_crowded").with("points", points),
         RingEvent::RingRefused { error } => Description::of("ring_refused").with("error", error),
-        // Of a layer newer than this list.
+        // An event that is newer than this list.
         other => Description::of("ring_event").with("event", &format_args!("{other:?}")),
     }
 }

@@ -1,4 +1,4 @@
-//! Leaving the ring for good: one drain for all layers.
+//! Leaving the ring permanently: one drain for all layers.
 //!
 //! ```text
 //! mark as draining → check the risks → store the weight → weight 0 → wait for the layers → check the risks → leave
@@ -8,7 +8,7 @@
 //! stored weight. A timeout ends a drain only as a failure.
 //!
 //! A node reports that it is leaving before it asks the others for their status. So of two members that need each other, at least
-//! one sees the other leaving and is refused. The other may then leave, and hands its data to the one that stays.
+//! one sees the other leaving and is rejected. The other may then leave, and hands its data to the one that stays.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -77,7 +77,7 @@ pub(crate) async fn force(node: &Operated) -> Result<(Operation, Vec<Risk>), Lea
     Ok((operation, risks))
 }
 
-/// Hands all data over, and leaves. The drain is a task of its own, so that it is undone even if the caller gives up.
+/// Hands all data over, and leaves. The drain is a separate task, so that it is undone even if the caller cancels.
 pub(crate) async fn leave(node: &Arc<Operated>, deadline: Option<Instant>) -> Result<Operation, LeaveError> {
     let cancelled = node.stop.child_token();
     let _on_drop = cancelled.clone().drop_guard();
@@ -105,7 +105,7 @@ impl Drain {
             return Err(Unavailable::Stopped.into());
         }
         let me = kernel.local().id;
-        // The last member hands over to nobody, and keeps its data.
+        // The last member has no successor, and keeps its data.
         let is_last = gossip.view().members().len() <= 1;
         let keeps_data = !self.node.remaining().is_empty() || !self.node.status().await.datasets.is_empty();
         if !keeps_data || is_last {
@@ -204,7 +204,7 @@ impl Progress {
     }
 }
 
-/// Makes the node a full member again, unless it has left. Returns false if its disk has refused that.
+/// Makes the node a full member again, unless it has left. Returns false if the write to disk failed.
 async fn undo(node: &Operated, lowered: Option<u32>) -> bool {
     let Operated { gossip, kernel, stored_weight, stop, .. } = node;
     // This passes through gossip's queue, so that the view then shows an update whose caller was cancelled.
@@ -308,7 +308,7 @@ const FILE: &str = "leaving";
 const STALLED_AFTER: Duration = Duration::from_secs(30);
 const RETRY_EVERY: Duration = Duration::from_secs(5);
 const POLL_EVERY: Duration = Duration::from_millis(20);
-/// The drain goes on without the members that have not acknowledged by then.
+/// The drain continues without the members that have not acknowledged by then.
 const ANNOUNCED_WITHIN: Duration = Duration::from_secs(2);
 /// Undoing a drain takes three writes to the disk.
 const UNDONE_WITHIN: Duration = Duration::from_millis(500);

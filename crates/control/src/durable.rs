@@ -1,4 +1,4 @@
-//! What an operator sees of the durable store, and does about it.
+//! Commands for the durable store.
 
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +35,7 @@ pub struct ShardInfo {
     pub leader: Option<String>,
     /// The Raft term of the last known leader.
     pub term: u64,
-    /// Whether the leader takes calls.
+    /// Whether the leader accepts calls.
     pub is_serving: bool,
     /// Its stored keys.
     pub keys: u64,
@@ -116,7 +116,7 @@ pub struct PendingInfo {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct BackUpStore {
-    /// As the last answer has given it; `None` begins a backup.
+    /// The cursor from the last answer. `None` starts a backup.
     pub cursor: Option<u64>,
 }
 

@@ -1,15 +1,15 @@
-//! What happens on a node, in one stream.
+//! A node's events, in one stream.
 
 use gossip::MissedEvents;
 use netkernel::{PeerEvent, host};
 
-/// Something that happened to the ring or to a link.
+/// An event of the ring or of a link.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Event {
-    /// To the ring, or to this node's place in it.
+    /// A change of the ring, or of this node's membership.
     Ring(gossip::Event),
-    /// To a session with another node.
+    /// A change of a session with another node.
     Link(PeerEvent),
 }
 
@@ -38,9 +38,9 @@ impl Events {
     ///
     /// # Cancel safety
     ///
-    /// Dropped before it completes, it has taken no event.
+    /// Cancel safe: no event is lost.
     pub async fn recv(&mut self) -> Result<Option<Event>, MissedEvents> {
-        // Each ends at its time, and what the other still has to tell is told first.
+        // The two streams end independently. The remaining events of the other are returned first.
         while !(self.ring_ended && self.links_ended) {
             host::select! {
                 event = self.ring.recv(), if !self.ring_ended => match event? {

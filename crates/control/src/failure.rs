@@ -1,4 +1,4 @@
-//! Why a node did not carry out a command.
+//! Why a node did not execute a command.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use thiserror::Error;
@@ -38,7 +38,7 @@ pub enum Failure {
     /// The node is in no ring.
     #[error("this node is in no ring; join one with `clusterluck join <ring>`")]
     NotInRing,
-    /// An argument makes no sense.
+    /// An argument is invalid.
     #[error("{reason}")]
     Invalid {
         /// The argument, and its valid values.
@@ -50,12 +50,12 @@ pub enum Failure {
         /// The cause.
         reason: String,
     },
-    /// The protocol that the command came in is newer than the node.
+    /// The command's protocol version is newer than the node's.
     #[error(
         "this node (clusterluck {release}) speaks version {newest} of the control protocol, not version {version}"
     )]
     NewerProtocol {
-        /// The version that the command came in.
+        /// The command's protocol version.
         version: u16,
         /// The newest version the node speaks.
         newest: u16,
@@ -63,7 +63,7 @@ pub enum Failure {
         release: String,
     },
     /// The answer is larger than a message. The node keeps it for half a minute, to be fetched by [`Part`](crate::Part);
-    /// [`Client`](crate::Client) does that by itself.
+    /// [`Client`](crate::Client) does that automatically.
     #[error(
         "the answer takes {bytes} bytes, more than one message; a newer command line fetches it in parts"
     )]
@@ -75,7 +75,7 @@ pub enum Failure {
     },
 }
 
-/// A failure as it travels.
+/// The wire form of a failure.
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "Self")]
 struct Told {

@@ -1,4 +1,4 @@
-//! What an operator sees of groups.
+//! The command that lists groups.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,14 @@ use crate::growing::growing;
 #[serde(remote = "Self")]
 pub struct ListGroups {}
 
-/// Where the members of a group are.
+/// The distribution of a group's members over the nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 #[non_exhaustive]
 pub struct GroupInfo {
     /// The group's name.
     pub name: String,
-    /// The ids of the nodes that have members of it, each with how many.
+    /// The number of its members on each node, by node id.
     pub members: BTreeMap<String, u64>,
 }
 

@@ -1,16 +1,16 @@
-//! Structs that may get more fields from release to release, wherever they stand in a message.
+//! Structs that can gain fields in later releases, at any position in a message.
 //!
-//! Each travels with its length before it. A reader that knows fewer fields skips the rest; one that knows more finds
-//! zeros where the writer had nothing to say: 0, `false`, an empty text, an empty list, `None`. So fields are only ever
-//! appended, and mean the same by their zero as by their absence.
+//! Each is prefixed with its length. An older reader skips unknown fields. A newer reader sees zeros for missing
+//! fields: 0, `false`, an empty string, an empty list or `None`. Fields are therefore only appended, and a field's zero
+//! must mean the same as its absence.
 //!
-//! Without the length, a field appended to the elements of a list would be read as the begin of the next element.
+//! Without the length, a field appended to the elements of a list would be read as the start of the next element.
 
 use postcard::de_flavors::Flavor;
 use postcard::{Deserializer, Error, Result};
 use serde::Deserialize;
 
-/// Lets structs that derive serde's traits with `#[serde(remote = "Self")]` travel with their lengths.
+/// Adds the length prefix to structs that derive serde's traits with `#[serde(remote = "Self")]`.
 macro_rules! growing {
     ($($name:ident),+ $(,)?) => { $(
         impl serde::Serialize for $name {
@@ -44,12 +44,12 @@ macro_rules! growing {
 
 pub(crate) use growing;
 
-/// Reads fields that end where the writer knew no more.
+/// Decodes a struct whose trailing fields may be missing.
 pub(crate) fn padded<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T> {
     T::deserialize(&mut Deserializer::from_flavor(Padded { bytes, zeros: ZEROS }))
 }
 
-/// Bytes with a few zeros behind them: too few for a list that claims to be long.
+/// Bytes followed by a few zeros, which are too few for a list that claims to be long.
 struct Padded<'de> {
     bytes: &'de [u8],
     zeros: &'de [u8],
@@ -68,11 +68,11 @@ impl<'de> Flavor<'de> for Padded<'de> {
     }
 
     fn try_take_n(&mut self, count: usize) -> Result<&'de [u8]> {
-        // What the writer began it has ended: no field is half there.
+        // A field is either complete or absent.
         let absent = self.bytes.is_empty();
         let source = if absent { &mut self.zeros } else { &mut self.bytes };
         if absent && count > NUMBER_BYTES {
-            // A text that was announced, and did not come.
+            // A string whose declared bytes are missing.
             return Err(Error::DeserializeUnexpectedEnd);
         }
         let (taken, rest) = source.split_at_checked(count).ok_or(Error::DeserializeUnexpectedEnd)?;
@@ -85,7 +85,7 @@ impl<'de> Flavor<'de> for Padded<'de> {
     }
 }
 
-/// The largest number that is not written digit by digit.
+/// The size of the largest fixed-width number.
 const NUMBER_BYTES: usize = size_of::<f64>();
 /// Room for more fields than any release will append.
 const ZEROS: &[u8] = &[0; 256];

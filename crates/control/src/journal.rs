@@ -1,4 +1,4 @@
-//! The last events of a node, kept for those who watch it from outside.
+//! A node's recent events, for external watchers.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -13,7 +13,7 @@ use crate::{Place, Watched, WatchedEvent};
 
 /// A bounded log of events, numbered from 0.
 pub(crate) struct Journal {
-    /// Tells this run of the node from others.
+    /// Distinguishes this run of the node from others.
     pub(crate) run: u64,
     log: Mutex<Log>,
     /// The number of the next event.
@@ -23,7 +23,7 @@ pub(crate) struct Journal {
 #[derive(Default)]
 struct Log {
     events: VecDeque<(Instant, Description)>,
-    /// The number of the first event that is still there.
+    /// The number of the oldest retained event.
     first: u64,
 }
 
@@ -32,7 +32,7 @@ impl Journal {
         Self { run, log: Mutex::default(), next: watch::Sender::new(0) }
     }
 
-    /// Writes down what happens until the node stops.
+    /// Records events until the node stops.
     pub(crate) async fn keep(&self, mut events: Events) {
         loop {
             match events.recv().await {
@@ -59,12 +59,12 @@ impl Journal {
         self.next.send_replace(next);
     }
 
-    /// What happened from that place on, waiting until something has; of a place in another run, at once what has
-    /// happened in this one: that it is another is news. Whoever waits sets a deadline of its own.
+    /// The events from this position on. It waits until there is one, so the caller must set a deadline. For a position
+    /// of another run, it returns this run's events immediately, because the restart is itself a change.
     ///
     /// # Cancel safety
     ///
-    /// Dropped before it completes, nothing is lost: the place stays good.
+    /// Cancel safe: the position stays valid.
     pub(crate) async fn since(&self, from: Option<Place>) -> Watched {
         let from = match from {
             None => return self.read(u64::MAX),
@@ -72,17 +72,17 @@ impl Journal {
             Some(place) => place.next,
         };
         let mut next = self.next.subscribe();
-        // The journal lives as long as this borrow of it: its sender is there.
+        // The journal outlives this borrow, so its sender exists.
         drop(next.wait_for(|next| *next > from).await);
         self.read(from)
     }
 
-    /// What has happened from that place on, without waiting; all that is kept, where it is none of this run.
+    /// The events from this position on, without waiting. For a position of another run, all retained events.
     pub(crate) fn remembered(&self, from: Option<Place>) -> Watched {
         self.read(from.filter(|place| place.run == self.run).map_or(0, |place| place.next))
     }
 
-    /// What has happened from that event on.
+    /// The events from this number on.
     pub(crate) fn read(&self, from: u64) -> Watched {
         let now = Instant::now();
         self.with(|log| {
@@ -118,7 +118,7 @@ impl Log {
     }
 }
 
-/// Who comes and goes, a line each: operators look into the log when it is over.
+/// Logs membership changes, one line each, because operators read the log after an incident.
 fn log(event: &Event) {
     use gossip::Event as Ring;
     let Event::Ring(event) = event else { return };
@@ -146,13 +146,13 @@ fn log(event: &Event) {
     }
 }
 
-/// Whether it says again what was said before: that a peer is still out of reach is told ever more rarely, or a single
-/// one that is away would push everything else out of the journal.
+/// Whether the event repeats an earlier one. An unreachable peer is recorded with backoff, or it would evict all other
+/// events from the journal.
 fn is_repeated(event: &Event) -> bool {
     matches!(event, Event::Link(PeerEvent::Unreachable { attempt, .. }) if !attempt.is_power_of_two())
 }
 
-/// What a watcher may fall behind, or miss of a node it has lost sight of.
+/// How many events a watcher can lag behind, or miss while it is disconnected.
 const EVENTS_MAX: usize = 1_024;
 /// Users filter the log of a node by `clusterluck`.
 const LOG: &str = "clusterluck::journal";

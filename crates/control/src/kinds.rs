@@ -1,4 +1,4 @@
-//! What an operator sees of keyed servers.
+//! Commands for keyed servers.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,7 +6,7 @@ use crate::growing::growing;
 use crate::node::info;
 use crate::protocol::NodeInfo;
 
-/// The kinds of keyed servers that the node keeps.
+/// The kinds of keyed servers that the node runs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Kinds {}
@@ -20,7 +20,7 @@ pub struct KindInfo {
     pub name: String,
     /// Keys that the node serves.
     pub keys: u64,
-    /// Keys that it is to serve, once all members agree or their state has come.
+    /// Keys that wait for the members to agree, or for their state to arrive.
     pub waiting: u64,
     /// Keys moving to or from the node.
     pub moving: u64,
@@ -28,7 +28,7 @@ pub struct KindInfo {
     pub mailbox: u64,
     /// Messages that these have handled.
     pub handled: u64,
-    /// How long the node has kept the kind, in milliseconds.
+    /// How long the node has run the kind, in milliseconds.
     pub uptime_ms: u64,
 }
 
@@ -47,11 +47,11 @@ pub struct Active {
 pub struct ActiveKey {
     /// The kind of the server.
     pub kind: String,
-    /// Where it is.
+    /// The member that runs it.
     pub node: NodeInfo,
 }
 
-/// The state of a keyed server in JSON. The answer is `None` unless the key runs or sleeps on the node that is asked.
+/// The state of a keyed server in JSON. The answer is `None` unless the key is active or idle on the queried node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct KeyState {

@@ -21,7 +21,7 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// this trait. A layer reports facts about its own node. Their consequences for the cluster are decided in one place for all
 /// layers.
 ///
-/// Only [`status`](Self::status) has no default, so that no layer can keep data without saying so.
+/// Only [`status`](Self::status) has no default, so that no layer can keep data without reporting it.
 pub trait Layer: Send + Sync + 'static {
     /// Adds the data that this layer keeps on the node, and its problems. `status` holds the entries of earlier layers.
     /// It completes within two seconds, regardless of other nodes.
@@ -44,7 +44,7 @@ pub trait Layer: Send + Sync + 'static {
         Box::pin(async {})
     }
 
-    /// Stops the layer, after the gen_servers have stopped. Returns false if work was cut short.
+    /// Stops the layer, after the gen_servers have stopped. Returns false if work was aborted.
     fn stop(&self, _within: Duration) -> BoxFuture<'_, bool> {
         Box::pin(async { true })
     }
@@ -59,7 +59,7 @@ pub trait Layer: Send + Sync + 'static {
         None
     }
 
-    /// The layer's counters.
+    /// The layer's metrics.
     fn metrics(&self) -> Vec<Metric> {
         Vec::new()
     }

@@ -16,11 +16,11 @@
 //!
 //! # Module map
 //!
-//! - `protocol` lists the commands. `growing` lets their structs gain fields from release to release.
+//! - `protocol` lists the commands. `extensible` lets their structs gain fields from release to release.
 //! - [`server`] is the node's end. Each feature of a node plugs into it as a [`Layer`](server::Layer).
-//! - `status` is what layers report. `census` collects it from all members. `readiness` and `risk` are pure functions of a census,
-//!   and `drain` hands a node's data over before it leaves.
-//! - [`metrics`] are the node's counters, `activity` has its rates and hot keys, and `journal` keeps its recent [`Event`]s.
+//! - `status` defines the layers' reports. `census` collects it from all members. `readiness` and `risk` are pure functions of a
+//!   census, and `drain` hands a node's data over before it leaves.
+//! - [`metrics`] are the node's metrics, `activity` has its rates and hot keys, and `journal` keeps its recent [`Event`]s.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod activity;

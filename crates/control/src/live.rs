@@ -1,7 +1,7 @@
-//! Commands that wait for something to happen.
+//! Long polls: commands that wait for a change.
 //!
-//! Each is a long poll: it is answered when there is news, or with none when its time is up. A watcher says how far it
-//! has come, so nothing is lost between two of them, nor while it has to find another way to the node.
+//! Each is answered when there is a change, or empty at its timeout. A watcher sends its position, so no event is lost
+//! between two polls, or while it reconnects.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +10,17 @@ use serde::{Deserialize, Serialize};
 use crate::growing::growing;
 use crate::protocol::NodeInfo;
 
-/// The ring, as soon as it is not as it was.
+/// Returns the ring once it has changed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Follow {
-    /// The [`version`](Followed::version) that is known already; 0 for none.
+    /// The last known [`version`](Followed::version), or 0.
     pub seen: u64,
-    /// How long to wait for another one, in milliseconds.
+    /// How long to wait for a change, in milliseconds.
     pub wait_ms: u64,
 }
 
-/// All that is needed to place keys as the ring's members do.
+/// The data that a client needs to place keys like the members.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Followed {
@@ -28,9 +28,9 @@ pub struct Followed {
     pub version: u64,
     /// The ring's name; `None` when the node is in none.
     pub ring: Option<String>,
-    /// Those that have a place on the ring, ordered by id.
+    /// The nodes that are placed on the ring, ordered by id.
     pub nodes: Vec<RingNodeInfo>,
-    /// The ring's fingerprint, 64 hexadecimal digits: a ring made of these nodes has to have it.
+    /// The ring's fingerprint, 64 hexadecimal digits. A ring built from these nodes must have the same one.
     pub fingerprint: String,
 }
 
@@ -38,7 +38,7 @@ pub struct Followed {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct RingNodeInfo {
-    /// Where it is.
+    /// Its id and address.
     pub node: NodeInfo,
     /// How many points it has.
     pub weight: u32,
@@ -52,7 +52,7 @@ pub struct RingNodeInfo {
 pub struct Watch {
     /// The start position; now, if `None`.
     pub from: Option<Place>,
-    /// How long to wait for something to happen, in milliseconds.
+    /// How long to wait for an event, in milliseconds.
     pub wait_ms: u64,
 }
 
@@ -70,9 +70,9 @@ pub struct Place {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Watched {
-    /// From where to go on.
+    /// The position to continue from.
     pub place: Place,
-    /// Events that the node has forgotten by now: it keeps the last 1,024.
+    /// The number of events that were evicted. The node keeps the last 1,024.
     pub missed: u64,
     /// The events.
     pub events: Vec<WatchedEvent>,
@@ -86,9 +86,9 @@ pub struct WatchedEvent {
     pub age_ms: u64,
     /// Its name, such as `member_up`.
     pub event: String,
-    /// The node it is about, if it is about one.
+    /// The node that the event concerns, if any.
     pub node: Option<String>,
-    /// The rest of it, by name.
+    /// Its other fields, by name.
     pub details: BTreeMap<String, String>,
 }
 

@@ -1,4 +1,4 @@
-//! What an operator sees of locks, and does about them.
+//! Commands for locks.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +8,7 @@ use crate::growing::growing;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Locks {
-    /// One name alone, with all its holders.
+    /// Restricts the answer to this name, with all its holders.
     pub name: Option<String>,
 }
 
@@ -26,7 +26,7 @@ pub struct LocksInfo {
     pub last_token: u64,
     /// The names that are held or waited for, in order: 500 at most.
     pub names: Vec<LockInfo>,
-    /// How many there are.
+    /// The total number of such names.
     pub names_total: u64,
 }
 
@@ -36,8 +36,7 @@ pub struct LocksInfo {
 pub struct VoterInfo {
     /// Its node's id.
     pub id: String,
-    /// How many entries of the log it lacks; `None` while it does not answer, or has lost its disk and
-    /// is yet to be sent all.
+    /// Its lag in log entries. `None` if it does not answer, or is still catching up after a disk loss.
     pub behind: Option<u64>,
 }
 
@@ -49,13 +48,13 @@ pub struct LockInfo {
     pub name: String,
     /// How many slots it has, if it is a semaphore.
     pub slots: Option<u32>,
-    /// The holders, ordered by their tokens: 10 at most, or 5,000 if this name alone was asked for.
+    /// The holders, ordered by their tokens: 10 at most, or 5,000 if only this name was requested.
     pub holders: Vec<LockHolderInfo>,
-    /// How many there are.
+    /// The total number of such names.
     pub holders_total: u64,
     /// The waiters in queue order, with the same limit.
     pub waiting: Vec<LockWaiterInfo>,
-    /// How many there are.
+    /// The total number of such names.
     pub waiting_total: u64,
 }
 
@@ -81,7 +80,7 @@ pub struct LockWaiterInfo {
     pub mode: String,
 }
 
-/// Releases somebody's lock.
+/// Forcibly releases a lock.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct ReleaseLock {
@@ -91,13 +90,13 @@ pub struct ReleaseLock {
     pub token: u64,
 }
 
-/// Puts one voter in the place of another.
+/// Replaces a voter.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct ReplaceVoter {
-    /// The id of the one that votes.
+    /// The id of the current voter.
     pub old: String,
-    /// The id of the one that is to.
+    /// The id of its replacement.
     pub new: String,
 }
 

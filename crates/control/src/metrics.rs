@@ -1,4 +1,4 @@
-//! The counters of a node, as plain data.
+//! A node's metrics, as plain data.
 //!
 //! Names follow Prometheus: a prefix, base units, counters without the `_total` that an exporter adds. A histogram is three
 //! counters, whose names end in `_bucket`, `_sum` and `_count`. [`open_metrics`] writes them as one histogram.
@@ -17,13 +17,13 @@ use crate::activity;
 use crate::growing::growing;
 use crate::node::Operated;
 
-/// One thing that is measured, for everything it is measured of.
+/// A metric, with all its samples.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Metric {
     /// Its name, such as `clusterluck_link_messages_sent`.
     pub name: String,
-    /// Whether it only grows.
+    /// Counter or gauge.
     pub kind: Kind,
     /// Its help text.
     pub help: String,
@@ -60,7 +60,7 @@ pub(crate) fn measure(node: &Operated) -> Vec<Metric> {
     metrics
 }
 
-/// The same without histograms and the counters of links, which are most of it: of links there is only why they failed.
+/// Like `measure`, without the bulk: histograms and link counters. Of the links, only the failure reasons remain.
 pub(crate) fn measure_without_links(node: &Operated) -> Vec<Metric> {
     let Operated { kernel, gossip, servers, layers, keys, started, .. } = node;
     let mut metrics =
@@ -80,7 +80,7 @@ pub(crate) fn measure_without_links(node: &Operated) -> Vec<Metric> {
     metrics
 }
 
-/// The links to other nodes. Clients and operators have ever new ids, and each would add series.
+/// The links to other nodes. Clients and operators get a new id each time, and each id would add series.
 fn links(peers: &[PeerStatus]) -> Vec<&PeerStatus> {
     peers.iter().filter(|peer| peer.role.is_none_or(|role| role == Role::Node)).collect()
 }
@@ -284,7 +284,7 @@ pub fn count(number: u64) -> f64 {
     number as f64
 }
 
-/// What every name begins with.
+/// The prefix of every name.
 const PREFIX: &str = "clusterluck_";
 
 /// Old and new names of metrics. Dashboards and alerts may still read the old ones.

@@ -1,4 +1,4 @@
-//! The node that is operated, as its commands see it.
+//! The node, as its control commands see it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::layer::Layer;
 use crate::protocol::{LinkInfo, MemberInfo, NodeInfo, NodeReport};
 use crate::status::{NodeStatus, Remaining};
 
-/// What is operated.
+/// The node that commands operate on.
 pub(crate) struct Operated {
     pub(crate) kernel: Kernel,
     pub(crate) gossip: Gossip,
@@ -34,17 +34,17 @@ pub(crate) struct Operated {
     pub(crate) tasks: TaskTracker,
     /// The node is shutting down.
     pub(crate) stop: CancellationToken,
-    /// The node was ready once, in the company of other members.
+    /// The node has been ready before, while other members were present.
     pub(crate) has_caught_up: AtomicBool,
     /// It then also had every dataset open that other members had.
     pub(crate) has_every_dataset: AtomicBool,
-    /// Held by the drain that is under way.
+    /// Held by the running drain.
     pub(crate) draining: tokio::sync::Mutex<()>,
     pub(crate) stored_weight: StoredWeight,
 }
 
 impl Operated {
-    /// What all layers report.
+    /// The reports of all layers.
     pub(crate) async fn status(&self) -> NodeStatus {
         let mut status = NodeStatus::default();
         for layer in &self.layers {
@@ -58,7 +58,7 @@ impl Operated {
         status
     }
 
-    /// What all layers have yet to hand over.
+    /// The data that all layers have yet to hand over.
     pub(crate) fn remaining(&self) -> Vec<Remaining> {
         self.layers.iter().flat_map(|layer| layer.remaining()).collect()
     }
@@ -69,21 +69,20 @@ impl Operated {
         if view.ring_name().is_none() { Err(Failure::NotInRing) } else { Ok(view) }
     }
 
-    /// The links of the mesh by id. Operators have links too, of no interest to each other.
+    /// The links of the mesh by id, without those of operators.
     pub(crate) fn links(&self) -> BTreeMap<NodeId, PeerStatus> {
         let peers = self.kernel.peers().into_iter().filter(|peer| peer.role != Some(Role::Control));
         peers.map(|peer| (peer.id.clone(), peer)).collect()
     }
 
-    /// The same, after a moment in which each peer was asked for a sign of life: a link in use is not measured by
-    /// itself.
+    /// The links, after pinging each peer. A busy link does not measure its round trip otherwise.
     pub(crate) async fn measured_links(&self) -> BTreeMap<NodeId, PeerStatus> {
         let mut pings = JoinSet::new();
         for peer in self.links().into_values().filter(|peer| peer.connected).take(PINGS_MAX) {
             let kernel = self.kernel.clone();
             pings.spawn(async move { kernel.ping(&peer.id, PING_WITHIN).await });
         }
-        // What is not measured in time keeps what was measured before.
+        // A link that does not answer in time keeps its previous measurement.
         while pings.join_next().await.is_some() {}
         self.links()
     }
@@ -125,7 +124,7 @@ impl Operated {
     }
 }
 
-/// How a member is, in a word. Of one that was not heard from yet, nobody can tell.
+/// A member's liveness in one word. It is unknown until the member has been heard from.
 pub(crate) fn liveness(member: &Member) -> String {
     match member.status {
         Status::Joining => "unknown".to_owned(),
@@ -172,7 +171,7 @@ pub(crate) fn member<'a>(view: &'a View, id: &str) -> Result<&'a Member, Failure
 
 /// The nodes that a call by key tries: the owner and two more.
 pub(crate) const REPLICAS: u32 = 3;
-/// Round trips measured for one command: an operator of more nodes reads no table of them.
+/// The limit on round trips measured for one command. A longer table is too long to read.
 const PINGS_MAX: usize = 256;
-/// Far longer than a healthy link takes, and no wait to speak of.
+/// Far longer than a healthy link takes, but not a noticeable wait.
 const PING_WITHIN: Duration = Duration::from_millis(300);

@@ -1,4 +1,4 @@
-//! All that one node knows, at once: for those who ask every member, and compare.
+//! A node's whole view in one answer, for tools that query and compare all members.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ use crate::status::NodeStatus;
 
 /// Asks for a node's view of itself and its peers.
 ///
-/// Nothing is measured for it, so that nodes can be asked every few seconds: round trips are those of the last heartbeats.
+/// It triggers no measurement, so nodes can be queried every few seconds. Round trips are those of the last heartbeats.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Observe {
@@ -32,7 +32,7 @@ pub struct Observation {
     pub members: Vec<MemberInfo>,
     /// Its ring's fingerprint, 64 hexadecimal digits.
     pub fingerprint: String,
-    /// Its counters. Of links there is only why they failed: `report` has the rest.
+    /// Its metrics. Of the links, they have only the failure reasons, and `report` has the rest.
     pub metrics: Vec<Metric>,
     /// Its events.
     pub watched: Watched,
@@ -45,7 +45,7 @@ growing!(Observe, Observation);
 impl Run for Observe {
     async fn run(self, node: &Operated) -> Result<Observation, Failure> {
         let mut status = node.status().await;
-        // They are large, and `Risks` alone needs them.
+        // They are large, and only `Risks` needs them.
         status.datasets.iter_mut().for_each(|dataset| dataset.replica_sets.clear());
         let links = node.links();
         let metrics = metrics::measure_without_links(node);

@@ -1,4 +1,4 @@
-//! Commands for another member, by way of the node that is asked: an operator need not reach them all.
+//! Forwards commands to other members, so that an operator needs to reach only one node.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::server::Run;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Pass {
-    /// Which member.
+    /// The recipient.
     pub to: Recipient,
     /// The command's name.
     pub command: String,
@@ -32,9 +32,9 @@ growing!(Pass);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Recipient {
-    /// The one of this id.
+    /// The member with this id.
     Node(String),
-    /// The one that answers for this key: its owner or, while that is down, the first replica that is up.
+    /// The member that serves this key: its owner or, while that is down, the first replica that is up.
     Holder(Vec<u8>),
 }
 
@@ -69,7 +69,7 @@ impl Operated {
     }
 }
 
-/// What the other member said, or why it said nothing. What it says of itself has to name it.
+/// The other member's error, or the reason why it did not answer. An error about that member must name it.
 pub(crate) fn unasked(to: &NodeId, error: ClientError) -> Failure {
     let reason = match error {
         ClientError::Failure(Failure::UnknownCommand { command, release, .. }) => format!(

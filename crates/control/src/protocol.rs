@@ -1,9 +1,9 @@
-//! What an operator and a node say to each other.
+//! The control protocol between an operator and a node.
 //!
-//! A request is a version, a command's name and its arguments; commands are known by name, so that an older node can
-//! say which ones it lacks. Arguments and answers are postcard; their structs may get more fields (see [`growing`]),
-//! and a command that means something else gets another name. A new version is for requests that older nodes would
-//! read as others.
+//! A request consists of a version, a command's name and its arguments. Commands are identified by name, so that an
+//! older node can report which it lacks. Arguments and answers are postcard, and their structs may gain fields (see
+//! [`growing`]). A command whose meaning changes gets a new name. A new version is only for requests that older nodes
+//! would misread.
 //!
 //! [`growing`]: crate::growing
 
@@ -45,7 +45,7 @@ pub trait Command: Serialize + DeserializeOwned + Send + Sync + 'static {
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 }
 
-/// A command as it travels.
+/// The wire form of a command.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Request {
     pub(crate) version: u16,
@@ -53,11 +53,11 @@ pub(crate) struct Request {
     pub(crate) arguments: Vec<u8>,
 }
 
-/// The answer as it travels.
+/// The wire form of an answer.
 pub(crate) type Response = Result<Vec<u8>, Failure>;
 
 impl Request {
-    /// Reads a request. Its version comes first whatever the version, so that a newer one can be named.
+    /// Decodes a request. Every version starts with its number, so that an error can name a newer one.
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, Failure> {
         let malformed = |_| Failure::Malformed { command: String::new() };
         let (version, _) = postcard::take_from_bytes::<u16>(bytes).map_err(malformed)?;
@@ -72,23 +72,23 @@ impl Request {
 /// The protocol's version. A node answers every version up to its own.
 pub(crate) const VERSION: u16 = 1;
 
-/// Where a node is.
+/// A node's id and address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct NodeInfo {
     /// Its id.
     pub id: String,
-    /// The host it is reached at.
+    /// Its advertised host.
     pub host: String,
-    /// The port it is reached at.
+    /// Its advertised port.
     pub port: u16,
 }
 
-/// A change has been made on the node that was asked.
+/// The queried node has applied a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Done {
-    /// Whether every reachable member has it too; `None` if that was not waited for.
+    /// Whether every reachable member has acknowledged it. `None` if the command did not wait for that.
     pub propagated: Option<bool>,
 }
 
@@ -108,13 +108,13 @@ pub struct Inspection {
     pub ring: Option<String>,
     /// The weight of a node that was given none.
     pub default_weight: u32,
-    /// How many nodes a call by key tries, the owner included. Each table has a [replication factor](crate::TableInfo) of its own.
+    /// How many nodes a call by key tries, including the owner. Each table has a [replication factor](crate::TableInfo) of its own.
     pub replicas: u32,
     /// The members with their part of the ring, ordered by id.
     pub members: Vec<InspectedMember>,
     /// Every point in ascending order with the index of its member; empty unless asked for.
     pub points: Vec<(u64, u32)>,
-    /// The ring's fingerprint, 64 hexadecimal digits: equal on nodes that place keys alike.
+    /// The ring's fingerprint, 64 hexadecimal digits: equal on nodes that place keys identically.
     pub fingerprint: String,
 }
 
@@ -126,22 +126,22 @@ pub struct InspectedMember {
     pub node: NodeInfo,
     /// How many points it has.
     pub weight: u32,
-    /// Which part of all keys it owns, from 0 to 1.
+    /// The fraction of all keys that it owns, from 0 to 1.
     pub ownership: f64,
-    /// Whether the node that was asked has a session to it, or is it.
+    /// Whether it is the queried node, or has a session with that node.
     pub connected: bool,
-    /// Whether it was inserted and has not been heard from, so that it has its points still to come.
+    /// Whether it was inserted but has not been heard from, so that it has no points yet.
     pub joining: bool,
     /// `alive`, `suspect` or `down`, as the queried node sees it; `unknown` until it is first heard from.
     pub liveness: String,
 }
 
-/// Every member's place.
+/// Every member's address.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Nodes {}
 
-/// One member's place.
+/// One member's address.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Get {
@@ -175,12 +175,12 @@ pub struct Weights {}
 #[serde(remote = "Self")]
 pub struct Ping {}
 
-/// Whether to send the node anything.
+/// Whether the node is ready for traffic.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Ready {}
 
-/// Whether a node is of use.
+/// A node's readiness.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Readiness {
@@ -194,7 +194,7 @@ pub struct Readiness {
 pub struct Join {
     /// The ring's name.
     pub ring: String,
-    /// How long to wait until every reachable member knows, in milliseconds.
+    /// How long to wait until every reachable member has acknowledged the change, in milliseconds.
     pub wait_ms: Option<u64>,
 }
 
@@ -202,13 +202,13 @@ pub struct Join {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Meet {
-    /// The id the node there must have; any, if empty.
+    /// The expected id of the node. Empty accepts any id.
     pub id: String,
     /// Its host.
     pub host: String,
     /// Its port.
     pub port: u16,
-    /// How long to wait until every reachable member knows, in milliseconds.
+    /// How long to wait until every reachable member has acknowledged the change, in milliseconds.
     pub wait_ms: Option<u64>,
 }
 
@@ -228,9 +228,9 @@ pub struct Insert {
     pub nodes: Vec<NodeInfo>,
     /// Their weight; the default if `None`.
     pub weight: Option<u32>,
-    /// Ahead of other operations that wait.
+    /// Skips the queue of operations.
     pub force: bool,
-    /// How long to wait until every reachable member knows, in milliseconds.
+    /// How long to wait until every reachable member has acknowledged the change, in milliseconds.
     pub wait_ms: Option<u64>,
 }
 
@@ -242,9 +242,9 @@ pub struct Update {
     pub id: String,
     /// The new weight; the default if `None`.
     pub weight: Option<u32>,
-    /// Taken for parity with the original: an update never waits for others, so there is nothing to force.
+    /// Accepted for compatibility with the node.js library. An update never queues, so it has no effect.
     pub force: bool,
-    /// How long to wait until every reachable member knows, in milliseconds.
+    /// How long to wait until every reachable member has acknowledged the change, in milliseconds.
     pub wait_ms: Option<u64>,
 }
 
@@ -254,9 +254,9 @@ pub struct Update {
 pub struct Remove {
     /// Their ids.
     pub ids: Vec<String>,
-    /// Even if that drops the last replica of some data, or a quorum; and ahead of other operations that wait.
+    /// Removes even the last replica of some data, or a quorum. It also skips the queue of operations.
     pub force: bool,
-    /// How long to wait until every reachable member knows, in milliseconds.
+    /// How long to wait until every reachable member has acknowledged the change, in milliseconds.
     pub wait_ms: Option<u64>,
 }
 
@@ -269,13 +269,13 @@ pub struct Members {}
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct MemberInfo {
-    /// Where it is.
+    /// Its id and address.
     pub node: NodeInfo,
     /// `joining`, `member` or `draining`.
     pub status: String,
-    /// Whether the node that was asked has a session to it, or is it.
+    /// Whether it is the queried node, or has a session with that node.
     pub connected: bool,
-    /// Which run of the node it is.
+    /// Identifies the node's run.
     pub incarnation: u64,
     /// How many points it has.
     pub weight: u32,
@@ -297,7 +297,7 @@ pub struct MemberInfo {
 pub struct Owner {
     /// The key.
     pub key: Vec<u8>,
-    /// How many nodes to name, the owner first.
+    /// How many nodes to list, the owner first.
     pub replicas: u32,
 }
 
@@ -329,9 +329,9 @@ pub struct Info {}
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct NodeReport {
-    /// Where it is.
+    /// Its id and address.
     pub node: NodeInfo,
-    /// Which run of it this is.
+    /// Identifies this run of the node.
     pub incarnation: u64,
     /// Its release of clusterluck.
     pub release: String,
@@ -365,13 +365,13 @@ pub struct LinkInfo {
     pub received: u64,
     /// Messages dropped.
     pub dropped: u64,
-    /// Sessions made.
+    /// Sessions established.
     pub sessions: u64,
     /// The peer's declared role: `node` or `client`; unknown before its first session.
     pub role: Option<String>,
 }
 
-/// The node's counters.
+/// The node's metrics.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Metrics {}

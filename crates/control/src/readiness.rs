@@ -4,7 +4,8 @@
 //! a new table can be rolled out. Once a node has caught up it stays ready, so neither a partition nor a change of the ring takes
 //! the cluster out of service. The one exception is the durable store: a node without it waits for every member that may have it.
 //!
-//! Readiness decides progress. It rests on the failure detector, so it cannot say that stopping another node is safe: `risk` does.
+//! Readiness governs progress, not safety. It relies on the failure detector, so it cannot show that stopping another node is
+//! safe. `risk` does that.
 
 use std::sync::atomic::Ordering;
 
@@ -17,18 +18,18 @@ use crate::protocol::{Readiness, Ready};
 use crate::server::Run;
 use crate::status::{Dataset, Finding, NodeStatus, ReplicaState, Replication, Severity};
 
-/// Whether a node is ready, and what is wrong on it.
+/// A node's readiness and problems.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Health {
     /// Why the node is not ready, a sentence for each reason. Empty if it is ready.
     pub obstacles: Vec<String>,
-    /// What is wrong on this node, as `clusterluck doctor` reports it. Not every finding makes the node unready.
+    /// This node's problems, as `clusterluck doctor` reports them. Not every finding makes the node unready.
     pub findings: Vec<Finding>,
 }
 
 impl Health {
-    /// Whether the node is to get work.
+    /// Whether the node is ready for traffic.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.obstacles.is_empty()
@@ -58,7 +59,7 @@ pub(crate) async fn health(node: &Operated) -> Health {
         true => Vec::from_iter(lacking(&census, me.as_str(), &status)),
         false => catching_up(&census, me.as_str()),
     });
-    // A node that is alone has had nobody to catch up with.
+    // A node that is alone has had no peer to catch up with.
     let has_company = census
         .0
         .values()
@@ -73,7 +74,7 @@ pub(crate) async fn health(node: &Operated) -> Health {
     Health { obstacles, findings: status.findings }
 }
 
-/// What a member still has to get from the others.
+/// The datasets that a member has yet to sync from the others.
 fn catching_up(census: &Census, me: &str) -> Vec<String> {
     let Some(status) = census.status(me) else { return Vec::new() };
     let mut obstacles: Vec<String> = status.datasets.iter().filter_map(|own| behind(census, own)).collect();
@@ -120,7 +121,7 @@ fn lacking(census: &Census, me: &str, status: &NodeStatus) -> Option<String> {
     })
 }
 
-/// The datasets of other members that this one is to keep replicas of, and has not opened.
+/// The datasets of other members that this member must replicate, and has not opened.
 fn missing<'a>(census: &'a Census, me: &'a str) -> impl Iterator<Item = (&'a String, &'a Dataset)> {
     let all = census.0.iter().filter_map(|(id, entry)| Some((id, entry.status()?)));
     all.flat_map(|(id, status)| status.datasets.iter().map(move |dataset| (id, dataset))).filter(

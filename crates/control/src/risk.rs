@@ -1,7 +1,7 @@
-//! What would be lost or unavailable without some members.
+//! The data that would be lost or unavailable without some members.
 //!
 //! A replica counts only if it has answered, is in sync, and reports the same replica set. No timeout makes a departure safe: a
-//! member that does not answer counts for nothing, and is itself never safe to stop.
+//! member that does not answer does not count, and is itself never safe to stop.
 
 #[cfg(test)]
 mod tests;
@@ -45,19 +45,19 @@ pub enum Departure {
 #[serde(remote = "Self")]
 #[non_exhaustive]
 pub struct Risk {
-    /// What would happen.
+    /// The kind of risk.
     pub kind: RiskKind,
-    /// The [dataset](Dataset::subject) that it would happen to, or the member whose data is not known.
+    /// The affected [dataset](Dataset::subject), or the member whose data is unknown.
     pub subject: String,
-    /// The most keys that are affected; 0 if that is not known.
+    /// An upper bound on the affected keys; 0 if unknown.
     pub keys: u64,
-    /// What would happen and why, as a sentence.
+    /// The consequence and its cause, as a sentence.
     pub message: String,
-    /// What to do first.
+    /// The suggested fix.
     pub advice: String,
 }
 
-/// What a departure would cause.
+/// The consequence of a departure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum RiskKind {
@@ -65,7 +65,7 @@ pub enum RiskKind {
     Loss,
     /// Requests would fail until a member returns.
     Unavailable,
-    /// A member has not reported what it keeps.
+    /// A member has not reported its data.
     Unknown,
 }
 
@@ -93,7 +93,7 @@ impl Run for Risks {
     }
 }
 
-/// What would be lost or unavailable if these members departed.
+/// The risks if these members departed.
 pub(crate) fn risks(census: &Census, ids: &[String], departure: Departure) -> Vec<Risk> {
     let without = Without { census, ids: ids.iter().map(String::as_str).collect(), departure };
     let mut risks: Vec<Risk> = Vec::new();
@@ -130,7 +130,7 @@ impl Without<'_> {
             reply => matches!(reply, Reply::OldRelease(_)),
         };
         let (message, advice) = match (&entry.reply, self.departure) {
-            // Removal is the operator's word that a member which is down will not return.
+            // By removing a down member, the operator asserts that it will not return.
             (Reply::Status(_), _) | (Reply::Down, Departure::Remove) => return None,
             (Reply::Silent, Departure::Remove) if !self.census.0.values().any(keeps_data) => return None,
             (Reply::OldRelease(_), _) => ("runs an older release, which cannot report its data", OLD_RELEASE),
@@ -171,7 +171,7 @@ impl Without<'_> {
         }
     }
 
-    /// A file that is not open cannot be handed over, and nobody knows what is in it.
+    /// A file that is not open cannot be handed over, and its contents are unknown.
     fn closed(&self, id: &str, dataset: &Dataset) -> Option<Risk> {
         let subject = &dataset.subject;
         let message = format!("{subject} is not open on {id}, so its data on {id} cannot be handed over");
@@ -250,7 +250,7 @@ impl Without<'_> {
         Some(format!("{id} {reason}"))
     }
 
-    /// A member's part of a dataset, or why nothing can be left to that member.
+    /// A member's part of a dataset, or the reason why that member cannot be relied on.
     fn part(&self, id: &str, dataset: &Dataset) -> Result<&Dataset, String> {
         let Some(entry) = self.census.0.get(id) else { return Err(format!("{id} is not a member")) };
         let part = match &entry.reply {
@@ -276,7 +276,7 @@ impl Without<'_> {
         Some(risk(kind, subject, *keys, message, "wait until the hand-off is complete"))
     }
 
-    /// A leave that cannot end well, found before any data moves: too few of the remaining members can take a replica.
+    /// Detects a leave that cannot succeed, before any data moves: too few of the remaining members can take a replica.
     fn no_successors(&self, dataset: &Dataset, replicas: u32) -> Option<Risk> {
         let (able, reasons) = self.successors(dataset);
         let owners = able + reasons.len();
@@ -286,7 +286,7 @@ impl Without<'_> {
         (able <= set / 2).then(|| risk(RiskKind::Unavailable, subject, *keys, message, MORE_MEMBERS))
     }
 
-    /// A shard never gives up a voter without a replacement, so as many members must remain as it has voters.
+    /// A shard never drops a voter without a replacement, so as many members must remain as it has voters.
     fn no_replacements(&self, parts: &Parts<'_>) -> Option<Risk> {
         let voters =
             parts.iter().flat_map(|(_, part)| &part.replica_sets).map(|set| set.nodes.len()).min()?;
@@ -298,7 +298,7 @@ impl Without<'_> {
         (able < voters).then(|| risk(RiskKind::Unavailable, subject, *keys, message, MORE_MEMBERS))
     }
 
-    /// Keys in memory move to whichever members are up, so each of these has to know the kind.
+    /// Keys in memory move to whichever members are up, so each of these must run the kind.
     fn single(&self, parts: &Parts<'_>) -> Option<Risk> {
         let (dataset, keys) = (parts[0].1, parts.iter().map(|(_, part)| part.keys).sum());
         let subject = &dataset.subject;

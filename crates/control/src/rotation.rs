@@ -1,4 +1,4 @@
-//! How a cluster gets another cookie while it works: each step is taken on all members before the next.
+//! Online cookie rotation. Each step completes on all members before the next begins.
 
 use std::fmt;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::server::Run;
 #[serde(remote = "Self")]
 pub struct ListKeys {}
 
-/// Accepts a further cookie.
+/// Accepts an additional cookie.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct AddKey {
@@ -25,7 +25,7 @@ pub struct AddKey {
     pub cookie: String,
 }
 
-/// Dials under this key from now on.
+/// Uses this key for outgoing connections from now on.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct UseKey {
@@ -33,15 +33,15 @@ pub struct UseKey {
     pub name: String,
 }
 
-/// Accepts a cookie no more.
+/// Stops accepting a cookie.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct RetireKey {
     /// The name of the key.
     pub name: String,
-    /// Also if peers know no other: their sessions end.
+    /// Retires it even if peers have no other key. Their sessions end.
     pub force: bool,
-    /// Nothing is retired. The answer comes as soon as the key is unused, or after a second.
+    /// A dry run, which retires nothing. The answer comes as soon as the key is unused, or after a second.
     pub asks: bool,
 }
 
@@ -49,13 +49,13 @@ pub struct RetireKey {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct KeysInfo {
-    /// The keys, the primary one first: the node dials under that.
+    /// The keys, starting with the primary, which the node uses for outgoing connections.
     pub keys: Vec<KeyInfo>,
-    /// Whether they outlast a restart of the node.
+    /// Whether they survive a restart of the node.
     pub kept: bool,
 }
 
-/// A node's key, and the peers that retiring it would cut off.
+/// A node's key, and the peers that retiring it would disconnect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct KeyInfo {
@@ -63,7 +63,7 @@ pub struct KeyInfo {
     pub name: String,
     /// The ids of connected nodes that hold no other key of this node.
     pub needed_by: Vec<String>,
-    /// How many connected clients do so.
+    /// The number of connected clients that hold no other key.
     pub clients: u64,
 }
 
@@ -114,7 +114,7 @@ impl Run for RetireKey {
     }
 }
 
-/// Waits until no peer needs a key: those that were given another a moment ago are about to prove it.
+/// Waits until no peer needs a key. Peers that have just received another key are about to prove it.
 async fn free(node: &Operated, key: KeyName) -> Result<(), Failure> {
     let (name, deadline) = (key.to_string(), Instant::now() + PROVEN_WITHIN);
     loop {
@@ -132,7 +132,7 @@ async fn free(node: &Operated, key: KeyName) -> Result<(), Failure> {
     }
 }
 
-/// Who needs a key, in words; `None` if nobody does.
+/// Describes the peers that need a key. `None` if there are none.
 fn users(key: &KeyInfo) -> Option<String> {
     let clients = (key.clients > 0).then(|| match key.clients {
         1 => "1 client".to_owned(),
@@ -142,7 +142,7 @@ fn users(key: &KeyInfo) -> Option<String> {
     (!users.is_empty()).then(|| users.join(", "))
 }
 
-/// Makes a change in a thread that may wait for the disk. It is carried out whole, also if the operator hangs up.
+/// Applies a change on a blocking thread. It completes even if the operator disconnects.
 async fn changed(
     node: &Operated,
     change: impl FnOnce(&mut KeyRing) -> Result<(), KeyRingError> + Send + 'static,

@@ -52,9 +52,9 @@ pub struct Parts {
     pub data_dir: Option<PathBuf>,
 }
 
-/// Executes an operator's commands. Each runs in a task of its own, so that one that waits holds up no other.
+/// Executes an operator's commands. Each runs in its own task, so that a slow command delays no other.
 ///
-/// Clones are the same server.
+/// Clones share the server.
 #[derive(Clone)]
 pub struct Server(Arc<Shared>);
 
@@ -115,7 +115,7 @@ impl Server {
         let shared = Arc::clone(&self.0);
         self.0.node.tasks.spawn(async move {
             let (request, stop) = (Request::read(&body), &shared.node.stop);
-            // Those that wait for something to happen are not to stand in the way of those that do something.
+            // Long polls have a separate limit, so that they cannot block other commands.
             let permit = match &request {
                 Ok(request) if waits(&request.command) => {
                     match Arc::clone(&shared.waiting).try_acquire_owned() {
@@ -130,7 +130,7 @@ impl Server {
             };
             let response = netkernel::host::select! {
                 () = responder.cancelled() => return,
-                // It may have been executed in part: no reply says so.
+                // It may have been partly executed, which the missing reply signals.
                 () = stop.cancelled() => return drop(responder),
                 response = shared.answer(request) => response,
             };
@@ -156,7 +156,7 @@ impl Server {
         self.0.node.tasks.wait().await;
     }
 
-    /// The node's counters.
+    /// The node's metrics.
     #[must_use]
     pub fn metrics(&self) -> Vec<Metric> {
         metrics::measure(&self.0.node)
@@ -198,7 +198,7 @@ impl Shared {
     }
 }
 
-/// The response, if it goes into one message. Else its answer is kept under the number given, and the response says so.
+/// Returns the response if it fits into one message. Otherwise it stores the answer under the given number, and refers to it.
 fn fitting(response: Response, answers: &Answers) -> (Response, Option<u64>) {
     match response {
         Ok(answer) if answer.len() > MESSAGE_BYTES_MAX - RESPONSE_BYTES => {
@@ -310,11 +310,11 @@ impl fmt::Debug for Commands {
     }
 }
 
-/// Commands executed at the same time; more are turned away.
+/// The limit on concurrent commands. Further commands are rejected.
 const COMMANDS_MAX: usize = 64;
-/// Clients and watchers that wait for news of this node; more are turned away, and ask another.
+/// The limit on concurrent long polls. Further clients and watchers are rejected, and try another node.
 const WAITING_MAX: usize = 1_024;
-/// What a response takes besides its answer, and more.
+/// An upper bound on a response's overhead.
 const RESPONSE_BYTES: usize = 64;
-/// How long an answer may take to be fetched.
+/// How long a large answer is kept for fetching.
 const KEPT_FOR: Duration = Duration::from_secs(30);

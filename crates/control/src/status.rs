@@ -1,4 +1,4 @@
-//! What the layers of one node report: the data that they keep, and what is wrong.
+//! The reports of a node's layers: their datasets and their problems.
 
 use std::fmt;
 
@@ -29,14 +29,14 @@ pub struct NodeStatus {
     pub is_leaving: bool,
 }
 
-/// Something that is wrong on one node.
+/// A problem on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 #[non_exhaustive]
 pub struct Finding {
     /// The code that `clusterluck doctor` shows, such as `cannot-open`.
     pub code: String,
-    /// How bad it is.
+    /// Its severity.
     pub severity: Severity,
     /// The subject, such as ``table `people` ``.
     pub subject: String,
@@ -46,11 +46,11 @@ pub struct Finding {
     pub advice: String,
 }
 
-/// How bad a [`Finding`] is.
+/// The severity of a [`Finding`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Severity {
-    /// Everything works, and may not for long.
+    /// Everything works now, but may fail soon.
     Warning,
     /// Something does not work. The node still serves the rest.
     Fault,
@@ -100,7 +100,7 @@ pub enum Replication {
     Voters,
     /// Each key is in the memory of its owner alone. A graceful stop moves it to the next owner.
     Single,
-    /// Each shard has voters of its own, which its leader moves to where the ring wants them.
+    /// Each shard has its own voters, which its leader moves to the ring's preferred nodes.
     Shards,
 }
 
@@ -158,7 +158,7 @@ impl NodeStatus {
 }
 
 impl Finding {
-    /// A finding of all its fields.
+    /// Creates a finding.
     #[must_use]
     pub fn new(code: &str, severity: Severity, subject: &str, problem: String, advice: &str) -> Self {
         Self {

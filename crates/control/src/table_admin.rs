@@ -33,7 +33,7 @@ pub enum TableChange {
     Repair {
         /// The key.
         key: TableKey,
-        /// In JSON, or else a text. `None` removes the value.
+        /// In JSON, or else a string. `None` removes the value.
         value: Option<String>,
     },
 }

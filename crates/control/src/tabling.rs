@@ -1,4 +1,4 @@
-//! What an operator does with tables.
+//! Commands for tables.
 
 use serde::{Deserialize, Serialize};
 
@@ -28,15 +28,15 @@ pub struct TableInfo {
     pub behind: u64,
     /// Those replicas that it has yet to hand off.
     pub leaving: u64,
-    /// Messages and requests that wait for the table.
+    /// Queued messages and requests.
     pub mailbox: u64,
-    /// Those that it has handled.
+    /// Handled messages and requests.
     pub handled: u64,
     /// How long the node has had it open, in milliseconds.
     pub uptime_ms: u64,
 }
 
-/// Does something with a table that the node has open. Values are in JSON.
+/// Runs an operation on a table that the node has open. Values are in JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Table {
@@ -53,33 +53,33 @@ pub struct Table {
 pub enum TableRequest {
     /// Read a row with its fields, or one field.
     Get {
-        /// Which.
+        /// The key.
         key: TableKey,
     },
     /// Set a key to a value.
     Set {
-        /// Which.
+        /// The key.
         key: TableKey,
-        /// In JSON, or else a text.
+        /// In JSON, or else a string.
         value: String,
-        /// How long to keep it, in milliseconds; for ever if `None`.
+        /// Its TTL in milliseconds. `None` never expires.
         expires_ms: Option<u64>,
     },
     /// Remove a row with its fields, or one field.
     Remove {
-        /// Which.
+        /// The key.
         key: TableKey,
     },
     /// List the keys.
     Scan {
         /// The prefix of their rows.
         prefix: Vec<u8>,
-        /// How many at most.
+        /// The maximum number of keys.
         max: u64,
     },
-    /// Report the changes since the last such request with this id. A node that does not know the id answers at once, and says
-    /// that some are missed: so it is with the first request, and with one that comes more than a minute after the last
-    /// answer.
+    /// Report the changes since the last such request with this id. A node that does not know the id answers at once, and
+    /// reports missed changes. That applies to the first request, and to a request that arrives more than a minute after the
+    /// last answer.
     Watch {
         /// Chosen at random.
         id: u64,
@@ -130,7 +130,7 @@ pub enum TableAnswer {
 pub struct TableEntry {
     /// The key.
     pub key: TableKey,
-    /// In JSON: more than one if writers did not see each other, none if the key was removed.
+    /// In JSON. There are several after concurrent writes, and none if the key was removed.
     pub values: Vec<String>,
 }
 
@@ -143,9 +143,9 @@ pub struct TableCopy {
     pub node: String,
     /// The partitions that it has replicas of.
     pub partitions: u64,
-    /// Of all keys and values in them, as 16 hexadecimal digits; `None` if it did not answer.
+    /// The hash of all their keys and values, as 16 hexadecimal digits. `None` if it did not answer.
     pub fingerprint: Option<String>,
-    /// Why it did not.
+    /// Why it did not answer.
     pub failure: Option<String>,
     /// How many of its partitions differ at another replica. `None` from the first releases.
     pub differing: Option<u64>,

@@ -1,4 +1,4 @@
-//! Carries out the commands that wait for something to happen.
+//! Executes the long polls.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::table_admin::AlterTable;
 use crate::table_bulk::{ClearTable, DumpTable, LoadTable};
 use crate::tabling::Table;
 
-/// Whether a command waits for something to happen, or for others, which may take for ever.
+/// Whether a command waits for an event or for other nodes, possibly indefinitely.
 pub(crate) fn waits(command: &str) -> bool {
     [Follow::NAME, Watch::NAME, Call::NAME, Pass::NAME, Bench::NAME, Depart::NAME].contains(&command)
         || [Table::NAME, DumpTable::NAME, LoadTable::NAME, ClearTable::NAME, AlterTable::NAME]
@@ -32,7 +32,7 @@ impl Run for Follow {
         let news = async {
             let mut followed = followed(views.latest());
             while followed.version == self.seen {
-                // Once gossip has stopped there will be no news.
+                // Once gossip has stopped, the ring no longer changes.
                 let Some(view) = views.changed().await else { break };
                 followed = self::followed(&view);
             }
@@ -76,5 +76,5 @@ fn within(wait_ms: u64) -> Duration {
     Duration::from_millis(wait_ms).min(WAIT_MAX)
 }
 
-/// Longer polls save nothing, and hold on to their place among those that wait.
+/// Longer polls save nothing, and occupy their slot.
 const WAIT_MAX: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! Where to send: kinds of durable servers, and the servers of single keys.
+//! The addresses of durable servers: kinds, and single keys.
 
 use std::fmt;
 use std::future::IntoFuture;
@@ -21,7 +21,7 @@ use crate::scan::{Keys, Scan};
 use crate::status::Inspected;
 use crate::wire::{Discard, Operation};
 
-/// A kind of durable servers, of which every key has one. Cloning is cheap.
+/// A kind of durable servers, with one server for each key. Cloning is cheap.
 pub struct Durable<S> {
     router: Arc<Router>,
     kind: Arc<str>,
@@ -69,7 +69,7 @@ impl<S: GenServer> DurableAddr<S> {
     }
 
     /// Sends a message that takes effect exactly once. It succeeds when the message is on a quorum of disks, before its turn.
-    /// It is [`Overloaded`](Error::Overloaded) while as many messages wait as the kind's [mailbox](crate::Kind::mailbox) holds.
+    /// It is [`Overloaded`](Error::Overloaded) while the key's [mailbox](crate::Kind::mailbox) is full.
     pub fn cast<M: Wire>(&self, message: M) -> DurableCall<()>
     where
         S: HandleCast<M>,
@@ -102,8 +102,8 @@ impl<S> DurableAddr<S> {
         self.router.ask(store.id, store.shard_of(&key), &Operation::Inspect(key), deadline).await
     }
 
-    /// Deletes the key's reminders whose last turn has failed, and its first message if that has failed. **They never take effect.**
-    /// The later messages then have their turns. Returns how many were deleted.
+    /// Deletes the key's reminders whose last turn has failed, and its first message if that has failed. **They never take
+    /// effect.** The later messages are then handled. Returns how many were deleted.
     pub fn discard_failing(&self) -> DurableCall<u64> {
         self.prepare(Discard, false, |_, reply| {
             postcard::from_bytes(reply).map_err(|_| Error::UnreadableReply)
@@ -136,7 +136,7 @@ type Decode<R> = fn(&System, &Bytes) -> Result<R, Error>;
 ///
 /// # Cancel safety
 ///
-/// Dropped before it completes, it may still take effect, once.
+/// If the future is dropped, the message may still take effect, once.
 #[must_use = "nothing is sent unless it is awaited"]
 pub struct DurableCall<R> {
     router: Arc<Router>,

@@ -1,4 +1,4 @@
-//! What a handler does besides changing its state. It all commits with the turn, or not at all.
+//! A handler's effects besides its state. They commit atomically with the turn.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -16,7 +16,7 @@ use crate::rows::Scheduled;
 use crate::schedule::{self, Schedule};
 use crate::wire::Letter;
 
-/// What the handlers of a durable server can do through their [`Cx`].
+/// The effects that a durable server's handlers can have through their [`Cx`].
 ///
 /// Each effect is part of the running turn. If an argument is invalid, the turn is rolled back and its caller gets the error.
 ///
@@ -27,7 +27,7 @@ pub trait DurableCx<S: GenServer>: sealed::Sealed {
     /// The server's key.
     fn key(&mut self) -> &str;
 
-    /// Casts `message` to this key after `delay`, exactly once, whatever fails meanwhile. It replaces the reminder of that name.
+    /// Casts `message` to this key after `delay`, exactly once, regardless of failures. It replaces the reminder of that name.
     ///
     /// A name has at most 255 bytes, and a key at most 256 reminders. The message must be among the server's routes.
     fn remind<M: Wire>(&mut self, name: &str, delay: Duration, message: M)

@@ -1,4 +1,4 @@
-//! What can go wrong, and what each failure says about the state.
+//! The errors of the durable store, and their effect on the state.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -33,7 +33,7 @@ pub enum Error {
     /// The key or the message is malformed, or the server has no route for the message. Nothing changed.
     #[error("not executed: {reason}")]
     Invalid {
-        /// What is wrong with it.
+        /// The reason.
         reason: String,
     },
     /// The key's leader does not run this kind of server. Nothing changed.
@@ -49,7 +49,7 @@ pub enum Error {
     /// The handler panicked or returned [`Outcome::Fail`](genserver::Outcome::Fail). Its turn was rolled back.
     #[error("the turn was rolled back: {reason}")]
     RolledBack {
-        /// What the handler or the panic said.
+        /// The handler's error, or the panic's message.
         reason: String,
     },
     /// The message, or all that its turn wrote, is over the limit. Nothing changed.
@@ -75,7 +75,7 @@ pub enum Error {
     /// The register does not have the expected version. Nothing changed.
     #[error("not executed: the register has changed; read it again")]
     Conflict {
-        /// The version that it has.
+        /// Its current version.
         current: Version,
     },
     /// The turn was committed, and its handler dropped the `ReplyTo` or has not answered yet.
@@ -172,7 +172,7 @@ pub enum OpenError {
     Damaged {
         /// The store's folder on this node.
         folder: PathBuf,
-        /// The file and what is wrong with it.
+        /// The file and its fault.
         reason: String,
     },
     /// The folder was copied from another node, or restored for another id. Its votes and replicas are that node's.

@@ -1,4 +1,4 @@
-//! Kinds of durable servers: how their states begin, are stored and are read again.
+//! Kinds of durable servers: how their states are created, stored and loaded.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use genserver::{
 use crate::effects::Effects;
 use crate::error::Error;
 
-/// How the durable servers of one kind are made and kept. A closure alone will do: `|key: &str| Account::default()`.
+/// Configures a kind of durable servers. A closure is enough: `|key: &str| Account::default()`.
 ///
 /// ```
 /// # use genserver::*;
@@ -118,7 +118,7 @@ impl<S: GenServer + Wire> Kind<S> {
     }
 
     /// For servers in other languages, which have one route for all messages in JSON. It rejects a cast or a reminder before it is
-    /// stored. One that no handler can read would be retried without end.
+    /// stored. One that no handler can read would be retried indefinitely.
     #[doc(hidden)]
     #[must_use]
     pub fn check_json_casts(

@@ -20,8 +20,8 @@
 //! - For programs: [`Store`] spawns a [`Kind`], and a [`Caller`] reaches it through [`Durable`] and [`DurableAddr`]. Handlers use
 //!   [`DurableCx`]. [`Registers`] are a kind that is built in.
 //! - For a node: [`Service`], [`Topology`], [`Status`], [`Backup`] and [`restore`].
-//! - Inside: `router` finds leaders, `lead` runs a shard's servers, `rows` is what it stores, `node` elects and places replicas, and
-//!   `disk` keeps them.
+//! - Inside: `router` finds leaders, `lead` runs a shard's servers, `rows` defines its storage, `node` elects and places replicas,
+//!   and `disk` keeps them.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod address;

@@ -17,7 +17,7 @@
 //! | `X` shard time, key of a row | nothing: the index of expiring rows |
 //! | `Y` | nothing: the shard has been fully replicated once |
 //!
-//! Numbers in keys are big-endian. A key that is followed by more stands after its length, in two bytes.
+//! Numbers in keys are big-endian. A key that is followed by other fields has a two-byte length prefix.
 
 use bytes::Bytes;
 use genserver::Tagged;

@@ -34,7 +34,7 @@ impl Keys {
     ///
     /// # Errors
     ///
-    /// As of [`next`](Self::next).
+    /// As for [`next`](Self::next).
     pub async fn take(mut self, limit: usize) -> Result<Vec<String>, Error> {
         let mut keys = Vec::new();
         while keys.len() < limit

@@ -40,7 +40,7 @@ pub enum ScheduleError {
     Expression {
         /// The expression.
         expression: String,
-        /// What is wrong with it.
+        /// The reason.
         reason: String,
     },
     /// The machine's time zone database lacks the zone.

@@ -1,4 +1,4 @@
-//! What the store needs to know about its node and its cluster.
+//! The store's settings, and its view of the cluster.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ impl Settings {
         self
     }
 
-    /// The number of shards: a power of two from 1 to 256. Default 16. Take 64 for a cluster that will outgrow eight nodes.
+    /// The number of shards: a power of two from 1 to 256. Default 16. Choose 64 for a cluster that will outgrow eight nodes.
     #[must_use]
     pub fn shards(mut self, shards: u16) -> Self {
         (self.shards, self.is_chosen) = (shards, true);

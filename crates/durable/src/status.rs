@@ -1,11 +1,11 @@
-//! What an operator sees of the store.
+//! The store's status, for operators.
 
 use std::time::SystemTime;
 
 use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// The store, as one node sees it. What it knows of other nodes is up to half a second old.
+/// The store, as one node sees it. Its data about other nodes is up to half a second old.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Status {
@@ -17,9 +17,9 @@ pub struct Status {
     pub shards: Vec<ShardStatus>,
     /// The pages of snapshots that the running members have received. It changes while a replica is being filled.
     pub pages_copied: u64,
-    /// What is wrong.
+    /// The store's problems.
     pub problems: Vec<Problem>,
-    /// What this node has counted since it started.
+    /// This node's counters since it started.
     pub counts: Counts,
 }
 
@@ -33,13 +33,13 @@ pub struct ShardStatus {
     pub leader: Option<NodeId>,
     /// The Raft term of the last known leader.
     pub term: u64,
-    /// Whether the leader takes calls.
+    /// Whether the leader accepts calls.
     pub is_serving: bool,
     /// Its stored keys.
     pub keys: u64,
     /// Its replicas, as last known.
     pub replicas: Vec<ReplicaStatus>,
-    /// This node's part in it.
+    /// This node's role in it.
     pub here: Part,
 }
 
@@ -49,13 +49,13 @@ pub struct ShardStatus {
 pub struct ReplicaStatus {
     /// Its node.
     pub node: NodeId,
-    /// False for a learner, which is still being filled.
+    /// False for a learner, which is still catching up.
     pub is_voter: bool,
     /// How many entries it lags behind the leader. `None` if its node does not report it.
     pub behind: Option<u64>,
 }
 
-/// A node's part in a shard.
+/// A node's role in a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Part {
@@ -69,7 +69,7 @@ pub enum Part {
     Leaving,
 }
 
-/// Something that is wrong with the store on a node.
+/// A problem of the store on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Problem {
@@ -78,11 +78,11 @@ pub enum Problem {
         /// The cause.
         reason: String,
     },
-    /// The folder is older than other nodes remember it. The node takes no part until the folder is deleted.
+    /// The folder was rolled back: other nodes remember a later state. The node does not participate until the folder is deleted.
     RestoredFolder,
     /// No member that this node has heard from has a store.
     NotFounded {
-        /// What the founding waits for.
+        /// The reason for the delay.
         reason: String,
     },
     /// This node has no store, and a member that may have one does not answer. This node may have lost its replicas.
@@ -134,7 +134,7 @@ pub struct Counts {
     pub outbox_bytes: u64,
 }
 
-/// What is stored for one key, from [`DurableAddr::inspect`](crate::DurableAddr::inspect).
+/// The stored data of one key, from [`DurableAddr::inspect`](crate::DurableAddr::inspect).
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Inspected {

@@ -31,7 +31,7 @@ impl Caller {
         Self(Router::new(system, members))
     }
 
-    /// The servers of a kind that the members have spawned. That they are `S` is for the program to know.
+    /// The servers of a kind that the members have spawned. The server type `S` is not checked.
     #[must_use]
     pub fn kind<S>(&self, kind: &str) -> Durable<S> {
         Durable::new(Arc::clone(&self.0), kind)
@@ -43,11 +43,11 @@ impl Caller {
         Registers::new(Arc::clone(&self.0), name)
     }
 
-    /// Waits until every shard has a leader that takes calls.
+    /// Waits until every shard has a leader that accepts calls.
     ///
     /// # Errors
     ///
-    /// [`Error::Unavailable`] says what is missing.
+    /// [`Error::Unavailable`], with the reason.
     pub async fn ready(&self, within: Duration) -> Result<(), Error> {
         let deadline = self.0.deadline(Some(within));
         let store = self.0.store(deadline).await?;
@@ -63,7 +63,7 @@ impl Caller {
         Ok(())
     }
 
-    /// Begins an online backup. Calls go on, and messages between servers wait for a moment.
+    /// Begins an online backup. Calls continue, and messages between servers pause briefly.
     ///
     /// # Errors
     ///
@@ -99,8 +99,8 @@ impl Store {
         Ok(self.caller.kind(kind))
     }
 
-    /// The shards that have lost the quorum of their voters for good. A voter is lost if its node was removed from the ring, or
-    /// answers without it.
+    /// The shards that have permanently lost their quorum. A voter is lost if its node was removed from the ring, or answers
+    /// without it.
     ///
     /// # Errors
     ///
@@ -109,13 +109,13 @@ impl Store {
         self.shared.node()?.recover(true).await
     }
 
-    /// Founds each of the [lost shards](Self::lost_shards) again, from its most advanced replica.
+    /// Recreates each of the [lost shards](Self::lost_shards) from its most advanced replica.
     ///
-    /// **Their last writes may be lost, and their messages lost or doubled.**
+    /// **Their last writes may be lost, and their messages lost or duplicated.**
     ///
     /// # Errors
     ///
-    /// As of `lost_shards`. Shards that were recovered before the error stay recovered.
+    /// As for `lost_shards`. Shards that were recovered before the error stay recovered.
     pub async fn recover_accepting_loss(&self) -> Result<Vec<Recovery>, Error> {
         self.shared.node()?.recover(false).await
     }

@@ -25,7 +25,7 @@ pub struct Watch<T> {
     value: PhantomData<fn() -> T>,
 }
 
-/// What a [`Watch`] reports.
+/// An event of a [`Watch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change<T> {
@@ -33,7 +33,7 @@ pub enum Change<T> {
     Written {
         /// The key.
         key: String,
-        /// What it holds after the write.
+        /// Its value and version after the write.
         read: Read<T>,
     },
     /// Changes may have been missed, because a leader has changed or the watcher was slow. Scan the keys again.
@@ -57,7 +57,7 @@ impl<T: Wire> Watch<T> {
     ///
     /// # Errors
     ///
-    /// [`Error::UnreadableState`] if a value is of another type. The watch goes on.
+    /// [`Error::UnreadableState`] if a value is of another type. The watch continues.
     pub async fn next(&mut self) -> Result<Change<T>, Error> {
         let change =
             self.changes.recv().await.ok_or_else(|| Error::unavailable("the runtime has shut down"))?;

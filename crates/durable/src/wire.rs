@@ -1,4 +1,4 @@
-//! The messages of the system server `$durable`. Later releases may append variants, which this one refuses.
+//! The messages of the system server `$durable`. Later releases may append variants, which this one rejects.
 
 use std::fmt;
 

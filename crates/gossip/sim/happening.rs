@@ -25,7 +25,7 @@ pub(super) enum Happening {
     Dialed { node: Ix, boot: u64, dial: DialId, address: Address },
 }
 
-/// Of a frame only the name of its message.
+/// A frame shows only the name of its message.
 impl fmt::Display for Happening {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self::Deliver { from, to, bytes, .. } = self else { return write!(formatter, "{self:?}") };

@@ -1,9 +1,9 @@
-//! A seeded simulation of many nodes: virtual time, TCP-like links, crashes and disks, and an oracle that knows
-//! what every roster has to hold in the end.
+//! A seeded simulation of many nodes: virtual time, TCP-like links, crashes and disks, and an oracle that knows the
+//! expected final roster.
 //!
-//! One seed derives everything, so a failure is its seed. A run has a safety phase, in which operations and faults
-//! fall where they may and invariants are checked all along, and a liveness phase, in which the faults end and the
-//! nodes must come to agree on exactly what the oracle expects.
+//! One seed determines the whole run, so the seed reproduces a failure. In the safety phase, operations and faults
+//! occur at random, and invariants are checked throughout. In the liveness phase, the faults end, and the nodes must
+//! converge on exactly the roster that the oracle expects.
 //!
 //! ```
 //! use gossip::sim::{Scenario, Story};

@@ -1,4 +1,4 @@
-//! Links like TCP connections: ordered, delayed, stalled by loss and partitions, and reset with all that is on them.
+//! Links like TCP connections: ordered, delayed, stalled by loss and partitions, and reset with the data in flight.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

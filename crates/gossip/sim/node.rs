@@ -1,4 +1,4 @@
-//! A simulated node: its machine while it runs, its disk all the time.
+//! A simulated node: its machine while it runs, and its persistent disk.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -36,7 +36,7 @@ pub(super) struct Node {
     pub(super) events: Vec<Event>,
 }
 
-/// What a node finds when it starts again.
+/// The state that a node finds on its disk after a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Disk {
@@ -44,7 +44,7 @@ pub enum Disk {
     Kept,
     /// The state before its last, as after a restored backup.
     RolledBack,
-    /// A state of long ago, as after an old backup was restored.
+    /// A much older state, as after an old backup was restored.
     Stale,
     /// Nothing.
     Lost,

@@ -1,4 +1,4 @@
-//! What an operator sees to once the faults have ended, because no protocol can know it.
+//! The repairs that an operator makes once the faults have ended, because no protocol can make them.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Knows every write with its causal past, and so what every roster has to hold in the end.
+//! Records every write with its causal past, and derives the expected final roster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,14 +80,14 @@ fn is_ended(ended: &BTreeMap<Actor, u64>, dot: &Dot) -> bool {
     ended.get(&dot.actor).is_some_and(|last| dot.counter() <= *last)
 }
 
-/// What no run may show.
+/// A violated guarantee.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 #[error("seed {seed}: {what}")]
 pub struct Violation {
-    /// The seed that shows it again.
+    /// The seed that reproduces it.
     pub seed: u64,
-    /// What happened.
+    /// A description of the violation.
     pub what: String,
 }
 

@@ -1,4 +1,4 @@
-//! What a run counted.
+//! A run's statistics.
 
 use std::fmt;
 use std::ops::AddAssign;
@@ -19,15 +19,15 @@ pub enum Fault {
     Pause,
     /// A wall clock that jumps by up to an hour.
     ClockJump,
-    /// A node killed and started again from its disk.
+    /// A node killed and restarted from its disk.
     Crash,
-    /// A node started again from the state before its last.
+    /// A node restarted from its previous state.
     Rollback,
-    /// A node started again from a state of long ago.
+    /// A node restarted from a much older state.
     StaleDisk,
     /// A node whose disk is damaged: it starts from the older generation, or an operator gives it an empty disk.
     CorruptDisk,
-    /// A node started again from an empty disk, its clock behind.
+    /// A node restarted with an empty disk, and a clock that is behind.
     LostDisk,
     /// A node started a second time elsewhere from a copy of its disk.
     Clone,
@@ -35,25 +35,25 @@ pub enum Fault {
     DuplicateId,
     /// A write that failed, stored or not.
     FailedWrite,
-    /// A forced leave that nobody heard.
+    /// A forced leave that no member received.
     UnheardLeave,
     /// Two nodes that remove each other across a partition.
     MutualRemoval,
     /// An inserter that dies at once.
     DyingInserter,
-    /// A node removed while it was down, that comes back by a node that has not heard of the removal.
+    /// A node removed while it was down, that returns through a node that has not heard of the removal.
     StaleSeed,
     /// A node that speaks a later version of the protocol.
     LaterVersion,
     /// Nodes that all meet at the same moment.
     ConcurrentMeets,
-    /// Two rings of one name, each with a history of its own.
+    /// Two rings of one name, each with its own history.
     TwoRings,
     /// Nodes of another ring within reach, which are met and inserted.
     ForeignRing,
-    /// Frames so small that what a node lacks takes several.
+    /// Frames so small that one sync needs several.
     SmallFrames,
-    /// A leave that was not acknowledged and is taken back.
+    /// A leave that was not acknowledged and is rolled back.
     LeaveUndone,
     /// A node that comes back once its tombstone was collected. Only long runs have any.
     ReturnAfterCollection,
@@ -116,7 +116,7 @@ impl Faults {
     }
 }
 
-/// What a run, or many together, did.
+/// The statistics of one run, or the sum of several.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report {
@@ -134,19 +134,19 @@ pub struct Report {
     pub rumours: u64,
     /// Conflicts that were raised.
     pub conflicts: u64,
-    /// Frames turned away by a full inbox.
+    /// Frames rejected by a full inbox.
     pub overflows: u64,
-    /// Snapshots that explained what deltas could not. Expected to stay 0.
+    /// Snapshots that repaired a difference which deltas could not. Expected to stay 0.
     pub divergences: u64,
     /// Tombstones collected.
     pub collected: u64,
     /// Actors forgotten.
     pub retired: u64,
-    /// Actors that the largest context counts in the end; of many runs, the most.
+    /// Actors that the largest context counts in the end. For several runs, the maximum.
     pub actors: u64,
     /// Answers to nodes that had not seen the tombstone of a floor.
     pub below_floor: u64,
-    /// Virtual milliseconds from the last write or fault to agreement; of many runs, the longest.
+    /// Virtual milliseconds from the last write or fault to agreement. For several runs, the maximum.
     pub settled_ms: u64,
     /// The faults.
     pub faults: Faults,

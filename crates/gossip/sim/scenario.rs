@@ -1,4 +1,4 @@
-//! Stories to simulate, each from one seed.
+//! Scenarios to simulate, each from one seed.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use super::report::Report;
 use super::storm;
 use super::world::{Trace, World, address};
 
-/// What happens in a run.
+/// The kind of a scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Story {
@@ -28,7 +28,7 @@ pub enum Story {
     Storm,
     /// The same for longer than tombstones are kept.
     LongStorm,
-    /// Two rings of one name, each with a history of its own, that meet.
+    /// Two rings of one name, each with its own history, that meet.
     TwoRings,
 }
 
@@ -45,7 +45,7 @@ impl Story {
     ];
 }
 
-/// A story, so many nodes, a seed.
+/// A story, a number of nodes and a seed.
 #[derive(Debug, Clone, Copy)]
 #[must_use = "a scenario does nothing until it runs"]
 pub struct Scenario {
@@ -63,19 +63,19 @@ impl Scenario {
         Self { story, nodes: nodes.max(4), seed, trace: None, without: None, rejoins: false }
     }
 
-    /// Tells everything that happens.
+    /// Reports every event.
     pub fn traced(mut self, trace: Trace) -> Self {
         self.trace = Some(trace);
         self
     }
 
-    /// Lets no node keep the rule, to see what comes of that.
+    /// Disables a rule on all nodes, to show its effect.
     pub fn without(mut self, rule: Rule) -> Self {
         self.without = Some(rule);
         self
     }
 
-    /// Has every third node come back into its ring whenever it is started.
+    /// Makes every third node rejoin its ring whenever it starts.
     pub fn with_rejoining(mut self) -> Self {
         self.rejoins = true;
         self

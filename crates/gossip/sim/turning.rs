@@ -1,4 +1,4 @@
-//! How the world turns: what happens in its order, and what the nodes do about it.
+//! The simulation's event loop.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

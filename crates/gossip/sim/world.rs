@@ -1,4 +1,4 @@
-//! The world as a story sees it: nodes to start, ask and hurt, and what is to be seen of them.
+//! The interface of a story: it starts nodes, sends commands, injects faults and observes the results.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -20,10 +20,10 @@ use super::node::{Disk, Node};
 use super::oracle::{Knowledge, Oracle, Violation};
 use super::report::{Fault, Report};
 
-/// Takes what happens in a run, with the virtual time in milliseconds.
+/// Receives a run's events, with the virtual time in milliseconds.
 pub type Trace = fn(u64, &str);
 
-/// A simulated cluster, for stories of one's own.
+/// A simulated cluster, for custom scenarios.
 ///
 /// Nodes are named by their numbers, from 0. Methods that take one panic if there is no such node.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ pub struct World {
 }
 
 impl World {
-    /// An empty world, of which `seed` decides everything that is left to chance.
+    /// An empty world. `seed` determines all randomness.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -94,7 +94,7 @@ impl World {
         }
     }
 
-    /// Tells everything that happens from now on.
+    /// Reports every event from now on.
     pub fn trace(&mut self, trace: Trace) {
         self.trace = Some(trace);
     }
@@ -103,7 +103,7 @@ impl World {
     ///
     /// # Errors
     ///
-    /// [`Violation`], like all that moves the world.
+    /// [`Violation`], like every method that advances the simulation.
     pub fn add(&mut self, tune: impl FnOnce(&mut Settings)) -> Result<Ix, Violation> {
         let ix = self.nodes.len();
         let id = NodeId::new(format!("n{ix}")).expect("a short name");
@@ -121,7 +121,7 @@ impl World {
         Ok(ix)
     }
 
-    /// Starts a node a second time, at an address of its own, from a copy of its disk or from none.
+    /// Starts a node a second time, at a different address, from a copy of its disk or from none.
     ///
     /// # Errors
     ///
@@ -147,7 +147,7 @@ impl World {
         self.random.below(2 * HOUR_MS as u64) as i64 - HOUR_MS
     }
 
-    /// Starts a node that crashed, with what its disk has and other settings if need be.
+    /// Restarts a crashed node from its disk, optionally with different settings.
     ///
     /// # Errors
     ///
@@ -207,12 +207,12 @@ impl World {
         self.at(self.now + ms, Happening::Resume { node: ix });
     }
 
-    /// Sets a node's wall clock off by so much.
+    /// Sets the skew of a node's wall clock.
     pub fn set_skew(&mut self, ix: Ix, ahead_ms: i64) {
         self.nodes[ix].skew_ms = ahead_ms;
     }
 
-    /// Breaks the session of two nodes, if they have one, and loses what is on it.
+    /// Breaks the session of two nodes, if they have one, and drops the messages in flight.
     pub fn reset(&mut self, a: Ix, b: Ix) {
         if self.network.reset(a, b) {
             self.down(a, b);
@@ -229,8 +229,8 @@ impl World {
         }
     }
 
-    /// Separates some nodes from all others, in both directions or only in that away from them. Sessions across the
-    /// cut stall, and break after a while.
+    /// Separates some nodes from all others, in both directions or only outbound. Sessions across the cut stall, and
+    /// break after a while.
     pub fn partition(&mut self, side: &BTreeSet<Ix>, one_way: bool) {
         let others = (0..self.nodes.len()).filter(|ix| !side.contains(ix));
         let pairs = others.flat_map(|other| side.iter().map(move |ix| (*ix, other)));
@@ -260,7 +260,7 @@ impl World {
         }
     }
 
-    /// Asks a node for something. What comes of it is among the [`outcomes`](Self::outcomes).
+    /// Sends a command to a node. Its result appears in [`outcomes`](Self::outcomes).
     ///
     /// # Errors
     ///
@@ -272,7 +272,7 @@ impl World {
         self.input(ix, Input::Command { token, command })
     }
 
-    /// Lets everything happen that happens in the next `ms`.
+    /// Advances the simulation by `ms`.
     ///
     /// # Errors
     ///
@@ -281,7 +281,7 @@ impl World {
         self.run_until(self.now + ms)
     }
 
-    /// Runs until all nodes in the ring agree, and gives how long that took, in virtual milliseconds.
+    /// Runs until all nodes in the ring agree, and returns how long that took, in virtual milliseconds.
     ///
     /// # Errors
     ///
@@ -307,7 +307,7 @@ impl World {
         Err(self.violation(format!("no agreement within {within_ms} ms:{}", states.concat())))
     }
 
-    /// Whether all nodes of each ring have the same, and its members are exactly these nodes, all heard from.
+    /// Whether all nodes of each ring have the same roster, and its members are exactly these nodes, all heard from.
     #[must_use]
     pub fn is_agreed(&self) -> bool {
         let rings: BTreeSet<_> =
@@ -325,7 +325,7 @@ impl World {
         agree && heard && any.members().map(|member| member.id).collect::<BTreeSet<_>>() == ids
     }
 
-    /// Checks that the nodes in the ring hold exactly what no later write replaced.
+    /// Checks that the nodes in the ring hold exactly the writes that no later write replaced.
     ///
     /// # Errors
     ///
@@ -345,19 +345,19 @@ impl World {
         &self.nodes[ix].id
     }
 
-    /// What a node told its application, in order.
+    /// The events that a node has emitted, in order.
     #[must_use]
     pub fn events(&self, ix: Ix) -> &[Event] {
         &self.nodes[ix].events
     }
 
-    /// What came of commands, in order, with the nodes that were asked.
+    /// The results of commands, in order, with the nodes that ran them.
     #[must_use]
     pub fn outcomes(&self) -> &[(Ix, Outcome)] {
         &self.outcomes
     }
 
-    /// What was counted so far.
+    /// The statistics so far.
     #[must_use]
     pub fn report(&self) -> Report {
         let mut report = self.report;
@@ -377,7 +377,7 @@ impl World {
     }
 }
 
-/// Where node `ix` listens, unless told otherwise.
+/// The default listen address of node `ix`.
 #[must_use]
 pub fn address(ix: Ix) -> Address {
     Address::new("10.0.0.1", 1_000 + ix as u16).expect("a well-formed address")

@@ -203,13 +203,13 @@ pub enum LeaveError {
     /// Other members have not taken over this node's replicas in time. Only layers above gossip report this.
     #[error("still a member: the hand-over did not finish in time{}", left(remaining))]
     NotDrained {
-        /// What is left, such as ``44 partitions of table `people` ``.
+        /// The remaining data, such as ``44 partitions of table `people` ``.
         remaining: Vec<String>,
     },
     /// Leaving now would lose data or a quorum. Only layers above gossip report this.
     #[error("still a member: {}", reasons.join(". "))]
     Blocked {
-        /// Each reason, with what to do about it.
+        /// Each reason, with the suggested fix.
         reasons: Vec<String>,
     },
 }
@@ -294,7 +294,7 @@ pub enum StartError {
         /// This node.
         local: NodeId,
     },
-    /// The stored state is of another ring than the one configured: leave that ring first, or start without
+    /// The stored state belongs to a different ring from the configured one: leave that ring first, or start without
     /// naming a ring.
     #[error("the stored state belongs to ring `{stored}`, but the configured ring is `{configured}`")]
     OtherRing {

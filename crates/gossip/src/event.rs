@@ -8,7 +8,7 @@ use crate::proto::Standing;
 use crate::ring_name::RingName;
 use crate::view::RingMember;
 
-/// Something that happened to the ring or to this node's place in it.
+/// A change of the ring, or of this node's membership.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Event {
@@ -126,7 +126,7 @@ pub enum Event {
     },
     /// Every other member has confirmed that it has the same roster as this node.
     Converged {
-        /// How many members agree, this node included.
+        /// How many members agree, including this node.
         members: usize,
     },
     /// A node sent an invalid or oversized frame, which was dropped.
@@ -148,7 +148,7 @@ pub enum Event {
         /// The total requested points.
         points: u64,
     },
-    /// The roster has more nodes than a ring can hold, so the ring stays as it was.
+    /// The roster has more nodes than a ring can hold, so the ring is unchanged.
     RingRefused {
         /// The ring's error.
         error: hashring::RingError,

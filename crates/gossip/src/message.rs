@@ -85,8 +85,8 @@ pub struct Frame {
 pub enum Message {
     /// A hash of the sender's state. It is answered only if it differs.
     SyncHash(SyncHash),
-    /// The events that the sender has seen. The receiver answers with what is missing, and with its own digest if it lacks
-    /// something too.
+    /// The events that the sender has seen. The receiver answers with the missing records, and with its own digest if it
+    /// lacks something too.
     Digest(Digest),
     /// The records that were missing from a digest.
     Delta(Delta),
@@ -143,7 +143,7 @@ pub enum Message {
     /// Lists the members that have a state on disk. It is sent while garbage awaits collection, and answered if the receiver
     /// knows of more members.
     Stored {
-        /// The hash of what was seen in the state.
+        /// The hash of the events seen in that state.
         state: Hash,
         /// A bit for each member of that state that has been heard from, by id, the lowest bit of the first byte first.
         members: Bytes,
@@ -167,7 +167,7 @@ pub struct Delta {
     /// The context of the digest that was answered. A receiver that has restarted from an older state does not cover it any
     /// more, and must not join `upto`.
     pub base: Context,
-    /// Every record of which `base` has not seen everything.
+    /// Every record with an event that `base` has not seen.
     pub records: Vec<Record>,
     /// The floors of which `base` has not seen every event.
     pub floors: Vec<Floor>,
@@ -185,7 +185,7 @@ pub struct Snapshot {
     pub records: Vec<Record>,
     /// The floors of removed nodes.
     pub floors: Vec<Floor>,
-    /// What the sender has seen. `None` if not everything fitted.
+    /// The events that the sender has seen. `None` if the records did not all fit.
     pub context: Option<Context>,
 }
 
@@ -199,7 +199,7 @@ pub enum InviteRefusal {
         /// That ring.
         ring: RingName,
     },
-    /// It left, or never was in a ring: it has to join first.
+    /// It left, or never was in a ring: it must join first.
     #[error("it is in no ring, and is not trying to join one")]
     NotInRing,
     /// It has a different layout seed.

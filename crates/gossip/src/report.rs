@@ -9,6 +9,6 @@ use crate::proto::{Overdue, Stats};
 pub struct Report {
     /// Counters of rare events.
     pub stats: Stats,
-    /// Tombstones that could be collected, and the members that hold them back.
+    /// Tombstones that could be collected, and the members that block them.
     pub overdue: Overdue,
 }

@@ -10,7 +10,7 @@ use crate::proto::liveness::Liveness;
 use crate::proto::{Affiliation, Protocols};
 use crate::ring_name::RingName;
 
-/// An immutable snapshot of the ring, shared by all who read it.
+/// An immutable snapshot of the ring, shared by all readers.
 #[derive(Debug, Clone)]
 pub struct View {
     pub(crate) affiliation: Affiliation,

@@ -177,7 +177,7 @@ impl Future for Opening {
     }
 }
 
-/// Answers one call. Dropped without an answer, it answers `NoReply`.
+/// Answers one call. If it is dropped without an answer, the caller gets `NoReply`.
 #[must_use = "dropping it fails the call with NoReply"]
 pub struct Responder {
     inbound: Option<Arc<Inbound>>,

@@ -216,7 +216,7 @@ pub enum Refusal {
     /// The server dropped the call without a reply.
     #[error("the server did not reply")]
     NoReply,
-    /// Sender and receiver are not of one ring.
+    /// The sender and the receiver are in different rings.
     #[error("the node belongs to another ring")]
     ForeignRing,
     /// The node or server is stopping.
@@ -277,7 +277,7 @@ pub enum StreamError {
         /// Its reason, without control characters.
         reason: String,
     },
-    /// The other end has dropped the stream, before it had written or read all.
+    /// The other end dropped the stream before it had finished writing or reading.
     #[error("the other end dropped the stream")]
     Dropped,
     /// No byte moved within the idle timeout ([`set_idle_timeout`](crate::ByteStream::set_idle_timeout)).
@@ -286,7 +286,7 @@ pub enum StreamError {
     /// The session with the node has ended, and its streams with it.
     #[error("the link went down while the stream was open")]
     LinkDown,
-    /// One end has sent more than it may, or something after its last byte.
+    /// One end exceeded its window, or sent data after its last byte.
     #[error("one end of the stream violated the protocol")]
     Protocol,
     /// The stream exceeded the limit for [collecting](crate::ByteStream::collect) it.
@@ -295,7 +295,7 @@ pub enum StreamError {
         /// The limit, in bytes.
         max: usize,
     },
-    /// Written after `shutdown`.
+    /// A write followed `shutdown`.
     #[error("this end of the stream was shut down")]
     Finished,
 }
@@ -321,7 +321,7 @@ impl From<StreamError> for io::Error {
     }
 }
 
-/// Why a session could not be made.
+/// Why a session could not be established.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ConnectError {
@@ -379,7 +379,7 @@ pub enum HandshakeError {
     /// The connection failed.
     #[error("the connection failed")]
     Io(#[from] io::Error),
-    /// The first bytes are not of this protocol.
+    /// The peer's first bytes do not belong to this protocol.
     #[error("the peer does not speak this protocol")]
     NotClusterluck,
     /// The peer uses a different protocol version. Versions are never negotiated down.
@@ -401,7 +401,7 @@ pub enum HandshakeError {
     /// Either end rejected a certificate, or the TLS handshake failed for another reason.
     #[error("TLS failed: {reason}")]
     Tls {
-        /// What went wrong, and at which end.
+        /// The fault, and the end that detected it.
         reason: String,
     },
     /// The first or second message failed authentication: the cookies differ, or it was modified in transit.
@@ -422,13 +422,14 @@ pub enum HandshakeError {
         /// The incumbent's incarnation.
         incarnation: Incarnation,
     },
-    /// Another live node has the id of the peer, and a session with this node, which keeps it.
+    /// Another live node with the peer's id already has a session with this node, and keeps it.
     #[error("the peer has the id of another live node that is connected here")]
     DuplicatePeer,
     /// The peer is this node.
     #[error("the peer is this node itself")]
     Myself,
-    /// The peer is shutting down, takes no more sessions, or has one with this node. Or this kernel does not serve yet.
+    /// The peer is shutting down, is at its session limit, or already has a session with this node. It is also returned
+    /// if this kernel does not serve yet.
     #[error("the peer is not accepting new sessions")]
     Unavailable,
     /// The dialer's first message was a replay.

@@ -1,4 +1,4 @@
-//! The two traits the layers above see of the network: [`Net`] sends, [`Dispatch`] receives.
+//! The network's interface to higher layers: [`Net`] sends, and [`Dispatch`] receives.
 
 mod event;
 mod status;
@@ -136,8 +136,8 @@ pub trait Net: Send + Sync + fmt::Debug + 'static {
     /// [`CallError`]
     fn ping<'a>(&'a self, to: &'a NodeId, timeout: Duration) -> BoxFuture<'a, Result<Duration, CallError>>;
 
-    /// Keeps a session to this node from now on, dialing again with backoff whenever it is lost. Naming a known
-    /// node again changes the address it is dialed at.
+    /// Keeps a session to this node from now on, and redials with backoff whenever it is lost. Calling it again for a
+    /// known node changes that node's address.
     fn connect(&self, id: &NodeId, address: &Address);
 
     /// Ensures a session with the node at `address`, and returns that node. It fails if `expected` names a different node. An
@@ -245,7 +245,7 @@ pub struct Accepted {
 }
 
 impl Accepted {
-    /// Gives each to `cast` in turn, until one is refused as [`Refusal::Overloaded`].
+    /// Passes each message to `cast` in turn, until one is rejected as [`Refusal::Overloaded`].
     pub fn of_each(
         server: &ServerName,
         bodies: &[Bytes],

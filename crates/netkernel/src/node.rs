@@ -59,7 +59,7 @@ impl ServerName {
         checked(name).map(Self)
     }
 
-    /// The name of a server of Clusterluck's own: `$` is put before `layer`.
+    /// The name of a system server, which is `layer` prefixed with `$`.
     ///
     /// # Errors
     ///
@@ -83,7 +83,7 @@ impl ServerName {
         self.0.strip_prefix(SYSTEM_PREFIX) == Some(CONTROL)
     }
 
-    /// Whether this names a server of Clusterluck's own.
+    /// Whether this names a system server.
     #[must_use]
     pub fn is_system(&self) -> bool {
         self.0.starts_with(SYSTEM_PREFIX)
@@ -96,7 +96,7 @@ impl ServerName {
     }
 }
 
-/// Why a node id or server name was refused.
+/// Why a node id or server name was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum NameError {
@@ -193,11 +193,11 @@ impl From<std::net::SocketAddr> for Address {
     }
 }
 
-/// Why a text is not an address.
+/// Why a string is not a valid address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum AddressError {
-    /// The host is missing, too long, or holds characters no host has.
+    /// The host is missing, too long, or contains invalid characters.
     #[error("not a host: expected a name or IP address of 1 to {NAME_BYTES_MAX} bytes, IPv6 in brackets")]
     Host,
     /// The port is missing or not a number from 0 to 65535.
@@ -231,10 +231,10 @@ pub struct Node {
 pub enum Role {
     /// A full member of the mesh.
     Node,
-    /// Sends and receives, but is no part of the ring or mesh.
+    /// Sends and receives messages, but is not a member of the ring or the mesh.
     Client,
-    /// May call the [control server](ServerName::control), and nothing else: calls of others are refused as
-    /// [`NotAllowed`](crate::Refusal::NotAllowed), and so are all casts.
+    /// May call only the [control server](ServerName::control). Other calls, and all casts, are rejected as
+    /// [`NotAllowed`](crate::Refusal::NotAllowed).
     Control,
 }
 
@@ -287,7 +287,7 @@ macro_rules! text_newtype {
             }
         }
 
-        /// Accepts every well-formed name, system names included: what travels was checked where it was made.
+        /// Accepts every well-formed name, including system names, because the sender has already validated it.
         impl TryFrom<String> for $name {
             type Error = NameError;
 

@@ -37,7 +37,7 @@ pub struct TraceContext {
 }
 
 impl TraceContext {
-    /// A context; `None` if one of the ids is all zeros, which names nothing.
+    /// A context; `None` if one of the ids is all zeros, which is invalid.
     #[must_use]
     pub fn new(trace_id: [u8; 16], span_id: [u8; 8], flags: u8) -> Option<Self> {
         (trace_id != [0; 16] && span_id != [0; 8]).then_some(Self { trace_id, span_id, flags })

@@ -1,7 +1,7 @@
 //! Histograms and error counts of calls, operations and syncs.
 //!
-//! [`Kind`] has no histogram, because earlier releases could not read one. A histogram travels as the three counters that Prometheus
-//! stores for it: `_bucket`, `_sum` and `_count`, in that order.
+//! [`Kind`] has no histogram, because earlier releases could not read one. A histogram is sent as the three counters that
+//! Prometheus stores for it: `_bucket`, `_sum` and `_count`, in that order.
 
 use super::{Kind, Metric, Sample, count, metric};
 use crate::activity::SeriesInfo;
@@ -16,7 +16,7 @@ pub(super) fn metrics(series: &[SeriesInfo]) -> Vec<Metric> {
     let calls = of(&["server", "keyed", "durable"], &["layer", "server", "message"]);
     let operations = of(&["table", "lock", "durable_store"], &["layer", "name", "operation"]);
     let (syncs, outgoing) = (of(&["disk"], &[]), of(&["outgoing"], &[]));
-    // Always there, so that an alert sees the step to the first failure.
+    // Always present, so that an alert detects the first failure.
     let failed_syncs = syncs.iter().flat_map(|(_, series)| series.errors.values()).sum();
     let pending =
         calls.iter().map(|(labels, series)| Sample { labels: labels.clone(), value: count(series.pending) });

@@ -1,10 +1,10 @@
-//! Counters in the text format that Prometheus collects.
+//! Metrics in the text format that Prometheus scrapes.
 
 use std::fmt::Write as _;
 
 use super::{Kind, Metric, Sample};
 
-/// The counters in the text format of OpenMetrics 1.0, for a program that serves them over HTTP itself. Its content type
+/// The metrics in the text format of OpenMetrics 1.0, for a program that serves them over HTTP itself. Its content type
 /// is `application/openmetrics-text; version=1.0.0; charset=utf-8`.
 ///
 /// ```
@@ -41,7 +41,7 @@ pub fn open_metrics(metrics: &[Metric]) -> String {
     text + "# EOF\n"
 }
 
-/// OpenMetrics wants the lines of one set of labels together.
+/// OpenMetrics requires the lines of one set of labels together.
 fn histogram(text: &mut String, [buckets, sums, counts]: [&Metric; 3]) {
     let mut bucket_samples = buckets.samples.iter().peekable();
     for (sum, count) in sums.samples.iter().zip(&counts.samples) {

@@ -8,7 +8,7 @@ use netkernel::{Address, Connection, Listener, Tcp, Transport};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
-/// Accepts short-lived connections, and serves each in a task of its own.
+/// Accepts short-lived connections, and serves each in its own task.
 pub struct Acceptor {
     listener: Box<dyn Listener>,
     /// A connection is closed after this long.
@@ -20,18 +20,18 @@ impl Acceptor {
     ///
     /// # Errors
     ///
-    /// The system refuses the address.
+    /// The address cannot be bound.
     pub async fn bind(address: &Address, within: Duration) -> io::Result<Self> {
         Ok(Self { listener: Tcp.bind(address).await?, within })
     }
 
-    /// Where it listens.
+    /// The listen address.
     #[must_use]
     pub fn address(&self) -> Address {
         self.listener.local_address()
     }
 
-    /// Serves for ever; dropped, it ends every connection.
+    /// Serves until it is dropped, which closes every connection.
     pub async fn serve<A>(&mut self, serve: impl Fn(Connection) -> A)
     where
         A: Future<Output = ()> + Send + 'static,
@@ -44,8 +44,8 @@ impl Acceptor {
                 Ok(accepted) => {
                     while connections.try_join_next().is_some() {}
                     oldest_first.retain(|connection| !connection.is_finished());
-                    // Most are served in a millisecond: those that are slow give way, or a few of them would keep all
-                    // others out.
+                    // Most connections are served in a millisecond. Slow ones are evicted, or a few would block all
+                    // others.
                     if oldest_first.len() == CONNECTIONS_MAX
                         && let Some(oldest) = oldest_first.pop_front()
                     {
@@ -72,7 +72,7 @@ impl fmt::Debug for Acceptor {
     }
 }
 
-/// Whether a warning that repeats itself is to be logged now; `last` is when it was.
+/// Whether a repeating warning is due. `last` is when it was last logged.
 fn is_worth_a_line(last: &mut Option<Instant>, now: Instant) -> bool {
     let is_worth = last.is_none_or(|last| now.saturating_duration_since(last) >= WARNS_AGAIN_AFTER);
     if is_worth {
@@ -83,7 +83,7 @@ fn is_worth_a_line(last: &mut Option<Instant>, now: Instant) -> bool {
 
 /// Collectors come one at a time, and a browser opens six connections at most; the rest is for programs that make calls.
 const CONNECTIONS_MAX: usize = 128;
-/// When the system gives no more connections, asking again at once would not help.
+/// The delay after a failed accept. An immediate retry would fail too.
 const ACCEPTS_AGAIN_AFTER: Duration = Duration::from_millis(100);
 const WARNS_AGAIN_AFTER: Duration = Duration::from_secs(600);
 

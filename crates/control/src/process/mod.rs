@@ -1,4 +1,4 @@
-//! What `clusterluck start` shares with a program that runs a node as its whole process. It is not a public interface.
+//! The code that `clusterluck start` shares with programs that run a node as their whole process. It is not a public interface.
 
 mod acceptor;
 mod signals;
@@ -32,5 +32,5 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 }
 
 const TIME_WANTED: &str = "give a time from 1ms to 365d, such as 500ms, 5s, 1m or 24h";
-/// Longer times are mistakes, and clocks overflow somewhere.
+/// Longer times are mistakes, and could overflow a deadline.
 const TIME_MAX: Duration = Duration::from_secs(365 * 86_400);

@@ -24,7 +24,7 @@ impl Signals {
     ///
     /// # Errors
     ///
-    /// The system refuses the handlers.
+    /// The handlers cannot be installed.
     #[cfg(unix)]
     pub fn listen() -> io::Result<Self> {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -41,7 +41,7 @@ impl Signals {
     ///
     /// # Errors
     ///
-    /// The system refuses the handler.
+    /// The handler cannot be installed.
     #[cfg(unix)]
     pub fn interrupts() -> io::Result<Self> {
         Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: None, hangup: None })
@@ -69,7 +69,7 @@ impl Signals {
     ///
     /// # Cancel safety
     ///
-    /// Dropped before it completes, it has taken none.
+    /// Cancel safe: no signal is lost.
     #[cfg(unix)]
     pub async fn next(&mut self) {
         netkernel::host::select! {
@@ -95,18 +95,18 @@ async fn heard(signal: Option<&mut Signal>) {
     }
 }
 
-/// Whether this process, whose `/proc/self/status` this is, may listen for the end of its terminal. `nohup` makes programs
-/// ignore that signal, and to listen would undo it. Without `/proc` nobody can tell, and the signal does what it always does.
+/// Whether this process may handle SIGHUP, according to its `/proc/self/status`. `nohup` sets the signal to be ignored, and a
+/// handler would undo that. Without `/proc` the answer is unknown, and the signal keeps its disposition.
 #[cfg(unix)]
 fn hears_hangups(status: &str) -> bool {
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    // One bit a signal, the first of which is this one.
+    // One bit for each signal. SIGHUP is the lowest.
     ignored
         .and_then(|signals| u128::from_str_radix(signals.trim(), 16).ok())
         .is_some_and(|bits| bits & 1 == 0)
 }
 
-/// Signals this close together are one.
+/// Signals this close together count as one.
 const SAME: Duration = Duration::from_millis(300);
 
 #[cfg(all(test, unix))]

@@ -59,7 +59,7 @@ enum Record {
     },
 }
 
-/// What a backup holds.
+/// The contents of a backup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Contents {
@@ -84,8 +84,9 @@ impl Contents {
 
 /// A running backup, from [`Caller::backup`](crate::Caller::backup). Write all of its chunks to one file.
 ///
-/// It has every write that was acknowledged before it began, and each message between servers exactly once. It is one moment for
-/// each shard, and not for all keys. Dropped early, it blocks the next backup for up to two minutes.
+/// It has every write that was acknowledged before it began, and each message between servers exactly once. It is a
+/// point-in-time snapshot of each shard, but not across shards. If it is dropped early, it blocks the next backup for up to two
+/// minutes.
 #[derive(Debug)]
 pub struct Backup {
     source: Source,
@@ -173,7 +174,7 @@ impl Backup {
     ///
     /// # Errors
     ///
-    /// [`Error::Unavailable`] if a leader has changed. What was written so far is no backup, and `restore` refuses it.
+    /// [`Error::Unavailable`] if a leader has changed. The partial output is not a valid backup, and `restore` rejects it.
     pub async fn chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
         if self.is_complete {
             return Ok(None);
@@ -198,7 +199,7 @@ impl Backup {
         Ok(Some(chunk))
     }
 
-    /// What the chunks so far hold.
+    /// The contents of the chunks so far.
     #[must_use]
     pub fn contents(&self) -> Contents {
         self.contents

@@ -15,7 +15,7 @@ use crate::rows::{self, Counters, Expiring};
 use crate::settings::Settings;
 use crate::wire::{Identity, ShardId, StoreInfo, TURN_BYTES_MAX, encode};
 
-/// Why a backup was not restored. The data directory has no store that it did not have before.
+/// Why a backup was not restored. No store was created in the data directory.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum RestoreError {
@@ -37,9 +37,9 @@ pub enum RestoreError {
     /// The backup is truncated, or fails its checksum.
     #[error("the backup is damaged after byte {offset}: {reason}")]
     Damaged {
-        /// Up to here it is sound.
+        /// The backup is intact up to this offset.
         offset: u64,
-        /// What is wrong.
+        /// The reason.
         reason: &'static str,
     },
     /// The input cannot be read.
@@ -52,7 +52,7 @@ pub enum RestoreError {
 
 /// Founds a new store from a backup, in the data directory of the node `node`, which must not be running. It blocks.
 ///
-/// Start that node, and the others without a store. The shards then grow to their replication factor, and take calls.
+/// Start that node, and the others without a store. The shards then grow to their replication factor, and accept calls.
 ///
 /// # Errors
 ///

@@ -18,7 +18,7 @@ use crate::ring_name::RingName;
 use crate::sim::liveness::links::{Fate, Links};
 use crate::view::{Member, Status};
 
-/// So many nodes, each with a machine of its own.
+/// A number of nodes, each with its own machine.
 #[derive(Debug)]
 pub struct Fleet {
     pub(super) nodes: Vec<Node>,
@@ -82,13 +82,13 @@ impl Ord for Entry {
 
 // What can be done with it.
 impl Fleet {
-    /// Nodes of one ring that all know each other and have a session with each other. `loss` is in percent of packets.
+    /// A converged ring, in which every pair of nodes has a session. `loss` is in percent of packets.
     #[must_use]
     pub fn settled(nodes: usize, loss: u64, seed: u64) -> Self {
         Self::settled_under(&(Arc::new(Never) as Arc<dyn RemovalPolicy>), nodes, loss, seed)
     }
 
-    /// The same, under this removal policy.
+    /// A converged ring with this removal policy.
     #[must_use]
     pub fn settled_under(policy: &Arc<dyn RemovalPolicy>, nodes: usize, loss: u64, seed: u64) -> Self {
         let settings = |ix| Settings { removal: Arc::clone(policy), ..settings(ix) };
@@ -106,7 +106,7 @@ impl Fleet {
         fleet
     }
 
-    /// Nodes that have just been started and know nobody: each founds the ring.
+    /// Newly started nodes that know no peers. Each founds the ring.
     #[must_use]
     pub fn strangers(nodes: usize, loss: u64, seed: u64) -> Self {
         let mut fleet = Self::new(Links::new(nodes, loss, DELAY_MS), seed);
@@ -125,7 +125,7 @@ impl Fleet {
         fleet
     }
 
-    /// Lets so much time pass.
+    /// Advances virtual time.
     pub fn run_for(&mut self, ms: u64) {
         let end_us = self.now_us + ms * 1_000;
         while self.queue.peek().is_some_and(|Reverse(entry)| entry.0 <= end_us) {
@@ -136,8 +136,8 @@ impl Fleet {
         self.now_us = end_us;
     }
 
-    /// Lets a node insert a new member, which nobody can reach, and waits until every node has it. `None` if one has
-    /// not within a minute.
+    /// Makes a node insert an unreachable member, and waits until every node has it. `None` if that takes over a
+    /// minute.
     pub fn insert(&mut self, by: usize) -> Option<Spread> {
         let before = self.traffic;
         let began_us = self.now_us;
@@ -153,8 +153,8 @@ impl Fleet {
         Some(Spread { all_ms, traffic: self.traffic - before })
     }
 
-    /// Lets every node meet the first at the same moment, and waits until all know all and have heard from all. `None` if
-    /// they do not within a minute.
+    /// Makes every node meet the first at the same moment, and waits until every node has heard from all. `None` if that
+    /// takes over a minute.
     pub fn bootstrap(&mut self) -> Option<Spread> {
         let before = self.traffic;
         let began_us = self.now_us;
@@ -165,7 +165,7 @@ impl Fleet {
         Some(Spread { all_ms, traffic: self.traffic - before })
     }
 
-    /// What was sent so far.
+    /// The traffic so far.
     #[must_use]
     pub fn traffic(&self) -> Traffic {
         self.traffic
@@ -177,7 +177,7 @@ impl Fleet {
         &self.removed
     }
 
-    /// Whether every node that runs has heard from all such, and all have the same.
+    /// Whether all running nodes have heard from each other, and have the same roster.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         let living = || self.nodes.iter().enumerate().filter(|(ix, _)| !self.dead.contains(ix));

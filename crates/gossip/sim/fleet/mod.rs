@@ -1,9 +1,8 @@
-//! Large rings of whole machines, for figures: how fast a change spreads, what it costs, and what costs a ring in which
-//! nothing happens.
+//! Large rings of complete machines, for benchmarks: the latency and cost of a change, and the cost of an idle ring.
 //!
-//! Hosts have a network card of 1 Gbit/s and disks that take some milliseconds. Links are TCP connections: what is sent
-//! arrives in order, after 0.5 to 15 ms, and a lost packet delays all behind it by a retransmission. The failure detector
-//! runs as by default. What a machine computes takes no time.
+//! Hosts have a network card of 1 Gbit/s and disks that take some milliseconds. Links are TCP connections: data arrives
+//! in order, after 0.5 to 15 ms, and a lost packet delays all behind it by a retransmission. The failure detector has its
+//! default settings. Computation takes no time.
 //!
 //! ```
 //! use gossip::sim::fleet::Fleet;
@@ -23,12 +22,12 @@ pub use cluster::Fleet;
 pub use soak::Soak;
 pub use traffic::Traffic;
 
-/// How a change spread.
+/// The propagation of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Spread {
     /// From the command until the last node had it, in milliseconds.
     pub all_ms: u64,
-    /// What nodes sent meanwhile and in the second after.
+    /// The traffic during propagation, and in the following second.
     pub traffic: Traffic,
 }

@@ -9,27 +9,27 @@ use netkernel::NodeId;
 use super::cluster::Fleet;
 use crate::liveness::{RemovalPolicy, RemoveAfter};
 
-/// What came of it.
+/// The result of a soak test.
 #[derive(Debug)]
 pub struct Soak {
     /// The members that were removed.
     pub removed: BTreeSet<NodeId>,
-    /// Those that had ended for good.
+    /// The members that were permanently killed.
     pub killed: BTreeSet<NodeId>,
     /// Whether the others agree in the end, and all have heard of each other.
     pub is_whole: bool,
-    /// How often the network came apart.
+    /// The number of partitions.
     pub partitions: u64,
-    /// What they said to each other.
+    /// The number of frames sent.
     pub frames: u64,
 }
 
 impl Soak {
-    /// Lets an even number of nodes, which remove whom they have not heard for ten minutes, live for so many hours, of their
-    /// packets 5 % lost.
+    /// Runs an even number of nodes for this many hours, with 5 % packet loss. They remove members that are silent for ten
+    /// minutes.
     ///
-    /// Somewhere one stands still for some seconds each minute. In every odd hour the network comes apart in the middle, for up
-    /// to twenty minutes; in every even one into a greater and a smaller part, for up to nine. Once a day two nodes end for good.
+    /// Each minute, one node pauses for some seconds. In every odd hour the network splits in half, for up to twenty minutes. In
+    /// every even hour it splits into a majority and a minority, for up to nine. Once a day, two nodes are permanently killed.
     #[must_use]
     pub fn run(nodes: usize, hours: u64, seed: u64) -> Self {
         let policy: Arc<dyn RemovalPolicy> =

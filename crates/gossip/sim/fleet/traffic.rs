@@ -10,19 +10,19 @@ use crate::message::kind_of;
 pub struct Traffic {
     /// Comparisons of hashes.
     pub hashes: Count,
-    /// Digests, deltas and snapshots: what a comparison that found a difference leads to.
+    /// Digests, deltas and snapshots, which follow a comparison that found a difference.
     pub repairs: Count,
     /// Rumours.
     pub rumours: Count,
     /// Answers to rumours.
     pub answers: Count,
-    /// Meets, invitations, and all else of coming and going.
+    /// Meets, invitations, and all other membership messages.
     pub comings: Count,
     /// The failure detector.
     pub liveness: Count,
 }
 
-/// How many, and how much.
+/// A number of frames, and their size.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Count {
@@ -46,13 +46,13 @@ impl Traffic {
         kind.bytes += frame.len() as u64;
     }
 
-    /// All of it.
+    /// The total traffic.
     #[must_use]
     pub fn total(&self) -> Count {
         self.hashes + self.liveness + self.of_changes()
     }
 
-    /// All but what a ring in which nothing happens sends too.
+    /// The traffic beyond that of an idle ring.
     #[must_use]
     pub fn of_changes(&self) -> Count {
         self.repairs + self.rumours + self.answers + self.comings

@@ -8,7 +8,7 @@ use super::cluster::{Fleet, Happening};
 use crate::proto::Input;
 
 impl Fleet {
-    /// Lets a node stand still for so long: what arrives waits.
+    /// Pauses a node for this long. Incoming messages wait.
     pub fn pause(&mut self, node: usize, ms: u64) {
         if self.nodes[node].waiting.is_none() {
             self.nodes[node].waiting = Some(VecDeque::new());
@@ -16,15 +16,14 @@ impl Fleet {
         }
     }
 
-    /// Some node, at random, stands still for 1 to 10 s.
+    /// Pauses a random node for 1 to 10 s.
     pub fn pause_one(&mut self) {
         let node = self.random.below(self.nodes.len() as u64) as usize;
         let ms = 1_000 + self.random.below(9_000);
         self.pause(node, ms);
     }
 
-    /// Lets nothing pass any more between these nodes and the others. Their sessions end once they were silent for long
-    /// enough.
+    /// Partitions these nodes from the others. Their sessions end after the silence timeout.
     pub fn part(&mut self, side: BTreeSet<usize>) {
         let others: Vec<_> = (0..self.nodes.len()).filter(|node| !side.contains(node)).collect();
         for (a, b) in side.iter().flat_map(|a| others.iter().map(move |b| (*a, *b))) {
@@ -36,7 +35,7 @@ impl Fleet {
         self.apart = side;
     }
 
-    /// So many of the nodes that run, at random, come apart from the others.
+    /// Partitions this number of random running nodes from the others.
     pub fn part_some(&mut self, count: usize) {
         let living = self.living();
         let side = self.random.sample(living, count).into_iter().collect();
@@ -47,7 +46,7 @@ impl Fleet {
         (0..self.nodes.len()).filter(|node| !self.dead.contains(node)).collect()
     }
 
-    /// Some node, at random, ends at once and for good: its sessions break, and its host refuses.
+    /// Permanently kills a random node. Its sessions break, and its host refuses connections.
     pub fn kill_one(&mut self) -> NodeId {
         let living = self.living();
         let victim = self.random.sample(living, 1)[0];
@@ -62,7 +61,7 @@ impl Fleet {
         id
     }
 
-    /// Lets everything pass again.
+    /// Heals all partitions.
     pub fn heal(&mut self) {
         self.apart.clear();
     }

@@ -1,20 +1,20 @@
 //! What a trial came to.
 
-/// What a trial came to.
+/// The results of a trial.
 #[derive(Debug, Clone, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Measured {
-    /// How long the cluster was watched while nobody was frozen, in virtual milliseconds.
+    /// The duration of the calm phase, in which no node was frozen, in virtual milliseconds.
     pub calm_ms: u64,
-    /// How often, in that time, somebody began to suspect a node that ran.
+    /// How often a running node became suspect in that phase.
     pub false_suspicions: u64,
-    /// How often, in that time, a node that ran was said to be down, by however many.
+    /// How often a running node was declared down in that phase, by any number of peers.
     pub false_downs: u64,
     /// Those of them that concern slow nodes.
     pub false_downs_of_slow: u64,
     /// Pauses of 1 to 10 s.
     pub pauses: u64,
-    /// How often a node that paused was said to be down meanwhile.
+    /// How often a paused node was declared down.
     pub downs_in_pauses: u64,
     /// Members a policy would have removed.
     pub removals: u64,
@@ -26,28 +26,28 @@ pub struct Measured {
     pub messages: u64,
     /// Their bytes, as gossip frames.
     pub bytes: u64,
-    /// From each freeze until every other node knew, in milliseconds.
+    /// From each freeze until every other node had detected it, in milliseconds.
     pub known_ms: Vec<u64>,
-    /// From each thaw until every other node knew, in milliseconds.
+    /// From each thaw until every other node had detected it, in milliseconds.
     pub back_ms: Vec<u64>,
-    /// Freezes that not all had seen after two minutes, or forgotten two minutes after the thaw.
+    /// Freezes or thaws that some node had not detected after two minutes.
     pub missed: u64,
 }
 
 impl Measured {
-    /// The mean time from a freeze until all know.
+    /// The mean time from a freeze until all nodes have detected it.
     #[must_use]
     pub fn known_mean_ms(&self) -> f64 {
         self.known_ms.iter().sum::<u64>() as f64 / self.known_ms.len().max(1) as f64
     }
 
-    /// The time within which all knew of so many freezes in a hundred.
+    /// A percentile of the time until all nodes have detected a freeze.
     #[must_use]
     pub fn known_percentile_ms(&self, percent: usize) -> u64 {
         percentile(&self.known_ms, percent)
     }
 
-    /// The time within which all knew of so many thaws in a hundred.
+    /// A percentile of the time until all nodes have detected a thaw.
     #[must_use]
     pub fn back_percentile_ms(&self, percent: usize) -> u64 {
         percentile(&self.back_ms, percent)
@@ -59,7 +59,7 @@ impl Measured {
         self.bytes as f64 / nodes.max(1) as f64 / (self.calm_ms.max(1) as f64 / 1_000.0)
     }
 
-    /// Takes another trial's results in.
+    /// Adds another trial's results.
     pub fn add(&mut self, other: Self) {
         self.calm_ms += other.calm_ms;
         self.false_suspicions += other.false_suspicions;

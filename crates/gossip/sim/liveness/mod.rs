@@ -1,8 +1,8 @@
-//! Failure detectors of many nodes over TCP-like links: how fast they see a frozen host, and how often they cry wolf.
+//! Failure detectors of many nodes over TCP-like links: their detection time for a frozen host, and their false positives.
 //!
 //! Only detectors are simulated, so that a thousand of them fit into seconds. A link delivers in order; a lost packet
-//! delays all behind it by a retransmission, and again twice as long, and a link that fails too often is reset. A node
-//! takes time for every message, slow nodes take a lot, and what does not fit into its inbox is lost.
+//! delays all behind it by a retransmission, with exponential backoff, and a link that fails too often is reset. A node
+//! takes time for every message, slow nodes take longer, and messages that overflow an inbox are lost.
 //!
 //! ```
 //! use gossip::liveness::Pace;
@@ -24,7 +24,7 @@ use std::sync::Arc;
 use crate::liveness::{Pace, RemovalPolicy};
 use cluster::Cluster;
 
-/// What is simulated: so many nodes at a pace, and what befalls them.
+/// A simulation's number of nodes, pace and faults.
 #[derive(Debug, Clone)]
 #[must_use = "a trial does nothing until it runs"]
 pub struct Trial {
@@ -59,49 +59,49 @@ impl Trial {
         }
     }
 
-    /// How long a packet takes one way, in milliseconds, if not what it takes through a data centre: up to 15 ms.
+    /// Sets a packet's one-way delay, in milliseconds. The default is that of a data centre: up to 15 ms.
     pub fn delay(mut self, least_ms: u64, most_ms: u64) -> Self {
         self.delay_ms = (least_ms, most_ms.max(least_ms).min(10_000));
         self
     }
 
-    /// So many packets of a hundred are lost.
+    /// Sets the packet loss, in percent.
     pub fn loss(mut self, percent: u64) -> Self {
         self.loss = percent.min(90);
         self
     }
 
-    /// How long nobody is frozen, so that every node said to be down is a false alarm.
+    /// Sets the duration of the calm phase, in which every node that is declared down is a false positive.
     pub fn calm_ms(mut self, ms: u64) -> Self {
         self.calm_ms = ms;
         self
     }
 
-    /// How many nodes are frozen, one after the other, to see when all know.
+    /// Sets how many nodes are frozen in turn, to measure the detection time.
     pub fn freezes(mut self, count: usize) -> Self {
         self.freezes = count;
         self
     }
 
-    /// So many nodes of a hundred take 40 ms for each message.
+    /// Sets the percentage of nodes that take 40 ms for each message.
     pub fn slow(mut self, percent: u64) -> Self {
         self.slow = percent.min(100);
         self
     }
 
-    /// While it is calm, some node stands still for 1 to 10 s every so often.
+    /// Pauses a node for 1 to 10 s at this interval, during the calm phase.
     pub fn pauses(mut self, every_ms: u64) -> Self {
         self.pause_every_ms = every_ms;
         self
     }
 
-    /// What decides whether members that are down would be removed. Removals are counted, not made.
+    /// Sets the removal policy. Removals are counted, but not applied.
     pub fn policy(mut self, policy: impl RemovalPolicy + 'static) -> Self {
         self.policy = Some(Arc::new(policy));
         self
     }
 
-    /// Runs it; `seed` decides everything that is left to chance.
+    /// Runs the trial. `seed` determines all randomness.
     #[must_use]
     pub fn run(self, seed: u64) -> Measured {
         let (calm_ms, freezes) = (self.calm_ms, self.freezes);

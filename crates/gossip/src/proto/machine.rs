@@ -44,8 +44,8 @@ pub struct Machine {
 
 // The life of a node.
 impl Machine {
-    /// The machine of a node that starts now, with the state it stored before, if any. `seed` has to be
-    /// unpredictable and different at every boot: actors are drawn from it.
+    /// The machine of a node that starts now, with the state it stored before, if any. `seed` must be unpredictable and
+    /// different at every boot: actors are drawn from it.
     ///
     /// # Errors
     ///

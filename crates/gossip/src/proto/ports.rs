@@ -68,11 +68,11 @@ pub enum Input {
     },
 }
 
-/// Why a dial gave no session.
+/// Why a dial did not establish a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DialError {
-    /// The address is this very node's.
+    /// The address is this node's own.
     Myself,
     /// A live node of this node's id answers there.
     Duplicate,
@@ -88,11 +88,11 @@ pub enum DialError {
     },
 }
 
-/// Names a dial.
+/// Identifies a dial.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DialId(pub(crate) u64);
 
-/// Names a write of an image.
+/// Identifies a write of an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ImageId(pub(crate) u64);
 
@@ -161,7 +161,7 @@ pub enum Action {
         /// Its outcome.
         outcome: Outcome,
     },
-    /// Nothing more will come: the machine has stopped.
+    /// The machine has stopped, and returns no further actions.
     Stopped,
 }
 
@@ -214,7 +214,7 @@ pub enum Command {
         /// The application's tags.
         tags: Option<BTreeMap<String, String>>,
     },
-    /// Wait until an operation has spread.
+    /// Wait until an operation has propagated.
     Propagated {
         /// The operation.
         operation: Operation,
@@ -278,11 +278,11 @@ impl Insertion {
     }
 }
 
-/// Names a change that this node made. [`Gossip::propagated`](crate::Gossip::propagated) waits until it has spread.
+/// Identifies a change that this node made. [`Gossip::propagated`](crate::Gossip::propagated) waits until it has propagated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Operation(pub(crate) u64);
 
-/// How far a change has to spread.
+/// How far a change must propagate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reach {
     /// To this number of other members, or to all if they are fewer.

@@ -52,7 +52,7 @@ impl Machine {
         members.filter_map(|(id, entry)| Some(Member { liveness: self.liveness.of(id), ..member(entry)? }))
     }
 
-    /// Every record, removed nodes' included, by id.
+    /// Every record by id, including those of removed nodes.
     pub fn records(&self) -> impl Iterator<Item = &Record> + '_ {
         self.roster.iter().map(|(_, entry)| entry.record())
     }

@@ -6,9 +6,9 @@
 pub enum Rule {
     /// A version that is not here although its event was seen was replaced, and is not merged again.
     CoveredIsIgnored,
-    /// Nothing is merged of a frame whose sender was removed.
+    /// A frame from a removed sender is not merged.
     RemovedBringsNothing,
-    /// A sender whose record names an unseen event is asked before it is judged.
+    /// A sender whose record names an unseen event is queried before it is admitted or rejected.
     UnknownIsPulled,
     /// A sender that brings its own record is judged with that merged.
     BroughtIsTried,
@@ -32,7 +32,7 @@ pub enum Rule {
     BaseIsCovered,
     /// A write of a record that was collected starts from the past of its floor.
     WriteStartsFromFloor,
-    /// An acknowledgement counts what the peer has on disk, not what it has seen.
+    /// An acknowledgement counts the events on the peer's disk, not those that it has only seen.
     AcknowledgementIsDurable,
     /// A tombstone is collected once all current members have acknowledged it.
     AllAcknowledge,

@@ -24,7 +24,7 @@ pub struct Settings {
     pub ring: Option<RingName>,
     /// Whether a start puts a node back into the ring it left, or was removed from before this start.
     pub rejoins: bool,
-    /// Fingerprint of everything that decides where keys are.
+    /// The fingerprint of all settings that determine key placement.
     pub layout: u64,
     /// The weight of this node when it founds or joins a ring, and of nodes inserted without one.
     pub weight: u32,
@@ -52,9 +52,9 @@ pub struct Settings {
     pub members_max: usize,
     /// The largest frame to send, in bytes.
     pub frame_bytes_max: usize,
-    /// The most that is kept of the ring, in bytes as they are stored. A frame that may bring more is dropped.
+    /// The limit on the membership state, in stored bytes. A frame that could exceed it is dropped.
     pub known_bytes_max: usize,
-    /// The most actors, and separate runs of their events, that are counted. A frame that would add more is dropped.
+    /// The limit on actors, and on separate runs of their events. A frame that would exceed it is dropped.
     pub context_runs_max: usize,
     /// The minimum age for collecting a tombstone. It exceeds the lifetime of any message.
     pub tombstone_ms: u64,

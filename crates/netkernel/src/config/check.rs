@@ -31,7 +31,7 @@ pub enum ConfigError {
     /// A setting exceeds another setting that bounds it.
     #[error("`{setting}` must not exceed `{bound}`")]
     Exceeds {
-        /// The greater one.
+        /// The setting that is too large.
         setting: &'static str,
         /// The bounding setting.
         bound: &'static str,

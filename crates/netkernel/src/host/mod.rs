@@ -105,7 +105,7 @@ pub fn values<K: Ord, V>(map: impl IntoIterator<Item = (K, V)>) -> impl Iterator
 ///
 /// # Panics
 ///
-/// Outside a tokio runtime.
+/// Panics outside a tokio runtime.
 pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
     #[cfg(feature = "sim")]
     if let Some(host) = sim::host(Seam::Blocking) {

@@ -18,11 +18,11 @@ pub struct Tasks {
 pub struct StopGuard(DropGuard);
 
 impl Tasks {
-    /// No tasks yet. They will run on the current runtime.
+    /// Creates an empty set of tasks on the current runtime.
     ///
     /// # Panics
     ///
-    /// Outside a tokio runtime.
+    /// Panics outside a tokio runtime.
     #[must_use]
     pub fn on_current_runtime() -> Self {
         Self { running: TaskTracker::new(), stop: CancellationToken::new(), runtime: Handle::current() }

@@ -7,7 +7,7 @@ use crate::log::LogLimit;
 use crate::metrics::{Counter, Labels};
 use crate::node::{Address, NodeId};
 
-/// Why a connection that was accepted did not become a session.
+/// Why an accepted connection did not become a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum RefusedReason {
@@ -15,23 +15,23 @@ pub enum RefusedReason {
     Authentication,
     /// The cookies match, but a record was corrupted or modified in transit.
     Damaged,
-    /// The dialer speaks another version of the protocol, or uses another security.
+    /// The dialer speaks another version of the protocol, or uses another security mode.
     Version,
     /// Its data is of another protocol, or cannot be decoded.
     Malformed,
     /// The handshake timed out.
     Timeout,
-    /// It hung up or broke in mid-handshake.
+    /// The connection closed or broke during the handshake.
     Closed,
     /// A live node has the dialer's id, or the dialer is this node.
     Duplicate,
-    /// Too many connections were in mid-handshake.
+    /// Too many handshakes were in progress.
     Crowded,
     /// This node is shutting down, is at its session limit, or already has or is opening a session with the dialer.
     Unavailable,
     /// The dialer's first message was a replay.
     Replayed,
-    /// A certificate was refused, by this node or by the dialer.
+    /// This node or the dialer rejected a certificate.
     Tls,
 }
 

@@ -22,17 +22,17 @@ pub enum PeerEvent {
         /// The reason.
         reason: DownReason,
     },
-    /// A live node was refused because another live node answers to the same id. Sent every ten seconds at most
-    /// for one id.
+    /// A live node was rejected because another live node has the same id. It is emitted at most every ten seconds for
+    /// each id.
     Duplicate {
         /// The id both use.
         id: NodeId,
-        /// The incarnation of the node that was refused.
+        /// The incarnation of the node that was rejected.
         refused: Incarnation,
     },
-    /// A node refused this node because another live node answers to this node's id.
+    /// A peer rejected this node because another live node has this node's id.
     RefusedAsDuplicate {
-        /// The address that refused.
+        /// The peer's address.
         address: Address,
         /// The incarnation of the instance that is already known there.
         incumbent: Incarnation,
@@ -44,12 +44,12 @@ pub enum PeerEvent {
         /// The number of dropped messages.
         messages: u64,
     },
-    /// Not sent any more: a pair of nodes has one session, whose end is a [`Down`](Self::Down). Casts that may not have arrived are
+    /// No longer emitted: a pair of nodes has one session, whose end is a [`Down`](Self::Down). Casts that may not have arrived are
     /// counted in [`Traffic::casts_unconfirmed`](crate::Traffic::casts_unconfirmed).
     Unconfirmed {
         /// The node.
         id: NodeId,
-        /// How many were written and not reported as taken, since the last such event.
+        /// The number of casts written but not acknowledged, since the last such event.
         casts: u64,
     },
     /// A connection attempt failed: no node answered, a different node did, or the node refused. The log gives the cause. The
@@ -78,11 +78,11 @@ pub enum DownReason {
     Silent,
     /// The peer did not read for too long.
     Stalled,
-    /// The peer broke the protocol.
+    /// The peer violated the protocol.
     Protocol,
     /// A newer instance of the node took its place.
     Restarted,
-    /// The peer holds none of this node's cookies any more: the one it knew was retired.
+    /// The peer shares no cookie with this node any more, because the last one was retired.
     KeyRetired,
 }
 

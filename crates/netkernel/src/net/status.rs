@@ -14,7 +14,7 @@ pub struct PeerStatus {
     pub id: NodeId,
     /// Its dial address, or else its advertised address, if it has either.
     pub address: Option<Address>,
-    /// Its role, once a session was made.
+    /// Its role, once a session was established.
     pub role: Option<Role>,
     /// Its incarnation, while a session is up.
     pub incarnation: Option<Incarnation>,
@@ -24,7 +24,7 @@ pub struct PeerStatus {
     pub connected: bool,
     /// The error of the last connection attempt, or `None` once connected.
     pub last_failure: Option<String>,
-    /// 1 if a session exists, is being made or is closing; else 0.
+    /// 1 if a session exists, is opening or is closing; else 0.
     pub sessions: usize,
     /// The last round trip measured, by [`Net::ping`](crate::Net::ping) or a [heartbeat](crate::Builder::heartbeat). None until the
     /// first is answered.
@@ -39,7 +39,7 @@ pub struct PeerStatus {
     pub queued_normal: Queued,
     /// The queued messages over 16 KiB.
     pub queued_bulk: Queued,
-    /// Casts sent or queued that the peer's servers have not taken yet: credit in use.
+    /// Casts sent or queued that the peer's servers have not accepted yet, which is the credit in use.
     pub casts_unacknowledged: Queued,
     /// Casts of the peer that are held here because their servers' mailboxes are full.
     pub casts_held: Queued,
@@ -47,7 +47,7 @@ pub struct PeerStatus {
     pub calls_pending: usize,
     /// Calls of the peer that are being executed here.
     pub calls_executing: usize,
-    /// Messages and bytes over this link since it was first made.
+    /// Messages and bytes over this link since it was created.
     pub traffic: Traffic,
     /// This node's cookies that the peer also has, primary first. The session ends when the last of them is retired. The list
     /// is empty without a session, or if [`Noise`](crate::Noise) does not secure it.
@@ -60,7 +60,7 @@ pub struct PeerStatus {
 pub enum PeerState {
     /// A session carries messages.
     Connected,
-    /// A session is being made or ended, and none carries messages.
+    /// A session is opening or closing, and carries no messages.
     Changing,
     /// A session is wanted but missing. The peer is being dialed, or will be after a backoff.
     Away,
@@ -79,7 +79,7 @@ impl fmt::Display for PeerState {
     }
 }
 
-/// A number of messages, and of bytes they take.
+/// A number of messages, and their size.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Queued {
@@ -99,7 +99,7 @@ pub struct Dropped {
     pub expired: u64,
     /// Replies whose session was lost.
     pub link_lost: u64,
-    /// Their link was closed: the peer was disconnected from, or this node shut down.
+    /// Messages whose link was closed, by a disconnect or by this node's shutdown.
     pub closed: u64,
     /// Replies that exceeded a limit. Their callers were notified.
     pub replies: u64,
@@ -110,14 +110,14 @@ pub struct Dropped {
 }
 
 impl Dropped {
-    /// All of them, control frames not counted.
+    /// The total, excluding control frames.
     #[must_use]
     pub fn messages(&self) -> u64 {
         self.queue_full + self.expired + self.link_lost + self.closed + self.replies + self.too_large
     }
 }
 
-/// Counts of one link, since it was first made.
+/// The counters of one link, since it was created.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Traffic {
@@ -139,7 +139,7 @@ pub struct Traffic {
     pub messages_dropped: u64,
     /// The same, by reason.
     pub dropped: Dropped,
-    /// Sessions made.
+    /// Sessions established.
     pub sessions: u64,
     /// The number of reconnections.
     pub reconnects: u64,

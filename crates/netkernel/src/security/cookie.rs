@@ -12,7 +12,7 @@ use super::KeyName;
 use super::secret::Secret;
 use super::secret_file::{self, BYTE_ORDER_MARK, FileError};
 
-/// The secret all nodes of a cluster share. Written down as 64 hexadecimal digits.
+/// The secret all nodes of a cluster share. Its text form is 64 hexadecimal digits.
 ///
 /// It proves that a peer belongs to the cluster, but not which member it is. It is never moved in memory, is zeroed on drop,
 /// and never appears in `Debug` output, errors or logs.

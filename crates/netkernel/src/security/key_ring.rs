@@ -44,7 +44,7 @@ impl FromStr for KeyName {
     }
 }
 
-/// The cookies that a node accepts: up to four. It dials under the first, the primary one.
+/// The cookies that a node accepts: up to four. It uses the first, the primary key, for outgoing connections.
 ///
 /// An online rotation has three steps: [`add`](Self::add), [`prefer`](Self::prefer) and [`retire`](Self::retire). Complete each
 /// on all nodes before the next. [`Kernel::set_keys`](crate::Kernel::set_keys) applies a step.
@@ -68,7 +68,7 @@ pub struct KeyRing {
     retired: Vec<KeyName>,
 }
 
-/// Why a ring of keys was not changed, read or written. No message contains any part of a cookie.
+/// Why a key ring could not be changed, read or written. No message contains any part of a cookie.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum KeyRingError {
@@ -87,7 +87,7 @@ pub enum KeyRingError {
         /// The key.
         name: KeyName,
     },
-    /// A text is not the name of a key.
+    /// The string is not a valid key name.
     #[error("the name of a key is eight hexadecimal digits")]
     NoName,
     /// The file contains no valid keys, or cannot be read or written.
@@ -110,7 +110,7 @@ impl KeyRing {
         Self { cookies: vec![cookie], retired: Vec::new() }
     }
 
-    /// The names of the keys, the primary one's first.
+    /// The names of the keys, starting with the primary key.
     pub fn names(&self) -> impl Iterator<Item = KeyName> {
         self.cookies.iter().map(Cookie::name)
     }
@@ -182,7 +182,7 @@ impl KeyRing {
         self.names().position(|held| held == name)
     }
 
-    /// Reads what [`write_file`](Self::write_file) has written; `None` if there is no such file.
+    /// Reads a file from [`write_file`](Self::write_file). Returns `None` if it does not exist.
     ///
     /// On Unix, a file that other users can read is rejected. Group read access is allowed, because container volumes often
     /// have it.
@@ -210,7 +210,7 @@ impl KeyRing {
     ///
     /// # Errors
     ///
-    /// [`KeyRingError::File`]; the old file is as it was.
+    /// [`KeyRingError::File`]; the old file is unchanged.
     pub fn write_file(&self, path: impl AsRef<Path>) -> Result<(), KeyRingError> {
         let path = path.as_ref();
         // Preallocate, because reallocation would leave copies of the secret.

@@ -44,7 +44,7 @@ pub trait Security: Send + Sync + fmt::Debug + 'static {
     ///
     /// # Errors
     ///
-    /// [`HandshakeError`]; the connection is of no further use.
+    /// [`HandshakeError`]; the connection is unusable afterwards.
     fn client(
         &self,
         connection: Connection,
@@ -56,7 +56,7 @@ pub trait Security: Send + Sync + fmt::Debug + 'static {
     ///
     /// # Errors
     ///
-    /// [`HandshakeError`]; the connection is of no further use.
+    /// [`HandshakeError`]; the connection is unusable afterwards.
     fn server<'a>(
         &'a self,
         connection: Connection,
@@ -128,7 +128,7 @@ pub struct Channel {
     pub read: Box<dyn AsyncRead + Send + Unpin>,
     /// The writing half of the connection.
     pub write: Box<dyn AsyncWrite + Send + Unpin>,
-    /// Seals what this end sends.
+    /// Encrypts this end's records.
     pub seal: Box<dyn Seal>,
     /// Decrypts the other end's records.
     pub open: Box<dyn Open>,
@@ -159,7 +159,7 @@ pub trait Seal: Send {
     /// How many bytes sealing adds to a record.
     fn overhead_bytes(&self) -> usize;
 
-    /// Seals `record[start..]` in place and appends what authenticates it together with `header`.
+    /// Seals `record[start..]` in place, and appends a tag that authenticates it together with `header`.
     ///
     /// # Errors
     ///
@@ -172,7 +172,7 @@ pub trait Open: Send {
     /// How many bytes sealing added to a record.
     fn overhead_bytes(&self) -> usize;
 
-    /// Opens a record in place and says how many bytes of plaintext it starts with.
+    /// Decrypts a record in place, and returns the length of its plaintext.
     ///
     /// # Errors
     ///

@@ -191,7 +191,7 @@ impl Mailboxes {
     }
 }
 
-/// However the session ends, what it holds is offered a last time. The rest is lost, and counted.
+/// When the session ends for any reason, its held casts are offered once more. The rest are lost, and counted.
 impl Drop for Mailboxes {
     fn drop(&mut self) {
         if self.held_load.messages == 0 {

@@ -26,14 +26,14 @@ impl Histogram {
         bounds
     };
 
-    /// Counts a duration so many times.
+    /// Records a duration, with a multiplicity.
     pub fn record(&mut self, duration: Duration, times: u64) {
         let bucket = &mut self.buckets[Self::BOUNDS.partition_point(|bound| *bound < duration)];
         *bucket = bucket.saturating_add(times);
         self.sum_ns = self.sum_ns.saturating_add(duration.as_nanos().saturating_mul(times.into()));
     }
 
-    /// Adds all that `other` has counted.
+    /// Adds the counts of `other`.
     pub fn merge(&mut self, other: &Self) {
         for (own, other) in self.buckets.iter_mut().zip(other.buckets) {
             *own = own.saturating_add(other);
@@ -41,7 +41,7 @@ impl Histogram {
         self.sum_ns = self.sum_ns.saturating_add(other.sum_ns);
     }
 
-    /// What was counted after `earlier`, which is an earlier copy of this histogram.
+    /// The counts since `earlier`, which is an earlier copy of this histogram.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         Self {

@@ -44,13 +44,13 @@ pub struct Subject {
     hot_keys: Mutex<HotKeys>,
 }
 
-/// What a [`Series`] has counted since it was created.
+/// The totals of a [`Series`] since it was created.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Totals {
     /// The name of the operation.
     pub operation: &'static str,
-    /// The operations that have ended, failed ones included.
+    /// The completed operations, including failed ones.
     pub latency: Histogram,
     /// The failed ones, by the name of the error.
     pub errors: BTreeMap<&'static str, u64>,
@@ -67,7 +67,7 @@ impl Statistics {
             .expect("a map has fewer entries than that")
     }
 
-    /// The same, but it is created only while the layer has fewer than `limit` subjects.
+    /// Like `subject`, but creates it only while the layer has fewer than `limit` subjects.
     #[must_use]
     pub fn subject_below(&self, limit: usize, layer: &'static str, name: &str) -> Option<Arc<Subject>> {
         let mut layers = locked(&self.0);
@@ -150,7 +150,7 @@ impl Subject {
     ///
     /// # Cancel safety
     ///
-    /// As of the operation. One that is cancelled may not be counted.
+    /// As for the operation. A cancelled operation may not be counted.
     pub async fn measure<T, E>(
         &self,
         operation: &'static str,

@@ -31,7 +31,7 @@ pub struct Sample {
     pub(super) weight: u32,
 }
 
-/// An operation that is under way, for code that has no access to its [`Series`] when it ends.
+/// An operation in progress, for code that has no access to its [`Series`] when it ends.
 #[derive(Debug)]
 #[must_use = "if it is dropped, the operation may not be counted"]
 pub struct Timer {

@@ -69,7 +69,7 @@ pub(crate) trait Carrier: Send + Sync {
 }
 
 impl ByteStream {
-    /// Both ends of a stream that no link carries.
+    /// Both ends of a local stream.
     #[must_use]
     pub fn pair() -> (Self, Self) {
         pair::pair()
@@ -112,7 +112,7 @@ impl ByteStream {
         Ok((!chunk.is_empty()).then_some(chunk))
     }
 
-    /// Writes bytes without copying them, when the reader is not too far behind.
+    /// Writes bytes without copying them, once the window has capacity.
     ///
     /// # Errors
     ///

@@ -21,7 +21,7 @@ pub struct Recorder {
     kept: Mutex<Vec<Responder>>,
 }
 
-/// What has arrived at a [`Recorder`]'s `sink`.
+/// A message that a [`Recorder`]'s `sink` has received.
 #[derive(Debug)]
 pub enum Arrived {
     /// A cast, with its sender and body.
@@ -90,7 +90,7 @@ impl Recorder {
         .await
     }
 
-    /// Takes what came first, waiting for it.
+    /// Takes the oldest message, waiting for one if necessary.
     pub async fn next(&self) -> Arrived {
         self.take(|sink| sink.take(0)).await
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::net::BoxFuture;
 use crate::node::ServerName;
 
-/// A server that a [`Dispatch`](crate::Dispatch) under test has, with a mailbox for some messages, 20 at least and 100,000 at most.
+/// A server behind the [`Dispatch`](crate::Dispatch) under test. Its mailbox holds from 20 to 100,000 messages.
 pub trait Served: Send {
     /// Its name.
     fn name(&self) -> ServerName;

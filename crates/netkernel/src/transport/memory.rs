@@ -16,7 +16,7 @@ use super::{Connection, Listener, Transport};
 use crate::net::BoxFuture;
 use crate::node::Address;
 
-/// A network of hosts that exist in this process only. Clones are the same network.
+/// An in-process network of hosts. Clones share the network.
 ///
 /// ```
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
@@ -94,7 +94,7 @@ impl MemoryNetwork {
         self.set_muted(one, other, true);
     }
 
-    /// Lets two hosts connect and hear each other again.
+    /// Restores connectivity between two hosts.
     pub fn heal(&self, one: &str, other: &str) {
         self.inner().cut.remove(&pair(one, other));
         self.set_muted(one, other, false);

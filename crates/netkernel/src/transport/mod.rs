@@ -85,7 +85,7 @@ impl<T: Transport + ?Sized> Transport for Arc<T> {
 
 /// Accepts incoming connections.
 pub trait Listener: Send + fmt::Debug {
-    /// Where it listens.
+    /// The bound address.
     fn local_address(&self) -> Address;
 
     /// The next connection.

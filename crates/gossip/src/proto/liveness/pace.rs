@@ -113,8 +113,8 @@ impl Pace {
         self
     }
 
-    /// How much longer than at [`lan`](Self::lan) a member may be silent: 2 for `wan`, and 2.5 for `busy`. Other layers stretch
-    /// their timeouts by it.
+    /// How much longer than at [`lan`](Self::lan) a member may be silent: 2 for `wan`, and 2.5 for `busy`. Other layers
+    /// multiply their timeouts by it.
     #[must_use]
     pub fn patience(&self) -> f64 {
         self.suspicion_ms as f64 / Self::lan().suspicion_ms as f64

@@ -87,7 +87,7 @@ impl RemovalPolicy for Never {
 /// A removed node that returns is notified, and stays out until it is inserted again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RemoveAfter {
-    /// How long a member has to be down; not less than the outage needs to [settle](Outage::settled).
+    /// How long a member must be down; not less than the outage needs to [settle](Outage::settled).
     pub after: Duration,
     /// The maximum number of removals per hour, including manual ones. Further removals wait.
     pub max_per_hour: usize,

@@ -36,7 +36,7 @@ pub struct Swim {
 }
 
 impl Swim {
-    /// The detector of node `me`. `seed` decides whom it probes.
+    /// The detector of node `me`. `seed` decides the order of its probes.
     #[must_use]
     pub fn new(me: NodeId, pace: Pace, seed: u64) -> Self {
         let mut random = Random::new(seed);

@@ -27,7 +27,7 @@ pub enum Affiliation {
     Outside,
     /// It is a member.
     In(RingName),
-    /// It was removed by another. It comes back when invited again, or when it joins.
+    /// It was removed by another node. It returns when it is invited again, or when it joins.
     Evicted(RingName),
     /// It left voluntarily. It refuses invitations until it joins.
     Left(RingName),

@@ -22,7 +22,7 @@ pub type Context = vclock::CausalContext<Actor>;
 /// The versions of one roster record that no write has replaced yet, with their causal past.
 pub type Versions = vclock::DvvSet<Actor, Version>;
 
-/// Everything known of one node.
+/// The record of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// The node that the record describes.
@@ -97,7 +97,7 @@ pub struct OwnRecord {
     pub draining: bool,
     /// The application's tags.
     pub tags: BTreeMap<String, String>,
-    /// Under which actor it writes, once it has written.
+    /// Its actor id, once it has written.
     pub actor: Option<Actor>,
     /// Actors it retired last, as the first of the members. No version of them is left, and every member has acknowledged
     /// that from its disk.
@@ -124,7 +124,7 @@ pub struct Ended {
     pub last: u64,
 }
 
-/// The place of an own record among those of its node.
+/// The position of an own record in its node's history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OwnVersion {
     /// The node's incarnation.
@@ -151,7 +151,7 @@ pub struct Fact {
     pub what: What,
 }
 
-/// A write of either plane.
+/// A write of the roster record, or of the own record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum What {
     /// The roster record was written.

@@ -61,11 +61,11 @@ impl Image {
         bytes.expect("the types of an image always serialise, and a vector takes every byte")
     }
 
-    /// Reads what [`encode`](Self::encode) wrote.
+    /// Decodes the output of [`encode`](Self::encode).
     ///
     /// # Errors
     ///
-    /// [`ImageError`] if the bytes are of another version or no image at all.
+    /// [`ImageError`] if the bytes are of another version, or are not an image.
     pub fn decode(bytes: &[u8]) -> Result<Self, ImageError> {
         let (version, rest) = bytes.split_first().ok_or(ImageError::Malformed)?;
         if *version != VERSION {
@@ -128,7 +128,7 @@ pub enum ImageError {
         /// The version found.
         version: u8,
     },
-    /// They are not what this library writes.
+    /// They are not in this library's format.
     #[error("the stored state cannot be decoded")]
     Malformed,
 }

@@ -52,8 +52,9 @@ pub use self::folder::TlsError;
 /// | `tls.key` | its private key, readable only by its owner |
 /// | `ca.crt` | one or more trusted CA certificates |
 ///
-/// A node's certificate names the node's id, as a server's names its host: `DNS:ash` among its subject alternative names. So under TLS
-/// an id is a host name or an IP address. A client may use any certificate of the authority, and an id that is neither.
+/// A node's certificate names the node's id, as a server's certificate names its host: `DNS:ash` must be among its subject
+/// alternative names. With TLS, an id is therefore a host name or an IP address. A client may use any certificate of the authority,
+/// and an id that is neither.
 ///
 /// The files are reloaded once a minute, and at a handshake if they have changed. Invalid files are logged, and the old ones
 /// stay in use. The log warns daily in the last week before a certificate in `tls.crt` expires. Certificates are checked only
@@ -76,7 +77,7 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// TLS for the node of this id, by the certificates in a folder.
+    /// Creates TLS for the node with this id, from the certificates in a folder.
     ///
     /// # Errors
     ///
