@@ -1,4 +1,4 @@
-//! Rates and latency over all members, from two rounds of their totals. `top` and the page show them.
+//! Rates and latency over all members, from two rounds of their totals. `top` and the dashboard show them.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub(crate) enum State {
     Silent,
 }
 
-/// What happened between two rounds.
+/// The rates between two rounds.
 #[derive(Default)]
 pub(crate) struct Rates {
     /// With the calls that its servers have received.
@@ -62,7 +62,7 @@ pub(crate) async fn round<'a>(
     all(asked).await.into_iter().collect()
 }
 
-/// Asks a member via the node of `session`. If that fails or they have no link, it asks at the member's own address.
+/// Asks a member via the node of `session`. If that fails or they have no link, it connects to the member directly.
 pub(crate) async fn ask<C: Command>(
     options: &Options,
     session: &Session,
@@ -88,7 +88,7 @@ pub(crate) async fn ask<C: Command>(
     tokio::time::timeout(options.timeout / 2, Box::pin(asked)).await.context("it did not answer in time")?
 }
 
-/// A forwarding node reports an unknown command only in words.
+/// A forwarding node reports an unknown command only in the error's text.
 fn is_older(error: &anyhow::Error) -> bool {
     error.downcast_ref::<Failure>().is_some_and(|failure| match failure {
         Failure::Failed { reason } => reason.contains("does not know the command"),

@@ -32,7 +32,7 @@ pub(crate) struct Cli {
     pub(crate) command: Option<Command>,
 }
 
-/// What the command line can be told to do.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     #[command(flatten)]
@@ -52,7 +52,7 @@ pub(crate) enum Command {
     Man(Man),
 }
 
-/// Which node to talk to, how, and what to print.
+/// The target node, the credentials and the output format.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Options of every command")]
 pub(crate) struct Options {
@@ -111,7 +111,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// How to print, if that was said.
+    /// The output format, if one was chosen.
     pub(crate) fn format(&self) -> Option<Format> {
         match (self.json, self.text) {
             (true, _) => Some(Format::Json),
@@ -120,12 +120,12 @@ impl Options {
         }
     }
 
-    /// Where the node is.
+    /// The node's address.
     pub(crate) fn address(&self) -> Result<Address> {
         address(&self.hostname, self.port)
     }
 
-    /// Those that lead to a node on this machine.
+    /// The options for a node on this machine.
     pub(crate) fn local(address: &Address, cookie_file: PathBuf) -> Self {
         Self {
             instance: None,
@@ -142,20 +142,20 @@ impl Options {
         }
     }
 
-    /// The same for another node.
+    /// The same options for another node.
     pub(crate) fn of(&self, node: &NodeInfo) -> Result<Self> {
         let (instance, hostname) = (Some(NodeId::new(&node.id)?), node.host.clone());
         Ok(Self { instance, hostname, port: node.port, ..self.clone() })
     }
 }
 
-/// An address given as two words; an IPv6 address may stand in brackets, as it does before a port.
+/// Parses an address that is given as two words. An IPv6 address may be in brackets, as it is before a port.
 pub(crate) fn address(host: &str, port: u16) -> Result<Address> {
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     Address::new(bare, port).map_err(|error| anyhow!("`{host}` is not a valid host: {error}"))
 }
 
-/// Where to find a node: `host:port`, or `dns:host:port`, which means the same.
+/// Parses a seed: `host:port`, or the equivalent `dns:host:port`.
 pub(crate) fn seed(text: &str) -> Result<Address, String> {
     let address = text.strip_prefix("dns:").unwrap_or(text).parse();
     address.map_err(|error| format!("{error}; write host:port"))

@@ -1,4 +1,4 @@
-//! A session with the node a command is for.
+//! A session with the target node of a command.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::cookie::{self, Found, Source, reason};
 use crate::output::Format;
 use crate::tls;
 
-/// A session with one node, and how its answers are to look.
+/// A session with one node, and the output format of its answers.
 pub(crate) struct Session {
     client: Client,
     timeout: Duration,
@@ -39,25 +39,25 @@ impl Session {
         self.client.node().id.as_str()
     }
 
-    /// Asks the node one thing.
+    /// Runs a command on the node.
     pub(crate) async fn ask<C: Command>(&self, command: &C) -> Result<C::Answer> {
         let answer = self.client.run_within(command, self.timeout).await;
         answer.map_err(|error| self.unanswered(C::NAME, self.timeout, error))
     }
 
-    /// Asks a member by way of this node, or else this node itself.
+    /// Runs a command on a member via this node, or else on this node itself.
     pub(crate) async fn ask_on<C: Command>(&self, to: Option<Recipient>, command: &C) -> Result<C::Answer> {
         self.ask_on_within(to, command, Duration::ZERO).await
     }
 
-    /// The same for a question that may take `longer` to answer than others.
+    /// Like `ask_on`, for a command that may take `longer` than others.
     pub(crate) async fn ask_on_within<C: Command>(
         &self,
         to: Option<Recipient>,
         command: &C,
         longer: Duration,
     ) -> Result<C::Answer> {
-        // What is asked may wait as long itself, and then says how far it had come.
+        // The command may itself wait that long, and then reports its progress.
         let within = self.timeout + longer + TO_SAY_SO;
         let answer = match to {
             None => self.client.run_within(command, within).await,
@@ -66,7 +66,7 @@ impl Session {
         answer.map_err(|error| self.unanswered(C::NAME, self.timeout + longer, error))
     }
 
-    /// Asks the node something that it may take `longer` to answer than other questions.
+    /// Runs a command that may take `longer` than others.
     pub(crate) async fn ask_within<C: Command>(
         &self,
         command: &C,
@@ -75,12 +75,12 @@ impl Session {
         self.client.run_within(command, self.timeout + longer).await
     }
 
-    /// Makes a change. With `wait` it is an error if not all reachable members have it in time.
+    /// Applies a change. With `wait`, it fails unless all reachable members acknowledge the change in time.
     pub(crate) async fn change<C: Command<Answer = Done>>(&self, command: &C, wait: bool) -> Result<Done> {
         self.change_within(command, wait, NODE_TRIES).await
     }
 
-    /// The same for a change that the node itself may try for `node_tries`.
+    /// Like `change`, for a change that the node itself may retry for `node_tries`.
     pub(crate) async fn change_within<C: Command<Answer = Done>>(
         &self,
         command: &C,
@@ -101,22 +101,22 @@ impl Session {
         Ok(done)
     }
 
-    /// How long answers may take.
+    /// The timeout of a command.
     pub(crate) fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    /// How long a node is to wait for what was asked of it, in milliseconds.
+    /// The timeout that the node applies to a command, in milliseconds.
     pub(crate) fn timeout_ms(&self) -> u64 {
         u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// How long a node is to wait for a change to spread, in milliseconds.
+    /// How long a node is to wait for a change to propagate, in milliseconds.
     pub(crate) fn wait_ms(&self, wait: bool) -> Option<u64> {
         wait.then(|| self.timeout_ms())
     }
 
-    /// Ends the session in good order.
+    /// Closes the session gracefully.
     pub(crate) async fn close(self) {
         self.client.close().await;
     }
@@ -144,7 +144,7 @@ impl Session {
     }
 }
 
-/// What came of a question that earlier releases do not know: `None` from a node of one.
+/// The result of a command that earlier releases lack, or `None` if the node runs such a release.
 pub(crate) fn if_known<T>(answer: Result<T>) -> Result<Option<T>> {
     match answer {
         Err(error) if matches!(error.downcast_ref(), Some(Failure::UnknownCommand { .. })) => Ok(None),
@@ -152,7 +152,7 @@ pub(crate) fn if_known<T>(answer: Result<T>) -> Result<Option<T>> {
     }
 }
 
-/// What to do about a node's refusal, for people; programs get the refusal alone, as the original words it.
+/// The advice for a node's error, for text output. JSON keeps the error alone, in the node.js library's wording.
 pub(crate) fn advice(failure: &Failure) -> Option<&'static str> {
     match failure {
         Failure::UnknownNode { .. } => Some("`clusterluck nodes` lists the nodes it knows"),
@@ -206,8 +206,8 @@ fn unconnected(address: &Address, source: &Source, timeout: Duration, error: Cli
     }
 }
 
-/// A node tries a meet, or waits for a leave to be acknowledged, for 5 s of its own: what it says then is worth more
-/// than having given up just before.
+/// A node itself tries a meet, or waits for a leave's acknowledgement, for 5 s. Its error is more useful than a timeout
+/// just before it.
 const NODE_TRIES: Duration = Duration::from_secs(6);
-/// As long as a node takes to say that it waited in vain.
+/// The time that a node needs to report its own timeout.
 const TO_SAY_SO: Duration = Duration::from_secs(1);

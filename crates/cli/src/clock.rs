@@ -2,13 +2,13 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// When something happened that happened so long ago, as `2026-01-02T03:04:05.678Z`.
+/// The time of an event of this age, as `2026-01-02T03:04:05.678Z`.
 #[expect(clippy::disallowed_methods, reason = "the driver's clock: what people read has a time of day")]
 pub(crate) fn time_of_day(ago: Duration) -> String {
     shown(SystemTime::now(), ago)
 }
 
-/// Clocks that were never set begin in 1970, and what a node says of the past may be anything.
+/// An unset clock starts in 1970, and a node may report any age.
 fn shown(now: SystemTime, ago: Duration) -> String {
     let since = now.duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(ago).min(LATEST);
     humantime::format_rfc3339_millis(UNIX_EPOCH + since).to_string()

@@ -1,4 +1,4 @@
-//! What the tab key offers in a session: commands, their options, and the ids of the nodes there are.
+//! Tab completion in a session: commands, their options, and node ids.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ impl Completion {
         Self { commands, options, runtime }
     }
 
-    /// What may stand where the line ends, whatever of it is there already.
+    /// The candidates for the last word of the line, regardless of its prefix.
     fn candidates(&self, words: &[&str]) -> Vec<String> {
         match words {
             [] | ["help"] => {
@@ -46,7 +46,7 @@ impl Completion {
         }
     }
 
-    /// The ids the node knows now; none if it takes longer than a typist would wait.
+    /// The node's current member ids, or none if the query is too slow for typing.
     fn node_ids(&self) -> Vec<String> {
         let asked = async {
             let session = Session::open(&self.options, Format::Text).await?;
@@ -75,12 +75,12 @@ impl Completer for Completion {
             candidate.starts_with(word) && (word.starts_with('-') || !candidate.starts_with('-'))
         };
         let fitting = self.candidates(&words).into_iter().filter(fits);
-        // An id may hold blanks, and the line is read as a shell would.
+        // An id may contain spaces, and the line is read as a shell would.
         let quoted = fitting.filter_map(|candidate| Some(shlex::try_quote(&candidate).ok()?.into_owned()));
         let mut candidates: Vec<String> = quoted.collect();
         candidates.sort();
         if let [only] = candidates.as_mut_slice() {
-            // As in a shell: there is nothing to add to this word.
+            // As in a shell, a space follows a complete word.
             only.push(' ');
         }
         Ok((start, candidates))

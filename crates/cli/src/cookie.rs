@@ -1,4 +1,4 @@
-//! Where the cookie comes from.
+//! The sources of the cookie.
 
 use std::env;
 use std::ffi::OsString;
@@ -17,19 +17,19 @@ use zeroize::Zeroizing;
 use crate::args::Options;
 use crate::output;
 
-/// A cookie, and where it was found, so that a refusal can say which one was wrong.
+/// A cookie and its source, so that an authentication error can name the source.
 pub(crate) struct Found {
     pub(crate) cookie: Cookie,
     pub(crate) source: Source,
 }
 
-/// Where a cookie was found, first the one that wins.
+/// A cookie's source, in order of precedence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Source {
     Key,
     File(PathBuf),
     Environment,
-    /// The user's own, made by the first `start` that was given none.
+    /// The user's own cookie, which the first `start` without a cookie creates.
     Own(PathBuf),
 }
 
@@ -45,7 +45,7 @@ impl fmt::Display for Source {
 
 /// The cookie to use: the first of `--key`, `--cookie-file`, `CLUSTERLUCK_COOKIE` and the user's own file.
 ///
-/// One that was given and is wrong is an error: going on to the next would use a cookie nobody meant.
+/// An invalid cookie is an error. Falling back to the next source would use an unintended cookie.
 pub(crate) fn find(options: &Options) -> Result<Found> {
     match given(options)? {
         Some(found) => Ok(found),
@@ -70,24 +70,24 @@ pub(crate) async fn read(path: &Path) -> Result<Cookie> {
     if path != Path::new("-") {
         return Cookie::read_file(path).map_err(|error| explained(path, &error));
     }
-    // Room for all of it: a text that grows leaves copies of itself.
+    // Reserve the full size, because a growing string leaves copies of itself in memory.
     let mut text = Zeroizing::new(String::with_capacity(INPUT_BYTES_MAX as usize));
     let read = tokio::io::stdin().take(INPUT_BYTES_MAX).read_to_string(&mut text).await;
     read.context("cannot read the cookie on standard input")?;
     text.parse().map_err(|error| anyhow!("standard input: {}", advised(&error)))
 }
 
-/// What a node is to be started with: `None` for the user's own, which it makes if there is none.
+/// The cookie for starting a node. `None` means the user's own, which the node creates if necessary.
 pub(crate) fn for_start(options: &Options) -> Result<Option<Found>> {
     given(options)
 }
 
-/// Where the user's own cookie is kept.
+/// The path of the user's own cookie.
 pub(crate) fn own_path() -> Result<PathBuf> {
     user_cookie::path().map_err(|error| unmade(&error))
 }
 
-/// Why there is no cookie of the user's own.
+/// Why the user's own cookie is unavailable.
 pub(crate) fn unmade(error: &UserCookieError) -> anyhow::Error {
     match (error, user_cookie::path()) {
         (UserCookieError::Cookie(CookieError::Unwritable { source, .. }), Ok(path)) => anyhow!(
@@ -100,7 +100,8 @@ pub(crate) fn unmade(error: &UserCookieError) -> anyhow::Error {
     }
 }
 
-/// Writes a new cookie to `path`, random or of the passphrase in a file, making its folder, and never replaces one.
+/// Writes a new cookie to `path`, either random or derived from a passphrase file. It creates the directory, and never
+/// overwrites a cookie.
 pub(crate) fn write_new(path: &Path, passphrase_file: Option<&Path>) -> Result<()> {
     let cookie = match passphrase_file {
         None => Cookie::generate()?,
@@ -155,7 +156,7 @@ fn make_folder_of(path: &Path) -> Result<()> {
     fs::create_dir_all(folder).with_context(|| format!("cannot create the directory {}", folder.display()))
 }
 
-/// The error with what to do about it.
+/// The error, with the suggested fix.
 fn explained(path: &Path, error: &CookieError) -> anyhow::Error {
     let shown = path.display();
     match error {
@@ -192,18 +193,18 @@ fn advised(error: &CookieError) -> String {
     }
 }
 
-/// What the system says, without the error number.
+/// The system's message, without the error number.
 pub(crate) fn reason(error: &io::Error) -> String {
     let text = error.to_string();
     let end = text.find(" (os error").unwrap_or(text.len());
     text[..end].to_lowercase()
 }
 
-/// More than any cookie takes.
+/// Larger than any cookie.
 const INPUT_BYTES_MAX: u64 = 4_096;
 /// Holds the cookie itself: 64 hexadecimal digits, as in a cookie file.
 const VARIABLE: &str = "CLUSTERLUCK_COOKIE";
-/// A session looks for the cookie at each command; the warning is for all of them.
+/// A session loads the cookie for each command, but warns only once.
 static WARNED: Once = Once::new();
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The server every stock node runs: says back what it hears, and which node it is.
+//! The echo server of every stock node. It returns each message with the node's id.
 
 use clusterluck::genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, Wire};
 use serde::{Deserialize, Serialize};
@@ -6,26 +6,26 @@ use serde::{Deserialize, Serialize};
 /// Its name on every node.
 pub(crate) const NAME: &str = "echo";
 
-/// Answers each [`Say`] with what it says.
+/// Answers each [`Say`] with its text.
 pub(crate) struct Echo {
     node: String,
     heard: u64,
 }
 
-/// Something to say back.
+/// A text to echo.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Say {
     pub(crate) text: String,
 }
 
-/// What was said back.
+/// The echoed text.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Heard {
     /// The same text.
     pub(crate) text: String,
-    /// The id of the node that heard it.
+    /// The id of the node that received it.
     pub(crate) node: String,
-    /// How many it had heard by then, this one included.
+    /// The number of messages that the server has received, including this one.
     pub(crate) nth: u64,
 }
 

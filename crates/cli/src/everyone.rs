@@ -1,5 +1,4 @@
-//! One command for all members. The node that the command line reaches passes it on; a member that it has no link to is asked
-//! at its own address.
+//! Runs one command on all members, via the connected node. A member that this node has no link to is contacted directly.
 
 use anyhow::Result;
 use clusterluck::control::{self, Command, MemberInfo, Recipient};
@@ -8,14 +7,14 @@ use crate::args::Options;
 use crate::client::Session;
 use crate::survey::all;
 
-/// The members that one node knows, itself included.
+/// The members that one node knows, including itself.
 pub(crate) struct Everyone<'a> {
     options: &'a Options,
     session: &'a Session,
     others: Vec<MemberInfo>,
 }
 
-/// What came of a command, by the members' ids.
+/// The results of a command, by member id.
 pub(crate) type Answers<T> = Vec<(String, Result<T>)>;
 
 impl<'a> Everyone<'a> {
@@ -25,7 +24,7 @@ impl<'a> Everyone<'a> {
         Ok(Self { options, session, others })
     }
 
-    /// Has all of them carry it out, and the node that passes it on last: it may be the one that lets the others be reached.
+    /// Runs the command on all members. The forwarding node is last, because it may be the only route to the others.
     pub(crate) async fn run<C: Command>(&self, command: &C) -> Answers<C::Answer> {
         let asked = self.others.iter().map(|member| async {
             let answer = Box::pin(self.ask(member, command)).await;

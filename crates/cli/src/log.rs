@@ -1,8 +1,7 @@
-//! What is said on standard error: the log, and what is meant for people.
+//! Standard error: the log, and messages for the user.
 //!
-//! Nobody may read it: a log collector hangs, or ctrl-s has stopped the terminal. Whoever writes then waits. So a node, which
-//! must not wait, has a thread of its own that writes. The lines for it are queued; those that find no room are dropped and
-//! counted.
+//! Writes block if the reader stalls, as when a log collector hangs or ctrl-s stops the terminal. A node must not block, so a
+//! separate thread writes its lines from a bounded queue. Excess lines are dropped and counted.
 
 use std::collections::VecDeque;
 use std::env;
@@ -19,32 +18,32 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::values::meant;
 
-/// Shows what happens inside on standard error, as far as `CLUSTERLUCK_LOG` says.
+/// Starts logging to standard error, filtered by `CLUSTERLUCK_LOG`.
 pub(crate) fn begin(unless_told: &str) -> Result<()> {
     let wanted = env::var_os(LOG).map(|wanted| meant(&wanted).to_string_lossy().into_owned());
     let wanted = wanted.filter(|wanted| !wanted.is_empty()).unwrap_or_else(|| unless_told.to_owned());
     let filter = filter(&wanted)?;
     let colours = AutoStream::choice(&io::stderr()) != ColorChoice::Never;
     let lines = tracing_subscriber::fmt::layer().with_writer(|| Lines).with_ansi(colours);
-    // Where standard error is gone, there is nowhere to say so.
+    // If standard error is closed, the failure cannot be reported.
     tracing_subscriber::registry().with(lines.log_internal_errors(false)).with(filter).init();
     Ok(())
 }
 
-/// openraft says 20 lines a second about a voter that is down. What operators need to know of it, the crate `lock` says.
+/// openraft logs 20 lines a second about a down voter. The crate `lock` logs what operators need.
 fn filter(wanted: &str) -> Result<Targets> {
     format!("openraft=off,{wanted}").parse().with_context(|| {
         format!("{LOG}=`{wanted}` is not a valid filter: give a level such as `debug`, or `netkernel=trace`")
     })
 }
 
-/// The same for a node: from now on nothing that is said on standard error waits for its reader.
+/// Starts logging for a node. From now on, no write to standard error blocks.
 pub(crate) fn begin_of_node(unless_told: &str) -> Result<()> {
     let queue = QUEUE.get_or_init(Queue::default);
     let writes = move || {
         loop {
             let line = queue.take();
-            // Where standard error is gone, nobody misses it.
+            // If standard error is closed, the line is discarded.
             drop(anstream::stderr().write_all(&line));
             queue.written(&line);
         }
@@ -53,19 +52,19 @@ pub(crate) fn begin_of_node(unless_told: &str) -> Result<()> {
     begin(unless_told)
 }
 
-/// Says a line. If nobody listens, nobody misses it.
+/// Writes a line, and ignores errors.
 pub(crate) fn say(line: &str) {
     drop(writeln!(Lines, "{line}"));
 }
 
-/// Waits for what a node has said to be written, unless nobody reads it.
+/// Waits until a node's queued lines are written, unless the reader has stalled.
 pub(crate) fn finish() {
     if let Some(queue) = QUEUE.get() {
         queue.finish();
     }
 }
 
-/// Takes whole lines.
+/// Accepts whole lines.
 struct Lines;
 
 impl Write for Lines {
@@ -86,7 +85,7 @@ impl Write for Lines {
     }
 }
 
-/// Lines on their way to standard error.
+/// The lines queued for standard error.
 #[derive(Default)]
 struct Queue {
     waiting: Mutex<Waiting>,
@@ -96,9 +95,9 @@ struct Queue {
 #[derive(Default)]
 struct Waiting {
     lines: VecDeque<Vec<u8>>,
-    /// Of these lines, and of the one that is being written.
+    /// The size of these lines, and of the line that is being written.
     bytes: usize,
-    /// Lines dropped since the last that is here.
+    /// The lines dropped since the last queued line.
     dropped: u64,
 }
 
@@ -114,7 +113,7 @@ impl Queue {
         self.changed.notify_all();
     }
 
-    /// The next line, once there is one.
+    /// Waits for the next line.
     fn take(&self) -> Vec<u8> {
         let mut waiting = self.waiting();
         loop {
@@ -148,7 +147,7 @@ impl Waiting {
         self.lines.push_back(line);
     }
 
-    /// Says where lines are missing, and how many.
+    /// Queues a notice with the number of dropped lines.
     fn tell_dropped(&mut self) {
         let dropped = std::mem::take(&mut self.dropped);
         if dropped > 0 {
@@ -159,12 +158,12 @@ impl Waiting {
     }
 }
 
-/// Set by a node that starts.
+/// Set when a node starts.
 static QUEUE: OnceLock<Queue> = OnceLock::new();
 const LOG: &str = "CLUSTERLUCK_LOG";
-/// Some thousand lines: enough for a burst, and for a reader that is restarted.
+/// A few thousand lines: enough for a burst, and for a restart of the reader.
 const BYTES_MAX: usize = 1024 * 1024;
-/// Who has not read the last lines by then is not reading at all.
+/// A reader that has not taken the last lines by then is not reading at all.
 const READ_WITHIN: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

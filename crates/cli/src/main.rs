@@ -11,20 +11,20 @@
 //! clusterluck --json members | jq           for programs
 //! ```
 //!
-//! Every command but `start`, `demo` and those that only print is carried out by the control server of one node,
-//! over a session that the cookie authenticates. What it answers is printed for people on a terminal, and as one
-//! JSON document otherwise.
+//! One node's control server executes every command except `start`, `demo` and those that only print. The cookie
+//! authenticates the session. The answer is printed as text on a terminal, and as one JSON document otherwise.
 //!
-//! It is not a monitor, and holds no state: two runs know nothing of each other but the user's cookie file.
+//! It is not a monitor, and keeps no state. Two runs share only the user's cookie file.
 //!
 //! # Modules
 //!
-//! - [`args`] is the command tree, and [`values`] how its values are read. [`commands`] says what each command does.
-//! - [`client`] is the session with a node, and [`cookie`] where the secret comes from.
-//! - [`output`] and [`render`] are what is printed, and [`log`] what is said on standard error.
-//! - [`everyone`] has all members carry out a command. [`survey`] is what they say. [`doctor`] says what is wrong with it, and [`ui`] is the page that shows both.
-//! - [`proxy`] is a network that fails when it is told to. [`demo`] is the demonstration.
-//! - [`echo`] is the server that stock nodes run, and [`exporter`] what Prometheus collects from them.
+//! - [`args`] is the command tree, and [`values`] parses its values. [`commands`] implements the commands.
+//! - [`client`] is the session with a node, and [`cookie`] loads the secret.
+//! - [`output`] and [`render`] print the answers, and [`log`] writes to standard error.
+//! - [`everyone`] runs a command on all members. [`survey`] collects their reports, [`doctor`] diagnoses them, and [`ui`] is the
+//!   dashboard that shows both.
+//! - [`proxy`] injects network faults. [`demo`] is the demonstration.
+//! - [`echo`] is the server that stock nodes run, and [`exporter`] serves their metrics to Prometheus.
 
 mod activity;
 mod args;
@@ -64,7 +64,7 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(ended) => return ended,
     };
-    // The demonstration tells a story, which is for people unless a program asks for its figures.
+    // The demo prints text by default, even into a pipe.
     let story = matches!(cli.command, Some(Command::Demo(_)));
     let unless_said = || if story { Format::Text } else { Format::of_the_reader() };
     let format = cli.options.format().unwrap_or_else(unless_said);
@@ -76,7 +76,7 @@ fn main() -> ExitCode {
         Err(error) if output::is_unread(&error) => ExitCode::SUCCESS,
         Err(error) if error.is::<session::AlreadySaid>() => ExitCode::FAILURE,
         Err(error) => {
-            // Where nothing can be written, the exit code has to say it.
+            // If nothing can be written, only the exit code reports the failure.
             drop(print_failure(&error, format));
             ExitCode::FAILURE
         }
@@ -104,8 +104,8 @@ fn run(cli: Cli, format: Format) -> Result<()> {
         Some(Command::Start(start)) => {
             log::begin_of_node("info")?;
             allow_connections();
-            // All that a stock node does fits one thread many times over, and waking a second for each message of an
-            // idle cluster would cost more than the message.
+            // One thread is ample for a stock node. Waking a second thread for each message of an idle cluster would
+            // cost more than the message.
             on(runtime(Builder::new_current_thread())?, start.run(options, format))
         }
         Some(Command::Demo(demo)) => {
@@ -129,12 +129,12 @@ fn runtime(mut builder: Builder) -> Result<Runtime> {
 
 fn on(runtime: Runtime, work: impl Future<Output = Result<()>>) -> Result<()> {
     let result = runtime.block_on(work);
-    // Whatever still runs by now is a blocked read of standard input: nothing to wait for.
+    // Only a blocked read of standard input can still be running, so do not wait.
     runtime.shutdown_timeout(Duration::ZERO);
     result
 }
 
-/// Has a request to terminate end this process where the system does not do it: as the first one of a container.
+/// Exits on SIGTERM even if the system ignores it by default, as for process 1 in a container.
 fn end_when_terminated(runtime: &Runtime) {
     #[cfg(unix)]
     if std::process::id() == 1 {
@@ -142,7 +142,7 @@ fn end_when_terminated(runtime: &Runtime) {
             use tokio::signal::unix::{SignalKind, signal};
             let Ok(mut terminate) = signal(SignalKind::terminate()) else { return };
             terminate.recv().await;
-            // As a shell reports a process that a signal has ended.
+            // The exit code that a shell reports for a process killed by a signal.
             std::process::exit(128 + SignalKind::terminate().as_raw_value());
         }));
     }
@@ -150,7 +150,7 @@ fn end_when_terminated(runtime: &Runtime) {
     let _ = runtime;
 }
 
-/// Lets this process open as many files as a large mesh takes. Shells and services start with 1,024, and may have more.
+/// Raises the limit of open files for a large mesh. Shells and services start with a soft limit of 1,024.
 fn allow_connections() {
     #[cfg(unix)]
     {
@@ -158,13 +158,13 @@ fn allow_connections() {
         let limit = getrlimit(Resource::Nofile);
         let wanted = limit.maximum.map_or(FILES, |most| most.min(FILES));
         if limit.current.is_some_and(|now| now < wanted) {
-            // What is refused leaves it as it was, which is enough for most.
+            // If that fails, the old limit stays, which is enough for most clusters.
             let _refused = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit });
         }
     }
 }
 
-/// Two connections to each of 4,096 members, as while one follows another, and some for operators, disk and metrics. macOS
+/// Two connections to each of 4,096 members, as during a reconnection, and some for operators, disk and metrics. macOS
 /// allows no more than 10,240.
 #[cfg(unix)]
 const FILES: u64 = 10_240;

@@ -1,4 +1,4 @@
-//! What is printed: one answer, for people or for programs.
+//! The output of a command: one answer, as text or JSON.
 
 use std::io::{self, IsTerminal, Write};
 #[cfg(unix)]
@@ -19,7 +19,7 @@ use crate::render::ring::terminal_columns;
 use crate::render::text::{BAD, FAINT, NOTE, on_one_line, printable};
 use crate::session::AlreadySaid;
 
-/// Whom the output is for.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
     /// One JSON document, including failures
@@ -29,28 +29,28 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// JSON if nobody but a program would read it.
+    /// JSON, unless the output is a terminal.
     pub(crate) fn of_the_reader() -> Self {
         if io::stdout().is_terminal() { Self::Text } else { Self::Json }
     }
 }
 
-/// Nothing that is printed from now on has colours.
+/// Disables colours for all further output.
 pub(crate) fn without_colours() {
     ColorChoice::Never.write_global();
 }
 
-/// What a command has found out, in both forms.
+/// A command's result, in both formats.
 pub(crate) struct Answer {
     data: Option<Data>,
     text: String,
-    /// What was printed says that it is a failure; only the exit code is left to tell.
+    /// The output already reports a failure, so only the exit code remains to be set.
     is_failure: bool,
 }
 
 enum Data {
     Value(Value),
-    /// A text that is printed digit for digit: a [`Value`] rounds large numbers.
+    /// JSON text that is printed verbatim, because a [`Value`] rounds large numbers.
     Json(String),
 }
 
@@ -60,23 +60,23 @@ impl Answer {
         Self { data: Some(Data::Value(data)), text: text.into(), is_failure: false }
     }
 
-    /// An answer that is JSON, for people and programs alike.
+    /// An answer that is JSON in both formats.
     pub(crate) fn in_json(json: String) -> Self {
         let text = json::for_people(&json, terminal_columns());
         Self { data: Some(Data::Json(json)), text, is_failure: false }
     }
 
-    /// The same with another text for people.
+    /// Replaces the answer's text form.
     pub(crate) fn with_text(self, text: String) -> Self {
         Self { text, ..self }
     }
 
-    /// The same, which ends with exit code 1 if it `fails`.
+    /// Sets exit code 1 if the answer `fails`.
     pub(crate) fn failing(self, fails: bool) -> Self {
         Self { is_failure: fails, ..self }
     }
 
-    /// A change was made; there is nothing more to say to a program.
+    /// An applied change, which has no JSON data.
     pub(crate) fn done(text: impl Into<String>) -> Self {
         Self { data: None, text: text.into(), is_failure: false }
     }
@@ -85,8 +85,8 @@ impl Answer {
     ///
     /// # Errors
     ///
-    /// It cannot be written; that nobody reads any more [is told](is_unread) from other reasons. Or it was written, and is
-    /// a failure: [`AlreadySaid`].
+    /// The output cannot be written, and [`is_unread`] detects a closed reader. Or it was written, and reports a failure:
+    /// [`AlreadySaid`].
     pub(crate) fn print(&self, format: Format) -> Result<()> {
         let printed = match (format, &self.data) {
             (Format::Text, _) => print_text(&self.text),
@@ -99,7 +99,7 @@ impl Answer {
     }
 }
 
-/// Shows people on standard error how far a long command has come.
+/// Shows a long command's progress on standard error.
 pub(crate) struct Progress {
     format: Format,
     shown: String,
@@ -119,11 +119,11 @@ impl Progress {
     }
 }
 
-/// Prints why nothing came of it: as a document for a program, else as one line on standard error.
+/// Prints an error: as a JSON document, or as one line on standard error.
 ///
 /// # Errors
 ///
-/// It cannot be written, which is then said on standard error.
+/// The output cannot be written. That is reported on standard error.
 pub(crate) fn print_failure(error: &Error, format: Format) -> Result<()> {
     let advice = error.downcast_ref::<Failure>().and_then(client::advice);
     let line = on_one_line(&whole_story(error));
@@ -140,18 +140,18 @@ pub(crate) fn print_failure(error: &Error, format: Format) -> Result<()> {
     printed
 }
 
-/// Why nothing came of it, as a document.
+/// An error as a JSON document.
 pub(crate) fn failure_document(error: &Error) -> Value {
     let advice = error.downcast_ref::<Failure>().and_then(client::advice);
     json::failure(&on_one_line(&whole_story(error)), advice)
 }
 
-/// Whether nobody reads any more what is printed. Whoever went away wanted no more: that is no failure.
+/// Whether the reader has closed the output. That is not a failure.
 pub(crate) fn is_unread(error: &Error) -> bool {
     error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
 }
 
-/// The error and its causes, each once: some name their cause in their own words.
+/// The error and its causes, each once. Some errors already include their cause.
 fn whole_story(error: &Error) -> String {
     let mut story = String::new();
     for cause in error.chain().map(ToString::to_string) {
@@ -164,12 +164,12 @@ fn whole_story(error: &Error) -> String {
     story
 }
 
-/// Waits until nobody reads any more what is printed, for what prints rarely; for ever where that cannot be told, as of a
-/// file.
+/// Waits until the reader closes the output, for commands that print rarely. It never returns if that cannot be detected,
+/// as for a file.
 pub(crate) async fn unread() {
     #[cfg(unix)]
     if let Ok(out) = io::stdout().as_fd().try_clone_to_owned()
-        // Nothing is written by way of it: that it may be no pipe, and that writes block, does not matter.
+        // Nothing is written through this handle, so it does not matter if it is blocking, or not a pipe.
         && let Ok(out) = pipe::Sender::from_owned_fd_unchecked(out)
         && out.ready(Interest::ERROR).await.is_ok()
     {
@@ -178,17 +178,17 @@ pub(crate) async fn unread() {
     std::future::pending::<()>().await;
 }
 
-/// Says on standard error what is going on. If nobody listens there, nobody misses it.
+/// Prints a status line on standard error, and ignores errors.
 pub(crate) fn note(text: &str) {
     log::say(text);
 }
 
-/// Says on standard error what should give pause.
+/// Prints a warning on standard error.
 pub(crate) fn warn(text: &str) {
     log::say(&format!("{NOTE}warning:{NOTE:#} {text}"));
 }
 
-/// Prints one line at once, for whoever waits for it. What is to be done goes on without them.
+/// Prints and flushes one line, for a reader that waits for it. The command continues if the reader is gone.
 pub(crate) fn print_line(line: &str) -> Result<()> {
     match print_text(line).context(UNPRINTED) {
         Err(error) if is_unread(&error) => Ok(()),
@@ -196,13 +196,13 @@ pub(crate) fn print_line(line: &str) -> Result<()> {
     }
 }
 
-/// Prints what another program is to read as it is.
+/// Prints bytes unchanged, for another program.
 pub(crate) fn print_raw(bytes: &[u8]) -> Result<()> {
     let mut out = io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).context(UNPRINTED)
 }
 
-/// Prints text, without its styles where they would not show.
+/// Prints text, without its styles if the output does not support them.
 pub(crate) fn print_text(text: &str) -> io::Result<()> {
     let mut out = anstream::stdout().lock();
     out.write_all(text.as_bytes())?;
@@ -222,7 +222,7 @@ fn print_json(text: &str) -> io::Result<()> {
     out.flush()
 }
 
-/// What failed, where output could not be written.
+/// The context of an error in writing the output.
 pub(crate) const UNPRINTED: &str = "cannot write to standard output";
 
 #[cfg(test)]

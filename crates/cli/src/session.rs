@@ -1,6 +1,6 @@
-//! A session: commands for one node, one a line, typed or piped in.
+//! An interactive or piped session: commands for one node, one on each line.
 //!
-//! Each line connects anew. That takes a few milliseconds, and so a session outlives whatever happens to the node.
+//! Each line reconnects. That takes a few milliseconds, and lets a session survive restarts of the node.
 
 use std::fmt;
 use std::io::{self, BufRead, IsTerminal};
@@ -45,15 +45,15 @@ enum LineCommand {
     Exit,
 }
 
-/// What becomes of the session after a line.
+/// The session's next action after a line.
 enum Next {
     Line,
-    /// An interrupt has ended what never ends by itself.
+    /// An interrupt has ended a command that runs until interrupted.
     LineUnlessInterrupted,
     End,
 }
 
-/// An interrupt came while a command was under way.
+/// An interrupt arrived during a command.
 #[derive(Debug)]
 struct Interrupted;
 
@@ -65,7 +65,7 @@ impl fmt::Display for Interrupted {
 
 impl std::error::Error for Interrupted {}
 
-/// Runs the session until its input ends or it is told to.
+/// Runs the session until its input ends, or until `exit`.
 pub(crate) fn run(options: &Options, format: Format, runtime: &Runtime) -> Result<()> {
     if io::stdin().is_terminal() {
         typed(options.clone(), format, runtime)
@@ -74,8 +74,8 @@ pub(crate) fn run(options: &Options, format: Format, runtime: &Runtime) -> Resul
     }
 }
 
-/// Every line is run, whatever became of those before it; one that failed makes the whole a failure. An interrupt is
-/// meant for all of them, and nothing is run for a reader that has gone away.
+/// Runs every line, even after a failure, and fails if any line failed. An interrupt or a closed output stops all
+/// remaining lines.
 fn piped(options: &Options, format: Format, runtime: &Runtime) -> Result<()> {
     let mut failed = 0_usize;
     for line in lines(io::stdin().lock()).context("cannot read the commands")? {
@@ -96,11 +96,11 @@ fn piped(options: &Options, format: Format, runtime: &Runtime) -> Result<()> {
             }
         }
     }
-    // The documents have said it already, and there is to be one for each command.
+    // The documents already report the failure, and there must be exactly one for each command.
     if failed > 0 { Err(AlreadySaid.into()) } else { Ok(()) }
 }
 
-/// The lines of the input. Editors and shells of Windows write UTF-16, too: that is read to its end first.
+/// The lines of the input. Windows editors and shells may write UTF-16, which is read to its end first.
 fn lines(mut input: impl BufRead + 'static) -> io::Result<Box<dyn Iterator<Item = io::Result<Vec<u8>>>>> {
     if !input.fill_buf()?.starts_with(UTF_16) {
         return Ok(Box::new(input.split(b'\n')));
@@ -114,7 +114,7 @@ fn lines(mut input: impl BufRead + 'static) -> io::Result<Box<dyn Iterator<Item 
     Ok(Box::new(lines.into_iter()))
 }
 
-/// What failed has been printed; only the exit code is left to tell.
+/// The failure was already printed, so only the exit code remains to be set.
 #[derive(Debug)]
 pub(crate) struct AlreadySaid;
 
@@ -128,7 +128,7 @@ impl std::error::Error for AlreadySaid {}
 
 fn typed(mut options: Options, format: Format, runtime: &Runtime) -> Result<()> {
     let session = runtime.block_on(Session::open(&options, format))?;
-    // Should another node take over the address, it is not the one that was meant.
+    // If another node takes over the address, it is not the intended node.
     let node = session.node().clone();
     options.instance = Some(node.id.clone());
     runtime.block_on(session.close());
@@ -140,7 +140,7 @@ fn typed(mut options: Options, format: Format, runtime: &Runtime) -> Result<()> 
     let config = Config::builder().completion_type(CompletionType::List).auto_add_history(true).build();
     let mut editor: Editor<Completion, FileHistory> = Editor::with_config(config)?;
     editor.set_helper(Some(Completion::new(options.clone(), runtime.handle().clone())));
-    // A session without memory is a session all the same.
+    // A session also works without a history.
     let history = history_file();
     if let Some(path) = &history {
         drop(path.parent().map(std::fs::create_dir_all));
@@ -155,7 +155,7 @@ fn typed(mut options: Options, format: Format, runtime: &Runtime) -> Result<()> 
             Err(error) => return Err(anyhow!(error).context("cannot read from the terminal")),
         };
         if let Some(path) = &history {
-            // At once and behind what is there: other sessions add to it too, and this one may be killed.
+            // Append immediately, because other sessions write to the history too, and this one may be killed.
             drop(editor.append_history(path));
         }
         match one(&line, &options, format, runtime) {
@@ -174,7 +174,7 @@ fn typed(mut options: Options, format: Format, runtime: &Runtime) -> Result<()> 
 }
 
 fn one(line: &str, options: &Options, format: Format, runtime: &Runtime) -> Result<Next> {
-    // Both are of Windows: a mark before the first line, and another end of each.
+    // Windows adds a byte order mark before the first line, and a carriage return after each.
     let line = line.trim_start_matches(BYTE_ORDER_MARK).trim_end_matches('\r');
     let Some(words) = shlex::split(line) else { bail!("this line has an unterminated quote") };
     if words.is_empty() {
@@ -207,7 +207,7 @@ fn one(line: &str, options: &Options, format: Format, runtime: &Runtime) -> Resu
     }
 }
 
-/// A line with `--help` in it, as `help` would have it.
+/// Rewrites a line that contains `--help` as a `help` command.
 fn asking_for_help(words: Vec<String>) -> Vec<String> {
     let mut options = words.iter().take_while(|word| *word != "--");
     if !options.any(|word| word == "--help" || word == "-h") {

@@ -1,7 +1,7 @@
-//! What all members say of themselves and of each other. [`doctor`](crate::doctor) and `why` are functions of it.
+//! All members' reports on themselves and on each other. [`doctor`](crate::doctor) and `why` are functions of a survey.
 //!
-//! The node that the command line reaches passes the questions on. A member that it has no link to is asked at its own
-//! address, so that a pair which does not reach each other shows from both ends.
+//! The connected node forwards the queries. A member that it has no link to is queried directly, so that a broken link
+//! is seen from both ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -26,36 +26,36 @@ use crate::render::text::place;
 /// The members that one node knows, by id.
 pub(crate) struct Survey {
     pub(crate) ring: String,
-    /// Who was asked for the members, and passed the questions on.
+    /// The node that listed the members, and forwarded the queries.
     pub(crate) by: String,
-    /// The options that lead there.
+    /// The options that connect to that node.
     pub(crate) way: Options,
     pub(crate) at: Instant,
     pub(crate) members: BTreeMap<String, Surveyed>,
 }
 
-/// A member, and what it says if it answers.
+/// A member, and its report if it answered.
 pub(crate) struct Surveyed {
     pub(crate) node: NodeInfo,
     pub(crate) said: Option<Said>,
 }
 
-/// What a node says.
+/// A node's report.
 pub(crate) struct Said {
     pub(crate) report: NodeReport,
     pub(crate) members: BTreeMap<String, MemberInfo>,
     pub(crate) fingerprint: String,
     pub(crate) metrics: Vec<Metric>,
-    /// What its layers report; `None` from an older release.
+    /// The status of its layers. `None` from an older release.
     pub(crate) status: Option<NodeStatus>,
-    /// What has happened there, the oldest first.
+    /// Its events, oldest first.
     pub(crate) events: Vec<Told>,
     pub(crate) at: Instant,
-    /// From where on there is more to tell.
+    /// The position of its next event.
     pub(crate) place: Option<Place>,
 }
 
-/// Something that has happened, and when it was told of. Later surveys take it over, and ask only for what came after.
+/// An event, and when it was reported. Later surveys keep it, and request only newer events.
 #[derive(Clone)]
 pub(crate) struct Told {
     pub(crate) at: Instant,
@@ -63,12 +63,12 @@ pub(crate) struct Told {
 }
 
 impl Survey {
-    /// Asks everyone that the node of these options knows.
+    /// Queries all members that the node of these options knows.
     pub(crate) async fn take(options: &Options, format: Format) -> Result<Self> {
         Ok(Entry::of(options.clone(), format, None).await?.ask_all(None).await)
     }
 
-    /// Does so again. If the member that passed the questions on is away, the first of the others that answers does.
+    /// Repeats the survey. If the forwarding member is down, the first other member that answers takes over.
     pub(crate) async fn again(self: &Arc<Self>, options: &Options, format: Format) -> Result<Self> {
         let others = self.members.iter().filter(|(id, _)| **id != self.by);
         let others = others.filter_map(|(_, member)| options.of(&member.node).ok());
@@ -91,22 +91,22 @@ impl Survey {
         Err(first_failure.context("no member was queried")?)
     }
 
-    /// What a member says, if it answers.
+    /// A member's report, if it answered.
     pub(crate) fn on(&self, id: &str) -> Option<&Said> {
         self.members.get(id)?.said.as_ref()
     }
 
-    /// Those that answered, with what they say.
+    /// The members that answered, with their reports.
     pub(crate) fn said(&self) -> impl Iterator<Item = (&str, &Said)> {
         self.members.iter().filter_map(|(id, member)| Some((id.as_str(), member.said.as_ref()?)))
     }
 
-    /// What those that answered say of a member.
+    /// The responding members' views of a member.
     pub(crate) fn views<'a>(&'a self, of: &'a str) -> impl Iterator<Item = (&'a str, &'a MemberInfo)> {
         self.said().filter_map(move |(id, said)| Some((id, said.members.get(of)?)))
     }
 
-    /// How long ago such an event was about a member: the last one that anybody tells of.
+    /// The age of the latest such event about a member, according to any member.
     pub(crate) fn last(&self, event: &str, about: &str) -> Option<Duration> {
         let ages = self.said().filter_map(|(_, said)| said.ages(event, about).min());
         ages.min()
@@ -114,13 +114,13 @@ impl Survey {
 }
 
 impl Surveyed {
-    /// Where it listens.
+    /// Its address.
     pub(crate) fn address(&self) -> String {
         place(&self.node)
     }
 }
 
-/// A member that answers, and passes questions on to the others.
+/// A responding member that forwards queries to the others.
 struct Entry {
     way: Options,
     session: Session,
@@ -160,13 +160,13 @@ impl Entry {
 }
 
 impl Said {
-    /// How long ago such events were about a member.
+    /// The ages of such events about a member.
     pub(crate) fn ages<'a>(&'a self, event: &'a str, about: &'a str) -> impl Iterator<Item = Duration> + 'a {
         let events = self.events().filter(move |(_, told)| told.event == event);
         events.filter(move |(_, told)| told.node.as_deref() == Some(about)).map(|(age, _)| age)
     }
 
-    /// What has happened there and how long ago, the oldest first.
+    /// Its events with their ages, oldest first.
     pub(crate) fn events(&self) -> impl DoubleEndedIterator<Item = (Duration, &WatchedEvent)> {
         let since = |told: &Told| self.at.saturating_duration_since(told.at);
         self.events
@@ -174,18 +174,18 @@ impl Said {
             .map(move |told| (since(told) + Duration::from_millis(told.event.age_ms), &*told.event))
     }
 
-    /// Since when nobody answers at a member's address, as far as this node tells.
+    /// How long a member's address has been unreachable, according to this node.
     pub(crate) fn unreachable_for(&self, member: &str) -> Option<Duration> {
         let since = self.ages("link_up", member).min().unwrap_or(Duration::MAX);
         self.ages("link_unreachable", member).filter(|age| *age < since).max()
     }
 
-    /// The value of a metric that has one.
+    /// The value of a metric that has a single sample.
     pub(crate) fn metric(&self, name: &str) -> f64 {
         self.samples(name).map(|(_, value)| value).sum()
     }
 
-    /// The values of a metric with the labels that they have, in their order.
+    /// The samples of a metric with their labels, in order.
     pub(crate) fn samples<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (Vec<&'a str>, f64)> {
         let metrics = self
             .metrics
@@ -196,7 +196,7 @@ impl Said {
             .map(|sample| (sample.labels.iter().map(|(_, value)| value.as_str()).collect(), sample.value))
     }
 
-    /// Why it could make no session with a member, if it tried in vain.
+    /// The error of its last attempt to connect to a member, if that failed.
     pub(crate) fn failure(&self, member: &str) -> Option<&str> {
         let mut failures = self.samples("link_failure");
         failures.find_map(|(labels, _)| match labels[..] {
@@ -205,7 +205,7 @@ impl Said {
         })
     }
 
-    /// Whether it has a link to a member, if it knows that one.
+    /// Whether it has a link to a member, if it knows that member.
     pub(crate) fn reaches(&self, member: &str) -> Option<bool> {
         Some(self.members.get(member)?.connected)
     }
@@ -215,7 +215,7 @@ impl Said {
     }
 }
 
-/// Asks a member by way of the node that has a link to it, or else at its own address.
+/// Queries a member via the forwarding node if they have a link, or else directly.
 async fn ask(
     options: &Options,
     session: &Session,
@@ -235,7 +235,7 @@ async fn ask(
         session.close().await;
         said.context("it did not answer in time")?
     };
-    // Without a link the question would only wait, and count as a message that was given up.
+    // Without a link, the query would only wait, and count as a dropped message.
     if member.connected
         && let Ok(said) = passed.await
     {
@@ -251,12 +251,12 @@ async fn said(session: &Session, to: Option<Recipient>, before: Option<&Said>) -
         .await
     {
         Ok(seen) => ((seen.report, seen.members, seen.fingerprint, seen.metrics, seen.watched), seen.status),
-        // A node of the first release has to be asked for each.
+        // A node of the first release needs a separate query for each part.
         Err(error) if error.is::<Failure>() => (parts(session, to, from).await?, None),
         Err(error) => return Err(error),
     };
     let (at, place) = (Instant::now(), Some(watched.place));
-    // Clients come and go all the time, and would displace the events of members.
+    // Clients connect and disconnect often, and would displace the events of members.
     let is_of_member = |event: &WatchedEvent| event.details.get("role").is_none_or(|role| role != "client");
     let events =
         watched.events.into_iter().filter(is_of_member).map(|event| Told { at, event: Arc::new(event) });
@@ -271,7 +271,7 @@ type Parts = (NodeReport, Vec<MemberInfo>, String, Vec<Metric>, control::Watched
 
 async fn parts(session: &Session, to: Option<Recipient>, from: Option<Place>) -> Result<Parts> {
     let to = || to.clone();
-    // Of another run of the node, all is told.
+    // After a restart, the node reports all its events.
     let watch = control::Watch { from: from.or(Some(Place { run: 0, next: 0 })), wait_ms: 0 };
     let (report, members, ring, metrics, watched) = tokio::try_join!(
         session.ask_on(to(), &control::Info {}),
@@ -283,7 +283,7 @@ async fn parts(session: &Session, to: Option<Recipient>, from: Option<Place>) ->
     Ok((report, members, ring.fingerprint, metrics, watched))
 }
 
-/// Waits for all of them at the same time.
+/// Awaits all of them concurrently.
 pub(crate) async fn all<T>(futures: impl Iterator<Item = impl Future<Output = T>>) -> Vec<T> {
     let mut under_way: Vec<_> = futures.map(|future| (Box::pin(future), None)).collect();
     std::future::poll_fn(|context| {
@@ -300,9 +300,9 @@ pub(crate) async fn all<T>(futures: impl Iterator<Item = impl Future<Output = T>
     under_way.into_iter().filter_map(|(_, outcome)| outcome).collect()
 }
 
-/// Members that are asked at the same time. Of those that are away each takes all of its time.
+/// The number of concurrent queries. Each unreachable member uses its whole timeout.
 const AT_ONCE: usize = 64;
-/// As many events as a node remembers.
+/// The number of events that a node retains.
 const EVENTS_MAX: usize = 1_024;
-/// Far longer than a member that is well takes to answer.
+/// Far longer than a healthy member takes to answer.
 const HEAD_START: Duration = Duration::from_secs(1);

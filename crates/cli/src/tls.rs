@@ -1,4 +1,4 @@
-//! Certificates, where the cluster asks for them.
+//! TLS certificates, for clusters that require them.
 
 use std::sync::Arc;
 
@@ -8,14 +8,14 @@ use clusterluck::netkernel::{Address, Cookie, KeyRing, Noise, Security, Tls, Tls
 use crate::args::Options;
 use crate::cookie::reason;
 
-/// What secures the connections of a command.
+/// The security of a command's connections.
 pub(crate) fn security(options: &Options, cookie: &Cookie) -> Result<Arc<dyn Security>> {
     let Some(folder) = &options.tls else { return Ok(Arc::new(Noise::new(cookie))) };
     let tls = Tls::client(folder, &KeyRing::new(cookie.clone())).map_err(|error| unusable(&error))?;
     Ok(Arc::new(tls))
 }
 
-/// Why certificates are not used, and what to do about it.
+/// Why the certificates are unusable, with the suggested fix.
 pub(crate) fn unusable(error: &TlsError) -> anyhow::Error {
     match error {
         TlsError::Unreadable { path, source } => anyhow!(
@@ -27,7 +27,7 @@ pub(crate) fn unusable(error: &TlsError) -> anyhow::Error {
     }
 }
 
-/// Why a command and a node of which one alone uses TLS do not understand each other. `theirs`: the node's mode of security.
+/// The error if only one of the command and the node uses TLS. `theirs` is the node's security mode.
 pub(crate) fn mixed(address: &Address, theirs: u8) -> anyhow::Error {
     if theirs == TLS {
         anyhow!(
@@ -38,5 +38,5 @@ pub(crate) fn mixed(address: &Address, theirs: u8) -> anyhow::Error {
     }
 }
 
-/// As the wire has it.
+/// The mode's number on the wire.
 const TLS: u8 = 2;

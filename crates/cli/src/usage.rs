@@ -1,4 +1,4 @@
-//! Reads the command line, and says in one line what is wrong with it.
+//! Parses the command line, and reports a usage error in one line.
 
 use std::env;
 use std::process::ExitCode;
@@ -12,7 +12,7 @@ use crate::args::{Cli, OUTPUT};
 use crate::output::{Format, print_failure, print_line, without_colours};
 use crate::values::meant;
 
-/// What was asked for; or how the program ends at once, everything being said.
+/// The parsed command, or the exit code if help or an error was already printed.
 pub(crate) fn parse() -> Result<Cli, ExitCode> {
     let parsed = grammar().try_get_matches().and_then(|matches| {
         reject_two_cookies(&matches)?;
@@ -22,8 +22,7 @@ pub(crate) fn parse() -> Result<Cli, ExitCode> {
     parsed.map_err(|error| ended(&error))
 }
 
-/// What can be written. A variable that is set to nothing, or to blanks, counts as not set: who writes a manifest cannot
-/// always leave one out.
+/// The command tree. An empty or blank variable counts as unset, because a manifest cannot always omit one.
 fn grammar() -> Command {
     let without_empty = |argument: Arg| {
         let value = argument.get_env().and_then(env::var_os);
@@ -33,7 +32,7 @@ fn grammar() -> Command {
     Cli::command().mut_args(without_empty).mut_subcommands(|command| command.mut_args(without_empty))
 }
 
-/// Prints help or what is wrong. There are no options yet to say how.
+/// Prints help or a usage error. The output options are not parsed yet.
 fn ended(error: &clap::Error) -> ExitCode {
     let given = |flag: &str| env::args_os().any(|word| word == flag);
     if given("--no-color") {
@@ -62,7 +61,7 @@ fn ended(error: &clap::Error) -> ExitCode {
     }
 }
 
-/// Of two cookies that were typed one is not meant. One in a variable gives way to what is typed.
+/// Two explicit cookies are a mistake. A cookie in a variable is overridden by an explicit one.
 fn reject_two_cookies(matches: &ArgMatches) -> Result<(), clap::Error> {
     let matches = matches.subcommand().map_or(matches, |(_, command)| command);
     let typed = |option| matches.value_source(option) == Some(ValueSource::CommandLine);
@@ -73,8 +72,8 @@ fn reject_two_cookies(matches: &ArgMatches) -> Result<(), clap::Error> {
     Ok(())
 }
 
-/// Which node to talk to says nothing to a node that starts: most likely its own address was meant. Nor does a limit for what
-/// is not switched on, unless a variable says it: that for the switch may have been emptied.
+/// Rejects options that would have no effect. For `start`, a target node was probably meant as its own address. A limit
+/// without its switch is accepted only from a variable, because the switch's variable may have been emptied.
 fn reject_what_says_nothing(matches: &ArgMatches) -> Result<(), clap::Error> {
     let Some(("start", start)) = matches.subcommand() else { return Ok(()) };
     let typed = |option| start.value_source(option) == Some(ValueSource::CommandLine);
@@ -93,7 +92,7 @@ fn reject_what_says_nothing(matches: &ArgMatches) -> Result<(), clap::Error> {
     Ok(())
 }
 
-/// The error in one line, which names the variable if what is wrong stands in one.
+/// The error in one line. It names the variable if the invalid value came from one.
 fn from_its_place(error: &clap::Error) -> String {
     let wrong = in_one_line(error, "clusterluck --help");
     let mut cli = Cli::command();
@@ -127,18 +126,18 @@ fn from_its_place(error: &clap::Error) -> String {
     }
 }
 
-/// How this program was called, and can be again: from a checkout, whoever runs it by way of cargo has none installed.
+/// The command that runs this program again. A user who runs it through cargo has no installed binary.
 pub(crate) fn program() -> String {
     let called = env::args_os().next().and_then(|called| called.into_string().ok());
     let quoted = called.as_deref().and_then(|called| shlex::try_quote(called).ok());
     quoted.map_or_else(|| "clusterluck".to_owned(), Into::into)
 }
 
-/// The error, and what comes near to what was written, or the command that `lists` what there is.
+/// The error, with the closest match or the command that `lists` the choices.
 pub(crate) fn in_one_line(error: &clap::Error, lists: &str) -> String {
     let text = error.to_string();
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
-        // What clap says is the whole help.
+        // clap's message is the whole help.
         let usage = text.lines().find_map(|line| line.strip_prefix("Usage: ")).unwrap_or_default();
         return format!("a subcommand is missing in `{usage}`: --help lists them");
     }
@@ -148,7 +147,7 @@ pub(crate) fn in_one_line(error: &clap::Error, lists: &str) -> String {
         .into_iter()
         .find_map(|kind| match error.get(kind)? {
             ContextValue::String(nearest) => Some(nearest.clone()),
-            // The last of them is the nearest.
+            // The last suggestion is the closest.
             ContextValue::Strings(nearest) => nearest.last().cloned(),
             _ => None,
         });

@@ -1,17 +1,17 @@
-//! Values as people and templates write them: with blanks or the end of a line around them, or with nothing in them.
+//! Values as users and templates write them: possibly empty, or surrounded by white space.
 
 use std::ffi::OsStr;
 
 use clap::builder::{PossibleValue, TypedValueParser};
 use clap::{Arg, Command, Error};
 
-/// What was meant by a value.
+/// A value without its surrounding white space.
 pub(crate) fn meant(value: &OsStr) -> &OsStr {
     let is_around = |letter: char| letter.is_whitespace() || letter == BYTE_ORDER_MARK;
     value.to_str().map_or(value, |text| OsStr::new(text.trim_matches(is_around)))
 }
 
-/// Reads what was meant by a value.
+/// Parses a trimmed value.
 #[derive(Clone)]
 pub(crate) struct Meant<P>(pub(crate) P);
 
@@ -27,7 +27,7 @@ impl<P: TypedValueParser> TypedValueParser for Meant<P> {
     }
 }
 
-/// Reads an item of a list. An empty one, as behind a last comma, means nothing.
+/// Parses an item of a list. An empty item, as after a trailing comma, is ignored.
 #[derive(Clone)]
 pub(crate) struct Item<P>(pub(crate) P);
 
@@ -40,5 +40,5 @@ impl<P: TypedValueParser> TypedValueParser for Item<P> {
     }
 }
 
-/// Windows editors begin files with it, and a variable may be made of a file.
+/// Windows editors begin files with it, and a variable may be filled from a file.
 const BYTE_ORDER_MARK: char = '\u{feff}';

@@ -7,7 +7,7 @@ use core::fmt;
 use crate::node::RingNode;
 use crate::ring::HashRing;
 
-/// A share of the ring, exact: a number of tokens out of 2^64.
+/// An exact share of the ring: a number of tokens out of 2^64.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fraction(u128);
 

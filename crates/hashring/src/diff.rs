@@ -1,4 +1,4 @@
-//! What moves between two rings.
+//! The ranges that move between two rings.
 
 use alloc::vec;
 use alloc::vec::Vec;

@@ -1,4 +1,4 @@
-//! Where to start looking for a token: its bucket, which is all tokens that share its top bits.
+//! The bucket index, which narrows the search for a token to the tokens that share its top bits.
 
 use alloc::vec;
 use alloc::vec::Vec;

@@ -58,10 +58,10 @@
 //! |---|---|---|---|
 //! | [`owner`](HashRing::owner) | the hash, and two cache lines | nothing | 31 ns |
 //! | [`owners_batch`](HashRing::owners_batch) | the same without the hash, per token | nothing | 87 ns each, against 155 ns unbatched (10,000 nodes of 256 points) |
-//! | [`replicas`](HashRing::replicas)`(key, 3)` | and three points, seldom more | nothing¹ | 70 ns |
-//! | [`replica_set`](HashRing::replica_set) of 3 in 12 zones | and points until there are zones enough, twice | nothing¹ ² | 232 ns |
-//! | [`owner_bounded_of`](HashRing::owner_bounded_of) | and points until a node has room | nothing¹ | 130 ns, half of all nodes full |
-//! | [`owner_bounded`](HashRing::owner_bounded) | and n loads | nothing¹ | 3.6 µs |
+//! | [`replicas`](HashRing::replicas)`(key, 3)` | plus three points, seldom more | nothing¹ | 70 ns |
+//! | [`replica_set`](HashRing::replica_set) of 3 in 12 zones | plus two walks until there are enough zones | nothing¹ ² | 232 ns |
+//! | [`owner_bounded_of`](HashRing::owner_bounded_of) | plus a walk until a node has capacity | nothing¹ | 130 ns, half of all nodes full |
+//! | [`owner_bounded`](HashRing::owner_bounded) | plus n loads | nothing¹ | 3.6 µs |
 //! | [`PartitionTable::owner`] | the hash, one load | nothing | 11 ns |
 //! | [`get`](HashRing::get), [`contains`](HashRing::contains), [`weight_of`](HashRing::weight_of), [`zone_of`](HashRing::zone_of) | log n | nothing | |
 //! | [`nodes`](HashRing::nodes), [`members`](HashRing::members), [`points`](HashRing::points), [`points_from`](HashRing::points_from) | one for each | nothing | |
@@ -71,7 +71,7 @@
 //! | [`ranges_of`](HashRing::ranges_of), [`successors`](HashRing::successors), [`predecessors`](HashRing::predecessors) | p | the list, a byte a node | |
 //! | clone | one reference count | nothing | 5 ns |
 //! | [`insert`](HashRing::insert), [`set_weight`](HashRing::set_weight), [`remove`](HashRing::remove) | moves the points after those that change; a removal looks at n nodes | for the points that change | 110 µs; 120 µs |
-//! | the same while a clone shares the ring | and copies p points | a copy | 260 µs |
+//! | the same while a clone shares the ring | also copies p points | a copy | 260 µs |
 //! | [`from_nodes`](HashRing::from_nodes), [`union`](HashRing::union), [`merge`](HashRing::merge), [`restore`](Builder::restore) | n log n, and p | 30 bytes a point, 14 of which the ring keeps | 7.2 ms |
 //! | [`partition_table`](HashRing::partition_table)`(16, …)` | p and 2^16 | the table, and temporarily 4 bytes a point | 2.2 ms |
 //! | [`diff`](HashRing::diff) | changed points × log p, or p | the list | 24 µs for one node, 6.2 ms for all |

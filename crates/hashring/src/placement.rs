@@ -222,7 +222,7 @@ impl<N: RingNode> HashRing<N> {
         self.owner_bounded_of(key, load, total, factor)
     }
 
-    /// The same, given the `total` of all loads. Also returns `None` if `total` is so far too low that every node is full.
+    /// Like `owner_bounded`, given the `total` of all loads. It also returns `None` if `total` is so low that every node is full.
     pub fn owner_bounded_of(
         &self,
         key: &[u8],

@@ -19,7 +19,7 @@ use crate::slots::ZonesMet;
 pub enum Op<N> {
     /// [`HashRing::insert`].
     Insert(NodeSpec<N>),
-    /// [`HashRing::remove`]; of an unknown node it does nothing.
+    /// [`HashRing::remove`]. Removing an unknown node has no effect.
     Remove(N),
     /// [`HashRing::set_weight`].
     SetWeight(N, u32),
@@ -145,7 +145,7 @@ impl<N: RingNode> Plan<N> {
         by_id_of_both(before, after).filter_map(of_node).collect()
     }
 
-    /// How evenly nodes are loaded, before and after. One pass over the points of one ring.
+    /// The balance before and after. Each takes one pass over the ring's points.
     pub fn balance(&self) -> (Option<Balance>, Option<Balance>) {
         let before = self.before.tokens_by_slot();
         let (mut after, mut new_slots) = (vec![0_u128; self.after.len()], vec![None; before.len()]);
@@ -167,8 +167,8 @@ impl<N: RingNode> Plan<N> {
         (Balance::of(&self.before, &before), Balance::of(&self.after, &after))
     }
 
-    /// The share of all keys whose replicas are in fewer zones than there are replicas, before and after. A placement for
-    /// every point of both rings.
+    /// The share of all keys whose replicas are in fewer zones than there are replicas, before and after. It computes a
+    /// placement for every point of both rings.
     ///
     /// # Errors
     ///
@@ -200,8 +200,8 @@ impl<N: RingNode> HashRing<N> {
 
 /// The old and the new ring during rebalancing.
 ///
-/// While keys move, read from the owner before and fall back to the owner after, or ask both; write to both. When all
-/// moves are done, [`finish`](Self::finish) leaves the new ring.
+/// While keys move, read from the old owner and fall back to the new owner, or query both. Write to both. When all
+/// moves are done, [`finish`](Self::finish) returns the new ring.
 ///
 /// ```
 /// use hashring::{HashRing, Op, Owners};

@@ -14,8 +14,8 @@ impl<N: RingNode> HashRing<N> {
     /// Returns up to `count` distinct nodes clockwise from a key, owner first. `replicas(key, r)` is a prefix of
     /// `replicas(key, r + 1)`.
     ///
-    /// Lazy: three nodes of a thousand take three steps along the points, rarely a fourth. A walk of more than 32 points
-    /// allocates one bit for every node of the ring; a shorter one allocates nothing.
+    /// The iterator is lazy: three nodes of a thousand take three steps along the points, rarely a fourth. A walk of
+    /// more than 32 points allocates one bit for every node of the ring; a shorter one allocates nothing.
     #[inline]
     pub fn replicas(&self, key: &[u8], count: usize) -> Replicas<'_, N> {
         self.replicas_at(self.token(key), count)

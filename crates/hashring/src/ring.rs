@@ -1,4 +1,4 @@
-//! The ring: its members and the points they have, changed together.
+//! The ring: its members and their points.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -67,8 +67,8 @@ impl<N: RingNode> HashRing<N> {
         Builder::new()
     }
 
-    /// A ring of these nodes with default settings: far faster than inserting one by one. For weights and zones
-    /// there is [`Builder::nodes`].
+    /// Creates a ring of these nodes with default settings. This is much faster than inserting them one by one. For
+    /// weights and zones, use [`Builder::nodes`].
     ///
     /// # Errors
     ///
@@ -215,7 +215,7 @@ impl<N: RingNode> HashRing<N> {
         self.inner.layout.token(key)
     }
 
-    /// The node that owns a key: the one of the first point at or after the key's token. `None` when no node has
+    /// Returns a key's owner, which is the node of the first point at or after the key's token. `None` when no node has
     /// points.
     #[inline]
     pub fn owner(&self, key: &[u8]) -> Option<&N> {

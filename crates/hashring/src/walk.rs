@@ -31,8 +31,8 @@ impl<N: RingNode> HashRing<N> {
         self.lap(0)
     }
 
-    /// All points once, clockwise from the first one at or after the token; with `.rev()`, the same ones from the
-    /// last, which is the one before the token, counterclockwise.
+    /// Iterates over all points clockwise, from the first at or after the token. With `.rev()`, it goes
+    /// counterclockwise from the point before the token.
     pub fn points_from(
         &self,
         token: Token,

@@ -138,7 +138,7 @@ impl<A: Ord + Clone> CausalContext<A> {
         true
     }
 
-    /// Adds everything `other` has seen, and returns whether any of it was new.
+    /// Adds all events of `other`, and returns whether any of it was new.
     pub fn merge(&mut self, other: &Self) -> bool {
         if self.covers(other) {
             return false;
@@ -224,7 +224,7 @@ impl<A> Default for CausalContext<A> {
     }
 }
 
-/// Everything the clock counts, and nothing out of order.
+/// The events of the clock, with none out of order.
 impl<A> From<VClock<A>> for CausalContext<A> {
     fn from(clock: VClock<A>) -> Self {
         Self { clock, ahead: Vec::new() }

@@ -298,8 +298,8 @@ impl<'a, A, V> Iterator for Values<'a, A, V> {
 
 impl<A, V> ExactSizeIterator for Values<'_, A, V> {}
 
-/// Two different values under one dot: two writers use one actor, or a writer's counter went back. Nothing
-/// was changed.
+/// Two different values under one dot: two writers use one actor, or a writer's counter was rolled back. Nothing was
+/// changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DotReused<A> {
     /// The duplicated event.

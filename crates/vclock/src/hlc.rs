@@ -6,7 +6,8 @@ use core::fmt;
 /// Concurrent timestamps are ordered only by wall time. To *detect* concurrency, use a [`VClock`](crate::VClock). Two clocks
 /// may produce the same timestamp, so append the actor if you need uniqueness.
 ///
-/// Ordered by wall time, then by the logical counter; so are the bytes of [`to_bytes`](Self::to_bytes).
+/// Timestamps are ordered by wall time, and then by the logical counter. The bytes of [`to_bytes`](Self::to_bytes) sort
+/// the same way.
 ///
 /// After Kulkarni, Demirbas, Madappa, Avva and Leone, *Logical Physical Clocks* (2014).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -21,7 +22,8 @@ impl Hlc {
         Self { wall_us, logical }
     }
 
-    /// The highest wall time seen when it was made, in microseconds; one more after each 2³² stamps at that time.
+    /// The highest wall time seen when it was created, in microseconds. It increases by one after each 2³² timestamps
+    /// at the same time.
     pub const fn wall_us(self) -> u64 {
         self.wall_us
     }
@@ -36,7 +38,7 @@ impl Hlc {
         self.wall_us.saturating_sub(now_us)
     }
 
-    /// Twelve bytes that sort as the stamps do.
+    /// Returns twelve bytes that sort like the timestamps.
     pub fn to_bytes(self) -> [u8; 12] {
         let mut bytes = [0; 12];
         bytes[..8].copy_from_slice(&self.wall_us.to_be_bytes());
@@ -44,7 +46,7 @@ impl Hlc {
         bytes
     }
 
-    /// The stamp that [`to_bytes`](Self::to_bytes) wrote. Any twelve bytes are some stamp.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes). Any twelve bytes are a valid timestamp.
     pub const fn from_bytes(bytes: [u8; 12]) -> Self {
         let [a, b, c, d, e, f, g, h, i, j, k, l] = bytes;
         Self {
@@ -85,7 +87,7 @@ pub struct HlcClock {
 /// The result of [`HlcClock::observe`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Observed {
-    /// The stamp of the observation itself, above the one observed.
+    /// The timestamp of the observation, which is greater than the observed one.
     pub stamp: Hlc,
     /// How many microseconds the observed timestamp was ahead of local time, or 0. A positive value indicates clock skew: this
     /// clock is slow, or a clock in the timestamp's causal past is fast. Skew below the message latency is not detected.
@@ -93,7 +95,7 @@ pub struct Observed {
 }
 
 impl HlcClock {
-    /// A clock that has made no stamp yet.
+    /// Creates a clock that has produced no timestamp yet.
     pub const fn new() -> Self {
         Self { latest: Hlc::new(0, 0) }
     }
@@ -103,7 +105,7 @@ impl HlcClock {
         Self { latest }
     }
 
-    /// The highest stamp made or observed.
+    /// The highest timestamp produced or observed.
     pub const fn latest(&self) -> Hlc {
         self.latest
     }

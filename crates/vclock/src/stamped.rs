@@ -24,7 +24,7 @@ impl Seen {
         Self { first_us: now_us, last_us: now_us }
     }
 
-    /// Seen from `first_us` to `last_us`; `None` when those are in the wrong order.
+    /// Seen from `first_us` to `last_us`; `None` if `first_us` is later than `last_us`.
     pub fn between(first_us: u64, last_us: u64) -> Option<Self> {
         (first_us <= last_us).then_some(Self { first_us, last_us })
     }
@@ -80,7 +80,7 @@ impl<A> StampedVClock<A> {
         &self.clock
     }
 
-    /// The counts alone, without a copy.
+    /// Converts it to the vector clock, without copying.
     pub fn into_clock(self) -> VClock<A> {
         self.clock
     }
@@ -275,7 +275,7 @@ impl<A: fmt::Debug> fmt::Debug for StampedVClock<A> {
     }
 }
 
-/// Actors, their counts and times, in any order. One given twice is merged; a count of 0 adds nothing.
+/// Collects actors with their counts and times, in any order. Duplicates are merged, and zero counts are ignored.
 impl<A: Ord> FromIterator<(A, u64, Seen)> for StampedVClock<A> {
     fn from_iter<I: IntoIterator<Item = (A, u64, Seen)>>(entries: I) -> Self {
         let mut entries: Vec<(A, NonZeroU64, Seen)> = entries

@@ -77,7 +77,7 @@ pub fn hlc() -> impl Strategy<Value = Hlc> {
 /// of two replicas. No two writes have one value.
 ///
 /// # Panics
-/// When there is no actor, or one of them twice: a replica needs an actor of its own.
+/// Panics if there is no actor, or an actor is duplicated. Each replica needs its own actor.
 pub fn dvv_replicas<A: Ord + Clone + Debug>(
     actors: Vec<A>,
     size: impl Into<SizeRange>,

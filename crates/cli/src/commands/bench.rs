@@ -1,4 +1,4 @@
-//! `bench`: how fast one member reaches another.
+//! `bench`: the throughput and latency between two members.
 
 use std::time::Duration;
 

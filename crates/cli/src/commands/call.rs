@@ -59,7 +59,7 @@ impl Cast {
     }
 }
 
-/// What is sent, and to whom.
+/// A message and its destination.
 #[derive(Debug, Args)]
 #[command(arg = cookie_by_letter())]
 pub(crate) struct Message {
@@ -81,7 +81,7 @@ pub(crate) struct Message {
     idempotency_key: Option<String>,
 }
 
-/// Here `--key` is a key of the ring. The cookie that it is elsewhere goes by its letter, or before the command.
+/// Here `--key` is a key of the ring. The cookie is given with the short flag, or before the subcommand.
 fn cookie_by_letter() -> Arg {
     let options = Options::augment_args(Command::new("options"));
     let key = options.get_arguments().find(|argument| argument.get_id() == "key");
@@ -144,7 +144,7 @@ pub(crate) async fn send(
 
 /// A message for a gen_server. Its tag may be followed by `@` and a version.
 pub(crate) fn message(server: String, tag: &str, text: String) -> JsonMessage {
-    // The tag itself may hold the sign, too.
+    // The tag itself may contain `@`.
     let versioned = tag.rsplit_once('@').and_then(|(tag, version)| Some((tag, version.parse().ok()?)));
     let (tag, version) = versioned.map_or((tag, None), |(tag, version)| (tag, Some(version)));
     JsonMessage { server, tag: tag.to_owned(), version, text }
@@ -166,5 +166,5 @@ pub(super) async fn input() -> Result<String> {
     String::from_utf8(bytes).map_err(|_| anyhow!("standard input is not UTF-8"))
 }
 
-/// As many bytes as a message between nodes has at most.
+/// The size limit of a message between nodes.
 pub(crate) const INPUT_BYTES_MAX: usize = 4 << 20;

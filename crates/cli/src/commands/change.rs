@@ -11,7 +11,7 @@ use crate::client::Session;
 use crate::output::Answer;
 use crate::render::text::{STRONG, place};
 
-/// How a change is made.
+/// The options of a change.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct How {
     /// Skip the node's queue of operations; remove even if data or a quorum is lost
@@ -21,7 +21,7 @@ pub(crate) struct How {
     wait: Wait,
 }
 
-/// When a change counts as made.
+/// When a change counts as complete.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct Wait {
     /// Wait until every reachable member has acknowledged the change, or fail after --timeout
@@ -166,8 +166,8 @@ async fn remove(session: &Session, ids: Vec<String>, how: How) -> Result<Answer>
     Ok(Answer::done(format!("removed {listed}{}", spread(wait))))
 }
 
-/// An address given with a member's id is a check that the right one is meant: members say themselves where they
-/// are.
+/// An address that accompanies a member's id only confirms the member's identity. Members advertise their own
+/// addresses.
 async fn check_place(session: &Session, given: &NodeInfo) -> Result<()> {
     let known = session.ask(&control::Get { id: given.id.clone() }).await?;
     ensure!(
@@ -223,7 +223,7 @@ fn listed<'a>(ids: impl Iterator<Item = &'a str>) -> String {
     ids.map(|id| format!("{STRONG}{id}{STRONG:#}")).collect::<Vec<_>>().join(", ")
 }
 
-/// What `--wait` adds to an answer.
+/// The suffix that `--wait` adds to an answer.
 pub(super) fn spread(waited: bool) -> &'static str {
     if waited { "; acknowledged by every reachable member" } else { "" }
 }

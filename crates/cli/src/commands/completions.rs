@@ -1,4 +1,4 @@
-//! `completions` and `man`: what packagers and shells want.
+//! `completions` and `man`: shell completions and manual pages.
 
 use anyhow::{Result, bail};
 use clap::{Args, Command, CommandFactory};
@@ -36,7 +36,7 @@ impl Man {
     }
 }
 
-/// `start` with only those options that people are told of: completions would offer the others too.
+/// `start` without its hidden options, which completions would otherwise offer.
 fn without_hidden(start: &Command) -> Command {
     let told = start.get_arguments().filter(|argument| !argument.is_hide_set());
     Command::new("start").about(start.get_about().cloned().unwrap_or_default()).args(told)
@@ -50,7 +50,7 @@ fn documented(name: Option<&str>) -> Result<Command> {
     let Some(command) = all.find_subcommand(name) else {
         bail!("`{name}` is not a command: `clusterluck --help` lists them");
     };
-    // Pages are found by a name without spaces, and options of every command are on the page of all.
+    // A page's name has no spaces, and the global options are on the main page.
     let command = command.clone().display_name(format!("clusterluck-{name}"));
     Ok(command.mut_args(|argument| {
         let hidden = argument.is_hide_set() || argument.is_global_set();

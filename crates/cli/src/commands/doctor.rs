@@ -1,4 +1,4 @@
-//! `doctor`: what is wrong with the cluster.
+//! `doctor`: diagnoses the cluster.
 
 use std::fmt::Write as _;
 use std::mem;
@@ -47,7 +47,7 @@ impl Doctor {
     async fn look(&self, options: &Options, format: Format) -> Result<Answer> {
         let mut rounds = Rounds::begin(Survey::take(options, format).await?);
         if !rounds.suspected().is_empty() {
-            // Much passes by itself.
+            // Many findings are transient.
             tokio::time::sleep(SECOND_LOOK).await;
             rounds.go_on(rounds.now().again(options, format).await?);
         }
@@ -59,7 +59,7 @@ impl Doctor {
     }
 }
 
-/// Prints what is found, and what is not found any more.
+/// Prints findings as they appear and disappear.
 async fn watch(options: &Options, format: Format, pause: Duration) -> Result<()> {
     let mut rounds = Rounds::begin(Survey::take(options, format).await?);
     let mut known: Vec<Finding> = Vec::new();
@@ -73,7 +73,7 @@ async fn watch(options: &Options, format: Format, pause: Duration) -> Result<()>
         match rounds.now().again(options, format).await {
             Ok(survey) => rounds.go_on(survey),
             Err(error) => {
-                // Until somebody answers again there is nothing more to say.
+                // There is nothing more to report until a member answers again.
                 if !is_lost {
                     print_failure(&error, format)?;
                 }
@@ -85,7 +85,7 @@ async fn watch(options: &Options, format: Format, pause: Duration) -> Result<()>
             print_found_again(rounds.now(), format)?;
         }
         let findings = rounds.findings();
-        // What has spread, or has another name by now, is told again. It is not over.
+        // A finding that has spread or changed its code is reported again, and not as resolved.
         for finding in findings.iter().filter(|finding| !known.iter().any(|known| finding.is_like(known))) {
             print(finding, true, format)?;
         }
@@ -96,7 +96,7 @@ async fn watch(options: &Options, format: Format, pause: Duration) -> Result<()>
     }
 }
 
-/// Somebody answers again.
+/// Reports that a member answers again.
 fn print_found_again(survey: &Survey, format: Format) -> Result<()> {
     print_text(&match format {
         Format::Json => json!({"ok": true, "data": {"asked_again": survey.by}}).to_string(),
@@ -132,7 +132,7 @@ fn text(survey: &Survey, findings: &[Finding]) -> String {
     text
 }
 
-/// A finding, what to do about it, and what speaks for it.
+/// A finding, its advice and its evidence.
 pub(crate) fn lines(finding: &Finding) -> String {
     let (mark, style) = match finding.severity {
         Severity::Fault => ('✗', BAD),

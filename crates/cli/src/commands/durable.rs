@@ -219,7 +219,7 @@ async fn back_up(session: &Session, path: &Path, format: Format) -> Result<Answe
         write_backup(session, file.with_context(|| format!("cannot create {}", path.display()))?, format)
             .await;
     if written.is_err() {
-        // `restore` would refuse it anyway.
+        // `restore` would reject it anyway.
         let _kept = tokio::fs::remove_file(path).await;
     }
     let [keys, reminders, messages] =
@@ -305,7 +305,7 @@ async fn recover(session: &Session, accepts_loss: bool, format: Format) -> Resul
     Ok(Answer::new(json!({"recovered": accepts_loss, "lost": shards}), format!("{table}\n{verdict}\n")))
 }
 
-/// Shows how many recovered shards are replicated and take calls. They continue without this command, so it may give up.
+/// Shows how many recovered shards are replicated and accept calls. They continue without this command, so it may time out.
 async fn await_replication(session: &Session, lost: &[LostShard], mut progress: Progress) {
     let (mut shown, mut changed) = (None, Instant::now());
     while let Ok(store) = session.ask(&control::Shards {}).await {
@@ -329,7 +329,7 @@ async fn await_replication(session: &Session, lost: &[LostShard], mut progress: 
 }
 
 const POLL_PAUSE: Duration = Duration::from_millis(200);
-/// The node retries for a while when a shard has no leader, and then says why.
+/// The node retries for a while when a shard has no leader, and then reports the reason.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Fewer keys take no time to speak of.
+/// Fewer keys finish too quickly to need a progress line.
 const PROGRESS_FROM: u64 = 50_000;

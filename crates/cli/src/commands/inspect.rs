@@ -17,7 +17,7 @@ pub(crate) struct Inspect {
 
 impl Inspect {
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
-        // A program gets the whole tree, as from the original; for a drawing the shares are enough.
+        // JSON has every point, as in the node.js library. The drawing needs only the shares.
         let points = self.points || session.format == Format::Json;
         let inspection = session.ask(&control::Inspect { points }).await?;
         // The ring is shown even if the tables do not answer.

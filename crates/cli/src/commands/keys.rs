@@ -1,4 +1,4 @@
-//! `keys`: another cookie for the whole cluster, while it works.
+//! `keys`: online rotation of the cluster's cookie.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,7 +65,7 @@ impl Keys {
         answered?.print(format)
     }
 
-    /// Reads the files that it names, before anybody is asked.
+    /// Reads the files that it names, before any member is contacted.
     async fn read(self) -> Result<Step> {
         Ok(match self {
             Self::List => Step::List,
@@ -76,7 +76,7 @@ impl Keys {
     }
 }
 
-/// What all members are to do.
+/// The step that all members execute.
 enum Step {
     List,
     Add(Cookie),
@@ -101,7 +101,7 @@ impl Step {
     }
 }
 
-/// The name of a key that is given by it, or by a file.
+/// The name of a key that is given by name or by file.
 async fn name(which: &str) -> Result<KeyName> {
     match which.parse() {
         Ok(name) => Ok(name),
@@ -140,7 +140,7 @@ async fn retire(options: &Options, members: &Everyone<'_>, name: KeyName, force:
     Ok(done(name, "refuse", &retired))
 }
 
-/// What a step has come to. Whoever it missed needs it, too, so that is a failure.
+/// The result of a step. Every member needs the step, so a missed member is a failure.
 fn done(name: KeyName, what: &str, answers: &Answers<KeysInfo>) -> Answer {
     let uses = Uses::of(answers);
     let mut text =
@@ -169,7 +169,7 @@ fn list(answers: &Answers<KeysInfo>) -> Answer {
         some if some == all => Cell::styled(format!("all {all}"), GOOD),
         _ => listed_ids(ids).into(),
     };
-    // What most dial under comes first.
+    // The most common primary key comes first.
     let mut keys: Vec<_> = uses.keys.iter().collect();
     keys.sort_by_key(|(_, key)| Reverse(key.primary_on.len()));
     for (name, key) in &keys {
@@ -194,14 +194,14 @@ fn list(answers: &Answers<KeysInfo>) -> Answer {
     Answer::new(data, format!("{table}{}", uses.missed_text()))
 }
 
-/// What the members say of their keys.
+/// The members' reports on their keys.
 #[derive(Default)]
 struct Uses {
     keys: BTreeMap<String, Key>,
     answered: BTreeSet<String>,
-    /// Those that keep their keys for this run alone.
+    /// The members that lose their keys at a restart.
     forgetful: BTreeSet<String>,
-    /// Those that gave no answer, and why.
+    /// The members that did not answer, with the reasons.
     missed: BTreeMap<String, String>,
 }
 
@@ -210,9 +210,9 @@ struct Uses {
 struct Key {
     accepted_by: BTreeSet<String>,
     primary_on: BTreeSet<String>,
-    /// Those that know no other.
+    /// The nodes that have no other key.
     needed_by: BTreeSet<String>,
-    /// The same of clients, where there are most.
+    /// The clients that have no other key, on the member with the most.
     clients: u64,
 }
 
@@ -257,7 +257,7 @@ impl Uses {
 }
 
 impl Key {
-    /// Who knows no other, in words; `None` if nobody.
+    /// Describes the peers that have no other key. `None` if there are none.
     fn users(&self) -> Option<String> {
         let clients = (self.clients > 0).then(|| counted(self.clients, "client"));
         let users: Vec<&str> = self.needed_by.iter().chain(&clients).map(String::as_str).collect();

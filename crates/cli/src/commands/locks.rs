@@ -1,4 +1,4 @@
-//! `locks`: who votes on them, who holds them and who waits.
+//! `locks`: voters, holders and waiters.
 
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ impl Locks {
     }
 }
 
-/// The new voter is sent all that the others know meanwhile.
+/// The new voter receives the whole state in this time.
 const REPLACED_WITHIN: Duration = Duration::from_secs(35);
 /// A recovery waits for the longest lease, which can be an hour.
 const RECOVERED_WITHIN: Duration = Duration::from_secs(3_800);

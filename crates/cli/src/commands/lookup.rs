@@ -1,4 +1,4 @@
-//! `nodes`, `get`, `has`, `weight`, `weights`, `ping`: short questions about the ring.
+//! `nodes`, `get`, `has`, `weight`, `weights`, `ping`: simple queries about the ring.
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -106,7 +106,7 @@ impl Ping {
     }
 }
 
-/// Why not to send the node anything. One of an older release knows only whether it is in a ring.
+/// Why the node is not ready. A node of an older release reports only whether it is in a ring.
 async fn obstacle(session: &Session) -> Result<Option<String>> {
     match session.ask(&control::Ready {}).await {
         Err(error) if matches!(error.downcast_ref(), Some(Failure::UnknownCommand { .. })) => {

@@ -1,4 +1,4 @@
-//! `members`: all that is known of each.
+//! `members`: the details of each member.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ fn row(member: &MemberInfo) -> [Cell; 9] {
         place(&member.node).into(),
         member.status.as_str().into(),
         match member.status.as_str() {
-            // Nobody has heard from it, so nobody can tell.
+            // It has never been heard from, so its liveness is unknown.
             "joining" => "-".into(),
             _ => Cell::styled(&member.liveness, liveness_style(&member.liveness)),
         },

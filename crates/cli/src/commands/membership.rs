@@ -1,4 +1,4 @@
-//! `join`, `meet`, `leave`: what the node itself is a member of.
+//! `join`, `meet`, `leave`: the node's own membership.
 
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ impl Meet {
         )))
     }
 
-    /// The id asked for, empty for any, and where.
+    /// The expected id, which is empty for any, and the address.
     fn whom(self) -> Result<(String, Address)> {
         let target = self.target;
         match (self.host, self.at_port) {
@@ -109,7 +109,7 @@ impl Leave {
     }
 }
 
-/// Has a member leave, or else the node of the session, and shows the progress of its hand-over.
+/// Makes a member leave, by default the session's node, and shows the progress of its hand-over.
 pub(crate) async fn depart(session: &Session, member: Option<&str>, force: bool) -> Result<Departed> {
     let (to, id) = (member.map(|id| Recipient::Node(id.to_owned())), member.unwrap_or(session.node_id()));
     let watch = async {
@@ -130,7 +130,7 @@ pub(crate) async fn depart(session: &Session, member: Option<&str>, force: bool)
     }
 }
 
-/// The node itself gives up when its hand-over stalls.
+/// The node itself fails the leave when its hand-over stalls.
 const HANDS_OVER: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// A node of an older release waits 30 s for its tables, 30 s for its keys, and 5 s for an acknowledgement of its leave.
 const OLD_HANDS_OVER: Duration = Duration::from_secs(66);

@@ -1,4 +1,4 @@
-//! `metrics`: the node's counters.
+//! `metrics`: the node's metrics.
 
 use anyhow::Result;
 use clap::Args;
@@ -46,7 +46,7 @@ fn document(metric: &Metric) -> Value {
     })
 }
 
-/// Whole numbers as such, others to six places.
+/// Formats whole numbers without a fraction, and others to six places.
 fn shown(value: f64) -> String {
     let text = format!("{value:.6}");
     text.trim_end_matches('0').trim_end_matches('.').to_owned()

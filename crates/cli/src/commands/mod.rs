@@ -1,4 +1,4 @@
-//! What the command line does, a file for each group of commands.
+//! The commands, with a file for each group.
 
 mod bench;
 pub(crate) mod call;
@@ -36,7 +36,7 @@ use crate::output::{Answer, Format};
 use crate::ring::Ring;
 use crate::ui::Ui;
 
-/// What is done with a node.
+/// The commands that talk to a node.
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
     #[command(flatten)]
@@ -85,7 +85,7 @@ impl NodeCommand {
         }
     }
 
-    /// Does it, and prints what comes of it.
+    /// Runs the command, and prints its result.
     pub(crate) async fn run(self, options: &Options, format: Format) -> Result<()> {
         match self {
             Self::Ask(question) => {
@@ -107,7 +107,7 @@ impl NodeCommand {
     }
 }
 
-/// What has one answer.
+/// The commands that have a single answer.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Question {
     /// Show the node's ring, and each member's share

@@ -61,7 +61,7 @@ impl OkToStop {
     }
 }
 
-/// Two lines for each risk: what would happen, and what to do.
+/// Two lines for each risk: its consequence and its fix.
 pub(crate) fn risks_text(risks: &[Risk]) -> String {
     risks.iter().fold(String::new(), |mut text, Risk { message, advice, .. }| {
         writeln!(text, "  {}\n  → {}", printable(message), printable(advice)).expect("a String takes all");
@@ -81,6 +81,6 @@ pub(crate) fn risks_document(risks: &[Risk]) -> Value {
     risks.iter().map(document).collect()
 }
 
-/// The node waits so long for members that do not answer.
+/// The node waits this long for members that do not answer.
 pub(crate) const CENSUS_WITHIN: Duration = Duration::from_secs(3);
 const ASK_EVERY: Duration = Duration::from_millis(250);

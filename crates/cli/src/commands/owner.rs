@@ -1,4 +1,4 @@
-//! `owner`: who holds a key, and where its keyed servers run.
+//! `owner`: a key's replicas, and the nodes that run its keyed servers.
 
 use std::ffi::OsString;
 
@@ -43,7 +43,7 @@ impl Owner {
             let role = match at {
                 0 => "owner".to_owned(),
                 at if at < owners => format!("replica {at}"),
-                // The ring has changed, and the key is yet to move.
+                // The ring has changed, and the key has not moved yet.
                 _ => "until it moves".to_owned(),
             };
             let [role, id, address] = [role, node.id.clone(), place(node)];

@@ -38,7 +38,7 @@ fn recipient(text: &str) -> Result<(NodeId, String), String> {
     Ok((node, server.to_owned()))
 }
 
-/// Stands for the gen_server, whatever its type is.
+/// A placeholder for the gen_server's type.
 struct Receiver;
 
 impl GenServer for Receiver {}
@@ -53,11 +53,11 @@ impl Send {
     pub(crate) async fn run(self, options: &Options, format: Format) -> Result<()> {
         let path = self.file.display();
         let cannot_open = || format!("cannot open {path}");
-        // To open a pipe is to wait for its writer.
+        // Opening a pipe waits for its writer.
         let about = tokio::fs::metadata(&self.file).await.with_context(cannot_open)?;
         ensure!(about.is_file(), "{path} is not a file");
         let file = File::open(&self.file).await.with_context(cannot_open)?;
-        // Says what is wrong with the address, the cookie or the node, if anything is.
+        // This reports a wrong address, cookie or node.
         Session::open(options, format).await?.close().await;
         let mut client = Client::builder().cookie(cookie::find(options)?.cookie).within(options.timeout);
         if let Some(folder) = &options.tls {
@@ -100,7 +100,7 @@ impl Send {
     }
 }
 
-/// Sends the file up to its end, and says how long it was.
+/// Sends the whole file, and returns its length.
 async fn copy(file: &mut File, stream: &mut ByteStream, progress: &mut Progress) -> Result<u64> {
     let mut buffer = vec![0; CHUNK_BYTES];
     loop {
@@ -134,12 +134,12 @@ fn broken(error: StreamError) -> Error {
     Error::new(error).context("the file was sent, but the gen_server has not confirmed that it is complete")
 }
 
-/// A line on the terminal that says how far it is.
+/// A progress line on the terminal.
 struct Progress {
     begun: Instant,
     sent_bytes: u64,
     bytes: u64,
-    /// When the line is written next; none if nobody watches.
+    /// When the line is next updated. `None` without a terminal.
     due: Option<Instant>,
 }
 
@@ -172,21 +172,21 @@ impl Progress {
         )
     }
 
-    /// Takes the line away.
+    /// Erases the line.
     fn end(&self) {
         if self.due.is_some() {
             self.write("");
         }
     }
 
-    /// Writes in place of the line there is. If nobody sees it, nobody misses it.
+    /// Overwrites the current line. Errors are ignored.
     fn write(&self, line: &str) {
         let mut terminal = std::io::stderr().lock();
         let _unseen = write!(terminal, "\r\x1b[K{line}").and_then(|()| terminal.flush());
     }
 }
 
-/// So many bytes, for people: `1.5 GB`.
+/// Formats a size, such as `1.5 GB`.
 fn size(mut bytes: f64) -> String {
     let mut units = ["B", "kB", "MB", "GB", "TB"].into_iter();
     let mut unit = units.next().unwrap_or_default();
@@ -200,11 +200,11 @@ fn size(mut bytes: f64) -> String {
     format!("{bytes:.decimals$} {unit}")
 }
 
-/// What is read of the file at a time: each read is a turn of another thread.
+/// The size of one read. Each read runs on another thread.
 const CHUNK_BYTES: usize = 1 << 20;
-/// How long a disk of the gen_server may take.
+/// The idle timeout, which allows for the gen_server's disk.
 const IDLE: Duration = Duration::from_secs(60);
-/// What the gen_server may say at the end.
+/// The limit on the gen_server's final response.
 const SAID_BYTES_MAX: usize = 4_096;
 const BAR_COLUMNS: usize = 30;
 const PAUSE: Duration = Duration::from_millis(100);

@@ -1,4 +1,4 @@
-//! `servers`: the gen_servers on the node, its kinds of keyed servers and its tables, and what each gen_server takes.
+//! `servers`: the gen_servers on the node, its kinds of keyed servers and its tables, and the messages that each accepts.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -178,5 +178,5 @@ pub(crate) fn message_documents(messages: &[MessageInfo]) -> Value {
     documents.collect()
 }
 
-/// What the columns beside a message's shape mostly take.
+/// The usual width of the columns beside a message's shape.
 const BESIDE: usize = 24;

@@ -1,4 +1,4 @@
-//! `start`: a stock node, until interrupted.
+//! `start`: runs a stock node until it is interrupted.
 
 mod failure;
 
@@ -124,7 +124,7 @@ pub(crate) struct Start {
     demo_accounts: bool,
 }
 
-/// The paces of the failure detector that have a name.
+/// The named paces of the failure detector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum PaceName {
     Lan,
@@ -156,14 +156,14 @@ impl Start {
             biased;
             started = &mut starting => (false, started),
             () = signals.next() => {
-                // Others may know it by now, so it says goodbye. That it has started takes milliseconds, unless its disk hangs.
+                // Other members may know it by now, so it stops gracefully. Startup takes milliseconds, unless the disk hangs.
                 let started = tokio::time::timeout(STARTS_WITHIN, starting).await;
                 (true, started.map_err(|_| anyhow!("`{}` was stopped during startup", self.id))?)
             }
         };
         let (exporter, cluster) = started?;
         if !is_stopped {
-            // What serves metrics ends with this: its port is free for a next run of the node.
+            // This also stops the metrics server, which frees its port for the node's next run.
             tokio::select! {
                 () = signals.next() => {}
                 () = end_of_input(), if self.stop_on_eof => {}
@@ -226,7 +226,7 @@ impl Start {
         }
         builder = builder.expect(self.expect);
         if self.leave_on_exit {
-            // Started again, it is to be what it was.
+            // After a restart, it must have the same role as before.
             builder = builder.rejoin(true);
         }
         let cluster = builder
@@ -261,7 +261,7 @@ impl Start {
         Ok(cluster)
     }
 
-    /// Says that the node is ready, and serves its metrics, for ever.
+    /// Reports that the node is ready, and serves its metrics. It never returns.
     async fn serve(
         &self,
         cluster: &Cluster,
@@ -269,7 +269,7 @@ impl Start {
         secrets: (&cookie::Source, Option<&Path>),
         format: Format,
     ) -> Result<()> {
-        // So that the line tells of the ring it is in. Whoever is first finds nobody, and goes on.
+        // Wait briefly, so that the line names the right ring. The first node finds no peer, and continues.
         let alone = cluster.joined(READY_WITHIN).await.err();
         let metrics = exporter.as_ref().map(Exporter::address);
         print(self.ready(cluster, secrets, metrics.as_ref(), alone.as_ref(), format)).await?;
@@ -292,7 +292,7 @@ impl Start {
         Ok(Some(exporter))
     }
 
-    /// One line that says the node is ready, and how to look at it.
+    /// The line that reports the node as ready, with the command to inspect it.
     fn ready(
         &self,
         cluster: &Cluster,
@@ -333,7 +333,7 @@ impl Start {
         }
     }
 
-    /// Leaves if that is wanted, finishes what is under way and says goodbye, all within the time given for it.
+    /// Leaves the ring if requested, finishes work in progress and notifies the members, all within the grace period.
     async fn stop(&self, cluster: &Cluster) -> Stopped {
         if !self.leave_on_exit {
             return cluster.shutdown(self.grace).await;
@@ -354,17 +354,17 @@ impl Start {
             let kept = match (is_member, self.leave_on_exit) {
                 (true, false) => "; it stays a member",
                 (false, _) => "; it was in no ring",
-                // That it could not leave has been said.
+                // The failure to leave was already reported.
                 (true, true) => "",
             };
-            // Its terminal may be gone, or stand still. It has stopped in good order all the same.
+            // Its terminal may be closed or blocked. The node has stopped gracefully regardless.
             let said = print(format!("stopped {STRONG}{}{STRONG:#}{kept}", self.id));
             let _unread = tokio::time::timeout(READ_WITHIN, said).await;
         }
     }
 }
 
-/// The command that shows the node, as far as its defaults do not.
+/// The command that inspects the node, with the options that differ from the defaults.
 fn inspect_command(address: &Address, (source, tls): (&cookie::Source, Option<&Path>)) -> String {
     let mut command = program();
     if address.host() != "127.0.0.1" {
@@ -382,12 +382,12 @@ fn inspect_command(address: &Address, (source, tls): (&cookie::Source, Option<&P
     command + " inspect"
 }
 
-/// Prints a line from a thread of its own: whoever is to read it may let it wait.
+/// Prints a line from a separate thread, because its reader may block.
 async fn print(line: String) -> Result<()> {
     tokio::task::spawn_blocking(move || print_line(&line)).await.context(UNPRINTED)?
 }
 
-/// Waits for the end of standard input; for ever, once that has said to stay.
+/// Waits for the end of standard input. After a line `stay`, it never returns.
 async fn end_of_input() {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Ok(Some(line)) = lines.next_line().await {
@@ -397,7 +397,7 @@ async fn end_of_input() {
     }
 }
 
-/// What a program says to a node that is to outlive it.
+/// The line that a parent process sends to a node that should outlive it.
 pub(crate) const STAY: &str = "stay\n";
 
 /// Reads `key=value`.
@@ -415,10 +415,10 @@ fn table(text: &str) -> Result<(String, usize), String> {
     Ok((name.to_owned(), copies))
 }
 
-/// How long the line that says the node is ready waits for the first other node.
+/// How long the ready line waits for the first other node.
 const READY_WITHIN: Duration = Duration::from_secs(1);
 
-/// How long a node that is stopped while it starts may take to have started.
+/// How long a node that is stopped during startup may take to finish starting.
 const STARTS_WITHIN: Duration = Duration::from_secs(2);
-/// Who has not read the last line by then is not reading at all.
+/// A reader that has not taken the last line by then is not reading at all.
 const READ_WITHIN: Duration = Duration::from_secs(1);

@@ -80,7 +80,7 @@ impl Top {
     }
 }
 
-/// The member that lists the others, and forwards the questions to them.
+/// The member that lists the others, and forwards the queries to them.
 struct Entry {
     session: Session,
     ring: Inspection,
@@ -122,7 +122,7 @@ impl Entry {
     }
 }
 
-/// Standard output. It sets no mode of the terminal, so even a kill leaves that as it was, with the last update on it.
+/// Standard output. It sets no mode of the terminal, so even a kill leaves the terminal intact, showing the last update.
 struct Screen {
     redraws: bool,
 }
@@ -152,5 +152,5 @@ impl Screen {
 const HOME: &str = "\x1b[H";
 const ERASE_LINE: &str = "\x1b[2K";
 const ERASE_BELOW: &str = "\x1b[J";
-/// Each takes a session. So many members are rarely all down.
+/// Each candidate costs a session. This many members are rarely all down.
 const CANDIDATES_MAX: usize = 16;

@@ -1,4 +1,4 @@
-//! `watch`: what happens on the node, as it happens.
+//! `watch`: streams the node's events.
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
@@ -22,7 +22,7 @@ use crate::render::text::{BAD, FAINT, GOOD, NOTE, STRONG, printable};
 pub(crate) struct Watch {}
 
 impl Watch {
-    /// Prints events until an interrupt, or until nobody reads them. The node may go and come back meanwhile.
+    /// Prints events until an interrupt, or until the output is closed. It reconnects if the node restarts.
     pub(crate) async fn run(self, options: &Options, format: Format) -> Result<()> {
         let mut interrupts = Signals::interrupts()?;
         tokio::select! {
@@ -36,7 +36,7 @@ impl Watch {
 async fn watch(options: &Options, format: Format) -> Result<()> {
     let mut session = Session::open(options, format).await?;
     let node = session.node().clone();
-    // Should another node take over the address, it is not the one that was meant.
+    // If another node takes over the address, it is not the intended node.
     let mut options = options.clone();
     options.instance = Some(node.id.clone());
     if format == Format::Text {
@@ -56,7 +56,7 @@ async fn watch(options: &Options, format: Format) -> Result<()> {
                 watched.events.iter().try_for_each(|event| print(event, format))?;
                 place = Some(watched.place);
             }
-            // It will not say anything else next time.
+            // A retry would get the same error.
             Err(ClientError::Failure(failure)) => return Err(failure.into()),
             Err(error) => {
                 let reason = error.source().map_or_else(|| error.to_string(), ToString::to_string);
@@ -74,7 +74,7 @@ async fn news(session: &Session, place: Option<Place>) -> Result<control::Watche
     session.ask_within(&control::Watch { from: place, wait_ms }, POLL).await
 }
 
-/// A session with the node, however long it takes.
+/// Reconnects to the node, without a time limit.
 pub(super) async fn reconnect(options: &Options, format: Format) -> Session {
     let mut wait = FIRST_WAIT;
     loop {
@@ -86,7 +86,7 @@ pub(super) async fn reconnect(options: &Options, format: Format) -> Session {
     }
 }
 
-/// Something that happened to the watcher rather than to the node.
+/// An event of the watcher itself, not of the node.
 fn own<const DETAILS: usize>(event: &str, node: &NodeId, details: [(&str, String); DETAILS]) -> WatchedEvent {
     WatchedEvent {
         age_ms: 0,
@@ -113,7 +113,7 @@ fn line(at: &str, event: &WatchedEvent) -> String {
     let (style, name) = (style(&event.event), printable(&event.event.replace('_', " ")));
     let node = printable(event.node.as_deref().unwrap_or_default());
     let details = event.details.iter().map(|(name, value)| {
-        // As much of it as `inspect` shows.
+        // As many digits as `inspect` shows.
         let value = if name == "fingerprint" { value.get(..8).unwrap_or(value) } else { value };
         printable(&format!("{name}={value}"))
     });
@@ -132,9 +132,9 @@ fn style(event: &str) -> Style {
     }
 }
 
-/// Where the time of day stands in a date with time.
+/// The position of the time of day in a timestamp.
 const TIME_OF_DAY: std::ops::Range<usize> = 11..23;
-/// How long one question for news stays open.
+/// The duration of one long poll.
 const POLL: Duration = Duration::from_secs(20);
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 const LONGEST_WAIT: Duration = Duration::from_secs(2);

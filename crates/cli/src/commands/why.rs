@@ -1,4 +1,4 @@
-//! `why`: how each member sees one of them, and what has happened to it.
+//! `why`: each member's view of one member, and that member's recent events.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -31,7 +31,7 @@ impl Why {
 fn answer(survey: &Survey, id: &str) -> Result<Answer> {
     let mut events: Vec<(Duration, &str, &WatchedEvent)> = survey
         .said()
-        // What happened on the member itself to its links with others is told by the others.
+        // The other members already report the events of their links with this member.
         .filter(|(on, _)| *on != id)
         .flat_map(|(on, said)| said.events().map(move |(age, event)| (age, on, event)))
         .filter(|(_, _, event)| event.node.as_deref() == Some(id))
@@ -98,7 +98,7 @@ fn row(by: &str, said: &Said, id: &str) -> [Cell; 6] {
     ]
 }
 
-/// All of it in one sentence.
+/// A one-sentence summary.
 fn says(survey: &Survey, id: &str, events: &[(Duration, &str, &WatchedEvent)]) -> String {
     let Some(member) = survey.members.get(id) else {
         let gone = events
@@ -132,5 +132,5 @@ fn says(survey: &Survey, id: &str, events: &[(Duration, &str, &WatchedEvent)]) -
     }
 }
 
-/// The last that happened: older events are in the logs.
+/// Only the latest events are shown. Older ones are in the logs.
 const EVENTS_MAX: usize = 20;

@@ -17,14 +17,14 @@ use super::stage::Stage;
 use crate::proxy::Order;
 use crate::render::text::count;
 
-/// What was measured.
+/// The measurements of this act.
 pub(super) struct Banked {
-    /// Deposits that were acknowledged, all of which the account has once.
+    /// The acknowledged deposits, each of which was applied once.
     pub(super) deposits: u64,
     pub(super) cents: u64,
     /// From the kill of the leader until deposits were acknowledged again.
     pub(super) after_kill: Duration,
-    /// The same from the moment that the leader was cut off.
+    /// From isolating the leader until deposits were acknowledged again.
     pub(super) after_cut: Duration,
 }
 

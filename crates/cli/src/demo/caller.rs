@@ -1,4 +1,4 @@
-//! Calls the server of whoever owns a key, and of those that stand in for it.
+//! Calls the server on a key's owner, or on its replicas.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::echo::{self, Echo, Heard, Say};
 
-/// Calls by way of a client of the cluster, which is no member.
+/// Calls through a client of the cluster, which is not a member.
 #[derive(Clone)]
 pub(super) struct Caller {
     pub(super) client: Client,
@@ -24,13 +24,13 @@ pub(super) struct Answered {
 }
 
 impl Caller {
-    /// Calls the server of the key's owner or, where that cannot be asked, of the next replica.
+    /// Calls the server on the key's owner or, if that is unavailable, on the next replica.
     pub(super) async fn call(&self, key: &str) -> Result<Answered> {
         let began = Instant::now();
         let holders = self.holders(key);
         let request = Say { text: key.to_owned() };
         let call = self.client.call_holder::<Echo, _>(key.as_bytes(), HOLDERS, echo::NAME, request);
-        // To be asked twice does an echo no harm.
+        // An echo is idempotent.
         let Heard { text, node, .. } = call.idempotent().timeout(WITHIN).await.context(key.to_owned())?;
         let by = holders.iter().find(|holder| holder.as_str() == node);
         let (Some(owner), Some(by), true) = (holders.first(), by, text == key) else {

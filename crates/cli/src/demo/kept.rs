@@ -10,13 +10,13 @@ use super::bank::KEY;
 use super::nodes::COOKIE_FILE;
 use crate::usage::program;
 
-/// The nodes that run on, and the folder of all they need.
+/// The nodes that keep running, and their directory.
 pub(super) struct Kept {
     pub(super) nodes: Vec<KeptNode>,
     pub(super) folder: PathBuf,
 }
 
-/// One of them.
+/// One kept node.
 pub(super) struct KeptNode {
     pub(super) id: NodeId,
     pub(super) address: Address,
@@ -24,7 +24,7 @@ pub(super) struct KeptNode {
 }
 
 impl Kept {
-    /// What to try on them, and how to stop them.
+    /// Commands to try on the nodes, and to stop them.
     pub(super) fn text(&self) -> String {
         let program = program();
         let port = self.nodes.first().map_or(0, |node| node.address.port());
@@ -46,7 +46,7 @@ impl Kept {
         )
     }
 
-    /// The same for programs.
+    /// The same data as JSON.
     pub(super) fn document(&self) -> Value {
         let node = |node: &KeptNode| {
             json!({

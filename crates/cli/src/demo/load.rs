@@ -1,4 +1,4 @@
-//! Callers that call all the time, and what they saw.
+//! A continuous load of calls, and its results.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::caller::{Answered, Caller};
 
-/// Callers at work until they are told to stop.
+/// Callers that run until they are stopped.
 pub(super) struct Load {
     tasks: JoinSet<()>,
     shared: Arc<Shared>,
@@ -24,23 +24,23 @@ struct Shared {
     tally: Mutex<Tally>,
 }
 
-/// What was seen since the last [`take`](Load::take).
+/// The results since the last [`take`](Load::take).
 #[derive(Default)]
 pub(super) struct Tally {
-    /// How long each call took that was answered.
+    /// The latency of each answered call.
     pub(super) times: Vec<Duration>,
-    /// Calls that another than the owner answered, by owner.
+    /// The calls that a replica answered instead of the owner, by owner.
     pub(super) by_replica: BTreeMap<NodeId, u64>,
     /// When each node first answered.
     pub(super) first_answer: BTreeMap<NodeId, Instant>,
-    /// When another than the owner first answered.
+    /// When a replica first answered instead of the owner.
     pub(super) first_by_replica: Option<Instant>,
-    /// Why calls were not answered at all.
+    /// The errors of the lost calls.
     pub(super) lost: Vec<String>,
 }
 
 impl Load {
-    /// Sets `callers` to work on the keys `user:0` to `user:{keys - 1}`.
+    /// Starts `callers` on the keys `user:0` to `user:{keys - 1}`.
     pub(super) fn start(caller: &Caller, callers: usize, keys: usize) -> Self {
         let shared = Arc::<Shared>::default();
         let mut tasks = JoinSet::new();
@@ -49,7 +49,7 @@ impl Load {
             tasks.spawn(async move {
                 let mut pace = tokio::time::interval(PACE);
                 pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-                // Each caller walks through the keys by a stride of its own, so that they do not go in step.
+                // Each caller has its own stride through the keys, so that they do not run in lockstep.
                 let mut at = first;
                 while !shared.stop.load(Ordering::Relaxed) {
                     pace.tick().await;
@@ -62,17 +62,17 @@ impl Load {
         Self { tasks, shared }
     }
 
-    /// Looks at what was seen so far.
+    /// Reads the results so far.
     pub(super) fn look<T>(&self, look: impl FnOnce(&Tally) -> T) -> T {
         look(&self.shared.tally())
     }
 
-    /// What was seen so far; from now on everything is counted anew.
+    /// Returns the results so far, and resets them.
     pub(super) fn take(&self) -> Tally {
         std::mem::take(&mut *self.shared.tally())
     }
 
-    /// Ends the callers after the call each is at, and gives what was seen.
+    /// Stops the callers after their current calls, and returns the results.
     pub(super) async fn stop(mut self) -> Tally {
         self.shared.stop.store(true, Ordering::Relaxed);
         while self.tasks.join_next().await.is_some() {}
@@ -102,7 +102,7 @@ impl Tally {
         }
     }
 
-    /// What was seen later, put to what was seen before.
+    /// Appends later results to these.
     pub(super) fn join(&mut self, later: Self) {
         self.times.extend(later.times);
         for (owner, calls) in later.by_replica {
@@ -111,7 +111,7 @@ impl Tally {
         self.lost.extend(later.lost);
     }
 
-    /// How long a call took that is slower than this part of all, 0.5 for the median.
+    /// A quantile of the latency, such as 0.5 for the median.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -126,7 +126,7 @@ impl Tally {
     }
 }
 
-/// How often each caller calls: enough to see every gap, little enough to leave the machine to the nodes.
+/// Each caller's interval: short enough to detect every gap, and long enough to leave the CPU to the nodes.
 const PACE: Duration = Duration::from_millis(2);
 
 #[cfg(test)]

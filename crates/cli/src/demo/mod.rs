@@ -1,5 +1,4 @@
-//! `demo`: five real nodes, one killed and brought back, the network cut in two and healed, and a durable account that
-//! survives all that, in one command.
+//! `demo`: five real nodes go through a kill, a restart and a partition, and a durable account survives such faults.
 
 pub(crate) mod account;
 mod bank;
@@ -33,8 +32,7 @@ pub(crate) struct Demo {
 }
 
 impl Demo {
-    /// Plays the script. Whatever happens, no process and no folder outlives it, unless all went well and they are
-    /// to be kept.
+    /// Runs the script. No process or directory outlives it, unless it succeeds with `--keep`.
     pub(crate) async fn run(self, format: Format) -> Result<()> {
         let began = Instant::now();
         let mut signals = Signals::listen().context("cannot listen for signals")?;
@@ -78,7 +76,7 @@ impl Demo {
     }
 }
 
-/// Nothing is wrong with the nodes: whoever watched has seen enough.
+/// The user interrupted the demo. The nodes have no fault.
 #[derive(Debug)]
 struct Interrupted;
 

@@ -19,7 +19,7 @@ use crate::proxy::Network;
 pub(super) struct Nodes {
     pub(super) common: Common,
     pub(super) running: Vec<Process>,
-    /// What they reach each other by.
+    /// The proxy through which they reach each other.
     pub(super) network: Network,
 }
 
@@ -45,7 +45,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Starts one more, which meets a node that runs.
+    /// Starts another node, which meets a running node.
     pub(super) async fn start_one(&mut self, id: &str) -> Result<()> {
         let front = self.front(id).await?;
         let known = self.running.first().context("no node is running")?.address.clone();
@@ -78,7 +78,7 @@ impl Nodes {
         client.context("the client did not connect")
     }
 
-    /// Starts all of them again, to reach each other without this process.
+    /// Restarts all nodes, so that they reach each other without this process's proxy.
     pub(super) async fn start_for_good(&mut self) -> Result<()> {
         stop(mem::take(&mut self.running)).await?;
         for id in IDS {
@@ -97,7 +97,7 @@ impl Nodes {
         self.running.push(node);
     }
 
-    /// Waits until all nodes see one ring of `members`, all of them connected, and gives it.
+    /// Waits until all nodes see one ring of `members`, all of them connected, and returns it.
     pub(super) async fn agreed(&self, members: usize) -> Result<Inspection> {
         until("the nodes agree on one ring", async || {
             let mut agreed: Option<Inspection> = None;
@@ -159,7 +159,7 @@ impl Nodes {
         .await
     }
 
-    /// Waits until every running node that `among` names has this member, or has it not.
+    /// Waits until this member is present, or absent, on every running node in `among`.
     pub(super) async fn have(&self, among: impl Fn(&str) -> bool, id: &str, wanted: bool) -> Result<()> {
         let what = if wanted { "the nodes know the new member" } else { "the nodes see the removal" };
         until(what, async || {
@@ -179,13 +179,13 @@ impl Nodes {
         found.ok_or_else(|| anyhow!("node `{id}` is not running"))
     }
 
-    /// Takes the process of this id out of those that run.
+    /// Removes the process with this id from the running nodes.
     pub(super) fn take(&mut self, id: &str) -> Result<Process> {
         let at = self.running.iter().position(|node| node.id.as_str() == id);
         Ok(self.running.remove(at.ok_or_else(|| anyhow!("node `{id}` is not running"))?))
     }
 
-    /// Stops all of them in good order, together.
+    /// Stops all nodes gracefully and concurrently.
     pub(super) async fn stop(self) -> Result<()> {
         stop(self.running).await
     }
@@ -193,12 +193,12 @@ impl Nodes {
     /// Kills all of them.
     pub(super) async fn kill(self) {
         for node in self.running {
-            // One that cannot be killed has ended.
+            // Killing fails only if the process has already exited.
             drop(node.kill().await);
         }
     }
 
-    /// Lets all of them go on when this process ends.
+    /// Detaches all nodes, so that they outlive this process.
     pub(super) async fn keep(self) -> Result<Kept> {
         let mut nodes = Vec::new();
         for node in self.running {
@@ -225,7 +225,7 @@ async fn stop(nodes: Vec<Process>) -> Result<()> {
     Ok(())
 }
 
-/// Asks again and again until there is an answer, or it has taken too long.
+/// Polls until the condition holds, or times out.
 pub(super) async fn until<T>(what: &str, mut ask: impl AsyncFnMut() -> Result<Option<T>>) -> Result<T> {
     let deadline = Instant::now() + TRUE_WITHIN;
     loop {
@@ -243,6 +243,6 @@ pub(super) const IDS: [&str; 5] = ["ash", "birch", "cedar", "dogwood", "elm"];
 pub(super) const RING: &str = "demo";
 pub(super) const COOKIE_FILE: &str = "cookie";
 
-/// How long a claim may take to come true before the demonstration has failed.
+/// How long a claim may take to become true before the demo fails.
 const TRUE_WITHIN: Duration = Duration::from_secs(8);
 const ASKED_EVERY: Duration = Duration::from_millis(5);

@@ -1,4 +1,4 @@
-//! A node in a process of its own.
+//! A node in its own process.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use tokio::process::{Child, ChildStdin, Command};
 
 use crate::commands::start::STAY;
 
-/// What all nodes of the demonstration share.
+/// The settings that all nodes of the demo share.
 #[derive(Clone)]
 pub(super) struct Common {
     pub(super) folder: PathBuf,
@@ -25,20 +25,20 @@ pub(super) struct Common {
     pub(super) founder: Option<&'static str>,
 }
 
-/// A running `clusterluck start`, ended when this is dropped.
+/// A running `clusterluck start`. Dropping it kills the process.
 pub(super) struct Process {
     pub(super) id: NodeId,
-    /// Where the others reach it.
+    /// Its advertised address.
     pub(super) address: Address,
     pub(super) listens_at: Address,
     child: Child,
-    /// The node stops when this closes: then it cannot outlive this process, however that ends.
+    /// The node stops when this pipe closes, so it cannot outlive this process.
     life: Option<ChildStdin>,
     client: Client,
 }
 
 impl Process {
-    /// Starts the node and waits until it says that it is ready. The others reach it at its `front`, or else where it listens.
+    /// Starts the node, and waits for its ready line. It advertises its `front`, or else its listen address.
     pub(super) async fn start(
         common: &Common,
         id: &str,
@@ -65,17 +65,17 @@ impl Process {
         }
     }
 
-    /// Asks the node one thing, as the command line does.
+    /// Runs a command on the node, as the command line does.
     pub(super) async fn ask<C: ControlCommand>(&self, command: &C) -> Result<C::Answer> {
         self.client.run(command).await.with_context(|| format!("`{}` did not execute `{}`", self.id, C::NAME))
     }
 
-    /// Ends the process without a word (SIGKILL), as a crash would.
+    /// Kills the process with SIGKILL, to simulate a crash.
     pub(super) async fn kill(mut self) -> Result<()> {
         self.child.kill().await.with_context(|| format!("cannot kill `{}`", self.id))
     }
 
-    /// Asks the node to stop, and sees to it that it does.
+    /// Asks the node to stop, and waits until it has exited.
     pub(super) async fn stop(mut self) -> Result<()> {
         drop(self.life.take());
         match tokio::time::timeout(STOP_WITHIN, self.child.wait()).await {
@@ -86,7 +86,7 @@ impl Process {
         }
     }
 
-    /// Lets the node go on when this process ends, and gives its process id.
+    /// Detaches the node from this process, and returns its process id.
     pub(super) async fn keep(mut self) -> Result<Option<u32>> {
         let mut life = self.life.take().context("its standard input is not piped")?;
         let told = async {
@@ -95,13 +95,13 @@ impl Process {
         };
         told.await.with_context(|| format!("cannot detach `{}`", self.id))?;
         let id = self.child.id();
-        // What is dropped is killed.
+        // Dropping the child would kill it.
         std::mem::forget(self.child);
         Ok(id)
     }
 }
 
-/// The end of a node's log, for when something went wrong.
+/// The end of a node's log, for diagnosing a failure.
 pub(super) fn log_tail(folder: &Path, id: &str) -> String {
     let Ok(log) = fs::read_to_string(log_file(folder, id)) else { return String::new() };
     let lines: Vec<&str> = log.lines().collect();
@@ -127,26 +127,26 @@ fn spawn(common: &Common, id: &str, front: Option<&Address>, meet: Option<&Addre
         .stdout(Stdio::piped())
         .stderr(log)
         .kill_on_drop(true);
-    // The environment is the user's; what it says of nodes is not meant for these.
+    // The user's environment variables are not meant for these nodes.
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("CLUSTERLUCK_") && name != "CLUSTERLUCK_LOG" {
             command.env_remove(name);
         }
     }
-    // An interrupt at the terminal is this process's to handle, in its own order.
+    // This process handles a terminal interrupt, and stops the nodes in order.
     #[cfg(unix)]
     command.process_group(0);
     Ok(command.spawn()?)
 }
 
-/// Where the node says that others reach it, and where it listens.
+/// The node's advertised address and listen address, from its ready line.
 async fn ready_line(child: &mut Child) -> Result<(Address, Address)> {
     let output = child.stdout.take().context("its output is not piped")?;
     let mut lines = BufReader::new(output).lines();
     let mut said = String::new();
     let document: Value = loop {
         said += &lines.next_line().await?.context("it exited before it was ready")?;
-        // That it is ready is one line, and why it is not may be several.
+        // The ready message is one line, but an error may have several.
         match serde_json::from_str(&said) {
             Err(error) if error.is_eof() => {}
             document => break document.with_context(|| format!("it printed `{said}`"))?,

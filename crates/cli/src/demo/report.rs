@@ -1,4 +1,4 @@
-//! What was measured.
+//! The demo's measurements.
 
 use std::time::Duration;
 
@@ -8,31 +8,31 @@ use super::bank::Banked;
 use super::load::Tally;
 use crate::render::text::{STRONG, count, time};
 
-/// The figures of one run.
+/// The measurements of one run.
 pub(super) struct Figures {
-    /// From the first meeting until all five nodes placed keys alike.
+    /// From the first meeting until all five nodes placed keys identically.
     pub(super) agree: Duration,
-    /// Calls one after another while all was well.
+    /// Sequential calls without faults.
     pub(super) calm: Tally,
     /// Calls of all callers, from before the kill until after the return.
     pub(super) load: Tally,
     /// From the kill until a replica answered for the dead node.
     pub(super) takeover: Duration,
-    /// From the kill until every other node had seen it.
+    /// From the kill until every other node had detected it.
     pub(super) noticed: Duration,
     /// From the start of the new process until it answered for its keys.
     pub(super) back: Duration,
-    /// From the cut until neither side was connected to the other.
+    /// From the partition until neither side was connected to the other.
     pub(super) parted: Duration,
-    /// From the healing until all had what either side had changed.
+    /// From healing the partition until both sides had converged.
     pub(super) merged: Duration,
     pub(super) banked: Banked,
-    /// From beginning to end.
+    /// The total duration.
     pub(super) whole: Duration,
 }
 
 impl Figures {
-    /// The figures for programs, times in microseconds.
+    /// The measurements as JSON, with times in microseconds.
     pub(super) fn document(&self) -> Value {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         json!({
@@ -58,7 +58,7 @@ impl Figures {
         })
     }
 
-    /// The figures for people.
+    /// The measurements as text.
     pub(super) fn text(&self) -> String {
         let latency = format!("{}, {}", time(self.calm.quantile(0.5)), time(self.calm.quantile(0.99)));
         let lines = [

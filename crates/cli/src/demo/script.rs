@@ -1,4 +1,4 @@
-//! What happens, in order; each step a claim that is checked.
+//! The demo's steps, in order. Each step is a claim that is verified.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use crate::render::table::{Cell, Table};
 use crate::render::text::{STRONG, count};
 use crate::survey::Survey;
 
-/// Plays it all. An error is a claim that did not come true.
+/// Runs all steps. An error means that a claim failed.
 pub(super) async fn play(nodes: &mut Nodes, stage: &mut Stage, keep: bool) -> Result<Figures> {
     stage.text(&format!(
         "{STRONG}Clusterluck{STRONG:#}: five nodes on this machine, each in its own process\n"
@@ -88,7 +88,7 @@ async fn start(nodes: &mut Nodes, stage: &mut Stage) -> Result<()> {
     Ok(())
 }
 
-/// Each meets the one before it. None is told of the others.
+/// Each node meets only the previous one.
 async fn meet(nodes: &Nodes, stage: &mut Stage) -> Result<Duration> {
     stage.begin("connecting each node to the previous one");
     let began = Instant::now();
@@ -103,7 +103,7 @@ async fn meet(nodes: &Nodes, stage: &mut Stage) -> Result<Duration> {
     Ok(took)
 }
 
-/// A client sees the ring and is no member, so that the five nodes' ring stays as it is.
+/// A client sees the ring without joining it, so the five nodes' ring is unchanged.
 async fn connect_client(nodes: &Nodes, stage: &mut Stage) -> Result<Caller> {
     stage.begin("this process connects as a client");
     let began = Instant::now();
@@ -170,11 +170,11 @@ async fn call_owners(caller: &Caller, stage: &mut Stage) -> Result<Tally> {
 struct Crash {
     takeover: Duration,
     noticed: Duration,
-    /// What the callers saw, from before the kill until now.
+    /// The callers' results since before the kill.
     seen: Tally,
 }
 
-/// Kills the node while callers go on calling.
+/// Kills the node under load.
 async fn crash(nodes: &mut Nodes, load: &Load, victim: &str, stage: &mut Stage) -> Result<Crash> {
     stage.begin(&format!("killing {victim} while {CALLERS} callers continue"));
     tokio::time::sleep(WATCHED / 2).await;
@@ -198,7 +198,7 @@ async fn crash(nodes: &mut Nodes, load: &Load, victim: &str, stage: &mut Stage) 
     Ok(Crash { takeover, noticed, seen })
 }
 
-/// Starts the node again: a new process on a new port, with the old one's data folder.
+/// Restarts the node: a new process on a new port, with the same data directory.
 async fn bring_back(nodes: &mut Nodes, load: &Load, victim: &str, stage: &mut Stage) -> Result<Duration> {
     stage.begin(&format!("restarting {victim}"));
     let began = Instant::now();
@@ -218,7 +218,7 @@ async fn bring_back(nodes: &mut Nodes, load: &Load, victim: &str, stage: &mut St
     Ok(back)
 }
 
-/// Cuts the network in two. Each side goes on, and changes the ring by itself.
+/// Partitions the network. Each side keeps running, and changes the ring independently.
 async fn part(nodes: &Nodes, stage: &mut Stage) -> Result<Duration> {
     let (first, second) = (SIDES[0].join(", "), SIDES[1].join(", "));
     stage.begin(&format!("partitioning the network: {first} | {second}"));
@@ -245,7 +245,7 @@ async fn part(nodes: &Nodes, stage: &mut Stage) -> Result<Duration> {
     Ok(parted)
 }
 
-/// Shows what `doctor` says of a network in two.
+/// Shows `doctor`'s diagnosis of the partition.
 async fn diagnose(nodes: &Nodes, stage: &mut Stage) -> Result<()> {
     stage.begin("running `clusterluck doctor`");
     let began = Instant::now();
@@ -258,7 +258,7 @@ async fn diagnose(nodes: &Nodes, stage: &mut Stage) -> Result<()> {
     Ok(())
 }
 
-/// Heals the network: what either side has changed is kept.
+/// Heals the partition. The changes of both sides are kept.
 async fn heal(nodes: &Nodes, stage: &mut Stage) -> Result<Duration> {
     stage.begin("healing the network");
     let healed = Instant::now();
@@ -280,7 +280,7 @@ async fn heal(nodes: &Nodes, stage: &mut Stage) -> Result<Duration> {
     Ok(merged)
 }
 
-/// Nobody listens there, so it stays a member that has not been heard from.
+/// No node listens there, so the member stays joining.
 fn insertion(id: &str) -> Insert {
     let node = NodeInfo { id: id.to_owned(), host: "127.0.0.1".to_owned(), port: DISCARD };
     Insert { nodes: vec![node], weight: None, force: false, wait_ms: None }
@@ -299,18 +299,18 @@ fn meeting(known: &Process) -> Meet {
 const SIDES: [&[&str]; 2] = [&["ash", "birch"], &["cedar", "dogwood", "elm"]];
 /// The members they insert, one each.
 const INSERTED: [&str; 2] = ["fir", "gorse"];
-/// A port of the system's, at which no node listens.
+/// A privileged port, at which no node listens.
 const DISCARD: u16 = 9;
-/// Keys whose place is shown.
+/// The keys whose placement is shown.
 const SHOWN: [&str; 5] = ["user:1", "user:2", "user:3", "user:4", "user:5"];
 /// Keys that are called.
 const KEYS: usize = 500;
-/// Keys whose place every node is asked for.
+/// The keys whose placement is compared on all nodes.
 const KEYS_COMPARED: usize = 100;
-/// Calls one after another.
+/// The number of sequential calls.
 const CALM_CALLS: usize = 2_000;
-/// Callers that go on while a node dies.
+/// The number of concurrent callers during the kill.
 const CALLERS: usize = 8;
-/// How long callers go on after each event.
+/// How long callers continue after each event.
 const WATCHED: Duration = Duration::from_millis(1_500);
 const CLIENT_STOPS_WITHIN: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! Progress, a line a step: what is under way on a terminal, what came of it everywhere.
+//! The demo's progress, one line for each step. A terminal also shows the step in progress.
 
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use unicode_width::UnicodeWidthStr;
 use crate::output::{Format, print_text};
 use crate::render::text::{BAD, FAINT, GOOD, NOTE, time};
 
-/// Where the demonstration speaks. Whether anyone listens does not matter to it.
+/// The demo's output. It ignores write errors.
 pub(super) struct Stage {
     audience: Audience,
     under_way: Option<String>,
@@ -18,7 +18,7 @@ pub(super) struct Stage {
 enum Audience {
     Terminal,
     Pipe,
-    /// Only the figures at the end are wanted.
+    /// Only the final measurements are printed.
     Program,
 }
 
@@ -41,7 +41,7 @@ impl Stage {
         self.under_way = Some(what.to_owned());
     }
 
-    /// The step has done what it claims, in that time.
+    /// The step has verified its claim, in this time.
     pub(super) fn done(&mut self, what: &str, took: Duration) {
         self.clear();
         let took = time(took);
@@ -49,7 +49,7 @@ impl Stage {
         self.say(&format!("{GOOD}✓{GOOD:#} {what}{gap}{FAINT}{took}{FAINT:#}"), true);
     }
 
-    /// The step under way has failed.
+    /// The current step has failed.
     pub(super) fn failed(&mut self) {
         let under_way = self.under_way.take();
         self.clear();
@@ -58,7 +58,7 @@ impl Stage {
         }
     }
 
-    /// Something to look at between two steps.
+    /// Prints text between two steps.
     pub(super) fn text(&mut self, text: &str) {
         if self.audience != Audience::Program && !text.is_empty() {
             drop(print_text(text));

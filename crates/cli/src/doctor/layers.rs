@@ -1,4 +1,4 @@
-//! What is wrong with the members' data: the findings that their layers report, and what only a comparison shows.
+//! Checks of the members' data: the findings that their layers report, and those that only a comparison reveals.
 
 use std::collections::BTreeMap;
 

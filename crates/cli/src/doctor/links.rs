@@ -1,4 +1,4 @@
-//! Who answers, and who reaches whom.
+//! Checks of liveness and connectivity.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use super::{Found, Looks};
 use crate::render::text::{listed, span};
 use crate::survey::{Said, Survey, Surveyed};
 
-/// Held for alive by others, and silent: its process hangs, or only they have a way to it.
+/// A member that others consider alive does not answer. Its process hangs, or only they have a route to it.
 pub(super) fn silent(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     let found = away(now).filter_map(|(id, member)| {
         let alive: Vec<&str> = now
@@ -29,7 +29,7 @@ pub(super) fn silent(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     found.collect()
 }
 
-/// All that answer hold it for down, and it did not say goodbye.
+/// All responding members consider it down, and it did not stop gracefully.
 pub(super) fn down(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     let found = away(now).filter_map(|(id, member)| {
         let mut views = now.views(id).peekable();
@@ -42,7 +42,7 @@ pub(super) fn down(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
                 None => format!("{id} is down"),
             },
             evidence: reasons(now, id),
-            // One that hangs still holds its port and its data folder.
+            // A hung process still holds its port and its data directory.
             advice: format!(
                 "make sure that its process has exited, and restart it at {}; if it is permanently lost: clusterluck remove {id}",
                 member.address()
@@ -53,7 +53,7 @@ pub(super) fn down(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     found.collect()
 }
 
-/// It runs, and its cookie is not that of the members which dial it.
+/// It is running, but has a different cookie from the members that dial it.
 pub(super) fn other_cookie(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     let found = now.members.iter().filter_map(|(id, member)| {
         let refused = refused_by(now, id);
@@ -68,19 +68,19 @@ pub(super) fn other_cookie(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     found.collect()
 }
 
-/// The members whose cookie another one refuses.
+/// The members whose cookie another member rejects.
 fn refused_by<'a>(now: &'a Survey, id: &str) -> Vec<&'a str> {
     let refusal = HandshakeError::Authentication.to_string();
     let is_refused = |said: &Said| said.failure(id).is_some_and(|reason| reason.contains(&refusal));
     now.said().filter(|(_, said)| is_refused(said)).map(|(of, _)| of).collect()
 }
 
-/// Members that do not answer, whatever their cookie is.
+/// Members that do not answer, regardless of their cookie.
 fn away(now: &Survey) -> impl Iterator<Item = (&String, &Surveyed)> {
     now.members.iter().filter(move |(id, member)| member.said.is_none() && refused_by(now, id).is_empty())
 }
 
-/// Members that answer and have no links to others that do. The two sides of a partition are told of once.
+/// Responding members that have no link to each other. A partition is reported once, for both sides.
 pub(super) fn no_way(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     let mut apart: Apart<'_> = BTreeMap::new();
     for (one, of_one) in now.said() {
@@ -157,12 +157,12 @@ fn gap(now: &Survey, these: &BTreeSet<&str>, those: &BTreeSet<&str>) -> Found {
     }
 }
 
-/// Two members, in whatever order they are named.
+/// An unordered pair of members.
 fn pair(one: &str, other: &str) -> Vec<String> {
     vec![one.min(other).to_owned(), one.max(other).to_owned()]
 }
 
-/// One end has a session, the other has none: what is sent gets lost.
+/// One end has a session and the other has none, so messages are lost.
 pub(super) fn one_way(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     let mut found = Vec::new();
     for (one, of_one) in now.said() {
@@ -201,11 +201,11 @@ pub(super) fn joining_long(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     found.collect()
 }
 
-/// It said goodbye, as before a restart, and has not come back.
+/// It stopped gracefully, as for a restart, and has not returned.
 pub(super) fn draining_long(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     let found = away(now).filter_map(|(id, member)| {
         let is_draining = now.views(id).any(|(_, seen)| seen.status == "draining");
-        // Who does not remember it has run for as long at least, or heard of it when it started.
+        // A member without that event has run at least that long, or learned of the stop at startup.
         let remembered = now.last("goodbye", id);
         let away = remembered
             .or_else(|| now.said().map(|(_, said)| Duration::from_millis(said.report.uptime_ms)).max())?;
@@ -233,7 +233,7 @@ fn since(time: Option<Duration>) -> String {
     time.map(|time| format!(" for {}", span(time))).unwrap_or_default()
 }
 
-/// Enough to see what they have in common.
+/// Enough to show their common cause.
 const REASONS_MAX: usize = 4;
 /// An inserted node is heard from within seconds of its start.
 const JOINING_MAX: Duration = Duration::from_secs(60);

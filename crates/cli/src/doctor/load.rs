@@ -1,4 +1,4 @@
-//! What a node cannot keep up with: its disk, its links, its gen_servers.
+//! Checks of overload: a node's disk, links and gen_servers.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use super::{Found, Looks};
 use crate::render::text::{count, span};
 use crate::survey::{Said, Survey};
 
-/// It tries again each second, so that a disk which takes nothing shows as a count that grows.
+/// The node retries each second, so a failing disk shows as a growing count.
 pub(super) fn disk(looks: Looks<'_>) -> Vec<Found> {
     let failed = |said: &Said| Some(said.metric("gossip_stores_failed"));
     let found = looks.now.said().filter(|(id, _)| grows(looks, id, failed)).map(|(id, said)| {
@@ -22,7 +22,7 @@ pub(super) fn disk(looks: Looks<'_>) -> Vec<Found> {
     found.collect()
 }
 
-/// Messages for a peer are given up though there is a link: it is slow. That there is none is told by other checks.
+/// Messages for a peer are dropped although there is a link, so the peer is slow. Other checks report missing links.
 pub(super) fn dropped(looks: Looks<'_>) -> Vec<Found> {
     let mut found = Vec::new();
     for (id, said) in looks.now.said() {
@@ -50,7 +50,7 @@ pub(super) fn dropped(looks: Looks<'_>) -> Vec<Found> {
     found
 }
 
-/// Soon casts wait at their senders, and calls are refused.
+/// Soon casts will wait at their senders, and calls will be rejected.
 pub(super) fn full_mailbox(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     let mut found = Vec::new();
     for (id, said) in now.said() {
@@ -71,7 +71,7 @@ pub(super) fn full_mailbox(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     found
 }
 
-/// By now its callers have given up.
+/// Its callers have timed out by now.
 pub(super) fn stuck_handler(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     let mut found = Vec::new();
     for (id, said) in now.said() {
@@ -91,7 +91,7 @@ pub(super) fn stuck_handler(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     found
 }
 
-/// What keeps a gen_server, and for how long.
+/// A gen_server's current handler, and its duration.
 fn busy(said: &Said, server: &str) -> Option<String> {
     said.samples("server_busy_seconds").find_map(|(labels, seconds)| match labels[..] {
         [of, message] if of == server => {
@@ -102,14 +102,14 @@ fn busy(said: &Said, server: &str) -> Option<String> {
     })
 }
 
-/// Whether a count of one member has grown since the look before; at the first look, whether there is any.
+/// Whether a member's counter has grown since the previous survey. In the first survey, whether it is nonzero.
 fn grows(looks: Looks<'_>, member: &str, count: impl Fn(&Said) -> Option<f64>) -> bool {
     let of = |survey: &Survey| survey.members.get(member)?.said.as_ref().and_then(&count);
     of(looks.now).unwrap_or_default() > looks.before.and_then(of).unwrap_or_default()
 }
 
 const NEARLY_FULL: f64 = 0.9;
-/// Most links have given something up at some time.
+/// Most links have dropped a message at some time.
 const LATELY: Duration = Duration::from_secs(60);
-/// As long as a call waits unless told otherwise.
+/// The default timeout of a call.
 const HANDLING_MAX: Duration = Duration::from_secs(5);

@@ -1,7 +1,7 @@
-//! What is wrong with a cluster: checks of what all members say, each a pure function with a test.
+//! Diagnoses a cluster. Each check is a pure function of all members' reports, and has a test.
 //!
-//! Much of it passes by itself: news spreads, a node restarts. So a finding counts only once [`Rounds`] have found it for some
-//! seconds.
+//! Many problems are transient, for example while gossip propagates or a node restarts. A finding therefore counts only once
+//! [`Rounds`] have seen it for some seconds.
 
 mod layers;
 mod links;
@@ -17,7 +17,7 @@ pub(crate) use rounds::{Rounds, SECOND_LOOK};
 
 use crate::survey::Survey;
 
-/// Something that is not as it should be.
+/// A problem of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Finding {
     pub(crate) code: &'static str,
@@ -29,26 +29,26 @@ pub(crate) struct Finding {
 pub(crate) enum Severity {
     /// Something does not work.
     Fault,
-    /// It works, and may not for long.
+    /// Everything works now, but may fail soon.
     Warning,
 }
 
-/// What a check has found.
+/// The result of a check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Found {
-    /// The members it is about.
+    /// The affected members.
     pub(crate) about: Vec<String>,
-    /// Of what can spread, the pieces: a partition consists of the pairs of members that do not reach each other.
+    /// The parts of a problem that can spread. A partition consists of the pairs of members that cannot reach each other.
     pieces: Vec<Vec<String>>,
-    /// In a sentence.
+    /// A one-sentence summary.
     pub(crate) says: String,
-    /// What speaks for it.
+    /// The observations that support it.
     pub(crate) evidence: Vec<String>,
-    /// What to do.
+    /// The suggested fix.
     pub(crate) advice: String,
 }
 
-/// What the members said, and what they had said some seconds before.
+/// The current survey, and the survey from some seconds before.
 #[derive(Clone, Copy)]
 pub(crate) struct Looks<'a> {
     pub(crate) now: &'a Survey,
@@ -62,7 +62,8 @@ struct Check {
 }
 
 impl Finding {
-    /// Whether both are of one trouble. It may have spread, and may have another name by now: who was silent is down.
+    /// Whether both findings describe one problem. It may have spread or changed its code, as when a silent member is
+    /// declared down.
     pub(crate) fn is_of(&self, other: &Self) -> bool {
         let trouble = |finding: &Self| {
             let names = TROUBLES.iter().find(|names| names.contains(&finding.code));
@@ -71,7 +72,7 @@ impl Finding {
         trouble(self) == trouble(other) && !self.found.pieces().is_disjoint(&other.found.pieces())
     }
 
-    /// Whether both have one name and are about the same.
+    /// Whether both have the same code and subject.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         self.code == other.code && self.found.about == other.found.about
     }
@@ -86,12 +87,12 @@ impl Found {
     }
 }
 
-/// The pieces of what is wrong with each of these by itself.
+/// One part for each of these members.
 fn each(ids: &[String]) -> Vec<Vec<String>> {
     ids.iter().map(|id| vec![id.clone()]).collect()
 }
 
-/// All that is found, the faults first.
+/// All findings, faults first.
 fn examine(looks: Looks<'_>) -> Vec<Finding> {
     let found = CHECKS.iter().flat_map(|&Check { code, severity, find }| {
         find(looks).into_iter().map(move |found| Finding { code, severity, found })
@@ -131,6 +132,6 @@ const CHECKS: &[Check] = &[
     Check { code: "releases", severity: Severity::Warning, find: ring::releases },
 ];
 
-/// Names that one trouble may have, one after the other.
+/// The codes that one problem may have in sequence.
 const TROUBLES: &[&[&str]] =
     &[&["silent", "down", "other-cookie"], &["no-way", "one-way"], &["views-differ", "keys-differ"]];

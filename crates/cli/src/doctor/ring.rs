@@ -1,4 +1,4 @@
-//! Whether all agree on the ring, and what the ring stands on.
+//! Checks of the ring: agreement, replicas and zones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use super::{Found, Looks, each};
 use crate::render::text::{counted, listed};
 use crate::survey::Said;
 
-/// The members of one ring know each other. One that says that it is elsewhere was removed, or is another of the same id.
+/// A member that reports another ring was removed, or is a different node with the same id.
 pub(super) fn other_ring(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     let found = now.said().filter_map(|(id, said)| {
         let says = match said.report.ring.as_deref() {
@@ -62,7 +62,7 @@ pub(super) fn keys_differ(looks: Looks<'_>) -> Vec<Found> {
     }]
 }
 
-/// Concurrent changes of one member stand side by side.
+/// A member has conflicting concurrent changes.
 pub(super) fn conflict(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     if now.said().all(|(_, said)| said.metric("ring_conflicts") == 0.0) {
         return Vec::new();
@@ -83,13 +83,13 @@ pub(super) fn conflict(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     }]
 }
 
-/// Removed nodes cannot be forgotten until all members have said that they know.
+/// Tombstones cannot be collected until all members have acknowledged them.
 pub(super) fn tombstones_held(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     let overdue = now.said().map(|(_, said)| said.metric("gossip_tombstones_overdue")).fold(0.0, f64::max);
     if overdue == 0.0 {
         return Vec::new();
     }
-    // By its old name, under which every release has it.
+    // The metric's old name, which every release has.
     let held = now.said().flat_map(|(_, said)| said.samples("gossip_tombstones_held_back"));
     let by: BTreeSet<&str> = held.filter_map(|(labels, _)| labels.first().copied()).collect();
     let by: Vec<&str> = by.into_iter().collect();
@@ -104,7 +104,7 @@ pub(super) fn tombstones_held(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     }]
 }
 
-/// What takes the zone away takes every replica of every key.
+/// The loss of the zone would lose every replica of every key.
 pub(super) fn one_zone(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     let zones: Option<BTreeSet<&str>> =
         now.members.keys().map(|id| now.views(id).find_map(|(_, seen)| seen.zone.as_deref())).collect();
@@ -118,7 +118,7 @@ pub(super) fn one_zone(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     }
 }
 
-/// A key has an owner and two replicas, where there are as many members.
+/// A key has an owner and two more replicas, if there are enough members.
 pub(super) fn few_members(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     let members = now.members.len();
     if members >= HOLDERS {
@@ -134,7 +134,7 @@ pub(super) fn few_members(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     }]
 }
 
-/// As in the midst of an upgrade.
+/// This is normal during a rolling upgrade.
 pub(super) fn releases(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     let mut releases: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (id, said) in now.said() {
@@ -151,7 +151,7 @@ pub(super) fn releases(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
     }]
 }
 
-/// Those that are in the ring, with what they say.
+/// The members that are in the ring, with their reports.
 fn in_ring(looks: Looks<'_>) -> Vec<(&str, &Said)> {
     let Looks { now, .. } = looks;
     now.said().filter(|(_, said)| said.report.ring.as_deref() == Some(&now.ring)).collect()

@@ -1,4 +1,4 @@
-//! One survey after another, and what is wrong in them for longer than it takes to pass.
+//! Repeats surveys, and separates lasting findings from transient ones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,12 +8,12 @@ use tokio::time::Instant;
 use super::{Finding, Looks, examine};
 use crate::survey::Survey;
 
-/// The last survey, and what it has in common with those before.
+/// The last survey, and the findings that it shares with earlier ones.
 pub(crate) struct Rounds {
     now: Arc<Survey>,
     /// Counters are compared with those of the first; the second takes its place after [`SECOND_LOOK`].
     earlier: [Arc<Survey>; 2],
-    /// What is wrong, and since when.
+    /// The current findings, and when each first appeared.
     found: Vec<(Finding, Instant)>,
 }
 
@@ -46,12 +46,12 @@ impl Rounds {
         &self.now
     }
 
-    /// What does not pass.
+    /// The lasting findings.
     pub(crate) fn findings(&self) -> Vec<Finding> {
         self.found(true)
     }
 
-    /// What is wrong, and may pass: it was not there some seconds ago.
+    /// The new findings, which may be transient.
     pub(crate) fn suspected(&self) -> Vec<Finding> {
         self.found(false)
     }
@@ -63,5 +63,5 @@ impl Rounds {
     }
 }
 
-/// Longer than nodes take to agree, and than the longest pause between two attempts at a link.
+/// Longer than convergence, and than the maximum reconnection backoff.
 pub(crate) const SECOND_LOOK: Duration = Duration::from_secs(6);

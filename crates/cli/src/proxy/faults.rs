@@ -1,16 +1,16 @@
-//! What is wrong between which nodes.
+//! The active faults between nodes.
 
 use std::collections::BTreeMap;
 
 use super::script::{Line, Order};
 
-/// The faults of a network, by who sends and who is sent to. Where there is none, everything passes.
+/// The faults of a network, by sender and receiver. Without a fault, all traffic passes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Faults {
     ways: BTreeMap<(String, String), Way>,
 }
 
-/// What becomes of all that one node sends another.
+/// The state of the route from one node to another.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Way {
     pub(crate) is_cut: bool,
@@ -19,7 +19,7 @@ pub(crate) struct Way {
 }
 
 impl Faults {
-    /// Does as an order says. Those that are about something else change nothing.
+    /// Applies a command. Commands that do not concern faults have no effect.
     pub(crate) fn obey(&mut self, order: &Order) {
         match order {
             Order::Cut(one, other) => {
@@ -37,7 +37,7 @@ impl Faults {
     }
 
     pub(crate) fn way(&self, from: &str, to: &str) -> Way {
-        // The names are borrowed, and the map's are its own: there are few, and it is asked for each piece of 16 KiB.
+        // The map's keys are owned and these names are borrowed. There are few entries, and this runs for every 16 KiB.
         let found = self.ways.iter().find(|((of, at), _)| of == from && at == to);
         found.map(|(_, way)| *way).unwrap_or_default()
     }

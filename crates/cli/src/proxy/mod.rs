@@ -1,4 +1,4 @@
-//! `proxy`: a network that fails as a script says, between nodes that know nothing of it.
+//! `proxy`: injects scripted network faults between unmodified nodes.
 
 mod faults;
 mod network;
@@ -43,7 +43,7 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    /// Carries out the script on standard input, and ends with it. It is a failure if any of it failed.
+    /// Executes the script from standard input, and exits at its end. It fails if any command failed.
     pub(crate) async fn run(self, options: &Options, format: Format) -> Result<()> {
         ensure!(
             options.tls.is_none(),
@@ -91,7 +91,7 @@ impl Proxy {
         let ids: Vec<&str> = self.nodes.iter().map(|(id, _)| id.as_str()).collect();
         let mut script = Script { input: tokio::io::stdin(), come: Vec::new() };
         let mut failed = false;
-        // The nodes need their network whatever fails, and whoever types mistypes.
+        // The nodes depend on the proxy, so a mistyped command must not stop it.
         let mut say = |error| {
             failed = true;
             print_failure(&error, format)
@@ -114,15 +114,15 @@ impl Proxy {
     }
 }
 
-/// Orders that come one by one, or many at once.
+/// Commands that arrive one by one, or in a batch.
 struct Script<I> {
     input: I,
     come: Vec<u8>,
 }
 
 impl<I: AsyncRead + Unpin> Script<I> {
-    /// All lines that have come by now, once there is one. A script from a file or a pipe comes at once, so that it can be
-    /// checked before its first order is carried out.
+    /// Waits for a line, and returns all that have arrived. A script from a file or a pipe arrives at once, so it can be
+    /// validated before its first command is executed.
     async fn next(&mut self) -> Result<Option<String>> {
         let lines: Vec<u8> = loop {
             if let Some(end) = self.come.iter().rposition(|byte| *byte == b'\n') {
@@ -166,7 +166,7 @@ fn print_done(line: &str, took: Duration, format: Format) -> Result<()> {
     Ok(())
 }
 
-/// Waits until all nodes reach each other and place keys alike.
+/// Waits until all nodes reach each other and place keys identically.
 async fn converged(ids: &[&str], options: &Options, format: Format, network: &Network) -> Result<()> {
     let converged = async {
         loop {
@@ -216,6 +216,6 @@ Start each node with the --advertise that is printed. The proxy executes these c
   ash=127.0.0.1:7022                set the listen address of ash
 A failed command is reported, and the script continues. Lines that arrive together, as from a file, are executed only
 if all are valid. The proxy exits at the end of the script.";
-/// As much as a pipe holds.
+/// The capacity of a pipe.
 const SCRIPT_BYTES: usize = 64 << 10;
 const ASKED_EVERY: Duration = Duration::from_millis(100);

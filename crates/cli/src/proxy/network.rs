@@ -1,7 +1,7 @@
-//! The connections between nodes, by way of this process.
+//! The connections between nodes, via this process.
 //!
-//! Each node has a port here that it gives out as its own. Whoever dials it says its id in the first message of the
-//! handshake, which holders of the cookie can read: so nodes run unchanged, of any release and in any program.
+//! Each node advertises a port of this process. A dialer sends its id in the first handshake message, which anyone with
+//! the cookie can read. Nodes therefore run unmodified, in any release and any program.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::faults::{Faults, Way};
 use super::script::Order;
 
-/// A network of nodes on whatever machines. Dropped, it ends all their connections.
+/// A network of nodes on any machines. Dropping it closes all their connections.
 pub(crate) struct Network {
     shared: Arc<Shared>,
     accepts: JoinSet<()>,
@@ -36,19 +36,19 @@ struct Shared {
 struct Places {
     /// The node behind each port of this process.
     fronts: BTreeMap<Address, String>,
-    /// Where each node listens.
+    /// Each node's listen address.
     nodes: BTreeMap<String, Address>,
 }
 
 impl Network {
-    /// Between the holders of any of these cookies.
+    /// Creates a network for nodes with any of these cookies.
     pub(crate) fn new(keys: &KeyRing) -> Self {
         let faults = watch::Sender::new(Faults::default());
         let shared = Shared { noise: Noise::with_keys(keys), places: Mutex::default(), faults };
         Self { shared: Arc::new(shared), accepts: JoinSet::new() }
     }
 
-    /// Opens a port for a node, and gives the address at which the others are to reach it. Port 0 takes any that is free.
+    /// Opens a port for a node, and returns the address that the node must advertise. Port 0 takes any free port.
     pub(crate) async fn front(&mut self, id: &str, port: u16) -> io::Result<Address> {
         let listener = TcpListener::bind(("127.0.0.1", port)).await?;
         let address: Address = listener.local_addr()?.into();
@@ -57,28 +57,28 @@ impl Network {
         Ok(address)
     }
 
-    /// Where a node listens, if that is known.
+    /// A node's listen address, if it is known.
     pub(crate) fn node(&self, id: &str) -> Option<Address> {
         self.shared.places(|places| places.nodes.get(id).cloned())
     }
 
-    /// The node listens here. Before that is known, nobody reaches it.
+    /// Sets a node's listen address. Until then the node is unreachable.
     pub(crate) fn place(&self, id: &str, address: Address) {
         self.shared.places(|places| places.nodes.insert(id.to_owned(), address));
     }
 
-    /// Does as an order says, with all connections that there are and will be.
+    /// Applies a command to all current and future connections.
     pub(crate) fn obey(&self, order: &Order) {
         self.shared.faults.send_modify(|faults| faults.obey(order));
     }
 
-    /// For whoever is no part of the network, and dials its nodes where they listen.
+    /// A transport for processes outside the network, which dials nodes at their listen addresses.
     pub(crate) fn bypass(&self) -> Bypass {
         Bypass(Arc::clone(&self.shared))
     }
 }
 
-/// TCP that passes the network by.
+/// TCP that bypasses the proxy.
 pub(crate) struct Bypass(Arc<Shared>);
 
 impl fmt::Debug for Bypass {
@@ -106,13 +106,13 @@ async fn accept(listener: TcpListener, to: String, shared: Arc<Shared>) {
                 while connections.try_join_next().is_some() {}
                 let (to, shared) = (to.clone(), Arc::clone(&shared));
                 connections.spawn(async move {
-                    // One that breaks is for its two ends to notice.
+                    // The two ends detect a broken connection themselves.
                     if let Err(error) = shared.carry(stream, &to).await {
                         tracing::debug!(%error, %to, "a connection ended");
                     }
                 });
             }
-            // The process is out of file descriptors: asking again at once would not help.
+            // The process is out of file descriptors: an immediate retry would not help.
             Err(_) => tokio::time::sleep(ACCEPTS_AGAIN_AFTER).await,
         }
     }
@@ -142,7 +142,7 @@ impl Shared {
         }
     }
 
-    /// The dialer's id, and the bytes that said it. One of another cookie has none, and is for the node to refuse.
+    /// The dialer's id, and the bytes read so far. A dialer with another cookie has no id, and the node rejects it.
     async fn who_dials(&self, dialer: &mut TcpStream) -> io::Result<(String, Vec<u8>)> {
         let mut first = Vec::new();
         loop {
@@ -178,14 +178,14 @@ impl<'a> Direction<'a> {
         self.faults.borrow().way(self.from, self.to)
     }
 
-    /// Passes on these bytes, and then all that is read, in order and as late as the line has it.
+    /// Forwards these bytes and all further input, in order and with the configured delay.
     async fn carry(
         self,
         first: Vec<u8>,
         mut read: impl AsyncRead + Unpin,
         mut write: impl AsyncWrite + Unpin,
     ) -> io::Result<()> {
-        // What is on its way. On a line without faults nothing waits there.
+        // The data in flight. Without faults, nothing waits here.
         let (sent, mut arrives) = mpsc::channel(PIECES_MAX);
         let reads = async {
             let mut piece = first;
@@ -207,7 +207,7 @@ impl<'a> Direction<'a> {
             while let Some((at, piece)) = arrives.recv().await {
                 tokio::time::sleep_until(at).await;
                 let passes = |faults: &Faults| !faults.way(self.from, self.to).is_stalled;
-                // It fails if the network is gone, and this with it.
+                // It fails if the network was dropped, which also ends this connection.
                 drop(faults.wait_for(passes).await);
                 write.write_all(&piece).await?;
                 if let Some(rate) = self.way().line.bytes_a_second {
@@ -221,12 +221,12 @@ impl<'a> Direction<'a> {
     }
 }
 
-/// A number for jitter: the keys of each hasher are others, and not easily guessed.
+/// A random number for jitter, from the random keys of a new hasher.
 fn random() -> u32 {
     u32::try_from(RandomState::new().hash_one(()) >> 32).unwrap_or_default()
 }
 
-/// As long as nodes give each other.
+/// The same as the nodes' handshake timeout.
 const SAYS_WHO_WITHIN: Duration = Duration::from_secs(5);
 const ACCEPTS_AGAIN_AFTER: Duration = Duration::from_millis(100);
 const PIECE_BYTES: usize = 16 << 10;

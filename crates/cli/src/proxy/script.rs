@@ -1,4 +1,4 @@
-//! The orders of a script, a line each.
+//! The commands of a script, one on each line.
 
 use std::time::Duration;
 
@@ -7,43 +7,43 @@ use clusterluck::netkernel::Address;
 
 use crate::args::duration;
 
-/// What is to happen to the network.
+/// A command of the script.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// Closes all connections between these and those, and makes no new ones.
+    /// Closes all connections between the two sides, and blocks new ones.
     Cut(Vec<String>, Vec<String>),
-    /// What these send to those is silently held back.
+    /// Silently holds back the traffic from the first side to the second.
     Stall(Vec<String>, Vec<String>),
-    /// What these and those send each other takes longer.
+    /// Delays the traffic between the two sides.
     Slow(Vec<String>, Vec<String>, Line),
-    /// A node listens here from now on.
+    /// Sets a node's listen address.
     Place(String, Address),
-    /// Lets everything through.
+    /// Removes all faults.
     Heal,
-    /// Goes on after this time; at an interrupt, if none is given.
+    /// Waits for this time, or without one until an interrupt.
     Wait(Option<Duration>),
-    /// Goes on when all nodes reach each other and place keys alike.
+    /// Waits until all nodes reach each other and place keys identically.
     UntilConverged,
 }
 
-/// How fast a line is.
+/// The delay and rate of a link.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Line {
     pub(crate) delay: Duration,
-    /// How much longer or shorter than that it may take.
+    /// The maximum variation of the delay.
     pub(crate) jitter: Duration,
     pub(crate) bytes_a_second: Option<u64>,
 }
 
 impl Line {
-    /// How long something takes that is sent now. `random` may be any number.
+    /// The delay of data that is sent now. `random` may be any number.
     pub(crate) fn delayed(&self, random: u32) -> Duration {
         let spread = (2 * self.jitter).mul_f64(f64::from(random) / f64::from(u32::MAX));
         (self.delay + spread).saturating_sub(self.jitter)
     }
 }
 
-/// Reads a line; `None` of one that is empty or a comment. `nodes` are those that it may name.
+/// Parses a line, or returns `None` for an empty line or a comment. `nodes` are the valid node ids.
 pub(super) fn read(line: &str, nodes: &[&str]) -> Result<Option<Order>> {
     let words: Vec<&str> = line.split('#').next().unwrap_or_default().split_whitespace().collect();
     let Some((&verb, rest)) = words.split_first() else { return Ok(None) };
@@ -78,7 +78,7 @@ pub(super) fn read(line: &str, nodes: &[&str]) -> Result<Option<Order>> {
     Ok(Some(order))
 }
 
-/// Reads lines, each order with the line that it stands in: all of them, or none.
+/// Parses all lines or none, and returns each command with its line.
 pub(super) fn read_all<'a>(lines: &'a str, nodes: &[&str]) -> Result<Vec<(&'a str, Order)>> {
     let mut orders = Vec::new();
     for (at, line) in lines.lines().enumerate() {
@@ -93,8 +93,7 @@ pub(super) fn read_all<'a>(lines: &'a str, nodes: &[&str]) -> Result<Vec<(&'a st
 
 type Sides<'a> = (Vec<String>, Vec<String>, Vec<&'a str>);
 
-/// The nodes before and behind a sign, and what comes after them: it begins with a digit, or `+-` and a digit, and names
-/// nobody.
+/// The nodes before and after a sign, and the remaining words. Those begin with a digit, or with `+-` and a digit.
 fn sides_of<'a>(words: &[&'a str], sign: &str, nodes: &[&str]) -> Result<Sides<'a>> {
     let at = words.iter().position(|word| *word == sign);
     let (one, rest) =

@@ -1,4 +1,4 @@
-//! The documents programs read, shaped as the original's.
+//! The JSON documents, in the shapes of the node.js library.
 
 use std::fmt::Write as _;
 use std::iter;
@@ -17,7 +17,7 @@ pub(crate) fn success(data: Option<&Value>) -> Value {
     }
 }
 
-/// The same, of data that is JSON already.
+/// Like `success`, for data that is already JSON.
 pub(crate) fn success_of(data: &str) -> String {
     format!("{{\n  \"ok\": true,\n  \"data\": {}\n}}", laid_out(data, Some(1)))
 }
@@ -28,7 +28,7 @@ pub(crate) fn for_people(json: &str, width: usize) -> String {
     if line.width() <= width { line } else { laid_out(json, Some(0)) }
 }
 
-/// JSON on one line, or with a line for each element, as deep as that already. Nothing in it can drive a terminal.
+/// Formats JSON on one line, or with a line for each element from this depth. It contains no terminal control characters.
 fn laid_out(json: &str, mut depth: Option<usize>) -> String {
     let mut out = String::with_capacity(json.len());
     let (mut letters, mut in_text) = (json.chars().peekable(), false);
@@ -79,7 +79,7 @@ fn laid_out(json: &str, mut depth: Option<usize>) -> String {
 /// Deeper levels are indented no further, or else the output would grow with the square of a value's depth.
 const INDENTED_MAX: usize = 32;
 
-/// `{"ok": false, "error": {"message": …, "_error": true}}`, with `advice` where the original's wording gives none.
+/// `{"ok": false, "error": {"message": …, "_error": true}}`, with `advice` if the node.js library's wording has none.
 pub(crate) fn failure(message: &str, advice: Option<&str>) -> Value {
     let mut error = json!({"message": message, "_error": true});
     if let Some(advice) = advice {
@@ -93,9 +93,9 @@ pub(crate) fn node(node: &NodeInfo) -> Value {
     json!({"id": node.id, "host": node.host, "port": node.port})
 }
 
-/// The whole ring: `rfactor` is the default weight, `pfactor` the replicas beside the owner, and each key the
-/// base64 of a point as eight bytes, the most significant first. The original's end there; what a terminal shows of the
-/// ring follows.
+/// The whole ring: `rfactor` is the default weight, `pfactor` the replicas beside the owner, and each key the base64 of
+/// a point as eight bytes, the most significant first. The node.js library has only these fields. The remaining fields
+/// are those of the text output.
 pub(crate) fn inspection(ring: &Inspection) -> Value {
     let tree = ring.points.iter().filter_map(|(point, member)| {
         let member = ring.members.get(usize::try_from(*member).ok()?)?;

@@ -1,4 +1,4 @@
-//! How answers look.
+//! The rendering of answers.
 
 pub(crate) mod json;
 pub(crate) mod ring;

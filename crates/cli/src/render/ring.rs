@@ -1,4 +1,4 @@
-//! The ring drawn for people: who owns how much of it.
+//! The ring as text, with each member's share.
 
 use std::fmt::Write as _;
 
@@ -52,14 +52,14 @@ pub(crate) fn drawn(ring: &Inspection, replicas: Option<(u32, u32)>, width: usiz
     text
 }
 
-/// How wide each part of a line is.
+/// The width of each column.
 struct Columns {
     id: usize,
-    /// None where there is no room for it.
+    /// `None` if it does not fit.
     address: Option<usize>,
     weight: usize,
     bar: usize,
-    /// The share that fills a bar: the largest, so that small ones can be told apart.
+    /// The share that fills a bar: the largest, so that small ones can be distinguished.
     full: f64,
 }
 
@@ -68,14 +68,14 @@ impl Columns {
         let widest = |part: fn(&InspectedMember) -> usize| ring.members.iter().map(part).max().unwrap_or(0);
         let address = widest(|member| place(&member.node).width()).min(ADDRESS_MAX) + GAP;
         let weight = widest(|member| count(member.weight.into()).len());
-        // A word and the gap before it, where something is amiss with any.
+        // A status word and its gap, if any member has a problem.
         let amiss = ring.members.iter().map(amiss).filter(|amiss| !amiss.is_empty());
         let amiss = amiss.map(|amiss| amiss.len() + 2).max().unwrap_or(0);
         let rest = width.saturating_sub(weight + amiss + FRAME);
         let id_max = rest.saturating_sub(BAR_MIN).clamp(1, ID_MAX);
         let id = widest(|member| printable(&member.node.id).width()).min(id_max);
         let rest = rest.saturating_sub(id);
-        // Where a node is can be asked for; how much it owns is what this is about.
+        // The share matters more than the address, which another command shows.
         let address = Some(address).filter(|address| address + BAR_MIN <= rest);
         Self {
             id,
@@ -111,12 +111,12 @@ impl Columns {
     }
 }
 
-/// What keeps calls from this member, in a word.
+/// Why this member receives no calls, in one word.
 fn amiss(member: &InspectedMember) -> &str {
     match member.liveness.as_str() {
         "alive" if member.connected => "",
         "alive" => "no link",
-        // That it is not heard from yet is said where its share would be.
+        // A joining member has that status in place of its share.
         "unknown" => "",
         other => other,
     }
@@ -135,7 +135,7 @@ pub(crate) fn points(ring: &Inspection) -> String {
     text
 }
 
-/// The colour of the member at this place of the list.
+/// The colour of the member at this position in the list.
 pub(crate) fn colour(at: usize) -> Style {
     COLOURS[at % COLOURS.len()].on_default()
 }
@@ -179,7 +179,7 @@ const GAP: usize = 2;
 const FRAME: usize = 3 + GAP + GAP + 8;
 const BAR_MIN: usize = 4;
 const BAR_MAX: usize = 40;
-/// What to assume of an output that is no terminal.
+/// The assumed width if the output is not a terminal.
 const COLUMNS_UNKNOWN: usize = 80;
 
 #[cfg(test)]

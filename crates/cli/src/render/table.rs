@@ -1,4 +1,4 @@
-//! Columns that line up.
+//! Aligned columns.
 
 use std::fmt;
 
@@ -18,14 +18,14 @@ struct Column {
     right: bool,
 }
 
-/// A text in a table and how it looks.
+/// A cell's text and style.
 pub(crate) struct Cell {
     text: String,
     style: Style,
 }
 
 impl Cell {
-    /// A text that stands out as the style says.
+    /// A text with this style.
     pub(crate) fn styled(text: impl AsRef<str>, style: Style) -> Self {
         Self { text: printable(text.as_ref()), style }
     }
@@ -38,7 +38,7 @@ impl<T: AsRef<str>> From<T> for Cell {
 }
 
 impl Table {
-    /// A table of these columns; a heading that starts with `>` is of a column of numbers.
+    /// A table of these columns; a heading that starts with `>` marks a numeric column.
     pub(crate) fn new<const COLUMNS: usize>(headings: [&'static str; COLUMNS]) -> Self {
         let column = |heading: &'static str| match heading.strip_prefix('>') {
             Some(heading) => Column { heading, right: true },
@@ -47,7 +47,7 @@ impl Table {
         Self { columns: headings.into_iter().map(column).collect(), rows: Vec::new() }
     }
 
-    /// One more row. What is too long is cut, but in the last column.
+    /// Adds a row. Long cells are truncated, except in the last column.
     pub(crate) fn row<const COLUMNS: usize>(&mut self, cells: [Cell; COLUMNS]) {
         let mut row = Vec::from(cells);
         for cell in row.iter_mut().rev().skip(1).filter(|cell| cell.text.width() > CELL_MAX) {
@@ -56,7 +56,7 @@ impl Table {
         self.rows.push(row);
     }
 
-    /// One more row, of which nothing is cut.
+    /// Adds a row without truncating it.
     pub(crate) fn whole_row<const COLUMNS: usize>(&mut self, cells: [Cell; COLUMNS]) {
         self.rows.push(cells.into());
     }

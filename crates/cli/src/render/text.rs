@@ -1,4 +1,4 @@
-//! Styles, and text from elsewhere made safe to show.
+//! Styles, and the escaping of untrusted text.
 
 use std::time::Duration;
 
@@ -7,18 +7,18 @@ use clusterluck::control::NodeInfo;
 use clusterluck::netkernel::Address;
 use unicode_width::UnicodeWidthStr;
 
-/// What was asked for.
+/// The requested information.
 pub(crate) const STRONG: Style = Style::new().bold();
-/// What is only there for orientation.
+/// Secondary information.
 pub(crate) const FAINT: Style = Style::new().dimmed();
-/// As it should be.
+/// A healthy state.
 pub(crate) const GOOD: Style = AnsiColor::Green.on_default().bold();
-/// Not as it should be.
+/// A fault.
 pub(crate) const BAD: Style = AnsiColor::Red.on_default().bold();
-/// Worth a look.
+/// A warning.
 pub(crate) const NOTE: Style = AnsiColor::Yellow.on_default().bold();
 
-/// How a member's liveness looks.
+/// The style of a member's liveness.
 pub(crate) fn liveness_style(liveness: &str) -> Style {
     match liveness {
         "alive" => GOOD,
@@ -42,7 +42,7 @@ pub(crate) fn on_one_line(text: &str) -> String {
     printable(&text.lines().map(str::trim).filter(|line| !line.is_empty()).collect::<Vec<_>>().join(" "))
 }
 
-/// Where a node is, as `host:port`.
+/// A node's address, as `host:port`.
 pub(crate) fn place(node: &NodeInfo) -> String {
     match Address::new(&node.host, node.port) {
         Ok(address) => address.to_string(),
@@ -86,7 +86,7 @@ pub(crate) fn span(duration: Duration) -> String {
     }
 }
 
-/// A whole number with its thousands apart: `12,345`.
+/// A whole number with thousands separators: `12,345`.
 pub(crate) fn count(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
@@ -104,7 +104,7 @@ pub(crate) fn counted(number: u64, noun: &str) -> String {
     format!("{} {noun}{}", count(number), if number == 1 { "" } else { "s" })
 }
 
-/// Names as a sentence has them: `ash`, `ash and birch`, `ash, birch and cedar`, `ash, birch, cedar and 57 more`.
+/// Names as an English list: `ash`, `ash and birch`, `ash, birch and cedar`, `ash, birch, cedar and 57 more`.
 pub(crate) fn listed(names: &[&str]) -> String {
     match names {
         [] => "nobody".to_owned(),
@@ -114,7 +114,7 @@ pub(crate) fn listed(names: &[&str]) -> String {
     }
 }
 
-/// More than that are not read.
+/// Longer lists are not readable.
 const NAMES_MAX: usize = 4;
 
 /// The text padded, or cut with an ellipsis, to `width` columns.

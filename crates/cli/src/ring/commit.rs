@@ -1,5 +1,5 @@
-//! Carries out a plan, step by step. A run that failed or was interrupted is followed by another, which goes on where the ring
-//! is: nothing but the ring itself remembers how far it came.
+//! Applies a plan step by step. A rerun resumes a failed or interrupted run. It derives the progress from the ring, and stores
+//! nothing.
 
 use std::mem;
 use std::path::PathBuf;
@@ -43,7 +43,7 @@ impl Commit {
         };
         check_asked(&plan, session).await?;
         if done > 0 {
-            // The run that made these changes may have ended before all knew of them.
+            // The run that applied these changes may have ended before they had propagated.
             known_by_all(session).await?;
         }
         let (mut stage, mut is_checked) = (plan.members.clone(), false);
@@ -90,7 +90,7 @@ fn read(path: &PathBuf) -> Result<Plan> {
     Ok(document.data)
 }
 
-/// How many steps of the plan these members show to be done; `None` if they are of no stage of it.
+/// The number of steps that these members show as done. `None` if they match no stage of the plan.
 fn steps_done(plan: &Plan, members: &Weights) -> Option<usize> {
     let mut stage = plan.members.clone();
     let mut done = (stage == *members).then_some(0);
@@ -102,7 +102,7 @@ fn steps_done(plan: &Plan, members: &Weights) -> Option<usize> {
     done
 }
 
-/// Refuses to remove the node that is asked: it could carry out nothing after that.
+/// Rejects removing the connected node, which could not execute the later steps.
 async fn check_asked(plan: &Plan, session: &Session) -> Result<()> {
     let asked = session.node_id();
     if !plan.steps.iter().any(|step| matches!(step, Step::Remove { id } if id == asked)) {
@@ -119,7 +119,7 @@ async fn check_asked(plan: &Plan, session: &Session) -> Result<()> {
     bail!("the plan removes `{asked}`, the node that would apply it: ask {other}")
 }
 
-/// Waits until each member that is up knows the same members, with the same weights, as the one that is asked.
+/// Waits until each member that is up knows the same members, with the same weights, as the connected node.
 async fn known_by_all(session: &Session) -> Result<()> {
     let deadline = Instant::now() + session.timeout();
     let ring = session.ask(&control::Weights {}).await?;
@@ -157,7 +157,7 @@ async fn carry_out(session: &Session, step: &Step) -> Result<()> {
     done.with_context(|| format!("{} failed; repeat the command to resume from there", describe(step)))
 }
 
-/// Refuses before the first removal if a later one would be refused.
+/// Fails before the first removal if a later one would be rejected.
 async fn check_risks(session: &Session, steps: &[Step]) -> Result<()> {
     let risks: Vec<String> = data::risks(session, steps).await?.iter().map(ToString::to_string).collect();
     ensure!(
@@ -168,7 +168,7 @@ async fn check_risks(session: &Session, steps: &[Step]) -> Result<()> {
     Ok(())
 }
 
-/// Drains a live member that keeps data. Any other is removed, which the node refuses if that is not safe.
+/// Drains a live member that keeps data. Any other is removed, which the node rejects if that is not safe.
 async fn remove(session: &Session, id: String) -> Result<()> {
     let status = session.ask_on(Some(Recipient::Node(id.clone())), &control::Status {}).await;
     if !status.is_ok_and(|status| !status.datasets.is_empty()) {
@@ -188,7 +188,7 @@ async fn remove(session: &Session, id: String) -> Result<()> {
     known_by_all(session).await
 }
 
-/// Waits until the new member takes its place on the ring: nothing is taken from others before.
+/// Waits until the new member is placed on the ring, before any other member gives up keys.
 async fn heard_from(session: &Session, id: &str) -> Result<()> {
     let deadline = Instant::now() + session.timeout();
     loop {

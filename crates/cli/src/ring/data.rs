@@ -1,4 +1,4 @@
-//! What a plan means for the members' data: how much moves, and what stands in the way.
+//! A plan's effect on the members' data: how much moves, and the risks.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::commands::ok_to_stop::CENSUS_WITHIN;
 use crate::render::text::{count, listed, printable};
 use crate::survey::all;
 
-/// How much data a plan moves. It is an estimate: keys are taken to be spread evenly over the ring.
+/// How much data a plan moves. It is an estimate: keys are assumed to be spread evenly over the ring.
 pub(super) struct Moves {
     /// Keys and bytes that are copied, by dataset.
     moved: BTreeMap<String, [u64; 2]>,
@@ -90,7 +90,7 @@ fn new_replicas(before: &HashRing<String>, after: &HashRing<String>, replicas: u
     Ok(created / replicas.min(owners).max(1) as f64)
 }
 
-/// Why the live members that these steps remove cannot all be drained. The removal of any other member is checked by itself.
+/// Why the live members that these steps remove cannot all be drained. The removal of any other member is checked individually.
 pub(super) async fn risks(session: &Session, steps: &[Step]) -> Result<Vec<Risk>> {
     let removed =
         steps.iter().filter_map(|step| if let Step::Remove { id } = step { Some(id.clone()) } else { None });
@@ -125,7 +125,7 @@ pub(super) async fn planned_risks(session: &Session, steps: &[Step]) -> Vec<Stri
     if !steps.iter().all(|step| matches!(step, Step::Remove { .. })) {
         return Vec::new();
     }
-    // A plan changes nothing, so it is shown even if this cannot be found out.
+    // A plan changes nothing, so it is shown even if this cannot be determined.
     risks(session, steps).await.iter().flatten().map(ToString::to_string).collect()
 }
 

@@ -1,4 +1,4 @@
-//! `ring plan`, `ring commit`: changes of the ring, looked at before they are made.
+//! `ring plan`, `ring commit`: previews changes of the ring, and applies them.
 
 mod commit;
 mod data;

@@ -1,4 +1,4 @@
-//! What changes would do to a ring, and the file that remembers them.
+//! The effect of changes on a ring, and the plan file.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -39,7 +39,7 @@ pub(crate) struct PlanCommand {
     moves: bool,
 }
 
-/// Changes of one ring, in the order in which they are made: what is new comes before what goes.
+/// Changes of one ring, in the order of execution: additions come before removals.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Plan {
     /// The ring's name.
@@ -62,7 +62,7 @@ pub(super) enum Step {
 }
 
 impl Step {
-    /// Makes the change in a list of members.
+    /// Applies the change to a list of members.
     pub(super) fn apply(&self, members: &mut Weights) {
         match self {
             Self::Insert { id, weight, .. } | Self::Update { id, weight } => {
@@ -121,12 +121,12 @@ impl PlanCommand {
     }
 }
 
-/// All members with their weights, those that were not heard from yet included.
+/// All members with their weights, including those that are still joining.
 fn weights(members: &[MemberInfo]) -> Weights {
     members.iter().map(|member| (member.node.id.clone(), member.weight)).collect()
 }
 
-/// Refuses steps that cannot be made, or that take back each other.
+/// Rejects steps that are impossible, or that undo each other.
 fn check(plan: &Plan) -> Result<()> {
     for (at, step) in plan.steps.iter().enumerate() {
         let (id, is_member) = (step.id(), plan.members.contains_key(step.id()));
@@ -144,9 +144,9 @@ fn check(plan: &Plan) -> Result<()> {
     Ok(())
 }
 
-/// What comes of a plan.
+/// The effect of a plan.
 struct Outcome {
-    /// Of each node: its share now and then, what it gains and what it gives.
+    /// For each node: its share before and after, and the shares that it gains and loses.
     nodes: BTreeMap<String, [Option<f64>; 4]>,
     owners: f64,
     replicas: f64,
@@ -161,7 +161,7 @@ impl Outcome {
             Step::Update { id, weight } => Op::SetWeight(id.clone(), *weight),
             Step::Remove { id } => Op::Remove(id.clone()),
         });
-        // Who was inserted before and has not been heard from is on no ring yet.
+        // A member that is still joining is on neither ring.
         let is_placed = |op: &Op<String>| !matches!(op, Op::SetWeight(id, _) if !ring.contains(id));
         let planned =
             ring.plan(&ops.filter(is_placed).collect::<Vec<_>>()).map_err(|error| anyhow!("{error}"))?;
@@ -184,7 +184,7 @@ impl Outcome {
             nodes,
             after: planned.after().clone(),
             owners: planned.moved().as_f64(),
-            // A sum of nothing would be -0.
+            // An empty sum would be -0.
             replicas: replicas.iter().fold(0.0, |sum, moved| sum + moved.range.share().as_f64()),
             moves: planned
                 .moves()

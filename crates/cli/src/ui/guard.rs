@@ -1,9 +1,9 @@
-//! Who may ask: pure checks of a request's head.
+//! Authorisation: pure checks of a request's head.
 //!
-//! The page can call every gen_server, and browsers send requests for any site that asks them to. So a request has to know
-//! the token, to be for this machine by name, and to come from this page if it comes from any.
+//! The page can call every gen_server, and any site can make a browser send requests. A request must therefore have the
+//! token, name this machine as its host, and have this page as its origin if it has any.
 //!
-//! The token is no cookie: browsers would send that to every other server of this machine, whatever its port.
+//! The token is not a cookie: browsers would send that to every other server of this machine, whatever its port.
 
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HOST, HeaderName, ORIGIN};
@@ -21,13 +21,13 @@ impl Guard {
         Self { token }
     }
 
-    /// Why a request is refused, if it is.
+    /// The reason for rejecting a request, if any.
     pub(super) fn check(&self, headers: &HeaderMap) -> Checked {
         let bearer = only(headers, AUTHORIZATION).and_then(|value| value.strip_prefix("Bearer "));
         self.check_token(headers, bearer.unwrap_or_default().as_bytes())
     }
 
-    /// The same of one that has its token elsewhere.
+    /// Like `check`, for a request whose token is not in a header.
     pub(super) fn check_token(&self, headers: &HeaderMap, token: &[u8]) -> Checked {
         self.check_origin(headers)?;
         if is_same(token, self.token.as_bytes()) {
@@ -36,10 +36,10 @@ impl Guard {
         Err("the token is missing or wrong: open the address that `clusterluck ui` has printed")
     }
 
-    /// The same of one that needs no token.
+    /// Like `check`, for a request that needs no token.
     pub(super) fn check_origin(&self, headers: &HeaderMap) -> Checked {
         let host = only(headers, HOST).unwrap_or_default();
-        // A foreign name that leads here would make this page a part of a foreign site.
+        // A foreign name that resolves to this machine would make this page part of a foreign site.
         if !is_loopback(host) {
             return Err("this page is served only locally: open it at 127.0.0.1 or localhost");
         }
@@ -50,7 +50,7 @@ impl Guard {
     }
 }
 
-/// The value of a header that is there once.
+/// The value of a header that occurs exactly once.
 fn only(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
     let mut values = headers.get_all(name).iter();
     values.next().filter(|_| values.next().is_none())?.to_str().ok()
@@ -62,7 +62,7 @@ fn is_loopback(host: &str) -> bool {
         .is_some_and(|at| !host.contains('@') && ["127.0.0.1", "localhost", "[::1]"].contains(&at.host()))
 }
 
-/// Whether two texts are the same, in a time that does not tell how far they are.
+/// Compares two strings in constant time.
 fn is_same(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.iter().zip(other).fold(0, |differ, (a, b)| differ | (a ^ b)) == 0
 }

@@ -10,7 +10,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 
-/// An answer of this status.
+/// A response with this status.
 pub(super) fn said(status: StatusCode, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(body.into()));
     *response.status_mut() = status;
@@ -36,5 +36,5 @@ where
     }
 }
 
-/// As much as hyper takes for a minimum.
+/// The minimum that hyper allows.
 const HEAD_BYTES_MAX: usize = 8_192;

@@ -16,11 +16,11 @@ use crate::output::Format;
 use crate::render::text::on_one_line;
 use crate::survey::{Survey, all};
 
-/// What is kept from one look to the next.
+/// The state that is kept between polls.
 #[derive(Default)]
 pub(super) struct Layers {
     round: Round,
-    /// The rates of each layer at each look, the oldest first.
+    /// The rates of each layer at each poll, the oldest first.
     history: VecDeque<(Duration, Value)>,
 }
 
@@ -99,7 +99,7 @@ impl<'a> Asking<'a> {
         Some((&self.survey.members.get(id)?.node, self.survey.on(&self.survey.by)?.reaches(id)?))
     }
 
-    /// A failure leaves a part of the page empty. The findings say why.
+    /// A failure leaves a part of the page empty. The findings give the cause.
     async fn ask<C: Command>(self, id: &str, command: &C) -> Option<C::Answer> {
         activity::ask(&self.survey.way, self.session, self.member(id)?, command).await.ok()
     }
@@ -186,7 +186,7 @@ impl Directory {
         self.keyed.get(kind).or_else(|| self.durable.get(kind)).map(String::as_str)
     }
 
-    /// What each layer has under a key. It starts no server and changes nothing. A layer that fails is listed with its error.
+    /// Each layer's data for a key. It starts no server and changes nothing. A layer that fails is listed with its error.
     pub(super) async fn find(&self, session: &Session, key: &str) -> Value {
         let mut found = Found(Vec::new());
         let active = async {
@@ -260,7 +260,7 @@ impl Found {
     }
 }
 
-/// With a look each second at most, the history has 600 points.
+/// With at most one poll a second, the history has 600 points.
 const HISTORY: Duration = Duration::from_secs(600);
 /// As many as `clusterluck locks` lists of locks.
 const GROUPS_MAX: usize = 500;

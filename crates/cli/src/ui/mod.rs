@@ -1,6 +1,6 @@
 //! `ui`: the cluster in a browser, live.
 //!
-//! Nodes open no port for it. This process asks them, as every command does, and serves one page on the loopback interface:
+//! Nodes open no port for it. This process queries them, as every command does, and serves one page on the loopback interface:
 //!
 //! ```text
 //! GET  /                              the page, which knows nothing by itself
@@ -66,7 +66,7 @@ impl Ui {
     /// Serves the page until an interrupt.
     pub(crate) async fn run(self, options: &Options, format: Format) -> Result<()> {
         let mut interrupts = Signals::interrupts()?;
-        // Whether anybody answers is to be known before there is a page.
+        // Check that a node answers before serving the page.
         let rounds = Rounds::begin(Survey::take(options, format).await?);
         let place = Address::new("127.0.0.1", self.page_port)?;
         // Calls take as long as they do for the command line, after the time for a connection.
@@ -76,7 +76,7 @@ impl Ui {
         })?;
         let (token, nonce) = (Cookie::generate()?.reveal(), Cookie::generate()?.reveal());
         let port = http.address().port();
-        // Indentation and comments are for those who edit it.
+        // Indentation and comments are stripped, because only editors need them.
         let lines = [include_str!("page.html"), include_str!("page.js"), "</script></html>"];
         let lines = lines.iter().flat_map(|part| part.lines()).map(str::trim_start);
         let html: Vec<&str> = lines.filter(|line| !line.starts_with("//")).collect();
@@ -124,16 +124,16 @@ struct Page {
     policy: HeaderValue,
     options: Options,
     read_only: bool,
-    /// Somebody wants to see the cluster.
+    /// Notified when a page requests the state.
     wanted: Notify,
     last: watch::Sender<Look>,
 }
 
-/// The last look at the cluster.
+/// The last poll of the cluster.
 #[derive(Clone)]
 struct Look {
     at: Instant,
-    /// What the page is told, or why nobody could be asked.
+    /// The page's document, or the reason why no member could be queried.
     told: Result<Bytes, Arc<anyhow::Error>>,
     /// The member that answered last.
     way: Options,
@@ -157,7 +157,7 @@ impl Look {
 }
 
 impl Page {
-    /// Asks all members when it is wanted, for ever. Where some hang that takes long, and no request waits for it to the end.
+    /// Polls all members on demand, and never returns. A poll is slow if members hang, so no request waits for its end.
     async fn look(&self, mut rounds: Rounds, mut layers: Layers) {
         let began = rounds.now().at;
         loop {
@@ -177,7 +177,7 @@ impl Page {
     async fn respond(self: Arc<Self>, request: Request<Incoming>) -> Response<Full<Bytes>> {
         let target = Target::of(request.uri());
         let path: Vec<&str> = target.path.iter().map(String::as_str).collect();
-        // A browser has nothing but the address to ask for the page with, and after a reload not even the token.
+        // A browser requests the page with only its URL, which has no token after a reload.
         let is_page = request.method() == Method::GET && path.is_empty();
         let checked = match (is_page, target.bytes("token")) {
             (true, None) => self.guard.check_origin(request.headers()),
@@ -225,7 +225,7 @@ impl Page {
         response
     }
 
-    /// What the members say, unless another page has just asked. After a while, what they said before.
+    /// The members' state, which is shared if another page has just polled. If the poll is slow, it returns the previous state.
     async fn state(&self) -> Response<Full<Bytes>> {
         let mut last = self.last.subscribe();
         if last.borrow_and_update().at.elapsed() > FRESH {
@@ -243,7 +243,7 @@ impl Page {
         let key = target.bytes("key").unwrap_or_default();
         let command = control::Owner { key: key.to_vec(), replicas: HOLDERS };
         let holders = self.ask(None, &command).await?;
-        // All rings turn keys into tokens alike.
+        // All rings hash keys to the same tokens.
         let token = HashRing::<String>::new().token(key).get();
         let turn = f64::from(u32::try_from(token >> 32).unwrap_or_default()) / 2_f64.powi(32);
         Ok(json!({"turn": turn, "holders": holders.iter().map(node).collect::<Value>()}).to_string())
@@ -303,7 +303,7 @@ impl Page {
     }
 }
 
-/// The member that a request names, or the one that holds a key.
+/// The member that a request names, or a key's replica.
 fn recipient(target: &Target) -> Result<Option<Recipient>> {
     match (target.bytes("key"), target.text("on")) {
         (Some(_), Some(_)) => bail!("give `key` or `on`, not both: each names a member"),
@@ -323,9 +323,9 @@ fn in_json(status: StatusCode, json: impl Into<Bytes>) -> Response<Full<Bytes>> 
     response
 }
 
-/// Pages that ask at the same time see the same.
+/// Pages that poll within this time get the same state.
 const FRESH: Duration = Duration::from_secs(1);
-/// Longer than members take that are well, and less than a reader's patience.
+/// Longer than healthy members take, and shorter than a user would wait.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// As many as a call by key tries.
 const HOLDERS: u32 = 3;

@@ -1,4 +1,4 @@
-//! All that the page shows, as one document: a pure function of what the members say.
+//! The page's state as one document: a pure function of the members' reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,8 +39,8 @@ pub(super) fn picture(rounds: &Rounds, age: Duration, read_only: bool) -> Value 
     })
 }
 
-/// How long until the members are asked again. The one that passes the questions on has more to do the more there are.
-/// Each member also checks all of its keyed servers for the findings.
+/// The interval until the next poll. The forwarding member's load grows with the number of members. Each member also
+/// checks all of its keyed servers for findings.
 fn pause(survey: &Survey) -> Duration {
     let keys = survey.said().map(|(_, said)| said.metric("keyed_active")).fold(0.0, f64::max);
     let for_keys = PAUSE_A_KEY.mul_f64(keys.clamp(0.0, KEYS_MAX));
@@ -69,8 +69,8 @@ fn members(survey: &Survey, ring: Option<&HashRing<String>>) -> Value {
     members.collect()
 }
 
-/// Who owns each of many equal parts of the ring, as indices of members: as fine as a screen shows it, however many points
-/// there are.
+/// The owner of each of many equal parts of the ring, as member indices. The resolution suits a screen, regardless of the
+/// number of points.
 fn parts(survey: &Survey, ring: &HashRing<String>) -> Vec<usize> {
     let place: BTreeMap<&str, usize> =
         survey.members.keys().enumerate().map(|(at, id)| (id.as_str(), at)).collect();
@@ -79,7 +79,8 @@ fn parts(survey: &Survey, ring: &HashRing<String>) -> Vec<usize> {
     owners.filter_map(|owner| place.get(owner?.as_str()).copied()).collect()
 }
 
-/// How many messages a member has sent to each, `null` where it has no link; `null` in place of all if it does not answer.
+/// The messages that a member has sent to each peer, with `null` for a missing link. It is `null` as a whole if the member
+/// does not answer.
 fn sent(survey: &Survey, said: Option<&Said>) -> Option<Vec<Option<u64>>> {
     let links: BTreeMap<&str, u64> = said?
         .report
@@ -125,7 +126,7 @@ fn data(survey: &Survey) -> Value {
     subjects.into_iter().map(summary).collect()
 }
 
-/// What has happened last on all members, the newest first.
+/// The latest events of all members, newest first.
 fn events(survey: &Survey) -> Value {
     let events = survey.said().flat_map(|(on, said)| said.events().map(move |(age, event)| (age, on, event)));
     let mut events: Vec<_> = events.collect();
@@ -152,5 +153,5 @@ const EVENTS_MAX: usize = 100;
 const PAUSE: Duration = Duration::from_secs(2);
 const PAUSE_A_MEMBER: Duration = Duration::from_millis(100);
 const PAUSE_A_KEY: Duration = Duration::from_micros(100);
-/// At this number, most keys are asleep, and cost nothing.
+/// At this number, most keys are idle, and cost nothing.
 const KEYS_MAX: f64 = 200_000.0;

@@ -1,10 +1,10 @@
-//! What a request is for: its path and its parameters, decoded.
+//! A request's path and parameters, decoded.
 
 use hyper::Uri;
 
-/// A request's address.
+/// A request's URL.
 pub(super) struct Target {
-    /// The parts of the path, such as `["call", "echo", "say"]`; of `/` there are none.
+    /// The parts of the path, such as `["call", "echo", "say"]`. The path `/` has none.
     pub(super) path: Vec<String>,
     parameters: Vec<(Vec<u8>, Vec<u8>)>,
 }
@@ -20,19 +20,19 @@ impl Target {
         Self { path, parameters: pairs.map(|[name, value]| (name, value)).collect() }
     }
 
-    /// A parameter, whatever its bytes are.
+    /// A parameter, as raw bytes.
     pub(super) fn bytes(&self, name: &str) -> Option<&[u8]> {
         let found = self.parameters.iter().find(|(of, _)| of == name.as_bytes());
         found.map(|(_, value)| value.as_slice())
     }
 
-    /// A parameter that is text.
+    /// A parameter, as UTF-8.
     pub(super) fn text(&self, name: &str) -> Option<String> {
         self.bytes(name).map(|bytes| String::from_utf8_lossy(bytes).into_owned())
     }
 }
 
-/// Text with `%2F` and the like as the bytes that they stand for. What is no such thing stays as it is.
+/// Decodes percent escapes such as `%2F`. Invalid escapes stay unchanged.
 fn decoded(text: &str) -> Vec<u8> {
     let mut parts = text.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();

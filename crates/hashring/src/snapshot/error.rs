@@ -25,7 +25,7 @@ pub enum DecodeError {
     },
     /// The declared number of members exceeds the limit.
     TooManyNodes,
-    /// A member's id is not above the one before.
+    /// A member's id is out of order, or a duplicate.
     OutOfOrder {
         /// The member's index.
         index: usize,

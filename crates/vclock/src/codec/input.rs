@@ -8,10 +8,10 @@ pub struct Input<'a> {
     bytes: &'a [u8],
 }
 
-/// A part of an entry that could not be read.
+/// The reason why a part of an entry could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Malformed {
-    /// The bytes end before it does.
+    /// The input is truncated.
     Truncated,
     /// The encoding is not canonical.
     NotCanonical,
@@ -50,7 +50,7 @@ impl<'a> Input<'a> {
         Ok(self.bytes(1)?[0])
     }
 
-    /// A number of seven bits a byte, least significant first.
+    /// Reads a LEB128 number: seven bits per byte, least significant first.
     ///
     /// # Errors
     /// [`Malformed::Truncated`], or [`Malformed::NotCanonical`] for more bytes or bits than the number needs.

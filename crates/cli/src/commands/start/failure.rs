@@ -46,7 +46,7 @@ pub(super) fn explain(error: StartError, id: &NodeId, data_dir: Option<&Path>) -
     }
 }
 
-/// What to do about a data folder that the system refuses. Another one would be without what the node knows.
+/// The advice for an unusable data directory. Switching to another directory would lose the node's state.
 fn cure(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free space on its disk",
