@@ -19,7 +19,7 @@ use crate::commands::{LOCAL_HELP, NodeCommand};
 use crate::demo::Demo;
 use crate::output::Format;
 use crate::proxy::Proxy;
-use crate::values::Meant;
+use crate::values::Trimmed;
 
 /// Start nodes, inspect and change a running cluster.
 #[derive(Debug, Parser)]
@@ -58,19 +58,19 @@ pub(crate) enum Command {
 pub(crate) struct Options {
     /// Id of the node that must answer [default: any]
     #[arg(short = 'I', long, global = true, value_name = "ID", env = "CLUSTERLUCK_INSTANCE")]
-    #[arg(value_parser = Meant(str::parse::<NodeId>), value_hint = ValueHint::Other)]
+    #[arg(value_parser = Trimmed(str::parse::<NodeId>), value_hint = ValueHint::Other)]
     pub(crate) instance: Option<NodeId>,
 
     /// Host of the node
     #[arg(short = 'H', long, global = true, value_name = "HOST", env = "CLUSTERLUCK_HOSTNAME")]
-    #[arg(value_parser = Meant(StringValueParser::new()))]
+    #[arg(value_parser = Trimmed(StringValueParser::new()))]
     #[arg(default_value = "127.0.0.1", value_hint = ValueHint::Hostname)]
     pub(crate) hostname: String,
 
     // Not CLUSTERLUCK_PORT: Kubernetes sets that to a URL in every pod beside a service called `clusterluck`.
     /// Port of the node
     #[arg(short, long, global = true, default_value_t = 7022, env = "CLUSTERLUCK_NODE_PORT")]
-    #[arg(value_parser = Meant(clap::value_parser!(u16).range(1..)))]
+    #[arg(value_parser = Trimmed(clap::value_parser!(u16).range(1..)))]
     pub(crate) port: u16,
 
     /// The cookie itself; other users can see it in the process list
@@ -79,16 +79,16 @@ pub(crate) struct Options {
 
     /// File that holds the cookie, readable by its owner only
     #[arg(long, global = true, value_name = "PATH", env = "CLUSTERLUCK_COOKIE_FILE")]
-    #[arg(value_parser = Meant(PathBufValueParser::new()))]
+    #[arg(value_parser = Trimmed(PathBufValueParser::new()))]
     pub(crate) cookie_file: Option<PathBuf>,
 
     /// Directory with tls.crt, tls.key and ca.crt, for clusters that use TLS
     #[arg(long, global = true, value_name = "FOLDER", env = "CLUSTERLUCK_TLS")]
-    #[arg(value_parser = Meant(PathBufValueParser::new()), value_hint = ValueHint::DirPath)]
+    #[arg(value_parser = Trimmed(PathBufValueParser::new()), value_hint = ValueHint::DirPath)]
     pub(crate) tls: Option<PathBuf>,
 
     /// How long to wait for an answer, such as 500ms, 5s or 1m
-    #[arg(long, global = true, value_name = "TIME", default_value = "5s", value_parser = Meant(duration))]
+    #[arg(long, global = true, value_name = "TIME", default_value = "5s", value_parser = Trimmed(duration))]
     #[arg(env = "CLUSTERLUCK_TIMEOUT", value_hint = ValueHint::Other)]
     pub(crate) timeout: Duration,
 
@@ -102,7 +102,7 @@ pub(crate) struct Options {
 
     /// The output format, unless --json or --text is given
     #[arg(long, global = true, hide_possible_values = true, value_name = "json|text")]
-    #[arg(value_parser = Meant(EnumValueParser::<Format>::new()), env = OUTPUT)]
+    #[arg(value_parser = Trimmed(EnumValueParser::<Format>::new()), env = OUTPUT)]
     output: Option<Format>,
 
     /// Print without colours, as with the variable NO_COLOR

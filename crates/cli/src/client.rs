@@ -25,7 +25,7 @@ impl Session {
         let Found { cookie, source } = cookie::find(options)?;
         let (security, instance) = (tls::security(options, &cookie)?, options.instance.as_ref());
         let connected = Client::connect_by(security, Tcp, &address, instance, options.timeout).await;
-        let client = connected.map_err(|error| unconnected(&address, &source, options.timeout, error))?;
+        let client = connected.map_err(|error| connect_error(&address, &source, options.timeout, error))?;
         Ok(Self { client, timeout: options.timeout, format })
     }
 
@@ -42,7 +42,7 @@ impl Session {
     /// Runs a command on the node.
     pub(crate) async fn ask<C: Command>(&self, command: &C) -> Result<C::Answer> {
         let answer = self.client.run_within(command, self.timeout).await;
-        answer.map_err(|error| self.unanswered(C::NAME, self.timeout, error))
+        answer.map_err(|error| self.call_error(C::NAME, self.timeout, error))
     }
 
     /// Runs a command on a member via this node, or else on this node itself.
@@ -58,12 +58,12 @@ impl Session {
         longer: Duration,
     ) -> Result<C::Answer> {
         // The command may itself wait that long, and then reports its progress.
-        let within = self.timeout + longer + TO_SAY_SO;
+        let within = self.timeout + longer + REPORT_MARGIN;
         let answer = match to {
             None => self.client.run_within(command, within).await,
             Some(to) => self.client.run_on(to, command, within).await,
         };
-        answer.map_err(|error| self.unanswered(C::NAME, self.timeout + longer, error))
+        answer.map_err(|error| self.call_error(C::NAME, self.timeout + longer, error))
     }
 
     /// Runs a command that may take `longer` than others.
@@ -77,20 +77,20 @@ impl Session {
 
     /// Applies a change. With `wait`, it fails unless all reachable members acknowledge the change in time.
     pub(crate) async fn change<C: Command<Answer = Done>>(&self, command: &C, wait: bool) -> Result<Done> {
-        self.change_within(command, wait, NODE_TRIES).await
+        self.change_within(command, wait, NODE_TIMEOUT).await
     }
 
-    /// Like `change`, for a change that the node itself may retry for `node_tries`.
+    /// Like `change`, for a change that the node itself may retry for `node_timeout`.
     pub(crate) async fn change_within<C: Command<Answer = Done>>(
         &self,
         command: &C,
         wait: bool,
-        node_tries: Duration,
+        node_timeout: Duration,
     ) -> Result<Done> {
         let spreading = if wait { self.timeout } else { Duration::ZERO };
-        let within = self.timeout + node_tries + spreading;
+        let within = self.timeout + node_timeout + spreading;
         let done = self.client.run_within(command, within).await;
-        let done = done.map_err(|error| self.unanswered(C::NAME, within, error))?;
+        let done = done.map_err(|error| self.call_error(C::NAME, within, error))?;
         if wait && done.propagated == Some(false) {
             return Err(anyhow!(
                 "`{}` applied the change, but not every reachable member had acknowledged it after {:?}; it keeps propagating: see `clusterluck members`",
@@ -121,7 +121,7 @@ impl Session {
         self.client.close().await;
     }
 
-    fn unanswered(&self, command: &str, within: Duration, error: ClientError) -> anyhow::Error {
+    fn call_error(&self, command: &str, within: Duration, error: ClientError) -> anyhow::Error {
         let node = self.node_id();
         match error {
             ClientError::Failure(failure) => failure.into(),
@@ -163,7 +163,7 @@ pub(crate) fn advice(failure: &Failure) -> Option<&'static str> {
     }
 }
 
-fn unconnected(address: &Address, source: &Source, timeout: Duration, error: ClientError) -> anyhow::Error {
+fn connect_error(address: &Address, source: &Source, timeout: Duration, error: ClientError) -> anyhow::Error {
     let ClientError::Connect(error) = error else { return error.into() };
     match error {
         ConnectError::Unreachable { source, .. } => anyhow!(
@@ -208,6 +208,6 @@ fn unconnected(address: &Address, source: &Source, timeout: Duration, error: Cli
 
 /// A node itself tries a meet, or waits for a leave's acknowledgement, for 5 s. Its error is more useful than a timeout
 /// just before it.
-const NODE_TRIES: Duration = Duration::from_secs(6);
+const NODE_TIMEOUT: Duration = Duration::from_secs(6);
 /// The time that a node needs to report its own timeout.
-const TO_SAY_SO: Duration = Duration::from_secs(1);
+const REPORT_MARGIN: Duration = Duration::from_secs(1);

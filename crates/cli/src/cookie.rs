@@ -84,11 +84,11 @@ pub(crate) fn for_start(options: &Options) -> Result<Option<Found>> {
 
 /// The path of the user's own cookie.
 pub(crate) fn own_path() -> Result<PathBuf> {
-    user_cookie::path().map_err(|error| unmade(&error))
+    user_cookie::path().map_err(|error| own_cookie_error(&error))
 }
 
 /// Why the user's own cookie is unavailable.
-pub(crate) fn unmade(error: &UserCookieError) -> anyhow::Error {
+pub(crate) fn own_cookie_error(error: &UserCookieError) -> anyhow::Error {
     match (error, user_cookie::path()) {
         (UserCookieError::Cookie(CookieError::Unwritable { source, .. }), Ok(path)) => anyhow!(
             "cannot create this user's cookie {} ({}): give --cookie-file or set {VARIABLE}",

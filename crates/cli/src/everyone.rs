@@ -8,7 +8,7 @@ use crate::client::Session;
 use crate::survey::all;
 
 /// The members that one node knows, including itself.
-pub(crate) struct Everyone<'a> {
+pub(crate) struct AllMembers<'a> {
     options: &'a Options,
     session: &'a Session,
     others: Vec<MemberInfo>,
@@ -17,7 +17,7 @@ pub(crate) struct Everyone<'a> {
 /// The results of a command, by member id.
 pub(crate) type Answers<T> = Vec<(String, Result<T>)>;
 
-impl<'a> Everyone<'a> {
+impl<'a> AllMembers<'a> {
     pub(crate) async fn of(options: &'a Options, session: &'a Session) -> Result<Self> {
         let mut others = session.ask(&control::Members {}).await?;
         others.retain(|member| member.node.id != session.node_id());

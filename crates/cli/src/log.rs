@@ -16,11 +16,11 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::values::meant;
+use crate::values::trimmed;
 
 /// Starts logging to standard error, filtered by `CLUSTERLUCK_LOG`.
 pub(crate) fn begin(unless_told: &str) -> Result<()> {
-    let wanted = env::var_os(LOG).map(|wanted| meant(&wanted).to_string_lossy().into_owned());
+    let wanted = env::var_os(LOG).map(|wanted| trimmed(&wanted).to_string_lossy().into_owned());
     let wanted = wanted.filter(|wanted| !wanted.is_empty()).unwrap_or_else(|| unless_told.to_owned());
     let filter = filter(&wanted)?;
     let colours = AutoStream::choice(&io::stderr()) != ColorChoice::Never;
@@ -38,7 +38,7 @@ fn filter(wanted: &str) -> Result<Targets> {
 }
 
 /// Starts logging for a node. From now on, no write to standard error blocks.
-pub(crate) fn begin_of_node(unless_told: &str) -> Result<()> {
+pub(crate) fn begin_non_blocking(unless_told: &str) -> Result<()> {
     let queue = QUEUE.get_or_init(Queue::default);
     let writes = move || {
         loop {
@@ -108,7 +108,7 @@ impl Queue {
             waiting.dropped += 1;
             return;
         }
-        waiting.tell_dropped();
+        waiting.report_dropped();
         waiting.push(line.to_vec());
         self.changed.notify_all();
     }
@@ -131,7 +131,7 @@ impl Queue {
 
     fn finish(&self) {
         let mut waiting = self.waiting();
-        waiting.tell_dropped();
+        waiting.report_dropped();
         self.changed.notify_all();
         drop(self.changed.wait_timeout_while(waiting, READ_WITHIN, |waiting| waiting.bytes > 0));
     }
@@ -148,7 +148,7 @@ impl Waiting {
     }
 
     /// Queues a notice with the number of dropped lines.
-    fn tell_dropped(&mut self) {
+    fn report_dropped(&mut self) {
         let dropped = std::mem::take(&mut self.dropped);
         if dropped > 0 {
             let line =

@@ -66,15 +66,15 @@ fn main() -> ExitCode {
     };
     // The demo prints text by default, even into a pipe.
     let story = matches!(cli.command, Some(Command::Demo(_)));
-    let unless_said = || if story { Format::Text } else { Format::of_the_reader() };
+    let unless_said = || if story { Format::Text } else { Format::for_stdout() };
     let format = cli.options.format().unwrap_or_else(unless_said);
     if cli.options.no_color {
         output::without_colours();
     }
     let ended = match run(cli, format) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) if output::is_unread(&error) => ExitCode::SUCCESS,
-        Err(error) if error.is::<session::AlreadySaid>() => ExitCode::FAILURE,
+        Err(error) if output::is_output_closed(&error) => ExitCode::SUCCESS,
+        Err(error) if error.is::<session::AlreadyReported>() => ExitCode::FAILURE,
         Err(error) => {
             // If nothing can be written, only the exit code reports the failure.
             drop(print_failure(&error, format));
@@ -102,7 +102,7 @@ fn run(cli: Cli, format: Format) -> Result<()> {
             on(runtime, command.run(options, format))
         }
         Some(Command::Start(start)) => {
-            log::begin_of_node("info")?;
+            log::begin_non_blocking("info")?;
             allow_connections();
             // One thread is ample for a stock node. Waking a second thread for each message of an idle cluster would
             // cost more than the message.

@@ -17,7 +17,7 @@ use crate::log;
 use crate::render::json;
 use crate::render::ring::terminal_columns;
 use crate::render::text::{BAD, FAINT, NOTE, on_one_line, printable};
-use crate::session::AlreadySaid;
+use crate::session::AlreadyReported;
 
 /// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -30,7 +30,7 @@ pub(crate) enum Format {
 
 impl Format {
     /// JSON, unless the output is a terminal.
-    pub(crate) fn of_the_reader() -> Self {
+    pub(crate) fn for_stdout() -> Self {
         if io::stdout().is_terminal() { Self::Text } else { Self::Json }
     }
 }
@@ -62,7 +62,7 @@ impl Answer {
 
     /// An answer that is JSON in both formats.
     pub(crate) fn in_json(json: String) -> Self {
-        let text = json::for_people(&json, terminal_columns());
+        let text = json::pretty(&json, terminal_columns());
         Self { data: Some(Data::Json(json)), text, is_failure: false }
     }
 
@@ -85,8 +85,8 @@ impl Answer {
     ///
     /// # Errors
     ///
-    /// The output cannot be written, and [`is_unread`] detects a closed reader. Or it was written, and reports a failure:
-    /// [`AlreadySaid`].
+    /// The output cannot be written, and [`is_output_closed`] detects a closed reader. Or it was written, and reports a failure:
+    /// [`AlreadyReported`].
     pub(crate) fn print(&self, format: Format) -> Result<()> {
         let printed = match (format, &self.data) {
             (Format::Text, _) => print_text(&self.text),
@@ -94,8 +94,8 @@ impl Answer {
             (Format::Json, Some(Data::Value(data))) => print_document(&json::success(Some(data))),
             (Format::Json, Some(Data::Json(text))) => print_json(&json::success_of(text)),
         };
-        printed.context(UNPRINTED)?;
-        if self.is_failure { Err(AlreadySaid.into()) } else { Ok(()) }
+        printed.context(WRITE_FAILED)?;
+        if self.is_failure { Err(AlreadyReported.into()) } else { Ok(()) }
     }
 }
 
@@ -126,16 +126,16 @@ impl Progress {
 /// The output cannot be written. That is reported on standard error.
 pub(crate) fn print_failure(error: &Error, format: Format) -> Result<()> {
     let advice = error.downcast_ref::<Failure>().and_then(client::advice);
-    let line = on_one_line(&whole_story(error));
+    let line = on_one_line(&error_chain(error));
     let advised = advice.map(|advice| format!(": {advice}")).unwrap_or_default();
-    let for_people = format!("{BAD}error:{BAD:#} {}{advised}", line.trim_end_matches('.'));
+    let pretty = format!("{BAD}error:{BAD:#} {}{advised}", line.trim_end_matches('.'));
     if format == Format::Text {
-        note(&for_people);
+        note(&pretty);
         return Ok(());
     }
-    let printed = print_document(&failure_document(error)).context(UNPRINTED);
-    if printed.as_ref().is_err_and(|error| !is_unread(error)) {
-        note(&for_people);
+    let printed = print_document(&failure_document(error)).context(WRITE_FAILED);
+    if printed.as_ref().is_err_and(|error| !is_output_closed(error)) {
+        note(&pretty);
     }
     printed
 }
@@ -143,16 +143,16 @@ pub(crate) fn print_failure(error: &Error, format: Format) -> Result<()> {
 /// An error as a JSON document.
 pub(crate) fn failure_document(error: &Error) -> Value {
     let advice = error.downcast_ref::<Failure>().and_then(client::advice);
-    json::failure(&on_one_line(&whole_story(error)), advice)
+    json::failure(&on_one_line(&error_chain(error)), advice)
 }
 
 /// Whether the reader has closed the output. That is not a failure.
-pub(crate) fn is_unread(error: &Error) -> bool {
+pub(crate) fn is_output_closed(error: &Error) -> bool {
     error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
 }
 
 /// The error and its causes, each once. Some errors already include their cause.
-fn whole_story(error: &Error) -> String {
+fn error_chain(error: &Error) -> String {
     let mut story = String::new();
     for cause in error.chain().map(ToString::to_string) {
         if story.is_empty() {
@@ -190,8 +190,8 @@ pub(crate) fn warn(text: &str) {
 
 /// Prints and flushes one line, for a reader that waits for it. The command continues if the reader is gone.
 pub(crate) fn print_line(line: &str) -> Result<()> {
-    match print_text(line).context(UNPRINTED) {
-        Err(error) if is_unread(&error) => Ok(()),
+    match print_text(line).context(WRITE_FAILED) {
+        Err(error) if is_output_closed(&error) => Ok(()),
         printed => printed,
     }
 }
@@ -199,7 +199,7 @@ pub(crate) fn print_line(line: &str) -> Result<()> {
 /// Prints bytes unchanged, for another program.
 pub(crate) fn print_raw(bytes: &[u8]) -> Result<()> {
     let mut out = io::stdout().lock();
-    out.write_all(bytes).and_then(|()| out.flush()).context(UNPRINTED)
+    out.write_all(bytes).and_then(|()| out.flush()).context(WRITE_FAILED)
 }
 
 /// Prints text, without its styles if the output does not support them.
@@ -223,7 +223,7 @@ fn print_json(text: &str) -> io::Result<()> {
 }
 
 /// The context of an error in writing the output.
-pub(crate) const UNPRINTED: &str = "cannot write to standard output";
+pub(crate) const WRITE_FAILED: &str = "cannot write to standard output";
 
 #[cfg(test)]
 mod tests {
@@ -233,6 +233,6 @@ mod tests {
     #[test]
     fn a_cause_is_told_once() {
         let error = anyhow!("no space").context("cannot write: no space").context("cannot start");
-        assert_eq!(whole_story(&error), "cannot start: cannot write: no space");
+        assert_eq!(error_chain(&error), "cannot start: cannot write: no space");
     }
 }

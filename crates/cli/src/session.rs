@@ -20,7 +20,7 @@ use crate::args::Options;
 use crate::client::Session;
 use crate::commands::NodeCommand;
 use crate::completion::Completion;
-use crate::output::{Format, is_unread, note, print_failure, print_line, print_text};
+use crate::output::{Format, is_output_closed, note, print_failure, print_line, print_text};
 use crate::render::text::{FAINT, STRONG};
 use crate::usage::in_one_line;
 
@@ -85,8 +85,8 @@ fn piped(options: &Options, format: Format, runtime: &Runtime) -> Result<()> {
         match ran {
             Ok(Next::Line) => {}
             Ok(Next::End | Next::LineUnlessInterrupted) => break,
-            Err(error) if is_unread(&error) => return Err(error),
-            Err(error) if error.is::<AlreadySaid>() => failed += 1,
+            Err(error) if is_output_closed(&error) => return Err(error),
+            Err(error) if error.is::<AlreadyReported>() => failed += 1,
             Err(error) => {
                 failed += 1;
                 print_failure(&error, format)?;
@@ -97,7 +97,7 @@ fn piped(options: &Options, format: Format, runtime: &Runtime) -> Result<()> {
         }
     }
     // The documents already report the failure, and there must be exactly one for each command.
-    if failed > 0 { Err(AlreadySaid.into()) } else { Ok(()) }
+    if failed > 0 { Err(AlreadyReported.into()) } else { Ok(()) }
 }
 
 /// The lines of the input. Windows editors and shells may write UTF-16, which is read to its end first.
@@ -116,15 +116,15 @@ fn lines(mut input: impl BufRead + 'static) -> io::Result<Box<dyn Iterator<Item 
 
 /// The failure was already printed, so only the exit code remains to be set.
 #[derive(Debug)]
-pub(crate) struct AlreadySaid;
+pub(crate) struct AlreadyReported;
 
-impl fmt::Display for AlreadySaid {
+impl fmt::Display for AlreadyReported {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("see the output above")
     }
 }
 
-impl std::error::Error for AlreadySaid {}
+impl std::error::Error for AlreadyReported {}
 
 fn typed(mut options: Options, format: Format, runtime: &Runtime) -> Result<()> {
     let session = runtime.block_on(Session::open(&options, format))?;
@@ -161,7 +161,7 @@ fn typed(mut options: Options, format: Format, runtime: &Runtime) -> Result<()> 
         match one(&line, &options, format, runtime) {
             Ok(Next::Line | Next::LineUnlessInterrupted) => {}
             Ok(Next::End) => return Ok(()),
-            Err(error) if error.is::<AlreadySaid>() => {}
+            Err(error) if error.is::<AlreadyReported>() => {}
             Err(error) => {
                 if error.is::<Interrupted>() {
                     // The terminal has shown the key that was pressed.

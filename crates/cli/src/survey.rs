@@ -37,11 +37,11 @@ pub(crate) struct Survey {
 /// A member, and its report if it answered.
 pub(crate) struct Surveyed {
     pub(crate) node: NodeInfo,
-    pub(crate) said: Option<Said>,
+    pub(crate) said: Option<Reported>,
 }
 
 /// A node's report.
-pub(crate) struct Said {
+pub(crate) struct Reported {
     pub(crate) report: NodeReport,
     pub(crate) members: BTreeMap<String, MemberInfo>,
     pub(crate) fingerprint: String,
@@ -49,7 +49,7 @@ pub(crate) struct Said {
     /// The status of its layers. `None` from an older release.
     pub(crate) status: Option<NodeStatus>,
     /// Its events, oldest first.
-    pub(crate) events: Vec<Told>,
+    pub(crate) events: Vec<RecordedEvent>,
     pub(crate) at: Instant,
     /// The position of its next event.
     pub(crate) place: Option<Place>,
@@ -57,7 +57,7 @@ pub(crate) struct Said {
 
 /// An event, and when it was reported. Later surveys keep it, and request only newer events.
 #[derive(Clone)]
-pub(crate) struct Told {
+pub(crate) struct RecordedEvent {
     pub(crate) at: Instant,
     pub(crate) event: Arc<WatchedEvent>,
 }
@@ -92,12 +92,12 @@ impl Survey {
     }
 
     /// A member's report, if it answered.
-    pub(crate) fn on(&self, id: &str) -> Option<&Said> {
+    pub(crate) fn on(&self, id: &str) -> Option<&Reported> {
         self.members.get(id)?.said.as_ref()
     }
 
     /// The members that answered, with their reports.
-    pub(crate) fn said(&self) -> impl Iterator<Item = (&str, &Said)> {
+    pub(crate) fn said(&self) -> impl Iterator<Item = (&str, &Reported)> {
         self.members.iter().filter_map(|(id, member)| Some((id.as_str(), member.said.as_ref()?)))
     }
 
@@ -125,7 +125,7 @@ struct Entry {
     way: Options,
     session: Session,
     ring: String,
-    said: Said,
+    said: Reported,
 }
 
 impl Entry {
@@ -159,7 +159,7 @@ impl Entry {
     }
 }
 
-impl Said {
+impl Reported {
     /// The ages of such events about a member.
     pub(crate) fn ages<'a>(&'a self, event: &'a str, about: &'a str) -> impl Iterator<Item = Duration> + 'a {
         let events = self.events().filter(move |(_, told)| told.event == event);
@@ -168,7 +168,7 @@ impl Said {
 
     /// Its events with their ages, oldest first.
     pub(crate) fn events(&self) -> impl DoubleEndedIterator<Item = (Duration, &WatchedEvent)> {
-        let since = |told: &Told| self.at.saturating_duration_since(told.at);
+        let since = |told: &RecordedEvent| self.at.saturating_duration_since(told.at);
         self.events
             .iter()
             .map(move |told| (since(told) + Duration::from_millis(told.event.age_ms), &*told.event))
@@ -220,8 +220,8 @@ async fn ask(
     options: &Options,
     session: &Session,
     member: &MemberInfo,
-    before: Option<&Said>,
-) -> Result<Said> {
+    before: Option<&Reported>,
+) -> Result<Reported> {
     let half = options.timeout / 2;
     let passed = async {
         let said = said(session, Some(Recipient::Node(member.node.id.clone())), before);
@@ -244,7 +244,7 @@ async fn ask(
     there.await
 }
 
-async fn said(session: &Session, to: Option<Recipient>, before: Option<&Said>) -> Result<Said> {
+async fn said(session: &Session, to: Option<Recipient>, before: Option<&Reported>) -> Result<Reported> {
     let from = before.and_then(|before| before.place);
     let ((report, members, fingerprint, metrics, watched), status) = match session
         .ask_on(to.clone(), &control::Observe { from })
@@ -258,13 +258,16 @@ async fn said(session: &Session, to: Option<Recipient>, before: Option<&Said>) -
     let (at, place) = (Instant::now(), Some(watched.place));
     // Clients connect and disconnect often, and would displace the events of members.
     let is_of_member = |event: &WatchedEvent| event.details.get("role").is_none_or(|role| role != "client");
-    let events =
-        watched.events.into_iter().filter(is_of_member).map(|event| Told { at, event: Arc::new(event) });
+    let events = watched
+        .events
+        .into_iter()
+        .filter(is_of_member)
+        .map(|event| RecordedEvent { at, event: Arc::new(event) });
     let known = before.into_iter().flat_map(|before| &before.events).cloned();
-    let mut events: Vec<Told> = known.chain(events).collect();
+    let mut events: Vec<RecordedEvent> = known.chain(events).collect();
     events.drain(..events.len().saturating_sub(EVENTS_MAX));
     let members = members.into_iter().map(|member| (member.node.id.clone(), member)).collect();
-    Ok(Said { report, members, fingerprint, metrics, status, events, at, place })
+    Ok(Reported { report, members, fingerprint, metrics, status, events, at, place })
 }
 
 type Parts = (NodeReport, Vec<MemberInfo>, String, Vec<Metric>, control::Watched);

@@ -10,13 +10,13 @@ use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
 
 use crate::args::{Cli, OUTPUT};
 use crate::output::{Format, print_failure, print_line, without_colours};
-use crate::values::meant;
+use crate::values::trimmed;
 
 /// The parsed command, or the exit code if help or an error was already printed.
 pub(crate) fn parse() -> Result<Cli, ExitCode> {
     let parsed = grammar().try_get_matches().and_then(|matches| {
         reject_two_cookies(&matches)?;
-        reject_what_says_nothing(&matches)?;
+        reject_unused_options(&matches)?;
         Cli::from_arg_matches(&matches)
     });
     parsed.map_err(|error| ended(&error))
@@ -26,7 +26,7 @@ pub(crate) fn parse() -> Result<Cli, ExitCode> {
 fn grammar() -> Command {
     let without_empty = |argument: Arg| {
         let value = argument.get_env().and_then(env::var_os);
-        let is_empty = value.is_some_and(|value| meant(&value).is_empty());
+        let is_empty = value.is_some_and(|value| trimmed(&value).is_empty());
         if is_empty { argument.env(None::<&str>) } else { argument }
     };
     Cli::command().mut_args(without_empty).mut_subcommands(|command| command.mut_args(without_empty))
@@ -53,9 +53,9 @@ fn ended(error: &clap::Error) -> ExitCode {
             let format = match (given("--json"), given("--text"), variable.trim()) {
                 (true, _, _) | (_, false, "json") => Format::Json,
                 (_, true, _) | (_, _, "text") => Format::Text,
-                _ => Format::of_the_reader(),
+                _ => Format::for_stdout(),
             };
-            drop(print_failure(&anyhow!(from_its_place(error)), format));
+            drop(print_failure(&anyhow!(with_variable_name(error)), format));
             ExitCode::FAILURE
         }
     }
@@ -74,7 +74,7 @@ fn reject_two_cookies(matches: &ArgMatches) -> Result<(), clap::Error> {
 
 /// Rejects options that would have no effect. For `start`, a target node was probably meant as its own address. A limit
 /// without its switch is accepted only from a variable, because the switch's variable may have been emptied.
-fn reject_what_says_nothing(matches: &ArgMatches) -> Result<(), clap::Error> {
+fn reject_unused_options(matches: &ArgMatches) -> Result<(), clap::Error> {
     let Some(("start", start)) = matches.subcommand() else { return Ok(()) };
     let typed = |option| start.value_source(option) == Some(ValueSource::CommandLine);
     for (option, flag) in [("instance", "-I"), ("hostname", "-H"), ("port", "-p")] {
@@ -93,7 +93,7 @@ fn reject_what_says_nothing(matches: &ArgMatches) -> Result<(), clap::Error> {
 }
 
 /// The error in one line. It names the variable if the invalid value came from one.
-fn from_its_place(error: &clap::Error) -> String {
+fn with_variable_name(error: &clap::Error) -> String {
     let wrong = in_one_line(error, "clusterluck --help");
     let mut cli = Cli::command();
     cli.build();

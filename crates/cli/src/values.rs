@@ -6,20 +6,20 @@ use clap::builder::{PossibleValue, TypedValueParser};
 use clap::{Arg, Command, Error};
 
 /// A value without its surrounding white space.
-pub(crate) fn meant(value: &OsStr) -> &OsStr {
+pub(crate) fn trimmed(value: &OsStr) -> &OsStr {
     let is_around = |letter: char| letter.is_whitespace() || letter == BYTE_ORDER_MARK;
     value.to_str().map_or(value, |text| OsStr::new(text.trim_matches(is_around)))
 }
 
 /// Parses a trimmed value.
 #[derive(Clone)]
-pub(crate) struct Meant<P>(pub(crate) P);
+pub(crate) struct Trimmed<P>(pub(crate) P);
 
-impl<P: TypedValueParser> TypedValueParser for Meant<P> {
+impl<P: TypedValueParser> TypedValueParser for Trimmed<P> {
     type Value = P::Value;
 
     fn parse_ref(&self, command: &Command, of: Option<&Arg>, value: &OsStr) -> Result<P::Value, Error> {
-        self.0.parse_ref(command, of, meant(value))
+        self.0.parse_ref(command, of, trimmed(value))
     }
 
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
@@ -35,7 +35,7 @@ impl<P: TypedValueParser> TypedValueParser for Item<P> {
     type Value = Option<P::Value>;
 
     fn parse_ref(&self, command: &Command, of: Option<&Arg>, value: &OsStr) -> Result<Self::Value, Error> {
-        let value = meant(value);
+        let value = trimmed(value);
         if value.is_empty() { Ok(None) } else { self.0.parse_ref(command, of, value).map(Some) }
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::{Event, Events};
 
 /// The members that this node's calls treat as down.
-pub(crate) struct Away {
+pub(crate) struct DownMembers {
     gossip: Gossip,
     /// Members whose ports refuse connections, with the incarnation that has exited. Gossip needs a second witness to declare
     /// such a member down, and calls must not wait for that.
@@ -24,7 +24,7 @@ pub(crate) struct Away {
     has_unlinked: AtomicBool,
 }
 
-impl Away {
+impl DownMembers {
     pub(crate) fn new(gossip: Gossip) -> Self {
         Self {
             gossip,

@@ -109,7 +109,7 @@ impl Cluster {
             open: AtomicUsize::new(0),
         };
         let names = Names(Arc::new(shared));
-        self.run(names.clone().claim_again(self.events()));
+        self.run(names.clone().reclaim(self.events()));
         self.declared_names().get_or_init(|| names.clone());
         Ok(names)
     }
@@ -188,7 +188,7 @@ impl Names {
         }
         // From now on it is claimed again after each change of the members.
         self.held().insert(name.to_owned(), held);
-        let claimed = self.claim(name, &pid, Instant::now() + PATIENCE).await;
+        let claimed = self.claim(name, &pid, Instant::now() + CLAIM_WAIT).await;
         if claimed.is_err() {
             self.forget(name, &pid);
         }
@@ -232,7 +232,7 @@ impl Names {
 
     /// Reclaims the names of this node's servers whenever members or connections change, so that the successor of a lost owner
     /// learns them.
-    async fn claim_again(self, mut events: Events) {
+    async fn reclaim(self, mut events: Events) {
         let mut all_claimed = true;
         loop {
             let within = if all_claimed { VERIFIED_EVERY } else { SETTLED };
@@ -272,7 +272,7 @@ impl Names {
             .map(|(name, held)| (name.clone(), held.clone()))
             .collect();
         // All names share one wait, so that lost names do not delay the others.
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + CLAIM_WAIT;
         let mut all_claimed = true;
         for (name, Held { pid, notify, .. }) in all {
             // Its server may have unregistered it since, or may do so during the claim.
@@ -463,7 +463,7 @@ impl HandleCast<EndIfFree> for Name {
 /// The kind of the keyed servers.
 pub(crate) const KIND: &str = "$names";
 /// A supervisor may restart a server before the name's owner learns that the previous instance has exited.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CLAIM_WAIT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
 /// The longest delay of a notification while the members do not change.
 const VERIFIED_EVERY: Duration = Duration::from_secs(10);

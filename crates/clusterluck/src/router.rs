@@ -10,7 +10,7 @@ use netkernel::{Accepted, Dispatch, NodeId, Peer, Refusal, Responder, Role, Serv
 
 use tokio::time::Instant;
 
-use crate::away::Away;
+use crate::away::DownMembers;
 use crate::newcomers::Newcomers;
 
 /// Dispatches a node's incoming messages to its layers.
@@ -22,7 +22,7 @@ pub(crate) struct Router {
     pub(crate) layers: Vec<Arc<dyn Layer>>,
     pub(crate) control: Server,
     pub(crate) newcomers: Newcomers,
-    pub(crate) away: Arc<Away>,
+    pub(crate) away: Arc<DownMembers>,
 }
 
 /// Whether a peer may send messages to servers.
@@ -122,7 +122,7 @@ mod tests {
         let mut gated = Gated::start(node.servers(), "gated").await.unwrap();
         let (from, absent) = (node.node(), ServerName::new("absent").unwrap());
         netkernel::testing::dispatch(
-            &node.router(Arc::new(Away::new(node.gossip().clone()))),
+            &node.router(Arc::new(DownMembers::new(node.gossip().clone()))),
             &from,
             &absent,
             &mut gated,

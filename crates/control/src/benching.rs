@@ -16,7 +16,7 @@ use crate::client::ask;
 use crate::failure::Failure;
 use crate::growing::growing;
 use crate::node::{Operated, member};
-use crate::passing::unasked;
+use crate::passing::forward_failure;
 use crate::server::Run;
 
 /// Makes a node call and cast to another member for a while. It loads a live link.
@@ -80,7 +80,7 @@ struct End;
 
 impl GenServer for Target {
     async fn init(&mut self, cx: &mut Cx<Self>) -> Result<(), InitError> {
-        cx.cast_after(STANDS_FOR, End);
+        cx.cast_after(TARGET_LIFETIME, End);
         Ok(())
     }
 
@@ -128,7 +128,7 @@ impl Run for Bench {
         self.check()?;
         let name = ask(&node.kernel, &peer, &Stand {}, ANSWERS_WITHIN)
             .await
-            .map_err(|error| unasked(&peer, error))?;
+            .map_err(|error| forward_failure(&peer, error))?;
         let target = node.servers.addr::<Target>(&peer, name);
         let bytes = usize::try_from(self.bytes).unwrap_or(usize::MAX);
         let (text, each) = ("x".repeat(bytes), Duration::from_millis(self.each_ms));
@@ -148,13 +148,13 @@ impl Bench {
                 "from 1 to {EACH_MAX_MS} ms, up to {BYTES_MAX} bytes and from 1 to {AT_ONCE_MAX} calls at once"
             ));
         }
-        if self.at_once * self.bytes > UNDER_WAY_BYTES_MAX {
+        if self.at_once * self.bytes > IN_FLIGHT_BYTES_MAX {
             return invalid(format!(
                 "{} calls of {} bytes at once exceed the limits of a link: use {} calls, or {} bytes",
                 self.at_once,
                 self.bytes,
-                UNDER_WAY_BYTES_MAX / self.bytes,
-                UNDER_WAY_BYTES_MAX / self.at_once
+                IN_FLIGHT_BYTES_MAX / self.bytes,
+                IN_FLIGHT_BYTES_MAX / self.at_once
             ));
         }
         Ok(())
@@ -184,7 +184,7 @@ async fn calls(
     }
     let mut times = Vec::new();
     while let Some(called) = callers.join_next().await {
-        times.extend(called.map_err(failed)?.map_err(uncalled)?);
+        times.extend(called.map_err(failed)?.map_err(call_failure)?);
     }
     if times.is_empty() {
         return Err(failed("no call was made in that time: measure for longer"));
@@ -214,14 +214,14 @@ async fn casts(target: &Addr<Target>, text: &str, each: Duration) -> Result<Meas
         if !matches!(error, CallError::Overloaded) || Instant::now() > deadline {
             return Err(failed(error));
         }
-        tokio::time::sleep(TRIES_AGAIN_AFTER).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
     let took_us = micros(began.elapsed());
     Ok(Measurement { messages, took_us, median_us: None, most_us: None, longest_us: None })
 }
 
 /// Other traffic shares the link and the other member.
-fn uncalled(error: CallError) -> Failure {
+fn call_failure(error: CallError) -> Failure {
     match error {
         CallError::Overloaded => failed(format!("{error}: use fewer concurrent calls, or fewer bytes")),
         error => failed(error),
@@ -237,14 +237,14 @@ fn micros(time: Duration) -> u64 {
 }
 
 /// The maximum duration of three measurements.
-const STANDS_FOR: Duration = Duration::from_secs(35);
+const TARGET_LIFETIME: Duration = Duration::from_secs(35);
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
-const TRIES_AGAIN_AFTER: Duration = Duration::from_millis(1);
+const RETRY_DELAY: Duration = Duration::from_millis(1);
 const EACH_MAX_MS: u64 = 10_000;
 const BYTES_MAX: u64 = 1 << 20;
 const AT_ONCE_MAX: u64 = 1_024;
 /// Half of a link's default queue. The rest is left for production traffic.
-const UNDER_WAY_BYTES_MAX: u64 = 4 << 20;
+const IN_FLIGHT_BYTES_MAX: u64 = 4 << 20;
 
 #[cfg(test)]
 mod tests {

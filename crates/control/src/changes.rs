@@ -90,7 +90,7 @@ async fn check_removal(node: &Operated, ids: &[NodeId]) -> Result<(), Failure> {
     let mut found = risks(&Census::take(node).await, &ids, Departure::Remove);
     if found.iter().any(|risk| risk.kind == RiskKind::Unknown) {
         // A member that was killed a moment ago is about to be declared down.
-        tokio::time::sleep(FOUND_DOWN_WITHIN).await;
+        tokio::time::sleep(DETECTED_DOWN_WITHIN).await;
         found = risks(&Census::take(node).await, &ids, Departure::Remove);
     }
     if found.is_empty() {
@@ -171,6 +171,6 @@ impl From<MeetError> for Failure {
     }
 }
 
-const FOUND_DOWN_WITHIN: Duration = Duration::from_secs(1);
+const DETECTED_DOWN_WITHIN: Duration = Duration::from_secs(1);
 /// The longest an operator may wait for a change to propagate.
 const WAIT_MAX: Duration = Duration::from_secs(600);

@@ -78,12 +78,12 @@ pub enum Failure {
 /// The wire form of a failure.
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "Self")]
-struct Told {
+struct WireFailure {
     words: String,
     kind: Vec<u8>,
 }
 
-growing!(Told);
+growing!(WireFailure);
 
 impl Serialize for Failure {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -94,7 +94,7 @@ impl Serialize for Failure {
             }
         }
         let kind = postcard::to_allocvec(&Kind(self)).map_err(serde::ser::Error::custom)?;
-        Serialize::serialize(&Told { words: self.to_string(), kind }, serializer)
+        Serialize::serialize(&WireFailure { words: self.to_string(), kind }, serializer)
     }
 }
 
@@ -106,7 +106,7 @@ impl<'de> Deserialize<'de> for Failure {
                 Failure::deserialize(deserializer).map(Self)
             }
         }
-        let Told { words, kind } = Deserialize::deserialize(deserializer)?;
+        let WireFailure { words, kind } = Deserialize::deserialize(deserializer)?;
         Ok(padded::<Kind>(&kind).map_or(Self::Failed { reason: words }, |kind| kind.0))
     }
 }
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_failure_of_a_later_release_keeps_its_words() {
-        let told = Told { words: "the node is on holiday".into(), kind: vec![99, 1, 2] };
+        let told = WireFailure { words: "the node is on holiday".into(), kind: vec![99, 1, 2] };
         let read: Failure = postcard::from_bytes(&postcard::to_allocvec(&told).unwrap()).unwrap();
         assert_eq!(read, Failure::Failed { reason: "the node is on holiday".into() });
     }

@@ -16,7 +16,7 @@
 //!
 //! # Module map
 //!
-//! - `protocol` lists the commands. `extensible` lets their structs gain fields from release to release.
+//! - `protocol` lists the commands. `growing` lets their structs gain fields from release to release.
 //! - [`server`] is the node's end. Each feature of a node plugs into it as a [`Layer`](server::Layer).
 //! - `status` defines the layers' reports. `census` collects it from all members. `readiness` and `risk` are pure functions of a
 //!   census, and `drain` hands a node's data over before it leaves.

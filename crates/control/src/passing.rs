@@ -47,7 +47,7 @@ impl Run for Pass {
         let request = Request { version: VERSION, command: self.command, arguments: self.arguments };
         let within = Duration::from_millis(self.wait_ms);
         let answer = ask_encoded(&node.kernel, &to, Self::NAME, &request, within).await;
-        answer.map_err(|error| unasked(&to, error))
+        answer.map_err(|error| forward_failure(&to, error))
     }
 }
 
@@ -70,7 +70,7 @@ impl Operated {
 }
 
 /// The other member's error, or the reason why it did not answer. An error about that member must name it.
-pub(crate) fn unasked(to: &NodeId, error: ClientError) -> Failure {
+pub(crate) fn forward_failure(to: &NodeId, error: ClientError) -> Failure {
     let reason = match error {
         ClientError::Failure(Failure::UnknownCommand { command, release, .. }) => format!(
             "`{to}` (clusterluck {release}) does not know the command `{command}`: it is older than this node; upgrade it"
@@ -96,7 +96,7 @@ mod tests {
     fn a_member_that_lacks_the_command_is_said_to_be_older() {
         let (command, release) = ("call".to_owned(), "0.0.9".to_owned());
         let unknown = Failure::UnknownCommand { command, release, known: Vec::new() };
-        let told = unasked(&NodeId::new("old").unwrap(), unknown.into());
+        let told = forward_failure(&NodeId::new("old").unwrap(), unknown.into());
         assert_eq!(
             told.to_string(),
             "`old` (clusterluck 0.0.9) does not know the command `call`: it is older than this node; upgrade it"

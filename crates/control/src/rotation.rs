@@ -128,7 +128,7 @@ async fn free(node: &Operated, key: KeyName) -> Result<(), Failure> {
             let reason = format!("the key {name} is in use: {users} would be disconnected from `{node}`");
             return Err(Failure::Failed { reason });
         }
-        tokio::time::sleep(LOOKS_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -165,6 +165,6 @@ fn invalid(error: &dyn fmt::Display) -> Failure {
 
 /// Several round trips around the world.
 const PROVEN_WITHIN: Duration = Duration::from_secs(1);
-const LOOKS_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Users filter the log of a node by `clusterluck`.
 const LOG: &str = "clusterluck::control::keys";

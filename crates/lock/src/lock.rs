@@ -86,7 +86,7 @@ impl Lock {
     }
 
     fn report_release(&self) {
-        self.handle.session.tell(Event::Released { name: self.name.to_string(), token: self.token.0 });
+        self.handle.session.emit(Event::Released { name: self.name.to_string(), token: self.token.0 });
     }
 }
 
@@ -186,7 +186,7 @@ impl Acquire {
             let text = name.to_string();
             let denied = match outcome {
                 Outcome::Granted(token) if session.granted(&ticket, name.clone(), token) => {
-                    session.tell(Event::Granted { name: text, token: token.0 });
+                    session.emit(Event::Granted { name: text, token: token.0 });
                     return Ok(Lock { handle: Arc::clone(&handle), session: ticket.session, name, token });
                 }
                 Outcome::Held => LockError::Held { name: text, within: waited },

@@ -44,7 +44,7 @@ struct Known {
     /// Since when no leader has answered.
     failing_since: Option<Instant>,
     /// The last node that was asked although it is not known to vote.
-    stranger: Option<NodeId>,
+    last_non_voter: Option<NodeId>,
 }
 
 impl Known {
@@ -70,7 +70,7 @@ impl Route {
                 answer_time: Duration::ZERO,
                 failures: BTreeMap::new(),
                 failing_since: None,
-                stranger: None,
+                last_non_voter: None,
             })),
             found: Arc::default(),
         }
@@ -273,11 +273,11 @@ impl Route {
         let next = if !knows_one {
             after(&peers, Some(asked))
         } else if known.voters.last() == Some(asked)
-            && failing >= STRANGERS_ASKED_AFTER
+            && failing >= NON_VOTERS_TRIED_AFTER
             && !strangers.is_empty()
         {
-            known.stranger = after(&strangers, known.stranger.as_ref());
-            known.stranger.clone()
+            known.last_non_voter = after(&strangers, known.last_non_voter.as_ref());
+            known.last_non_voter.clone()
         } else {
             after(&known.voters, Some(asked).filter(|asked| known.voters.contains(*asked)))
         };
@@ -299,4 +299,4 @@ const CONNECTION_CHECKED_AFTER: Duration = Duration::from_millis(20);
 /// Voters that disagree on who leads would send a caller back and forth.
 const REDIRECTS_MAX: usize = 2;
 /// Longer than an election.
-const STRANGERS_ASKED_AFTER: Duration = Duration::from_secs(1);
+const NON_VOTERS_TRIED_AFTER: Duration = Duration::from_secs(1);

@@ -50,14 +50,15 @@ impl Bench {
         let micros =
             |micros: Option<u64>| micros.map_or("-".to_owned(), |micros| time(Duration::from_micros(micros)));
         for (name, of) in names.iter().zip(&measured) {
-            let row = [count(a_second(of)), micros(of.median_us), micros(of.most_us), micros(of.longest_us)];
+            let row =
+                [count(per_second(of)), micros(of.median_us), micros(of.most_us), micros(of.longest_us)];
             let [rate, median, most, longest] = row;
             table.row([name.into(), rate.into(), median.into(), most.into(), longest.into()]);
         }
         let documents = ["calls", "calls_at_once", "casts"].iter().zip(&measured).map(|(what, of)| {
             let document = json!({
                 "messages": of.messages,
-                "a_second": a_second(of),
+                "a_second": per_second(of),
                 "median_us": of.median_us,
                 "p99_us": of.most_us,
                 "longest_us": of.longest_us,
@@ -68,6 +69,6 @@ impl Bench {
     }
 }
 
-fn a_second(of: &Measurement) -> u64 {
+fn per_second(of: &Measurement) -> u64 {
     of.messages.saturating_mul(1_000_000) / of.took_us.max(1)
 }

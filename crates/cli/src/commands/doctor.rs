@@ -10,8 +10,8 @@ use clusterluck::control::process::Signals;
 use serde_json::{Value, json};
 
 use crate::args::{Options, duration};
-use crate::doctor::{Finding, Found, Rounds, SECOND_LOOK, Severity, passed};
-use crate::output::{self, Answer, Format, UNPRINTED, print_failure, print_text};
+use crate::doctor::{CONFIRM_AFTER, Finding, Found, Rounds, Severity, passed};
+use crate::output::{self, Answer, Format, WRITE_FAILED, print_failure, print_text};
 use crate::render::text::{BAD, FAINT, GOOD, NOTE, STRONG, counted, printable};
 use crate::survey::Survey;
 
@@ -48,8 +48,8 @@ impl Doctor {
         let mut rounds = Rounds::begin(Survey::take(options, format).await?);
         if !rounds.suspected().is_empty() {
             // Many findings are transient.
-            tokio::time::sleep(SECOND_LOOK).await;
-            rounds.go_on(rounds.now().again(options, format).await?);
+            tokio::time::sleep(CONFIRM_AFTER).await;
+            rounds.next_round(rounds.now().again(options, format).await?);
         }
         let findings = rounds.findings();
         let worst = findings.first().map(|finding| finding.severity);
@@ -65,13 +65,13 @@ async fn watch(options: &Options, format: Format, pause: Duration) -> Result<()>
     let mut known: Vec<Finding> = Vec::new();
     let mut is_lost = false;
     if format == Format::Text {
-        output::note(&format!("watching {}; ctrl-c ends", of_how_many(rounds.now())));
+        output::note(&format!("watching {}; ctrl-c ends", answered_summary(rounds.now())));
     }
     loop {
-        let pause = if rounds.suspected().is_empty() { pause } else { pause.min(SECOND_LOOK) };
+        let pause = if rounds.suspected().is_empty() { pause } else { pause.min(CONFIRM_AFTER) };
         tokio::time::sleep(pause).await;
         match rounds.now().again(options, format).await {
-            Ok(survey) => rounds.go_on(survey),
+            Ok(survey) => rounds.next_round(survey),
             Err(error) => {
                 // There is nothing more to report until a member answers again.
                 if !is_lost {
@@ -82,14 +82,16 @@ async fn watch(options: &Options, format: Format, pause: Duration) -> Result<()>
             }
         }
         if mem::take(&mut is_lost) {
-            print_found_again(rounds.now(), format)?;
+            print_reachable_again(rounds.now(), format)?;
         }
         let findings = rounds.findings();
         // A finding that has spread or changed its code is reported again, and not as resolved.
         for finding in findings.iter().filter(|finding| !known.iter().any(|known| finding.is_like(known))) {
             print(finding, true, format)?;
         }
-        for finding in known.iter().filter(|known| !findings.iter().any(|finding| finding.is_of(known))) {
+        for finding in
+            known.iter().filter(|known| !findings.iter().any(|finding| finding.is_same_problem(known)))
+        {
             print(finding, false, format)?;
         }
         known = findings;
@@ -97,12 +99,12 @@ async fn watch(options: &Options, format: Format, pause: Duration) -> Result<()>
 }
 
 /// Reports that a member answers again.
-fn print_found_again(survey: &Survey, format: Format) -> Result<()> {
+fn print_reachable_again(survey: &Survey, format: Format) -> Result<()> {
     print_text(&match format {
         Format::Json => json!({"ok": true, "data": {"asked_again": survey.by}}).to_string(),
         Format::Text => format!("{GOOD}✓{GOOD:#} {} answers again", printable(&survey.by)),
     })
-    .context(UNPRINTED)
+    .context(WRITE_FAILED)
 }
 
 fn print(finding: &Finding, is_there: bool, format: Format) -> Result<()> {
@@ -115,10 +117,10 @@ fn print(finding: &Finding, is_there: bool, format: Format) -> Result<()> {
         Format::Text if is_there => lines(finding),
         Format::Text => format!("{GOOD}✓{GOOD:#} over: {}", printable(&finding.found.says)),
     })
-    .context(UNPRINTED)
+    .context(WRITE_FAILED)
 }
 
-fn of_how_many(survey: &Survey) -> String {
+fn answered_summary(survey: &Survey) -> String {
     let (all, answered) = (survey.members.len(), survey.said().count());
     format!("{answered} of {} of `{}`", counted(all as u64, "member"), printable(&survey.ring))
 }
@@ -127,7 +129,7 @@ fn text(survey: &Survey, findings: &[Finding]) -> String {
     let mut text: String = findings.iter().map(lines).collect();
     let checks = if findings.is_empty() { "check" } else { "other check" };
     let passed = counted(passed(findings).len() as u64, checks);
-    writeln!(text, "{GOOD}✓{GOOD:#} {passed} found nothing; {} answered", of_how_many(survey))
+    writeln!(text, "{GOOD}✓{GOOD:#} {passed} found nothing; {} answered", answered_summary(survey))
         .expect("a String takes all");
     text
 }

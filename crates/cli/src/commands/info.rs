@@ -23,8 +23,8 @@ impl Info {
         let tables = if_known(session.ask(&control::Tables {}).await)?.unwrap_or_default();
         let (mut document, mut text) = (document(&report), text(&report));
         if !tables.is_empty() {
-            document["tables"] = tables.iter().map(of_table).collect();
-            write!(text, "\n{}", of_tables(&tables)).expect("a String takes all");
+            document["tables"] = tables.iter().map(table_document).collect();
+            write!(text, "\n{}", tables_text(&tables)).expect("a String takes all");
         }
         Ok(Answer::new(document, text))
     }
@@ -76,7 +76,7 @@ fn row(link: &LinkInfo) -> [Cell; 8] {
     ]
 }
 
-fn of_tables(tables: &[TableInfo]) -> Table {
+fn tables_text(tables: &[TableInfo]) -> Table {
     let mut rows = Table::new(["table", "type", ">copies", ">keys", ">partitions", ">behind", ">leaving"]);
     for table in tables {
         rows.row([
@@ -92,7 +92,7 @@ fn of_tables(tables: &[TableInfo]) -> Table {
     rows
 }
 
-fn of_table(table: &TableInfo) -> Value {
+fn table_document(table: &TableInfo) -> Value {
     json!({
         "name": table.name,
         "type": table.tag,

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::args::Options;
 use crate::client::Session;
 use crate::cookie;
-use crate::everyone::{Answers, Everyone};
+use crate::everyone::{AllMembers, Answers};
 use crate::output::{self, Answer, Format};
 use crate::render::table::{Cell, Table};
 use crate::render::text::{BAD, GOOD, STRONG, counted, listed, printable};
@@ -57,7 +57,7 @@ impl Keys {
     pub(super) async fn run(self, options: &Options, format: Format) -> Result<()> {
         let step = self.read().await?;
         let session = Session::open(options, format).await?;
-        let answered = match Everyone::of(options, &session).await {
+        let answered = match AllMembers::of(options, &session).await {
             Ok(members) => step.take(options, &members).await,
             Err(error) => Err(error),
         };
@@ -85,7 +85,7 @@ enum Step {
 }
 
 impl Step {
-    async fn take(self, options: &Options, members: &Everyone<'_>) -> Result<Answer> {
+    async fn take(self, options: &Options, members: &AllMembers<'_>) -> Result<Answer> {
         match self {
             Self::List => Ok(list(&members.run(&ListKeys {}).await)),
             Self::Add(cookie) => {
@@ -110,7 +110,7 @@ async fn name(which: &str) -> Result<KeyName> {
 }
 
 /// Retires a key everywhere, or nowhere if it is in use. A member that does not answer may use it, too.
-async fn retire(options: &Options, members: &Everyone<'_>, name: KeyName, force: bool) -> Result<Answer> {
+async fn retire(options: &Options, members: &AllMembers<'_>, name: KeyName, force: bool) -> Result<Answer> {
     let retire = RetireKey { name: name.to_string(), force, asks: true };
     let table = Uses::of(&members.run(&retire).await);
     let Some(key) = table.keys.get(&retire.name) else { bail!("no member accepts the key {name}") };
@@ -145,16 +145,16 @@ fn done(name: KeyName, what: &str, answers: &Answers<KeysInfo>) -> Answer {
     let uses = Uses::of(answers);
     let mut text =
         format!("{} {what} {STRONG}{name}{STRONG:#}\n", counted(uses.answered.len() as u64, "member"));
-    if !uses.forgetful.is_empty() {
+    if !uses.without_data_dir.is_empty() {
         text += &format!(
             "{} without a data directory: the change is lost at the next restart, so also change the configured cookie\n",
-            listed_ids(&uses.forgetful)
+            listed_ids(&uses.without_data_dir)
         );
     }
     let data = json!({
         "name": name.to_string(),
         "members": uses.answered,
-        "not_kept_by": uses.forgetful,
+        "not_kept_by": uses.without_data_dir,
         "missed": uses.missed(),
     });
     Answer::new(data, text + &uses.missed_text()).failing(!uses.missed.is_empty())
@@ -200,7 +200,7 @@ struct Uses {
     keys: BTreeMap<String, Key>,
     answered: BTreeSet<String>,
     /// The members that lose their keys at a restart.
-    forgetful: BTreeSet<String>,
+    without_data_dir: BTreeSet<String>,
     /// The members that did not answer, with the reasons.
     missed: BTreeMap<String, String>,
 }
@@ -229,7 +229,7 @@ impl Uses {
             };
             uses.answered.insert(id.clone());
             if !info.kept {
-                uses.forgetful.insert(id.clone());
+                uses.without_data_dir.insert(id.clone());
             }
             for (place, held) in info.keys.iter().enumerate() {
                 let key = uses.keys.entry(held.name.clone()).or_default();

@@ -64,8 +64,8 @@ impl Locks {
         }
         let locks = session.ask(&control::Locks { name: self.name.clone() }).await?;
         let text = match &self.name {
-            Some(name) => of_one(name, locks.names.first()),
-            None => of_all(&locks),
+            Some(name) => one_lock_text(name, locks.names.first()),
+            None => all_locks_text(&locks),
         };
         Ok(Answer::new(document(&locks), text))
     }
@@ -76,7 +76,7 @@ const REPLACED_WITHIN: Duration = Duration::from_secs(35);
 /// A recovery waits for the longest lease, which can be an hour.
 const RECOVERED_WITHIN: Duration = Duration::from_secs(3_800);
 
-fn of_all(locks: &LocksInfo) -> String {
+fn all_locks_text(locks: &LocksInfo) -> String {
     let mut voters = Table::new(["voter", "role", ">entries behind"]);
     for voter in &locks.voters {
         let role = match voter.behind {
@@ -114,7 +114,7 @@ fn holder(holder: &LockHolderInfo) -> String {
     format!("{} ({})", holder.id, holder.token)
 }
 
-fn of_one(name: &str, lock: Option<&LockInfo>) -> String {
+fn one_lock_text(name: &str, lock: Option<&LockInfo>) -> String {
     let Some(lock) = lock else { return format!("{} is free\n", printable(name)) };
     let mut table = Table::new(["", "node", "mode", ">token"]);
     for holder in &lock.holders {

@@ -55,7 +55,7 @@ pub(crate) struct Meet {
 impl Meet {
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         let wait = self.wait.wait;
-        let (id, address) = self.whom()?;
+        let (id, address) = self.id_and_address()?;
         let (host, port) = (address.host().to_owned(), address.port());
         session.change(&control::Meet { id, host, port, wait_ms: session.wait_ms(wait) }, wait).await?;
         Ok(Answer::done(format!(
@@ -66,7 +66,7 @@ impl Meet {
     }
 
     /// The expected id, which is empty for any, and the address.
-    fn whom(self) -> Result<(String, Address)> {
+    fn id_and_address(self) -> Result<(String, Address)> {
         let target = self.target;
         match (self.host, self.at_port) {
             (Some(host), Some(port)) => {
@@ -94,7 +94,7 @@ impl Leave {
         let (id, force) = (session.node_id(), self.force);
         let text = format!("{STRONG}{id}{STRONG:#} is in no ring now");
         let Some(departed) = if_known(depart(session, None, force).await)? else {
-            session.change_within(&control::Leave { force }, false, OLD_HANDS_OVER).await?;
+            session.change_within(&control::Leave { force }, false, OLD_HAND_OVER_TIMEOUT).await?;
             output::warn(&format!(
                 "`{id}` runs an older release, which does not confirm that its tables were handed over"
             ));
@@ -125,13 +125,13 @@ pub(crate) async fn depart(session: &Session, member: Option<&str>, force: bool)
     };
     let command = control::Depart { force };
     tokio::select! {
-        departed = session.ask_on_within(to.clone(), &command, HANDS_OVER) => departed,
+        departed = session.ask_on_within(to.clone(), &command, HAND_OVER_TIMEOUT) => departed,
         never = watch => never,
     }
 }
 
 /// The node itself fails the leave when its hand-over stalls.
-const HANDS_OVER: Duration = Duration::from_secs(7 * 24 * 3_600);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// A node of an older release waits 30 s for its tables, 30 s for its keys, and 5 s for an acknowledgement of its leave.
-const OLD_HANDS_OVER: Duration = Duration::from_secs(66);
+const OLD_HAND_OVER_TIMEOUT: Duration = Duration::from_secs(66);
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);

@@ -79,7 +79,7 @@ impl Send {
         let (node, server) = &self.to;
         let name = self.file.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let call = client.addr::<Receiver>(node, server).call(SendFile { name: name.clone(), bytes });
-        let opened = call.timeout(timeout).open().await.map_err(|error| untaken(node, server, error))?;
+        let opened = call.timeout(timeout).open().await.map_err(|error| not_accepted(node, server, error))?;
         let mut stream = match opened {
             (Ok(()), Some(stream)) => stream,
             (Ok(()), None) => bail!("`{server}` replied, without opening a stream"),
@@ -90,12 +90,13 @@ impl Send {
         let sent = copy(&mut file, &mut stream, &mut progress).await;
         progress.end();
         let sent_bytes = sent?;
-        let said = stream.collect(SAID_BYTES_MAX).await.map_err(broken)?;
-        let (took, said) = (progress.begun.elapsed(), String::from_utf8_lossy(&said).into_owned());
+        let response = stream.collect(RESPONSE_BYTES_MAX).await.map_err(broken)?;
+        let (took, response) = (progress.begun.elapsed(), String::from_utf8_lossy(&response).into_owned());
         let rate = size(sent_bytes as f64 / took.as_secs_f64().max(1e-6));
         let text = format!("sent {} to `{server}` in {}, {rate}/s", size(sent_bytes as f64), time(took));
-        let text = if said.is_empty() { text } else { format!("{text}\n{}", printable(said.trim_end())) };
-        let data = json!({"bytes": sent_bytes, "ms": took.as_millis() as u64, "said": said});
+        let text =
+            if response.is_empty() { text } else { format!("{text}\n{}", printable(response.trim_end())) };
+        let data = json!({"bytes": sent_bytes, "ms": took.as_millis() as u64, "said": response});
         Ok(Answer::new(data, text))
     }
 }
@@ -114,7 +115,7 @@ async fn copy(file: &mut File, stream: &mut ByteStream, progress: &mut Progress)
     }
 }
 
-fn untaken(node: &NodeId, server: &str, error: CallError) -> Error {
+fn not_accepted(node: &NodeId, server: &str, error: CallError) -> Error {
     let server = printable(server);
     match error {
         CallError::NotConnected { .. } => {
@@ -205,7 +206,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// The idle timeout, which allows for the gen_server's disk.
 const IDLE: Duration = Duration::from_secs(60);
 /// The limit on the gen_server's final response.
-const SAID_BYTES_MAX: usize = 4_096;
+const RESPONSE_BYTES_MAX: usize = 4_096;
 const BAR_COLUMNS: usize = 30;
 const PAUSE: Duration = Duration::from_millis(100);
 const CLOSING: Duration = Duration::from_secs(1);

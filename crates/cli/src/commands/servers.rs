@@ -101,13 +101,13 @@ fn servers(
         })
     });
     let mut text = table.to_string();
-    for more in [of_kinds(kinds), of_durable(durable), of_tables(tables)].into_iter().flatten() {
+    for more in [keyed_rows(kinds), durable_rows(durable), table_rows(tables)].into_iter().flatten() {
         write!(text, "\n{more}").expect("a String takes all");
     }
     Answer::new(documents.chain(keyed).chain(stored).collect::<Value>(), text)
 }
 
-fn of_kinds(kinds: &[control::KindInfo]) -> Option<Table> {
+fn keyed_rows(kinds: &[control::KindInfo]) -> Option<Table> {
     let headings = ["keyed servers", ">keys", ">starting", ">moving", ">waiting", ">handled", ">uptime"];
     let mut table = Table::new(headings);
     for kind in kinds {
@@ -124,13 +124,13 @@ fn of_kinds(kinds: &[control::KindInfo]) -> Option<Table> {
     (!kinds.is_empty()).then_some(table)
 }
 
-fn of_durable(kinds: &[String]) -> Option<Table> {
+fn durable_rows(kinds: &[String]) -> Option<Table> {
     let mut table = Table::new(["durable servers"]);
     kinds.iter().for_each(|kind| table.row([kind.as_str().into()]));
     (!kinds.is_empty()).then_some(table)
 }
 
-fn of_tables(tables: &[control::TableInfo]) -> Option<Table> {
+fn table_rows(tables: &[control::TableInfo]) -> Option<Table> {
     let headings = ["tables", ">keys", ">behind", ">leaving", ">waiting", ">handled", ">uptime"];
     let mut rows = Table::new(headings);
     for table in tables {
@@ -155,8 +155,8 @@ fn messages(messages: &[MessageInfo]) -> Answer {
             (true, false) => "call",
             _ => "cast",
         };
-        let width = terminal_columns().saturating_sub(BESIDE);
-        let shape = json::for_people(message.shape.as_deref().unwrap_or("-"), width);
+        let width = terminal_columns().saturating_sub(OTHER_COLUMNS);
+        let shape = json::pretty(message.shape.as_deref().unwrap_or("-"), width);
         let mut lines = shape.lines();
         let name = format!("{}@{}", message.tag, message.version);
         table.row([how.into(), name.into(), lines.next().unwrap_or_default().into()]);
@@ -179,4 +179,4 @@ pub(crate) fn message_documents(messages: &[MessageInfo]) -> Value {
 }
 
 /// The usual width of the columns beside a message's shape.
-const BESIDE: usize = 24;
+const OTHER_COLUMNS: usize = 24;

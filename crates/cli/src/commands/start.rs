@@ -24,41 +24,41 @@ use crate::args::{Options, duration, seed};
 use crate::cookie::{self, Found, reason};
 use crate::demo::account::{self, Account};
 use crate::echo::{self, Echo};
-use crate::output::{self, Format, UNPRINTED, print_line};
+use crate::output::{self, Format, WRITE_FAILED, print_line};
 use crate::render::text::{FAINT, GOOD, STRONG};
 use crate::usage::program;
-use crate::values::{Item, Meant};
+use crate::values::{Item, Trimmed};
 
 #[derive(Debug, Args)]
 pub(crate) struct Start {
     /// The node's id, unique in the cluster
-    #[arg(env = "CLUSTERLUCK_ID", value_parser = Meant(str::parse::<NodeId>))]
+    #[arg(env = "CLUSTERLUCK_ID", value_parser = Trimmed(str::parse::<NodeId>))]
     id: NodeId,
 
     /// Where to listen; port 0 takes any free port
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7022", env = "CLUSTERLUCK_LISTEN")]
-    #[arg(value_parser = Meant(str::parse::<Address>))]
+    #[arg(value_parser = Trimmed(str::parse::<Address>))]
     listen: Address,
 
     /// The address that other nodes dial, if it differs from --listen
     #[arg(long, value_name = "HOST:PORT", env = "CLUSTERLUCK_ADVERTISE")]
-    #[arg(value_parser = Meant(str::parse::<Address>))]
+    #[arg(value_parser = Trimmed(str::parse::<Address>))]
     advertise: Option<Address>,
 
     /// The ring to join [default: the node's last ring, or else clusterluck]
-    #[arg(long, value_name = "NAME", env = "CLUSTERLUCK_RING", value_parser = Meant(str::parse::<RingName>))]
+    #[arg(long, value_name = "NAME", env = "CLUSTERLUCK_RING", value_parser = Trimmed(str::parse::<RingName>))]
     ring: Option<RingName>,
 
     /// The directory for this node's tables, Raft log and membership state
-    #[arg(long, value_name = "PATH", env = "CLUSTERLUCK_DATA_DIR", value_parser = Meant(PathBufValueParser::new()))]
+    #[arg(long, value_name = "PATH", env = "CLUSTERLUCK_DATA_DIR", value_parser = Trimmed(PathBufValueParser::new()))]
     data_dir: Option<PathBuf>,
 
     /// The node's weight: the number of its points on the ring; 0 owns no keys [default: 160]
-    #[arg(short, long, value_parser = Meant(weight), allow_negative_numbers = true, env = "CLUSTERLUCK_WEIGHT")]
+    #[arg(short, long, value_parser = Trimmed(weight), allow_negative_numbers = true, env = "CLUSTERLUCK_WEIGHT")]
     weight: Option<u32>,
 
     /// The zone this node is in
-    #[arg(long, value_name = "NAME", env = "CLUSTERLUCK_ZONE", value_parser = Meant(StringValueParser::new()))]
+    #[arg(long, value_name = "NAME", env = "CLUSTERLUCK_ZONE", value_parser = Trimmed(StringValueParser::new()))]
     zone: Option<String>,
 
     /// A label that all members see; may be repeated
@@ -71,7 +71,7 @@ pub(crate) struct Start {
 
     /// The expected number of members: DNS names are resolved every few seconds while there are fewer
     #[arg(long, value_name = "MEMBERS", default_value_t = 2, env = "CLUSTERLUCK_EXPECT")]
-    #[arg(value_parser = Meant(str::parse::<usize>))]
+    #[arg(value_parser = Trimmed(str::parse::<usize>))]
     expect: usize,
 
     /// Open a table of JSON values with this replication factor (default 3), the same on every member; may be repeated
@@ -84,35 +84,35 @@ pub(crate) struct Start {
 
     /// Open the durable store with this member as its founder: the same id on every node
     #[arg(long, value_name = "FOUNDER", env = "CLUSTERLUCK_DURABLE", requires = "data_dir")]
-    #[arg(value_parser = Meant(str::parse::<NodeId>))]
+    #[arg(value_parser = Trimmed(str::parse::<NodeId>))]
     durable: Option<NodeId>,
 
     /// Where to serve /metrics for Prometheus, and the probes /ready and /live; anyone who reaches it can read them
     #[arg(long, value_name = "HOST:PORT", env = "CLUSTERLUCK_METRICS_LISTEN")]
-    #[arg(value_parser = Meant(str::parse::<Address>))]
+    #[arg(value_parser = Trimmed(str::parse::<Address>))]
     metrics_listen: Option<Address>,
 
     /// Leave the ring permanently when stopped, instead of remaining a down member
-    #[arg(long, env = "CLUSTERLUCK_LEAVE_ON_EXIT", value_parser = Meant(FalseyValueParser::new()))]
+    #[arg(long, env = "CLUSTERLUCK_LEAVE_ON_EXIT", value_parser = Trimmed(FalseyValueParser::new()))]
     leave_on_exit: bool,
 
     /// The failure detector's timing: lan for one network, wan for slow or lossy lines, busy for
     /// hosts that stall for seconds
     #[arg(long, default_value = "lan", env = "CLUSTERLUCK_PACE")]
-    #[arg(value_parser = Meant(EnumValueParser::<PaceName>::new()))]
+    #[arg(value_parser = Trimmed(EnumValueParser::<PaceName>::new()))]
     pace: PaceName,
 
     /// Remove members that have been down for this long, while more than half of the ring is up [default: never]
-    #[arg(long, value_name = "TIME", value_parser = Meant(duration), env = "CLUSTERLUCK_REMOVE_AFTER")]
+    #[arg(long, value_name = "TIME", value_parser = Trimmed(duration), env = "CLUSTERLUCK_REMOVE_AFTER")]
     remove_after: Option<Duration>,
 
     /// How many members may be removed for being down in any hour
     #[arg(long, value_name = "MEMBERS", default_value_t = 1, env = "CLUSTERLUCK_REMOVE_MAX")]
-    #[arg(value_parser = Meant(str::parse::<usize>))]
+    #[arg(value_parser = Trimmed(str::parse::<usize>))]
     remove_max: usize,
 
     /// How long a stop may take to hand data over and to finish work in progress
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = Meant(duration), env = "CLUSTERLUCK_GRACE")]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = Trimmed(duration), env = "CLUSTERLUCK_GRACE")]
     grace: Duration,
 
     /// Stop when standard input ends, unless it had a line `stay`: ties the node's lifetime to its parent process
@@ -178,7 +178,7 @@ impl Start {
         tokio::select! {
             stopped = self.stop(&cluster) => match stopped {
                 Stopped::Drained => {
-                    self.farewell(is_member, format).await;
+                    self.stop_gracefully(is_member, format).await;
                     Ok(())
                 }
                 Stopped::Forced => bail!("`{}` did not finish within {:?}: the remaining work was dropped", self.id, self.grace),
@@ -349,7 +349,7 @@ impl Start {
         stopped
     }
 
-    async fn farewell(&self, is_member: bool, format: Format) {
+    async fn stop_gracefully(&self, is_member: bool, format: Format) {
         if format == Format::Text {
             let kept = match (is_member, self.leave_on_exit) {
                 (true, false) => "; it stays a member",
@@ -384,7 +384,7 @@ fn inspect_command(address: &Address, (source, tls): (&cookie::Source, Option<&P
 
 /// Prints a line from a separate thread, because its reader may block.
 async fn print(line: String) -> Result<()> {
-    tokio::task::spawn_blocking(move || print_line(&line)).await.context(UNPRINTED)?
+    tokio::task::spawn_blocking(move || print_line(&line)).await.context(WRITE_FAILED)?
 }
 
 /// Waits for the end of standard input. After a line `stay`, it never returns.

@@ -24,7 +24,7 @@ use crate::client::Session;
 use crate::output::{self, Answer, Format};
 use crate::render::table::{Cell, Table as Rows};
 use crate::render::text::{BAD, GOOD, count, printable};
-use crate::values::Meant;
+use crate::values::Trimmed;
 
 #[derive(Debug, Args)]
 pub(crate) struct Table {
@@ -49,7 +49,7 @@ enum Operation {
         #[arg(long, value_name = "NAME")]
         field: Option<OsString>,
         /// Remove the value after this time, such as 90s or 1h
-        #[arg(long, value_name = "TIME", value_parser = Meant(duration))]
+        #[arg(long, value_name = "TIME", value_parser = Trimmed(duration))]
         expires_in: Option<Duration>,
     },
     /// Remove a row with its fields, or one field

@@ -15,15 +15,15 @@ use crate::activity::{self, Rates, Round};
 use crate::args::{Options, duration};
 use crate::client::Session;
 use crate::clock::time_of_day;
-use crate::output::{self, Format, UNPRINTED, print_raw, print_text};
+use crate::output::{self, Format, WRITE_FAILED, print_raw, print_text};
 use crate::render::text::on_one_line;
 use crate::render::top::{Size, frame};
-use crate::values::Meant;
+use crate::values::Trimmed;
 
 #[derive(Debug, Args)]
 pub(crate) struct Top {
     /// The time between two updates
-    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = Meant(duration))]
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = Trimmed(duration))]
     interval: Duration,
     /// Stop after this number of updates [default: run until interrupted]
     #[arg(short = 'n', long, value_name = "N")]
@@ -66,7 +66,7 @@ impl Top {
             if format == Format::Json {
                 let mut data = rates.document();
                 data["at"] = json!(at);
-                print_text(&json!({"ok": true, "data": data}).to_string()).context(UNPRINTED)?;
+                print_text(&json!({"ok": true, "data": data}).to_string()).context(WRITE_FAILED)?;
                 continue;
             }
             let status = match lost {
@@ -137,7 +137,7 @@ impl Screen {
             .map_or(usize::MAX, |(_, lines)| usize::from(lines.0).saturating_sub(1));
         let text = frame(rates, status, Size { columns, lines });
         if !self.redraws {
-            return print_text(&format!("{text}\n")).context(UNPRINTED);
+            return print_text(&format!("{text}\n")).context(WRITE_FAILED);
         }
         let text = match anstream::AutoStream::choice(&io::stdout()) {
             anstream::ColorChoice::Never => anstream::adapter::strip_str(&text).to_string(),

@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::args::Options;
 use crate::client::Session;
 use crate::clock::time_of_day;
-use crate::output::{self, Format, UNPRINTED, print_text};
+use crate::output::{self, Format, WRITE_FAILED, print_text};
 use crate::render::text::{BAD, FAINT, GOOD, NOTE, STRONG, printable};
 
 #[derive(Debug, Args)]
@@ -44,7 +44,7 @@ async fn watch(options: &Options, format: Format) -> Result<()> {
     }
     let mut place: Option<Place> = None;
     loop {
-        match news(&session, place).await {
+        match poll_events(&session, place).await {
             Ok(watched) => {
                 if place.is_some_and(|place| place.run != watched.place.run) {
                     print(&own("node_restarted", &node.id, []), format)?;
@@ -69,20 +69,20 @@ async fn watch(options: &Options, format: Format) -> Result<()> {
     }
 }
 
-async fn news(session: &Session, place: Option<Place>) -> Result<control::Watched, ClientError> {
+async fn poll_events(session: &Session, place: Option<Place>) -> Result<control::Watched, ClientError> {
     let wait_ms = u64::try_from(POLL.as_millis()).unwrap_or(u64::MAX);
     session.ask_within(&control::Watch { from: place, wait_ms }, POLL).await
 }
 
 /// Reconnects to the node, without a time limit.
 pub(super) async fn reconnect(options: &Options, format: Format) -> Session {
-    let mut wait = FIRST_WAIT;
+    let mut wait = BACKOFF_MIN;
     loop {
         match Session::open(options, format).await {
             Ok(session) => return session,
             Err(_) => tokio::time::sleep(wait).await,
         }
-        wait = (wait * 2).min(LONGEST_WAIT);
+        wait = (wait * 2).min(BACKOFF_MAX);
     }
 }
 
@@ -105,7 +105,7 @@ fn print(event: &WatchedEvent, format: Format) -> Result<()> {
         }
         Format::Text => line(&at, event),
     })
-    .context(UNPRINTED)
+    .context(WRITE_FAILED)
 }
 
 fn line(at: &str, event: &WatchedEvent) -> String {
@@ -136,5 +136,5 @@ fn style(event: &str) -> Style {
 const TIME_OF_DAY: std::ops::Range<usize> = 11..23;
 /// The duration of one long poll.
 const POLL: Duration = Duration::from_secs(20);
-const FIRST_WAIT: Duration = Duration::from_millis(100);
-const LONGEST_WAIT: Duration = Duration::from_secs(2);
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);

@@ -14,7 +14,7 @@ use crate::args::Options;
 use crate::output::{Answer, Format};
 use crate::render::table::{Cell, Table};
 use crate::render::text::{BAD, FAINT, GOOD, STRONG, listed, liveness_style, printable, span};
-use crate::survey::{Said, Survey};
+use crate::survey::{Reported, Survey};
 
 #[derive(Debug, Args)]
 pub(crate) struct Why {
@@ -83,7 +83,7 @@ fn answer(survey: &Survey, id: &str) -> Result<Answer> {
     Ok(Answer::new(data, text))
 }
 
-fn row(by: &str, said: &Said, id: &str) -> [Cell; 6] {
+fn row(by: &str, said: &Reported, id: &str) -> [Cell; 6] {
     let Some(member) = said.members.get(id) else {
         return [by.into(), "unknown".into(), "-".into(), "-".into(), "-".into(), "".into()];
     };

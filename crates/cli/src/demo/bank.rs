@@ -14,11 +14,11 @@ use tokio::time::Instant;
 use super::account::{Account, Balance, Deposit, KIND};
 use super::nodes::{IDS, Nodes};
 use super::stage::Stage;
-use crate::proxy::Order;
+use crate::proxy::Directive;
 use crate::render::text::count;
 
 /// The measurements of this act.
-pub(super) struct Banked {
+pub(super) struct BankResult {
     /// The acknowledged deposits, each of which was applied once.
     pub(super) deposits: u64,
     pub(super) cents: u64,
@@ -40,7 +40,7 @@ pub(super) async fn open(nodes: &mut Nodes, stage: &mut Stage) -> Result<Client>
     Ok(client)
 }
 
-pub(super) async fn play(nodes: &mut Nodes, client: &Client, stage: &mut Stage) -> Result<Banked> {
+pub(super) async fn play(nodes: &mut Nodes, client: &Client, stage: &mut Stage) -> Result<BankResult> {
     let account = client.durable::<Account>(KIND).key(KEY);
     stage.begin(&format!("{DEPOSITORS} callers deposit into the durable account `{KEY}`"));
     let (began, mut depositors) = (Instant::now(), Depositors::start(&account));
@@ -63,11 +63,11 @@ pub(super) async fn play(nodes: &mut Nodes, client: &Client, stage: &mut Stage) 
     stage.begin(&format!("isolating {leader}, the account's leader, from the other nodes"));
     let others = IDS.iter().filter(|id| **id != leader).map(ToString::to_string).collect();
     let cut = Instant::now();
-    nodes.network.obey(&Order::Cut([leader.clone()].into(), others));
+    nodes.network.apply_command(&Directive::Cut([leader.clone()].into(), others));
     let after_cut = depositors.resumed(cut).await?;
     stage.done(&format!("its leader {leader} was isolated; the majority accepts deposits"), after_cut);
     stage.begin("healing the network");
-    nodes.network.obey(&Order::Heal);
+    nodes.network.apply_command(&Directive::Heal);
     depositors.progress(CALM_DEPOSITS).await?;
 
     stage.begin("killing all five nodes at once");
@@ -83,7 +83,7 @@ pub(super) async fn play(nodes: &mut Nodes, client: &Client, stage: &mut Stage) 
     let Account { deposits, cents } = audit(receipts, account.call(Balance).timeout(PATIENCE).await?)?;
     let verdict = format!("{} deposits were acknowledged, and each was applied once", count(deposits));
     stage.done(&verdict, began.elapsed());
-    Ok(Banked { deposits, cents, after_kill, after_cut })
+    Ok(BankResult { deposits, cents, after_kill, after_cut })
 }
 
 async fn leader_of(account: &DurableAddr<Account>) -> Result<String> {

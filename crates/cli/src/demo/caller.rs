@@ -29,7 +29,7 @@ impl Caller {
         let began = Instant::now();
         let holders = self.holders(key);
         let request = Say { text: key.to_owned() };
-        let call = self.client.call_holder::<Echo, _>(key.as_bytes(), HOLDERS, echo::NAME, request);
+        let call = self.client.call_holder::<Echo, _>(key.as_bytes(), REPLICAS, echo::NAME, request);
         // An echo is idempotent.
         let Heard { text, node, .. } = call.idempotent().timeout(WITHIN).await.context(key.to_owned())?;
         let by = holders.iter().find(|holder| holder.as_str() == node);
@@ -47,11 +47,11 @@ impl Caller {
 
     /// The key's owner, then the next replicas.
     pub(super) fn holders(&self, key: &str) -> Vec<NodeId> {
-        self.client.locate(key.as_bytes(), HOLDERS).nodes
+        self.client.locate(key.as_bytes(), REPLICAS).nodes
     }
 }
 
 /// The owner and two more.
-pub(super) const HOLDERS: usize = 3;
+pub(super) const REPLICAS: usize = 3;
 /// Two seconds for each of them.
 const WITHIN: Duration = Duration::from_secs(6);

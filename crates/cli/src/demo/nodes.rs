@@ -79,7 +79,7 @@ impl Nodes {
     }
 
     /// Restarts all nodes, so that they reach each other without this process's proxy.
-    pub(super) async fn start_for_good(&mut self) -> Result<()> {
+    pub(super) async fn restart_detached(&mut self) -> Result<()> {
         stop(mem::take(&mut self.running)).await?;
         for id in IDS {
             let known = self.running.first().map(|node| node.address.clone());
@@ -227,15 +227,15 @@ async fn stop(nodes: Vec<Process>) -> Result<()> {
 
 /// Polls until the condition holds, or times out.
 pub(super) async fn until<T>(what: &str, mut ask: impl AsyncFnMut() -> Result<Option<T>>) -> Result<T> {
-    let deadline = Instant::now() + TRUE_WITHIN;
+    let deadline = Instant::now() + CLAIM_TIMEOUT;
     loop {
         if let Some(answer) = ask().await? {
             return Ok(answer);
         }
         if Instant::now() > deadline {
-            bail!("timed out after {TRUE_WITHIN:?} waiting until {what}");
+            bail!("timed out after {CLAIM_TIMEOUT:?} waiting until {what}");
         }
-        tokio::time::sleep(ASKED_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -244,5 +244,5 @@ pub(super) const RING: &str = "demo";
 pub(super) const COOKIE_FILE: &str = "cookie";
 
 /// How long a claim may take to become true before the demo fails.
-const TRUE_WITHIN: Duration = Duration::from_secs(8);
-const ASKED_EVERY: Duration = Duration::from_millis(5);
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(8);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::bank::Banked;
+use super::bank::BankResult;
 use super::load::Tally;
 use crate::render::text::{STRONG, count, time};
 
 /// The measurements of one run.
-pub(super) struct Figures {
+pub(super) struct Measurements {
     /// From the first meeting until all five nodes placed keys identically.
     pub(super) agree: Duration,
     /// Sequential calls without faults.
@@ -26,12 +26,12 @@ pub(super) struct Figures {
     pub(super) parted: Duration,
     /// From healing the partition until both sides had converged.
     pub(super) merged: Duration,
-    pub(super) banked: Banked,
+    pub(super) banked: BankResult,
     /// The total duration.
     pub(super) whole: Duration,
 }
 
-impl Figures {
+impl Measurements {
     /// The measurements as JSON, with times in microseconds.
     pub(super) fn document(&self) -> Value {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);

@@ -7,24 +7,24 @@ use clusterluck::control::{Insert, Meet, NodeInfo, Owner, Remove};
 use tokio::time::Instant;
 
 use super::bank;
-use super::caller::{Caller, HOLDERS};
+use super::caller::{Caller, REPLICAS};
 use super::load::{Load, Tally};
 use super::nodes::{IDS, Nodes, until};
 use super::process::Process;
-use super::report::Figures;
+use super::report::Measurements;
 use super::stage::Stage;
 use crate::args::Options;
 use crate::commands::doctor::lines;
 use crate::doctor::Rounds;
 use crate::output::Format;
-use crate::proxy::Order;
+use crate::proxy::Directive;
 use crate::render::ring;
 use crate::render::table::{Cell, Table};
 use crate::render::text::{STRONG, count};
 use crate::survey::Survey;
 
 /// Runs all steps. An error means that a claim failed.
-pub(super) async fn play(nodes: &mut Nodes, stage: &mut Stage, keep: bool) -> Result<Figures> {
+pub(super) async fn play(nodes: &mut Nodes, stage: &mut Stage, keep: bool) -> Result<Measurements> {
     stage.text(&format!(
         "{STRONG}Clusterluck{STRONG:#}: five nodes on this machine, each in its own process\n"
     ));
@@ -38,7 +38,7 @@ pub(super) async fn play(nodes: &mut Nodes, stage: &mut Stage, keep: bool) -> Re
     let load = Load::start(&caller, CALLERS, KEYS);
     let victim = caller.holders(SHOWN[0]).first().context("the ring is empty")?.to_string();
     let Crash { takeover, noticed, mut seen } = crash(nodes, &load, &victim, stage).await?;
-    let back = bring_back(nodes, &load, &victim, stage).await?;
+    let back = restart_node(nodes, &load, &victim, stage).await?;
     stage.begin(&format!("{CALLERS} callers continue with {victim} back"));
     tokio::time::sleep(WATCHED).await;
     let parted = part(nodes, stage).await?;
@@ -63,10 +63,10 @@ pub(super) async fn play(nodes: &mut Nodes, stage: &mut Stage, keep: bool) -> Re
     if keep {
         stage.begin("restarting all nodes, detached from this process");
         let began = Instant::now();
-        nodes.start_for_good().await?;
+        nodes.restart_detached().await?;
         stage.done("all nodes have restarted and agree; they outlive this process", began.elapsed());
     }
-    Ok(Figures {
+    Ok(Measurements {
         agree,
         calm,
         load: seen,
@@ -125,7 +125,7 @@ async fn place_keys(nodes: &Nodes, caller: &Caller, stage: &mut Stage) -> Result
         let key = format!("user:{at}");
         let holders = caller.holders(&key);
         for node in &nodes.running {
-            let command = Owner { key: key.clone().into_bytes(), replicas: u32::try_from(HOLDERS)? };
+            let command = Owner { key: key.clone().into_bytes(), replicas: u32::try_from(REPLICAS)? };
             let said: Vec<String> = node.ask(&command).await?.into_iter().map(|holder| holder.id).collect();
             ensure!(
                 holders.iter().map(ToString::to_string).eq(said.iter().cloned()),
@@ -199,7 +199,7 @@ async fn crash(nodes: &mut Nodes, load: &Load, victim: &str, stage: &mut Stage) 
 }
 
 /// Restarts the node: a new process on a new port, with the same data directory.
-async fn bring_back(nodes: &mut Nodes, load: &Load, victim: &str, stage: &mut Stage) -> Result<Duration> {
+async fn restart_node(nodes: &mut Nodes, load: &Load, victim: &str, stage: &mut Stage) -> Result<Duration> {
     stage.begin(&format!("restarting {victim}"));
     let began = Instant::now();
     nodes.start_one(victim).await?;
@@ -224,7 +224,7 @@ async fn part(nodes: &Nodes, stage: &mut Stage) -> Result<Duration> {
     stage.begin(&format!("partitioning the network: {first} | {second}"));
     let cut = Instant::now();
     let [one, other] = SIDES.map(|side| side.iter().map(ToString::to_string).collect());
-    nodes.network.obey(&Order::Cut(one, other));
+    nodes.network.apply_command(&Directive::Cut(one, other));
     nodes.parted(SIDES[0]).await?;
     let parted = cut.elapsed();
     stage.done(&format!("the network is partitioned: {first} | {second}"), parted);
@@ -262,7 +262,7 @@ async fn diagnose(nodes: &Nodes, stage: &mut Stage) -> Result<()> {
 async fn heal(nodes: &Nodes, stage: &mut Stage) -> Result<Duration> {
     stage.begin("healing the network");
     let healed = Instant::now();
-    nodes.network.obey(&Order::Heal);
+    nodes.network.apply_command(&Directive::Heal);
     for newcomer in INSERTED {
         nodes.have(|_| true, newcomer, true).await?;
     }

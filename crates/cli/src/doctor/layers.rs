@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clusterluck::control::{self, Dataset, NodeStatus, ReplicaState, Replication};
 
-use super::{CHECKS, Finding, Found, Looks, Severity};
+use super::{CHECKS, Finding, Found, Severity, Surveys};
 use crate::render::text::listed;
 use crate::survey::Survey;
 
@@ -56,7 +56,7 @@ pub(super) fn reported(survey: &Survey) -> Vec<Finding> {
 }
 
 /// Members that own keys, and lack a table or a kind that others have.
-pub(super) fn not_open(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
+pub(super) fn not_open(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     let mut open: BTreeMap<(&str, &str), (&Dataset, Vec<&str>)> = BTreeMap::new();
     for (id, dataset) in datasets(now) {
         if dataset.replication != Replication::Voters && dataset.state != ReplicaState::Closed {
@@ -90,7 +90,7 @@ pub(super) fn not_open(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
 }
 
 /// Replicas that do not count towards a quorum yet, or that a member has yet to hand off.
-pub(super) fn catching_up(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
+pub(super) fn catching_up(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     let mut behind: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (id, dataset) in datasets(now) {
         if dataset.state == ReplicaState::CatchingUp || dataset.keys_to_hand_off > 0 {

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use clusterluck::netkernel::HandshakeError;
 
-use super::{Found, Looks};
+use super::{Found, Surveys};
 use crate::render::text::{listed, span};
-use crate::survey::{Said, Survey, Surveyed};
+use crate::survey::{Reported, Survey, Surveyed};
 
 /// A member that others consider alive does not answer. Its process hangs, or only they have a route to it.
-pub(super) fn silent(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
+pub(super) fn silent(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     let found = away(now).filter_map(|(id, member)| {
         let alive: Vec<&str> = now
             .views(id)
@@ -30,7 +30,7 @@ pub(super) fn silent(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
 }
 
 /// All responding members consider it down, and it did not stop gracefully.
-pub(super) fn down(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
+pub(super) fn down(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     let found = away(now).filter_map(|(id, member)| {
         let mut views = now.views(id).peekable();
         views.peek()?;
@@ -54,7 +54,7 @@ pub(super) fn down(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
 }
 
 /// It is running, but has a different cookie from the members that dial it.
-pub(super) fn other_cookie(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
+pub(super) fn other_cookie(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     let found = now.members.iter().filter_map(|(id, member)| {
         let refused = refused_by(now, id);
         (member.said.is_none() && !refused.is_empty()).then(|| Found {
@@ -71,7 +71,7 @@ pub(super) fn other_cookie(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
 /// The members whose cookie another member rejects.
 fn refused_by<'a>(now: &'a Survey, id: &str) -> Vec<&'a str> {
     let refusal = HandshakeError::Authentication.to_string();
-    let is_refused = |said: &Said| said.failure(id).is_some_and(|reason| reason.contains(&refusal));
+    let is_refused = |said: &Reported| said.failure(id).is_some_and(|reason| reason.contains(&refusal));
     now.said().filter(|(_, said)| is_refused(said)).map(|(of, _)| of).collect()
 }
 
@@ -81,8 +81,8 @@ fn away(now: &Survey) -> impl Iterator<Item = (&String, &Surveyed)> {
 }
 
 /// Responding members that have no link to each other. A partition is reported once, for both sides.
-pub(super) fn no_way(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
-    let mut apart: Apart<'_> = BTreeMap::new();
+pub(super) fn no_route(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
+    let mut apart: MissingLinks<'_> = BTreeMap::new();
     for (one, of_one) in now.said() {
         for (other, of_other) in now.said().filter(|(other, _)| *other != one) {
             if (of_one.reaches(other), of_other.reaches(one)) == (Some(false), Some(false)) {
@@ -106,10 +106,10 @@ pub(super) fn no_way(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
 }
 
 /// The members that each lacks a link to.
-type Apart<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
+type MissingLinks<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
 /// Two sides without any link between them: those with the most pairs, the smaller side first.
-fn largest_gap<'a>(apart: &Apart<'a>) -> Option<(BTreeSet<&'a str>, BTreeSet<&'a str>)> {
+fn largest_gap<'a>(apart: &MissingLinks<'a>) -> Option<(BTreeSet<&'a str>, BTreeSet<&'a str>)> {
     let mut sides: BTreeMap<&BTreeSet<&str>, BTreeSet<&'a str>> = BTreeMap::new();
     for (one, others) in apart {
         sides.entry(others).or_default().insert(one);
@@ -123,7 +123,8 @@ fn largest_gap<'a>(apart: &Apart<'a>) -> Option<(BTreeSet<&'a str>, BTreeSet<&'a
 }
 
 fn gap(now: &Survey, these: &BTreeSet<&str>, those: &BTreeSet<&str>) -> Found {
-    let reaches = |said: &Said, side: &BTreeSet<&str>| side.iter().any(|id| said.reaches(id) == Some(true));
+    let reaches =
+        |said: &Reported, side: &BTreeSet<&str>| side.iter().any(|id| said.reaches(id) == Some(true));
     let others = now.said().filter(|(id, _)| !these.contains(id) && !those.contains(id));
     let between: Vec<&str> =
         others.filter(|(_, said)| reaches(said, these) && reaches(said, those)).map(|(id, _)| id).collect();
@@ -163,7 +164,7 @@ fn pair(one: &str, other: &str) -> Vec<String> {
 }
 
 /// One end has a session and the other has none, so messages are lost.
-pub(super) fn one_way(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
+pub(super) fn one_way(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     let mut found = Vec::new();
     for (one, of_one) in now.said() {
         for (other, of_other) in now.said().filter(|(other, _)| *other != one) {
@@ -186,7 +187,7 @@ pub(super) fn one_way(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
 }
 
 /// It was inserted, and has not been heard from for a minute.
-pub(super) fn joining_long(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
+pub(super) fn joining_long(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     let found = away(now).filter_map(|(id, member)| {
         let is_joining = now.views(id).any(|(_, seen)| seen.status == "joining");
         let tried = now.said().filter_map(|(_, said)| said.unreachable_for(id)).max()?;
@@ -202,7 +203,7 @@ pub(super) fn joining_long(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
 }
 
 /// It stopped gracefully, as for a restart, and has not returned.
-pub(super) fn draining_long(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
+pub(super) fn draining_long(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     let found = away(now).filter_map(|(id, member)| {
         let is_draining = now.views(id).any(|(_, seen)| seen.status == "draining");
         // A member without that event has run at least that long, or learned of the stop at startup.

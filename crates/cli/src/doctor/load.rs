@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::{Found, Looks};
+use super::{Found, Surveys};
 use crate::render::text::{count, span};
-use crate::survey::{Said, Survey};
+use crate::survey::{Reported, Survey};
 
 /// The node retries each second, so a failing disk shows as a growing count.
-pub(super) fn disk(looks: Looks<'_>) -> Vec<Found> {
-    let failed = |said: &Said| Some(said.metric("gossip_stores_failed"));
-    let found = looks.now.said().filter(|(id, _)| grows(looks, id, failed)).map(|(id, said)| {
+pub(super) fn disk(surveys: Surveys<'_>) -> Vec<Found> {
+    let failed = |said: &Reported| Some(said.metric("gossip_stores_failed"));
+    let found = surveys.now.said().filter(|(id, _)| grows(surveys, id, failed)).map(|(id, said)| {
         let told = said.events().rfind(|(_, event)| event.event == "not_stored");
         Found {
             about: vec![id.to_owned()],
@@ -23,16 +23,16 @@ pub(super) fn disk(looks: Looks<'_>) -> Vec<Found> {
 }
 
 /// Messages for a peer are dropped although there is a link, so the peer is slow. Other checks report missing links.
-pub(super) fn dropped(looks: Looks<'_>) -> Vec<Found> {
+pub(super) fn dropped(surveys: Surveys<'_>) -> Vec<Found> {
     let mut found = Vec::new();
-    for (id, said) in looks.now.said() {
+    for (id, said) in surveys.now.said() {
         for link in said.report.links.iter().filter(|link| link.connected) {
-            let dropped = |said: &Said| {
+            let dropped = |said: &Reported| {
                 let same = said.report.links.iter().find(|other| other.id == link.id)?;
                 Some(u32::try_from(same.dropped).map_or(f64::MAX, f64::from))
             };
-            let lately = said.ages("messages_dropped", &link.id).any(|age| age < LATELY);
-            if lately && grows(looks, id, dropped) {
+            let lately = said.ages("messages_dropped", &link.id).any(|age| age < RECENTLY);
+            if lately && grows(surveys, id, dropped) {
                 found.push(Found {
                     about: vec![id.to_owned(), link.id.clone()],
                     says: format!("{id} drops messages for {}", link.id),
@@ -51,7 +51,7 @@ pub(super) fn dropped(looks: Looks<'_>) -> Vec<Found> {
 }
 
 /// Soon casts will wait at their senders, and calls will be rejected.
-pub(super) fn full_mailbox(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
+pub(super) fn full_mailbox(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     let mut found = Vec::new();
     for (id, said) in now.said() {
         for (labels, waiting) in said.samples("server_mailbox_messages") {
@@ -72,7 +72,7 @@ pub(super) fn full_mailbox(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
 }
 
 /// Its callers have timed out by now.
-pub(super) fn stuck_handler(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
+pub(super) fn stuck_handler(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     let mut found = Vec::new();
     for (id, said) in now.said() {
         for (labels, seconds) in said.samples("server_busy_seconds") {
@@ -92,7 +92,7 @@ pub(super) fn stuck_handler(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
 }
 
 /// A gen_server's current handler, and its duration.
-fn busy(said: &Said, server: &str) -> Option<String> {
+fn busy(said: &Reported, server: &str) -> Option<String> {
     said.samples("server_busy_seconds").find_map(|(labels, seconds)| match labels[..] {
         [of, message] if of == server => {
             let time = span(Duration::try_from_secs_f64(seconds).unwrap_or_default());
@@ -103,13 +103,13 @@ fn busy(said: &Said, server: &str) -> Option<String> {
 }
 
 /// Whether a member's counter has grown since the previous survey. In the first survey, whether it is nonzero.
-fn grows(looks: Looks<'_>, member: &str, count: impl Fn(&Said) -> Option<f64>) -> bool {
+fn grows(surveys: Surveys<'_>, member: &str, count: impl Fn(&Reported) -> Option<f64>) -> bool {
     let of = |survey: &Survey| survey.members.get(member)?.said.as_ref().and_then(&count);
-    of(looks.now).unwrap_or_default() > looks.before.and_then(of).unwrap_or_default()
+    of(surveys.now).unwrap_or_default() > surveys.before.and_then(of).unwrap_or_default()
 }
 
 const NEARLY_FULL: f64 = 0.9;
 /// Most links have dropped a message at some time.
-const LATELY: Duration = Duration::from_secs(60);
+const RECENTLY: Duration = Duration::from_secs(60);
 /// The default timeout of a call.
 const HANDLING_MAX: Duration = Duration::from_secs(5);

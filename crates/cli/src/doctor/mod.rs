@@ -13,7 +13,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-pub(crate) use rounds::{Rounds, SECOND_LOOK};
+pub(crate) use rounds::{CONFIRM_AFTER, Rounds};
 
 use crate::survey::Survey;
 
@@ -50,7 +50,7 @@ pub(crate) struct Found {
 
 /// The current survey, and the survey from some seconds before.
 #[derive(Clone, Copy)]
-pub(crate) struct Looks<'a> {
+pub(crate) struct Surveys<'a> {
     pub(crate) now: &'a Survey,
     pub(crate) before: Option<&'a Survey>,
 }
@@ -58,15 +58,15 @@ pub(crate) struct Looks<'a> {
 struct Check {
     code: &'static str,
     severity: Severity,
-    find: fn(Looks<'_>) -> Vec<Found>,
+    find: fn(Surveys<'_>) -> Vec<Found>,
 }
 
 impl Finding {
     /// Whether both findings describe one problem. It may have spread or changed its code, as when a silent member is
     /// declared down.
-    pub(crate) fn is_of(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_problem(&self, other: &Self) -> bool {
         let trouble = |finding: &Self| {
-            let names = TROUBLES.iter().find(|names| names.contains(&finding.code));
+            let names = RELATED_CODES.iter().find(|names| names.contains(&finding.code));
             names.map_or(finding.code, |names| names[0])
         };
         trouble(self) == trouble(other) && !self.found.pieces().is_disjoint(&other.found.pieces())
@@ -93,11 +93,11 @@ fn each(ids: &[String]) -> Vec<Vec<String>> {
 }
 
 /// All findings, faults first.
-fn examine(looks: Looks<'_>) -> Vec<Finding> {
+fn examine(surveys: Surveys<'_>) -> Vec<Finding> {
     let found = CHECKS.iter().flat_map(|&Check { code, severity, find }| {
-        find(looks).into_iter().map(move |found| Finding { code, severity, found })
+        find(surveys).into_iter().map(move |found| Finding { code, severity, found })
     });
-    let found = found.chain(layers::reported(looks.now));
+    let found = found.chain(layers::reported(surveys.now));
     let (faults, warnings): (Vec<_>, Vec<_>) = found.partition(|finding| finding.severity == Severity::Fault);
     [faults, warnings].concat()
 }
@@ -112,7 +112,7 @@ const CHECKS: &[Check] = &[
     Check { code: "silent", severity: Severity::Fault, find: links::silent },
     Check { code: "down", severity: Severity::Fault, find: links::down },
     Check { code: "other-cookie", severity: Severity::Fault, find: links::other_cookie },
-    Check { code: "no-way", severity: Severity::Fault, find: links::no_way },
+    Check { code: "no-way", severity: Severity::Fault, find: links::no_route },
     Check { code: "one-way", severity: Severity::Fault, find: links::one_way },
     Check { code: "other-ring", severity: Severity::Fault, find: ring::other_ring },
     Check { code: "views-differ", severity: Severity::Fault, find: ring::views_differ },
@@ -133,5 +133,5 @@ const CHECKS: &[Check] = &[
 ];
 
 /// The codes that one problem may have in sequence.
-const TROUBLES: &[&[&str]] =
+const RELATED_CODES: &[&[&str]] =
     &[&["silent", "down", "other-cookie"], &["no-way", "one-way"], &["views-differ", "keys-differ"]];

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Found, Looks, each};
+use super::{Found, Surveys, each};
 use crate::render::text::{counted, listed};
-use crate::survey::Said;
+use crate::survey::Reported;
 
 /// A member that reports another ring was removed, or is a different node with the same id.
-pub(super) fn other_ring(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
+pub(super) fn other_ring(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     let found = now.said().filter_map(|(id, said)| {
         let says = match said.report.ring.as_deref() {
             Some(ring) if ring == now.ring => return None,
@@ -22,8 +22,8 @@ pub(super) fn other_ring(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
 }
 
 /// Some know members that others do not.
-pub(super) fn views_differ(looks: Looks<'_>) -> Vec<Found> {
-    let said = in_ring(looks);
+pub(super) fn views_differ(surveys: Surveys<'_>) -> Vec<Found> {
+    let said = in_ring(surveys);
     let all: BTreeSet<&str> = said.iter().flat_map(|(_, said)| said.ids()).collect();
     let missing = said.iter().filter_map(|(id, said)| {
         let missing: Vec<&str> = all.difference(&said.ids()).copied().collect();
@@ -44,15 +44,15 @@ pub(super) fn views_differ(looks: Looks<'_>) -> Vec<Found> {
 }
 
 /// All know the same members, and place keys differently.
-pub(super) fn keys_differ(looks: Looks<'_>) -> Vec<Found> {
+pub(super) fn keys_differ(surveys: Surveys<'_>) -> Vec<Found> {
     let mut rings: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for (id, said) in in_ring(looks) {
+    for (id, said) in in_ring(surveys) {
         rings.entry(said.fingerprint.get(..8).unwrap_or_default()).or_default().push(id);
     }
-    if rings.len() < 2 || !views_differ(looks).is_empty() {
+    if rings.len() < 2 || !views_differ(surveys).is_empty() {
         return Vec::new();
     }
-    let about: Vec<String> = in_ring(looks).iter().map(|(id, _)| (*id).to_owned()).collect();
+    let about: Vec<String> = in_ring(surveys).iter().map(|(id, _)| (*id).to_owned()).collect();
     vec![Found {
         pieces: each(&about),
         about,
@@ -63,7 +63,7 @@ pub(super) fn keys_differ(looks: Looks<'_>) -> Vec<Found> {
 }
 
 /// A member has conflicting concurrent changes.
-pub(super) fn conflict(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
+pub(super) fn conflict(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     if now.said().all(|(_, said)| said.metric("ring_conflicts") == 0.0) {
         return Vec::new();
     }
@@ -84,7 +84,7 @@ pub(super) fn conflict(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
 }
 
 /// Tombstones cannot be collected until all members have acknowledged them.
-pub(super) fn tombstones_held(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
+pub(super) fn tombstones_held(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     let overdue = now.said().map(|(_, said)| said.metric("gossip_tombstones_overdue")).fold(0.0, f64::max);
     if overdue == 0.0 {
         return Vec::new();
@@ -105,7 +105,7 @@ pub(super) fn tombstones_held(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
 }
 
 /// The loss of the zone would lose every replica of every key.
-pub(super) fn one_zone(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
+pub(super) fn one_zone(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     let zones: Option<BTreeSet<&str>> =
         now.members.keys().map(|id| now.views(id).find_map(|(_, seen)| seen.zone.as_deref())).collect();
     match zones.into_iter().flatten().collect::<Vec<_>>()[..] {
@@ -119,9 +119,9 @@ pub(super) fn one_zone(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
 }
 
 /// A key has an owner and two more replicas, if there are enough members.
-pub(super) fn few_members(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
+pub(super) fn few_members(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     let members = now.members.len();
-    if members >= HOLDERS {
+    if members >= REPLICAS {
         return Vec::new();
     }
     vec![Found {
@@ -129,13 +129,13 @@ pub(super) fn few_members(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
             "the ring has {}: no key can have more replicas than that",
             counted(members as u64, "member")
         ),
-        advice: format!("add members: {HOLDERS} are needed for the default replication factor"),
+        advice: format!("add members: {REPLICAS} are needed for the default replication factor"),
         ..Found::default()
     }]
 }
 
 /// This is normal during a rolling upgrade.
-pub(super) fn releases(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
+pub(super) fn releases(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     let mut releases: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (id, said) in now.said() {
         releases.entry(&said.report.release).or_default().push(id);
@@ -152,10 +152,10 @@ pub(super) fn releases(Looks { now, .. }: Looks<'_>) -> Vec<Found> {
 }
 
 /// The members that are in the ring, with their reports.
-fn in_ring(looks: Looks<'_>) -> Vec<(&str, &Said)> {
-    let Looks { now, .. } = looks;
+fn in_ring(surveys: Surveys<'_>) -> Vec<(&str, &Reported)> {
+    let Surveys { now, .. } = surveys;
     now.said().filter(|(_, said)| said.report.ring.as_deref() == Some(&now.ring)).collect()
 }
 
 /// As `inspect` counts them.
-const HOLDERS: usize = 3;
+const REPLICAS: usize = 3;

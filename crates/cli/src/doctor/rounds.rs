@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Finding, Looks, examine};
+use super::{Finding, Surveys, examine};
 use crate::survey::Survey;
 
 /// The last survey, and the findings that it shares with earlier ones.
 pub(crate) struct Rounds {
     now: Arc<Survey>,
-    /// Counters are compared with those of the first; the second takes its place after [`SECOND_LOOK`].
+    /// Counters are compared with those of the first; the second takes its place after [`CONFIRM_AFTER`].
     earlier: [Arc<Survey>; 2],
     /// The current findings, and when each first appeared.
     found: Vec<(Finding, Instant)>,
@@ -20,20 +20,20 @@ pub(crate) struct Rounds {
 impl Rounds {
     pub(crate) fn begin(first: Survey) -> Self {
         let now = Arc::new(first);
-        let found = examine(Looks { now: &now, before: None });
+        let found = examine(Surveys { now: &now, before: None });
         let found = found.into_iter().map(|finding| (finding, now.at)).collect();
         Self { earlier: [Arc::clone(&now), Arc::clone(&now)], now, found }
     }
 
-    pub(crate) fn go_on(&mut self, next: Survey) {
+    pub(crate) fn next_round(&mut self, next: Survey) {
         let next = Arc::new(next);
         let [_, later] = &self.earlier;
-        if next.at.saturating_duration_since(later.at) >= SECOND_LOOK {
+        if next.at.saturating_duration_since(later.at) >= CONFIRM_AFTER {
             self.earlier = [Arc::clone(later), Arc::clone(&self.now)];
         }
-        let found = examine(Looks { now: &next, before: Some(&self.earlier[0]) });
+        let found = examine(Surveys { now: &next, before: Some(&self.earlier[0]) });
         let with_time = |finding: Finding| {
-            let before = self.found.iter().find(|(earlier, _)| finding.is_of(earlier));
+            let before = self.found.iter().find(|(earlier, _)| finding.is_same_problem(earlier));
             let since = before.map_or(next.at, |(_, since)| *since);
             (finding, since)
         };
@@ -57,11 +57,11 @@ impl Rounds {
     }
 
     fn found(&self, lasting: bool) -> Vec<Finding> {
-        let lasts = |since: Instant| self.now.at.saturating_duration_since(since) >= SECOND_LOOK;
+        let lasts = |since: Instant| self.now.at.saturating_duration_since(since) >= CONFIRM_AFTER;
         let found = self.found.iter().filter(|(_, since)| lasts(*since) == lasting);
         found.map(|(finding, _)| finding.clone()).collect()
     }
 }
 
 /// Longer than convergence, and than the maximum reconnection backoff.
-pub(crate) const SECOND_LOOK: Duration = Duration::from_secs(6);
+pub(crate) const CONFIRM_AFTER: Duration = Duration::from_secs(6);

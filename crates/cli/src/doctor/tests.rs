@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::args::Options;
-use crate::survey::{Said, Surveyed, Told};
+use crate::survey::{RecordedEvent, Reported, Surveyed};
 
 const IDS: [&str; 5] = ["ash", "birch", "cedar", "dogwood", "elm"];
 
@@ -49,9 +49,9 @@ fn link(id: &str) -> LinkInfo {
     }
 }
 
-fn said(id: &str) -> Said {
+fn said(id: &str) -> Reported {
     let others = IDS.iter().filter(|other| **other != id);
-    Said {
+    Reported {
         status: None,
         report: NodeReport {
             node: node(id),
@@ -79,7 +79,7 @@ fn healthy() -> Survey {
 }
 
 impl Survey {
-    fn of(&mut self, id: &str) -> &mut Said {
+    fn of(&mut self, id: &str) -> &mut Reported {
         self.members.get_mut(id).and_then(|member| member.said.as_mut()).expect("it answers")
     }
 
@@ -94,7 +94,7 @@ impl Survey {
     }
 }
 
-impl Said {
+impl Reported {
     fn measures(&mut self, name: &str, labels: &[&str], value: f64) {
         let labels = labels.iter().map(|label| ("label".to_owned(), (*label).to_owned())).collect();
         let samples = vec![Sample { labels, value }];
@@ -106,7 +106,7 @@ impl Said {
         let age_ms = u64::try_from(age.as_millis()).expect("it is no age of the world");
         let (event, node) = (event.to_owned(), Some(node.to_owned()));
         let event = Arc::new(WatchedEvent { age_ms, event, node, details: BTreeMap::new() });
-        self.events.push(Told { at: self.at, event });
+        self.events.push(RecordedEvent { at: self.at, event });
     }
 }
 
@@ -114,7 +114,7 @@ impl Said {
 fn found(wrong: impl Fn(&mut Survey)) -> Vec<(&'static str, String)> {
     let mut now = healthy();
     wrong(&mut now);
-    let findings = examine(Looks { now: &now, before: Some(&healthy()) });
+    let findings = examine(Surveys { now: &now, before: Some(&healthy()) });
     findings.into_iter().map(|finding| (finding.code, finding.found.says)).collect()
 }
 
@@ -128,7 +128,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 fn a_healthy_cluster_has_no_findings() {
     assert_eq!(found(|_| {}), []);
     let now = healthy();
-    assert_eq!(examine(Looks { now: &now, before: None }), []);
+    assert_eq!(examine(Surveys { now: &now, before: None }), []);
     assert_eq!(passed(&[]).len(), CHECKS.len() + layers::CODES.len());
 }
 
@@ -211,7 +211,7 @@ fn two_that_do_not_reach_each_other_are_found_though_all_are_alive() {
     let mut survey = healthy();
     part(&mut survey, "birch", "dogwood");
     survey.of("birch").measures("link_failure", &["dogwood", "cannot reach dogwood:7022"], 1.0);
-    let finding = &examine(Looks { now: &survey, before: None })[0].found;
+    let finding = &examine(Surveys { now: &survey, before: None })[0].found;
     assert_eq!(
         finding.evidence,
         ["both sides are reachable from ash, cedar and elm", "birch: cannot reach dogwood:7022"]
@@ -320,7 +320,7 @@ fn a_cluster_that_stands_on_little_is_found() {
 fn lasting(before: Survey, mut now: Survey, later: Duration) -> (Vec<&'static str>, bool) {
     now.at = before.at + later;
     let mut rounds = Rounds::begin(before);
-    rounds.go_on(now);
+    rounds.next_round(now);
     (rounds.findings().iter().map(|finding| finding.code).collect(), rounds.suspected().is_empty())
 }
 
@@ -334,9 +334,9 @@ fn what_passes_by_itself_is_no_finding() {
         part(&mut survey, "birch", "dogwood");
         survey
     };
-    assert_eq!(lasting(parted(true), parted(false), SECOND_LOOK), (vec!["no-way"], true));
-    assert_eq!(lasting(parted(true), parted(false), SECOND_LOOK / 2), (vec![], false));
-    assert_eq!(lasting(parted(true), healthy(), SECOND_LOOK / 2), (vec![], true));
+    assert_eq!(lasting(parted(true), parted(false), CONFIRM_AFTER), (vec!["no-way"], true));
+    assert_eq!(lasting(parted(true), parted(false), CONFIRM_AFTER / 2), (vec![], false));
+    assert_eq!(lasting(parted(true), healthy(), CONFIRM_AFTER / 2), (vec![], true));
 }
 
 #[test]
@@ -346,7 +346,7 @@ fn who_was_silent_and_is_down_by_now_is_a_finding() {
     let mut now = healthy();
     now.ends("elm");
     now.seen("elm", |elm| elm.liveness = "down".to_owned());
-    assert_eq!(lasting(before, now, SECOND_LOOK), (vec!["down"], true));
+    assert_eq!(lasting(before, now, CONFIRM_AFTER), (vec!["down"], true));
 }
 
 #[test]
@@ -356,14 +356,14 @@ fn a_partition_that_spreads_is_no_new_one() {
     let mut now = healthy();
     part(&mut now, "ash", "birch");
     part(&mut now, "ash", "cedar");
-    assert_eq!(lasting(before, now, SECOND_LOOK), (vec!["no-way"], true));
+    assert_eq!(lasting(before, now, CONFIRM_AFTER), (vec!["no-way"], true));
 
     // One that is over does not make another of the same member older.
     let mut before = healthy();
     part(&mut before, "ash", "birch");
     let mut now = healthy();
     part(&mut now, "ash", "cedar");
-    assert_eq!(lasting(before, now, SECOND_LOOK), (vec![], false));
+    assert_eq!(lasting(before, now, CONFIRM_AFTER), (vec![], false));
 }
 
 #[test]
@@ -378,9 +378,9 @@ fn what_was_wrong_with_a_member_hides_nothing_else() {
     conflict(&mut now);
     now.ends("elm");
     now.seen("elm", |elm| elm.liveness = "down".to_owned());
-    let found = examine(Looks { now: &now, before: None });
+    let found = examine(Surveys { now: &now, before: None });
     assert_eq!(found.iter().map(|finding| finding.code).collect::<Vec<_>>(), ["down", "conflict"]);
-    assert!(!found[0].is_of(&found[1]) && !found[0].is_like(&found[1]));
+    assert!(!found[0].is_same_problem(&found[1]) && !found[0].is_like(&found[1]));
     // It may pass, and is told when it does not.
-    assert_eq!(lasting(before, now, SECOND_LOOK), (vec!["conflict"], false));
+    assert_eq!(lasting(before, now, CONFIRM_AFTER), (vec!["conflict"], false));
 }

@@ -19,13 +19,13 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 
 pub(crate) use self::network::Network;
-pub(crate) use self::script::Order;
+pub(crate) use self::script::Directive;
 use self::script::read_all;
 use crate::args::Options;
 use crate::cookie::{self, reason};
 use crate::output::{self, Format, print_failure, print_line};
 use crate::render::text::{FAINT, STRONG, printable, time};
-use crate::session::AlreadySaid;
+use crate::session::AlreadyReported;
 use crate::survey::Survey;
 
 #[derive(Debug, Args)]
@@ -99,9 +99,9 @@ impl Proxy {
         while let Some(lines) = script.next().await? {
             match read_all(&lines, &ids) {
                 Ok(orders) => {
-                    for (line, order) in orders {
+                    for (line, directive) in orders {
                         let began = Instant::now();
-                        match carry_out(&order, &ids, options, format, network).await {
+                        match execute(&directive, &ids, options, format, network).await {
                             Ok(()) => print_done(line, began.elapsed(), format)?,
                             Err(error) => say(error)?,
                         }
@@ -110,7 +110,7 @@ impl Proxy {
                 Err(error) => say(error)?,
             }
         }
-        if failed { Err(AlreadySaid.into()) } else { Ok(()) }
+        if failed { Err(AlreadyReported.into()) } else { Ok(()) }
     }
 }
 
@@ -138,19 +138,19 @@ impl<I: AsyncRead + Unpin> Script<I> {
     }
 }
 
-async fn carry_out(
-    order: &Order,
+async fn execute(
+    directive: &Directive,
     ids: &[&str],
     options: &Options,
     format: Format,
     network: &Network,
 ) -> Result<()> {
-    match order {
-        Order::Wait(Some(time)) => tokio::time::sleep(*time).await,
-        Order::Wait(None) => std::future::pending().await,
-        Order::UntilConverged => converged(ids, options, format, network).await?,
-        Order::Place(id, address) => network.place(id, address.clone()),
-        _ => network.obey(order),
+    match directive {
+        Directive::Wait(Some(time)) => tokio::time::sleep(*time).await,
+        Directive::Wait(None) => std::future::pending().await,
+        Directive::UntilConverged => converged(ids, options, format, network).await?,
+        Directive::Place(id, address) => network.place(id, address.clone()),
+        _ => network.apply_command(directive),
     }
     Ok(())
 }
@@ -176,11 +176,11 @@ async fn converged(ids: &[&str], options: &Options, format: Format, network: &Ne
                     host: address.host().to_owned(),
                     port: address.port(),
                 })?;
-                if Survey::take(&first, format).await.is_ok_and(|survey| is_whole(ids, &survey)) {
+                if Survey::take(&first, format).await.is_ok_and(|survey| has_converged(ids, &survey)) {
                     return anyhow::Ok(());
                 }
             }
-            tokio::time::sleep(ASKED_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     let within = options.timeout;
@@ -189,7 +189,7 @@ async fn converged(ids: &[&str], options: &Options, format: Format, network: &Ne
         .map_err(|_| anyhow!("the nodes had not converged after {within:?}: run `clusterluck doctor`"))?
 }
 
-fn is_whole(ids: &[&str], survey: &Survey) -> bool {
+fn has_converged(ids: &[&str], survey: &Survey) -> bool {
     let Some(said) = ids.iter().map(|id| survey.on(id)).collect::<Option<Vec<_>>>() else { return false };
     let rings: BTreeSet<&str> = said.iter().map(|said| said.fingerprint.as_str()).collect();
     rings.len() == 1 && said.iter().all(|said| ids.iter().all(|id| said.reaches(id) == Some(true)))
@@ -218,4 +218,4 @@ A failed command is reported, and the script continues. Lines that arrive togeth
 if all are valid. The proxy exits at the end of the script.";
 /// The capacity of a pipe.
 const SCRIPT_BYTES: usize = 64 << 10;
-const ASKED_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);

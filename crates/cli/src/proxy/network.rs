@@ -17,8 +17,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::faults::{Faults, Way};
-use super::script::Order;
+use super::faults::{Faults, Route};
+use super::script::Directive;
 
 /// A network of nodes on any machines. Dropping it closes all their connections.
 pub(crate) struct Network {
@@ -68,8 +68,8 @@ impl Network {
     }
 
     /// Applies a command to all current and future connections.
-    pub(crate) fn obey(&self, order: &Order) {
-        self.shared.faults.send_modify(|faults| faults.obey(order));
+    pub(crate) fn apply_command(&self, directive: &Directive) {
+        self.shared.faults.send_modify(|faults| faults.apply_command(directive));
     }
 
     /// A transport for processes outside the network, which dials nodes at their listen addresses.
@@ -113,7 +113,7 @@ async fn accept(listener: TcpListener, to: String, shared: Arc<Shared>) {
                 });
             }
             // The process is out of file descriptors: an immediate retry would not help.
-            Err(_) => tokio::time::sleep(ACCEPTS_AGAIN_AFTER).await,
+            Err(_) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
         }
     }
 }
@@ -121,12 +121,12 @@ async fn accept(listener: TcpListener, to: String, shared: Arc<Shared>) {
 impl Shared {
     async fn carry(&self, mut dialer: TcpStream, to: &str) -> io::Result<()> {
         dialer.set_nodelay(true)?;
-        let heard = tokio::time::timeout(SAYS_WHO_WITHIN, self.who_dials(&mut dialer));
+        let heard = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.read_dialer_id(&mut dialer));
         let (from, first) = heard.await.map_err(|_| io::ErrorKind::TimedOut)??;
         let address =
             self.places(|places| places.nodes.get(to).cloned()).ok_or(io::ErrorKind::HostUnreachable)?;
         let mut faults = self.faults.subscribe();
-        let is_cut = |faults: &Faults| faults.way(&from, to).is_cut;
+        let is_cut = |faults: &Faults| faults.route(&from, to).is_cut;
         if is_cut(&faults.borrow_and_update()) {
             return Err(io::ErrorKind::HostUnreachable.into());
         }
@@ -143,7 +143,7 @@ impl Shared {
     }
 
     /// The dialer's id, and the bytes read so far. A dialer with another cookie has no id, and the node rejects it.
-    async fn who_dials(&self, dialer: &mut TcpStream) -> io::Result<(String, Vec<u8>)> {
+    async fn read_dialer_id(&self, dialer: &mut TcpStream) -> io::Result<(String, Vec<u8>)> {
         let mut first = Vec::new();
         loop {
             if dialer.read_buf(&mut first).await? == 0 {
@@ -174,8 +174,8 @@ impl<'a> Direction<'a> {
         Self { faults: shared.faults.subscribe(), from, to }
     }
 
-    fn way(&self) -> Way {
-        self.faults.borrow().way(self.from, self.to)
+    fn route(&self) -> Route {
+        self.faults.borrow().route(self.from, self.to)
     }
 
     /// Forwards these bytes and all further input, in order and with the configured delay.
@@ -190,7 +190,7 @@ impl<'a> Direction<'a> {
         let reads = async {
             let mut piece = first;
             loop {
-                let at = Instant::now() + self.way().line.delayed(random());
+                let at = Instant::now() + self.route().line.delayed(random());
                 if !piece.is_empty() && sent.send((at, piece)).await.is_err() {
                     return Ok(());
                 }
@@ -206,11 +206,11 @@ impl<'a> Direction<'a> {
         let writes = async {
             while let Some((at, piece)) = arrives.recv().await {
                 tokio::time::sleep_until(at).await;
-                let passes = |faults: &Faults| !faults.way(self.from, self.to).is_stalled;
+                let passes = |faults: &Faults| !faults.route(self.from, self.to).is_stalled;
                 // It fails if the network was dropped, which also ends this connection.
                 drop(faults.wait_for(passes).await);
                 write.write_all(&piece).await?;
-                if let Some(rate) = self.way().line.bytes_a_second {
+                if let Some(rate) = self.route().line.bytes_a_second {
                     let nanos = piece.len() as u64 * 1_000_000_000 / rate;
                     tokio::time::sleep(Duration::from_nanos(nanos)).await;
                 }
@@ -227,8 +227,8 @@ fn random() -> u32 {
 }
 
 /// The same as the nodes' handshake timeout.
-const SAYS_WHO_WITHIN: Duration = Duration::from_secs(5);
-const ACCEPTS_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 const PIECE_BYTES: usize = 16 << 10;
 /// A megabyte: 50 ms of 160 Mbit/s.
 const PIECES_MAX: usize = 64;

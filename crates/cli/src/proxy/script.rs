@@ -9,7 +9,7 @@ use crate::args::duration;
 
 /// A command of the script.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum Directive {
     /// Closes all connections between the two sides, and blocks new ones.
     Cut(Vec<String>, Vec<String>),
     /// Silently holds back the traffic from the first side to the second.
@@ -44,49 +44,49 @@ impl Line {
 }
 
 /// Parses a line, or returns `None` for an empty line or a comment. `nodes` are the valid node ids.
-pub(super) fn read(line: &str, nodes: &[&str]) -> Result<Option<Order>> {
+pub(super) fn read(line: &str, nodes: &[&str]) -> Result<Option<Directive>> {
     let words: Vec<&str> = line.split('#').next().unwrap_or_default().split_whitespace().collect();
     let Some((&verb, rest)) = words.split_first() else { return Ok(None) };
-    let order = match (verb, rest) {
+    let directive = match (verb, rest) {
         ("cut", sides) => {
             let (one, other, rest) = sides_of(sides, "|", nodes)?;
-            ensure!(rest.is_empty(), "`{}` is not valid in `{line}`: {ORDERS}", rest.join(" "));
-            Order::Cut(one, other)
+            ensure!(rest.is_empty(), "`{}` is not valid in `{line}`: {DIRECTIVES}", rest.join(" "));
+            Directive::Cut(one, other)
         }
         ("stall", sides) => {
             let (from, to, rest) = sides_of(sides, ">", nodes)?;
-            ensure!(rest.is_empty(), "`{}` is not valid in `{line}`: {ORDERS}", rest.join(" "));
-            Order::Stall(from, to)
+            ensure!(rest.is_empty(), "`{}` is not valid in `{line}`: {DIRECTIVES}", rest.join(" "));
+            Directive::Stall(from, to)
         }
         ("slow", sides) => {
             let (one, other, speed) = sides_of(sides, "=", nodes)?;
-            Order::Slow(one, other, speed_of(&speed)?)
+            Directive::Slow(one, other, speed_of(&speed)?)
         }
         (place, []) if place.contains('=') => {
             let (id, address) = place.rsplit_once('=').unwrap_or_default();
             ensure!(nodes.contains(&id), "no node `{id}` is behind this proxy: {}", nodes.join(", "));
-            Order::Place(id.to_owned(), address.parse().map_err(|error| anyhow!("`{address}`: {error}"))?)
+            Directive::Place(id.to_owned(), address.parse().map_err(|error| anyhow!("`{address}`: {error}"))?)
         }
-        ("heal", []) => Order::Heal,
-        ("wait", []) => Order::Wait(None),
+        ("heal", []) => Directive::Heal,
+        ("wait", []) => Directive::Wait(None),
         ("wait", [time]) => {
-            Order::Wait(Some(duration(time).map_err(|wanted| anyhow!("`{time}`: {wanted}"))?))
+            Directive::Wait(Some(duration(time).map_err(|wanted| anyhow!("`{time}`: {wanted}"))?))
         }
-        ("until", ["converged"]) => Order::UntilConverged,
-        _ => bail!("`{line}` is not a command: {ORDERS}"),
+        ("until", ["converged"]) => Directive::UntilConverged,
+        _ => bail!("`{line}` is not a command: {DIRECTIVES}"),
     };
-    Ok(Some(order))
+    Ok(Some(directive))
 }
 
 /// Parses all lines or none, and returns each command with its line.
-pub(super) fn read_all<'a>(lines: &'a str, nodes: &[&str]) -> Result<Vec<(&'a str, Order)>> {
+pub(super) fn read_all<'a>(lines: &'a str, nodes: &[&str]) -> Result<Vec<(&'a str, Directive)>> {
     let mut orders = Vec::new();
     for (at, line) in lines.lines().enumerate() {
-        let order = read(line, nodes).map_err(|error| match lines.lines().count() {
+        let directive = read(line, nodes).map_err(|error| match lines.lines().count() {
             1 => error,
             lines => error.context(format!("none of these {lines} lines was executed: line {}", at + 1)),
         })?;
-        orders.extend(order.map(|order| (line.trim(), order)));
+        orders.extend(directive.map(|directive| (line.trim(), directive)));
     }
     Ok(orders)
 }
@@ -97,14 +97,14 @@ type Sides<'a> = (Vec<String>, Vec<String>, Vec<&'a str>);
 fn sides_of<'a>(words: &[&'a str], sign: &str, nodes: &[&str]) -> Result<Sides<'a>> {
     let at = words.iter().position(|word| *word == sign);
     let (one, rest) =
-        words.split_at(at.ok_or_else(|| anyhow!("a `{sign}` is missing between the nodes: {ORDERS}"))?);
+        words.split_at(at.ok_or_else(|| anyhow!("a `{sign}` is missing between the nodes: {DIRECTIVES}"))?);
     let rest = &rest[1..];
     let is_speed = |word: &&str| {
         let word = word.strip_prefix("+-").unwrap_or(word);
         !nodes.contains(&word) && word.starts_with(|letter: char| letter.is_ascii_digit())
     };
     let (other, rest) = rest.split_at(rest.iter().position(is_speed).unwrap_or(rest.len()));
-    ensure!(!one.is_empty() && !other.is_empty(), "name nodes on both sides of `{sign}`: {ORDERS}");
+    ensure!(!one.is_empty() && !other.is_empty(), "name nodes on both sides of `{sign}`: {DIRECTIVES}");
     for (at, id) in one.iter().chain(other).enumerate() {
         ensure!(nodes.contains(id), "no node `{id}` is behind this proxy: {}", nodes.join(", "));
         ensure!(at >= one.len() || !other.contains(id), "`{id}` is on both sides");
@@ -145,7 +145,7 @@ fn rate_of(text: &str) -> Option<u64> {
     digits.parse::<u64>().ok()?.checked_mul(unit).filter(|rate| *rate > 0)
 }
 
-const ORDERS: &str = "`cut a b | c`, `stall a > b`, `slow a = b 50ms +-10ms 1MB/s`, `heal`, `wait 10s`, `until converged`, \
+const DIRECTIVES: &str = "`cut a b | c`, `stall a > b`, `slow a = b 50ms +-10ms 1MB/s`, `heal`, `wait 10s`, `until converged`, \
                       `a=host:port`";
 const RATE: &str = "give a rate such as 500B/s, 64kB/s or 1MB/s";
 
@@ -153,7 +153,7 @@ const RATE: &str = "give a rate such as 500B/s, 64kB/s or 1MB/s";
 mod tests {
     use super::*;
 
-    fn order(line: &str) -> Result<Option<Order>, String> {
+    fn directive(line: &str) -> Result<Option<Directive>, String> {
         read(line, &["ash", "birch", "7"]).map_err(|error| error.to_string())
     }
 
@@ -170,24 +170,24 @@ mod tests {
             ("  # ash is cut off", None),
             (
                 "cut ash | birch 7 # both",
-                Some(Order::Cut(ash.clone(), vec!["birch".to_owned(), "7".to_owned()])),
+                Some(Directive::Cut(ash.clone(), vec!["birch".to_owned(), "7".to_owned()])),
             ),
-            ("stall ash > birch", Some(Order::Stall(ash.clone(), birch.clone()))),
+            ("stall ash > birch", Some(Directive::Stall(ash.clone(), birch.clone()))),
             (
                 "slow ash = birch 50ms +-10ms 1MB/s",
-                Some(Order::Slow(ash.clone(), birch.clone(), slow(50, 10, Some(1_000_000)))),
+                Some(Directive::Slow(ash.clone(), birch.clone(), slow(50, 10, Some(1_000_000)))),
             ),
-            ("slow ash = birch 64kB/s", Some(Order::Slow(ash, birch, slow(0, 0, Some(64_000))))),
+            ("slow ash = birch 64kB/s", Some(Directive::Slow(ash, birch, slow(0, 0, Some(64_000))))),
             (
                 "ash=[::1]:7",
-                Some(Order::Place("ash".to_owned(), Address::new("::1", 7).expect("it is an address"))),
+                Some(Directive::Place("ash".to_owned(), Address::new("::1", 7).expect("it is an address"))),
             ),
-            ("heal", Some(Order::Heal)),
-            ("wait 500ms", Some(Order::Wait(Some(Duration::from_millis(500))))),
-            ("wait", Some(Order::Wait(None))),
-            ("until converged", Some(Order::UntilConverged)),
+            ("heal", Some(Directive::Heal)),
+            ("wait 500ms", Some(Directive::Wait(Some(Duration::from_millis(500))))),
+            ("wait", Some(Directive::Wait(None))),
+            ("until converged", Some(Directive::UntilConverged)),
         ] {
-            assert_eq!(order(line), Ok(wanted), "{line}");
+            assert_eq!(directive(line), Ok(wanted), "{line}");
         }
     }
 
@@ -221,7 +221,7 @@ mod tests {
             ("until later", "is not a command"),
             ("CUT ash | birch", "is not a command"),
         ] {
-            let error = order(line).expect_err(line);
+            let error = directive(line).expect_err(line);
             assert!(error.contains(said), "{line}: {error}");
         }
     }

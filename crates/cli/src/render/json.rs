@@ -23,7 +23,7 @@ pub(crate) fn success_of(data: &str) -> String {
 }
 
 /// JSON on one line if that is no wider than this, else with a line for each element.
-pub(crate) fn for_people(json: &str, width: usize) -> String {
+pub(crate) fn pretty(json: &str, width: usize) -> String {
     let line = laid_out(json, None);
     if line.width() <= width { line } else { laid_out(json, Some(0)) }
 }
@@ -150,10 +150,10 @@ mod tests {
     fn people_see_one_line_if_it_fits_and_no_control_characters() {
         let json = r#"{"id":340282366920938463463374607431768211455,"name":"a\u001b"}"#;
         let line = r#"{"id": 340282366920938463463374607431768211455, "name": "a\u001b"}"#;
-        assert_eq!(for_people(json, 80), line);
-        assert_eq!(for_people(json, 20).lines().count(), 4);
-        assert_eq!(for_people("\"\u{9b}2J\"", 80), "\"\\u009b2J\"");
+        assert_eq!(pretty(json, 80), line);
+        assert_eq!(pretty(json, 20).lines().count(), 4);
+        assert_eq!(pretty("\"\u{9b}2J\"", 80), "\"\\u009b2J\"");
         let shape = r#"{"pay": "Cash" | {"Card": u64}, "tags": [string, …]}"#;
-        assert_eq!(for_people(shape, 80), shape);
+        assert_eq!(pretty(shape, 80), shape);
     }
 }

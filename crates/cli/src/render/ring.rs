@@ -69,9 +69,9 @@ impl Columns {
         let address = widest(|member| place(&member.node).width()).min(ADDRESS_MAX) + GAP;
         let weight = widest(|member| count(member.weight.into()).len());
         // A status word and its gap, if any member has a problem.
-        let amiss = ring.members.iter().map(amiss).filter(|amiss| !amiss.is_empty());
-        let amiss = amiss.map(|amiss| amiss.len() + 2).max().unwrap_or(0);
-        let rest = width.saturating_sub(weight + amiss + FRAME);
+        let problem = ring.members.iter().map(problem).filter(|problem| !problem.is_empty());
+        let problem = problem.map(|problem| problem.len() + 2).max().unwrap_or(0);
+        let rest = width.saturating_sub(weight + problem + FRAME);
         let id_max = rest.saturating_sub(BAR_MIN).clamp(1, ID_MAX);
         let id = widest(|member| printable(&member.node.id).width()).min(id_max);
         let rest = rest.saturating_sub(id);
@@ -99,12 +99,12 @@ impl Columns {
         let weight = count(member.weight.into());
         writeln!(
             text,
-            " {style}{mark}{style:#} {STRONG}{id}{STRONG:#}  {address}{weight:>width$}  {colour}{bar}{colour:#} {share:>5.1} %{amiss}",
+            " {style}{mark}{style:#} {STRONG}{id}{STRONG:#}  {address}{weight:>width$}  {colour}{bar}{colour:#} {share:>5.1} %{problem}",
             width = self.weight,
             share = member.ownership * 100.0,
-            amiss = match amiss(member) {
+            problem = match problem(member) {
                 "" => String::new(),
-                amiss => format!("  {style}{amiss}{style:#}"),
+                problem => format!("  {style}{problem}{style:#}"),
             },
         )
         .expect("a String takes all");
@@ -112,7 +112,7 @@ impl Columns {
 }
 
 /// Why this member receives no calls, in one word.
-fn amiss(member: &InspectedMember) -> &str {
+fn problem(member: &InspectedMember) -> &str {
     match member.liveness.as_str() {
         "alive" if member.connected => "",
         "alive" => "no link",

@@ -41,10 +41,10 @@ impl Commit {
                 [&plan.fingerprint, &inspected.fingerprint].map(|print| print.get(..8).unwrap_or_default());
             bail!("the ring has changed since the plan was made ({planned}, now {now}): plan again");
         };
-        check_asked(&plan, session).await?;
+        check_keeps_connected_node(&plan, session).await?;
         if done > 0 {
             // The run that applied these changes may have ended before they had propagated.
-            known_by_all(session).await?;
+            wait_for_convergence(session).await?;
         }
         let (mut stage, mut is_checked) = (plan.members.clone(), false);
         for (at, step) in plan.steps.iter().enumerate() {
@@ -58,7 +58,7 @@ impl Commit {
                 if matches!(step, Step::Remove { .. }) && !mem::replace(&mut is_checked, true) {
                     check_risks(session, &plan.steps[at..]).await?;
                 }
-                carry_out(session, step).await?;
+                execute(session, step).await?;
             }
             step.apply(&mut stage);
             if let Step::Insert { id, .. } = step {
@@ -103,7 +103,7 @@ fn steps_done(plan: &Plan, members: &Weights) -> Option<usize> {
 }
 
 /// Rejects removing the connected node, which could not execute the later steps.
-async fn check_asked(plan: &Plan, session: &Session) -> Result<()> {
+async fn check_keeps_connected_node(plan: &Plan, session: &Session) -> Result<()> {
     let asked = session.node_id();
     if !plan.steps.iter().any(|step| matches!(step, Step::Remove { id } if id == asked)) {
         return Ok(());
@@ -120,7 +120,7 @@ async fn check_asked(plan: &Plan, session: &Session) -> Result<()> {
 }
 
 /// Waits until each member that is up knows the same members, with the same weights, as the connected node.
-async fn known_by_all(session: &Session) -> Result<()> {
+async fn wait_for_convergence(session: &Session) -> Result<()> {
     let deadline = Instant::now() + session.timeout();
     let ring = session.ask(&control::Weights {}).await?;
     let members = session.ask(&control::Members {}).await?;
@@ -132,13 +132,13 @@ async fn known_by_all(session: &Session) -> Result<()> {
                 Instant::now() < deadline,
                 "`{id}` has not acknowledged the changes: check whether it hangs, then repeat the command to resume"
             );
-            tokio::time::sleep(ASKED_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     Ok(())
 }
 
-async fn carry_out(session: &Session, step: &Step) -> Result<()> {
+async fn execute(session: &Session, step: &Step) -> Result<()> {
     let wait_ms = session.wait_ms(true);
     let done = match step.clone() {
         Step::Insert { id, host, port, weight } => {
@@ -183,9 +183,9 @@ async fn remove(session: &Session, id: String) -> Result<()> {
             departed?;
             bail!("`{id}` has left, and `{}` has not seen that yet", session.node_id());
         }
-        tokio::time::sleep(ASKED_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    known_by_all(session).await
+    wait_for_convergence(session).await
 }
 
 /// Waits until the new member is placed on the ring, before any other member gives up keys.
@@ -205,7 +205,7 @@ async fn heard_from(session: &Session, id: &str) -> Result<()> {
                 "`{id}` was inserted, but has never been reachable: start it at {place}, then repeat the command to resume"
             );
         }
-        tokio::time::sleep(ASKED_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -217,7 +217,7 @@ fn describe(step: &Step) -> String {
     }
 }
 
-const ASKED_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {

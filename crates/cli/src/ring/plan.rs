@@ -176,7 +176,7 @@ impl Outcome {
             node[2] = Some(moved.gained.as_f64()).filter(|share| *share > 0.0);
             node[3] = Some(moved.lost.as_f64()).filter(|share| *share > 0.0);
         }
-        let holders = Placement::anywhere(HOLDERS);
+        let holders = Placement::anywhere(REPLICAS);
         let replicas =
             planned.before().diff_replicas(planned.after(), &holders).map_err(|error| anyhow!("{error}"))?;
         let name = |node: Option<&String>| node.cloned().unwrap_or_else(|| "nobody".to_owned());
@@ -259,4 +259,4 @@ fn updated(text: &str) -> Result<Step> {
 }
 
 /// As `inspect` counts them.
-const HOLDERS: usize = 3;
+const REPLICAS: usize = 3;

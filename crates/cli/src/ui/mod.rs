@@ -81,7 +81,7 @@ impl Ui {
         let lines = lines.iter().flat_map(|part| part.lines()).map(str::trim_start);
         let html: Vec<&str> = lines.filter(|line| !line.starts_with("//")).collect();
         let mut layers = Layers::default();
-        let first = Look::at(&rounds, &mut layers, rounds.now().at, self.read_only).await;
+        let first = LastPoll::at(&rounds, &mut layers, rounds.now().at, self.read_only).await;
         let page = Arc::new(Page {
             guard: Guard::new(token.to_string()),
             html: html.join("\n").replace("NONCE", &nonce).into(),
@@ -126,25 +126,25 @@ struct Page {
     read_only: bool,
     /// Notified when a page requests the state.
     wanted: Notify,
-    last: watch::Sender<Look>,
+    last: watch::Sender<LastPoll>,
 }
 
 /// The last poll of the cluster.
 #[derive(Clone)]
-struct Look {
+struct LastPoll {
     at: Instant,
     /// The page's document, or the reason why no member could be queried.
-    told: Result<Bytes, Arc<anyhow::Error>>,
+    state_document: Result<Bytes, Arc<anyhow::Error>>,
     /// The member that answered last.
     way: Options,
     directory: Arc<Directory>,
 }
 
-impl Look {
+impl LastPoll {
     async fn at(rounds: &Rounds, layers: &mut Layers, began: Instant, read_only: bool) -> Self {
         let now = rounds.now();
         let age = now.at.saturating_duration_since(began);
-        let (told, directory) = match Box::pin(layers.look(now, age)).await {
+        let (state_document, directory) = match Box::pin(layers.look(now, age)).await {
             Ok((application, directory)) => {
                 let mut picture = picture::picture(rounds, age, read_only);
                 picture["application"] = application;
@@ -152,7 +152,7 @@ impl Look {
             }
             Err(error) => (Err(Arc::new(error)), Directory::default()),
         };
-        Self { at: Instant::now(), told, way: now.way.clone(), directory: Arc::new(directory) }
+        Self { at: Instant::now(), state_document, way: now.way.clone(), directory: Arc::new(directory) }
     }
 }
 
@@ -164,11 +164,11 @@ impl Page {
             self.wanted.notified().await;
             match rounds.now().again(&self.options, Format::Json).await {
                 Ok(survey) => {
-                    rounds.go_on(survey);
-                    self.last.send_replace(Look::at(&rounds, &mut layers, began, self.read_only).await);
+                    rounds.next_round(survey);
+                    self.last.send_replace(LastPoll::at(&rounds, &mut layers, began, self.read_only).await);
                 }
                 Err(error) => self.last.send_modify(|last| {
-                    (last.at, last.told) = (Instant::now(), Err(Arc::new(error)));
+                    (last.at, last.state_document) = (Instant::now(), Err(Arc::new(error)));
                 }),
             }
         }
@@ -230,10 +230,10 @@ impl Page {
         let mut last = self.last.subscribe();
         if last.borrow_and_update().at.elapsed() > FRESH {
             self.wanted.notify_one();
-            drop(tokio::time::timeout(PATIENCE, last.changed()).await);
+            drop(tokio::time::timeout(POLL_WAIT, last.changed()).await);
         }
-        let told = last.borrow().told.clone();
-        match told {
+        let state_document = last.borrow().state_document.clone();
+        match state_document {
             Ok(json) => in_json(StatusCode::OK, json),
             Err(error) => refused(StatusCode::BAD_GATEWAY, &error),
         }
@@ -241,7 +241,7 @@ impl Page {
 
     async fn owner(&self, target: &Target) -> Result<String> {
         let key = target.bytes("key").unwrap_or_default();
-        let command = control::Owner { key: key.to_vec(), replicas: HOLDERS };
+        let command = control::Owner { key: key.to_vec(), replicas: REPLICAS };
         let holders = self.ask(None, &command).await?;
         // All rings hash keys to the same tokens.
         let token = HashRing::<String>::new().token(key).get();
@@ -326,6 +326,6 @@ fn in_json(status: StatusCode, json: impl Into<Bytes>) -> Response<Full<Bytes>> 
 /// Pages that poll within this time get the same state.
 const FRESH: Duration = Duration::from_secs(1);
 /// Longer than healthy members take, and shorter than a user would wait.
-const PATIENCE: Duration = Duration::from_secs(3);
+const POLL_WAIT: Duration = Duration::from_secs(3);
 /// As many as a call by key tries.
-const HOLDERS: u32 = 3;
+const REPLICAS: u32 = 3;

@@ -11,7 +11,7 @@ use crate::clock::time_of_day;
 use crate::commands::doctor::finding_document;
 use crate::doctor::{Rounds, passed};
 use crate::placed;
-use crate::survey::{Said, Survey};
+use crate::survey::{Reported, Survey};
 
 /// The document. `age` is how long the page has been served: rates come from two documents.
 pub(super) fn picture(rounds: &Rounds, age: Duration, read_only: bool) -> Value {
@@ -81,7 +81,7 @@ fn parts(survey: &Survey, ring: &HashRing<String>) -> Vec<usize> {
 
 /// The messages that a member has sent to each peer, with `null` for a missing link. It is `null` as a whole if the member
 /// does not answer.
-fn sent(survey: &Survey, said: Option<&Said>) -> Option<Vec<Option<u64>>> {
+fn sent(survey: &Survey, said: Option<&Reported>) -> Option<Vec<Option<u64>>> {
     let links: BTreeMap<&str, u64> = said?
         .report
         .links
@@ -92,7 +92,7 @@ fn sent(survey: &Survey, said: Option<&Said>) -> Option<Vec<Option<u64>>> {
     Some(survey.members.keys().map(|id| links.get(id.as_str()).copied()).collect())
 }
 
-fn servers(on: &str, said: &Said) -> Vec<Value> {
+fn servers(on: &str, said: &Reported) -> Vec<Value> {
     let handled: BTreeMap<_, _> = said.samples("server_messages_handled").collect();
     let servers = said.samples("server_mailbox_messages").map(|(labels, waiting)| {
         json!({

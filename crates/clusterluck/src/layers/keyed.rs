@@ -19,7 +19,7 @@ use keyed::{Key, Keyed, Kind, Members, Placement, PlacementId, Servers, SpawnErr
 use netkernel::{Dispatch, Net, NodeId, ServerName};
 
 use super::Base;
-use crate::away::Away;
+use crate::away::DownMembers;
 use crate::cluster::Cluster;
 use crate::names;
 
@@ -44,7 +44,7 @@ impl KeyedLayer {
         &self.servers
     }
 
-    pub(crate) fn fail_calls_across_cuts(&self, away: Arc<Away>) {
+    pub(crate) fn fail_calls_across_cuts(&self, away: Arc<DownMembers>) {
         let kernel = self.base.kernel.clone();
         self.servers.set_cut_off(move |node| away.is_cut_off(&kernel, node));
     }

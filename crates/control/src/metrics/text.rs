@@ -54,20 +54,20 @@ fn histogram(text: &mut String, [buckets, sums, counts]: [&Metric; 3]) {
 }
 
 fn head(text: &mut String, name: &str, kind: &str, help: &str) {
-    write!(text, "# HELP {name} {}\n# TYPE {name} {kind}\n", escaped(help)).expect(TAKES_ALL);
+    write!(text, "# HELP {name} {}\n# TYPE {name} {kind}\n", escaped(help)).expect(INFALLIBLE);
 }
 
 fn line(text: &mut String, name: &str, suffix: &str, Sample { labels, value }: &Sample) {
     let labels: Vec<_> = labels.iter().map(|(label, of)| format!("{label}=\"{}\"", escaped(of))).collect();
     let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
-    writeln!(text, "{name}{suffix}{labels} {value:?}").expect(TAKES_ALL);
+    writeln!(text, "{name}{suffix}{labels} {value:?}").expect(INFALLIBLE);
 }
 
 fn escaped(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
-const TAKES_ALL: &str = "a String takes all";
+const INFALLIBLE: &str = "a String takes all";
 
 #[cfg(test)]
 mod tests {

@@ -56,10 +56,10 @@ impl Acceptor {
                 }
                 Err(error) => {
                     // The process is out of file descriptors, and each attempt fails.
-                    if is_worth_a_line(&mut warned, Instant::now()) {
+                    if is_warning_due(&mut warned, Instant::now()) {
                         tracing::warn!(%error, "cannot accept HTTP connections");
                     }
-                    tokio::time::sleep(ACCEPTS_AGAIN_AFTER).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
@@ -73,8 +73,8 @@ impl fmt::Debug for Acceptor {
 }
 
 /// Whether a repeating warning is due. `last` is when it was last logged.
-fn is_worth_a_line(last: &mut Option<Instant>, now: Instant) -> bool {
-    let is_worth = last.is_none_or(|last| now.saturating_duration_since(last) >= WARNS_AGAIN_AFTER);
+fn is_warning_due(last: &mut Option<Instant>, now: Instant) -> bool {
+    let is_worth = last.is_none_or(|last| now.saturating_duration_since(last) >= WARNING_INTERVAL);
     if is_worth {
         *last = Some(now);
     }
@@ -84,8 +84,8 @@ fn is_worth_a_line(last: &mut Option<Instant>, now: Instant) -> bool {
 /// Collectors come one at a time, and a browser opens six connections at most; the rest is for programs that make calls.
 const CONNECTIONS_MAX: usize = 128;
 /// The delay after a failed accept. An immediate retry would fail too.
-const ACCEPTS_AGAIN_AFTER: Duration = Duration::from_millis(100);
-const WARNS_AGAIN_AFTER: Duration = Duration::from_secs(600);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 #[cfg(test)]
 mod tests {
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn a_day_without_file_descriptors_takes_few_lines() {
         let (begin, mut last) = (Instant::now(), None);
-        let attempts = (0..864_000).map(|number| begin + number * ACCEPTS_AGAIN_AFTER);
-        assert_eq!(attempts.filter(|now| is_worth_a_line(&mut last, *now)).count(), 144);
+        let attempts = (0..864_000).map(|number| begin + number * ACCEPT_RETRY_DELAY);
+        assert_eq!(attempts.filter(|now| is_warning_due(&mut last, *now)).count(), 144);
     }
 }

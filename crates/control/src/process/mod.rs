@@ -16,21 +16,21 @@ pub use signals::Signals;
 pub fn duration(text: &str) -> Result<Duration, String> {
     let digits = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
-    let number: u64 = number.parse().map_err(|_| TIME_WANTED.to_owned())?;
+    let number: u64 = number.parse().map_err(|_| TIME_FORMAT.to_owned())?;
     let millis = match unit {
         "ms" => 1,
         "" | "s" => 1_000,
         "m" => 60_000,
         "h" => 3_600_000,
         "d" => 86_400_000,
-        _ => return Err(TIME_WANTED.to_owned()),
+        _ => return Err(TIME_FORMAT.to_owned()),
     };
     match number.checked_mul(millis).map(Duration::from_millis) {
         Some(time) if !time.is_zero() && time <= TIME_MAX => Ok(time),
-        _ => Err(TIME_WANTED.to_owned()),
+        _ => Err(TIME_FORMAT.to_owned()),
     }
 }
 
-const TIME_WANTED: &str = "give a time from 1ms to 365d, such as 500ms, 5s, 1m or 24h";
+const TIME_FORMAT: &str = "give a time from 1ms to 365d, such as 500ms, 5s, 1m or 24h";
 /// Longer times are mistakes, and could overflow a deadline.
 const TIME_MAX: Duration = Duration::from_secs(365 * 86_400);

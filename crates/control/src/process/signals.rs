@@ -28,7 +28,7 @@ impl Signals {
     #[cfg(unix)]
     pub fn listen() -> io::Result<Self> {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let hangup = if hears_hangups(&status) { Some(signal(SignalKind::hangup())?) } else { None };
+        let hangup = if may_handle_sighup(&status) { Some(signal(SignalKind::hangup())?) } else { None };
         Ok(Self { terminate: Some(signal(SignalKind::terminate())?), hangup, ..Self::interrupts()? })
     }
 
@@ -98,7 +98,7 @@ async fn heard(signal: Option<&mut Signal>) {
 /// Whether this process may handle SIGHUP, according to its `/proc/self/status`. `nohup` sets the signal to be ignored, and a
 /// handler would undo that. Without `/proc` the answer is unknown, and the signal keeps its disposition.
 #[cfg(unix)]
-fn hears_hangups(status: &str) -> bool {
+fn may_handle_sighup(status: &str) -> bool {
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     // One bit for each signal. SIGHUP is the lowest.
     ignored
@@ -117,8 +117,8 @@ mod tests {
     fn what_nohup_ignores_stays_ignored() {
         let status =
             |ignored: &str| format!("Name:\tclusterluck\nSigIgn:\t{ignored}\nSigCgt:\t0000000000000001\n");
-        assert!(hears_hangups(&status("0000000000001000")));
-        assert!(!hears_hangups(&status("0000000000001001")));
-        assert!(!hears_hangups(""));
+        assert!(may_handle_sighup(&status("0000000000001000")));
+        assert!(!may_handle_sighup(&status("0000000000001001")));
+        assert!(!may_handle_sighup(""));
     }
 }

@@ -13,7 +13,7 @@ fn all_lists_are_equal_in_the_end_without_members_of_dead_nodes() {
     Seeds::new(0..SEEDS).check(|seed| {
         let mut world = World::new(seed);
         for _ in 0..STEPS {
-            world.meddle();
+            world.disturb();
             world.pass(5);
         }
         world.calm();
@@ -32,7 +32,7 @@ struct World {
     /// The pairs that have a session, and its number.
     sessions: BTreeMap<Pair, u64>,
     /// Scheduled events. The second number distinguishes simultaneous ones.
-    events: BTreeMap<(u64, u64), Happening>,
+    events: BTreeMap<(u64, u64), SimEvent>,
     numbers: u64,
     /// Fault injection has stopped.
     is_calm: bool,
@@ -48,7 +48,7 @@ struct Node {
 }
 
 #[derive(Clone)]
-enum Happening {
+enum SimEvent {
     /// A node learns that its sessions with another have changed.
     Look { at: usize, run: u64, peer: usize },
     /// An update arrives, unless its session has ended.
@@ -98,13 +98,13 @@ impl World {
         1 + self.random.below(if is_late { 4 * RETRY } else { 20 })
     }
 
-    fn after(&mut self, delay: u64, happening: Happening) {
+    fn after(&mut self, delay: u64, happening: SimEvent) {
         let number = self.number();
         self.events.insert((self.now + delay, number), happening);
     }
 
     /// Runs a random operation or injects a fault.
-    fn meddle(&mut self) {
+    fn disturb(&mut self) {
         let node = self.random.index(NODES);
         let other = self.random.index(NODES);
         match self.random.below(20) {
@@ -201,7 +201,7 @@ impl World {
     fn look(&mut self, (one, other): Pair) {
         for (at, peer) in [(one, other), (other, one)] {
             let (delay, run) = (self.delay(), self.nodes[at].run);
-            self.after(delay, Happening::Look { at, run, peer });
+            self.after(delay, SimEvent::Look { at, run, peer });
         }
     }
 
@@ -213,7 +213,7 @@ impl World {
                 let Some(&session) = self.sessions.get(&pair(from, to)) else {
                     let delivery = Delivery::Failed;
                     let answer =
-                        Happening::Answer { at: from, run, peer: to, number: publication.number, delivery };
+                        SimEvent::Answer { at: from, run, peer: to, number: publication.number, delivery };
                     self.after(RETRY, answer);
                     continue;
                 };
@@ -222,25 +222,25 @@ impl World {
                 for _ in 0..copies {
                     let delay = self.delay();
                     let news = publication.news.clone();
-                    self.after(delay, Happening::Arrive { from, to, session, number, news });
+                    self.after(delay, SimEvent::Arrive { from, to, session, number, news });
                 }
                 // The sender times out.
                 let delivery = Delivery::Failed;
-                self.after(RETRY, Happening::Answer { at: from, run, peer: to, number, delivery });
+                self.after(RETRY, SimEvent::Answer { at: from, run, peer: to, number, delivery });
             }
         }
     }
 
-    fn happen(&mut self, happening: Happening) {
+    fn happen(&mut self, happening: SimEvent) {
         match happening {
-            Happening::Look { at, run, peer } if self.nodes[at].run == run => {
+            SimEvent::Look { at, run, peer } if self.nodes[at].run == run => {
                 let session = self.sessions.get(&pair(at, peer));
                 let now = session.map(|_| Incarnation(self.nodes[peer].run));
                 let events = self.nodes[at].machine.session(&id(peer), now);
                 self.watch(at, events);
                 self.publish(at);
             }
-            Happening::Arrive { from, to, session, number, news }
+            SimEvent::Arrive { from, to, session, number, news }
                 if self.sessions.get(&pair(from, to)) == Some(&session) =>
             {
                 let run = self.nodes[from].run;
@@ -248,10 +248,10 @@ impl World {
                 self.watch(to, received.events);
                 if self.is_calm || self.random.below(4) > 0 {
                     let (delay, delivery) = (self.delay(), Delivery::Has(received.has));
-                    self.after(delay, Happening::Answer { at: from, run, peer: to, number, delivery });
+                    self.after(delay, SimEvent::Answer { at: from, run, peer: to, number, delivery });
                 }
             }
-            Happening::Answer { at, run, peer, number, delivery } if self.nodes[at].run == run => {
+            SimEvent::Answer { at, run, peer, number, delivery } if self.nodes[at].run == run => {
                 self.nodes[at].machine.delivered(&id(peer), number, delivery);
                 self.publish(at);
             }

@@ -19,9 +19,9 @@ use crate::wire::{Message, Reply, encode, server_name};
 type Ids = BTreeMap<NodeId, ReplicaId>;
 
 /// Announces the target of a change until it is dropped.
-struct UnderWay<'a>(&'a Voter);
+struct ChangeGuard<'a>(&'a Voter);
 
-impl Drop for UnderWay<'_> {
+impl Drop for ChangeGuard<'_> {
     fn drop(&mut self) {
         self.0.target.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
@@ -30,7 +30,7 @@ impl Drop for UnderWay<'_> {
 impl Voter {
     /// Makes exactly these nodes the voters. All of them must answer: a change to a set without a quorum could never end.
     pub(crate) async fn set_voters(&self, target: &BTreeSet<NodeId>) -> Reply {
-        if !self.surely_leads().await {
+        if !self.confirms_leadership().await {
             return self.elsewhere();
         }
         // The same target is a retry, which waits for the first attempt.
@@ -104,9 +104,9 @@ impl Voter {
         }
     }
 
-    fn announce(&self, target: BTreeSet<NodeId>) -> UnderWay<'_> {
+    fn announce(&self, target: BTreeSet<NodeId>) -> ChangeGuard<'_> {
         *self.target.lock().unwrap_or_else(PoisonError::into_inner) = Some(target);
-        UnderWay(self)
+        ChangeGuard(self)
     }
 
     /// The voters, once a quorum has confirmed this leader and no change is half done.
@@ -114,7 +114,7 @@ impl Voter {
         if let [_, new] = &self.replica.status().membership.voters[..] {
             self.replica.set_voters(new.clone()).await.map_err(|error| self.refusal(&error))?;
         }
-        let is_confirmed = self.surely_leads().await;
+        let is_confirmed = self.confirms_leadership().await;
         let membership = self.replica.status().membership;
         if !is_confirmed || membership.is_joint() {
             return Err(self.elsewhere());

@@ -35,7 +35,7 @@ impl Timing {
 
 impl Voter {
     /// Sends heartbeats while this voter leads, and campaigns when it hears no leader.
-    pub(super) async fn keep_time(self: Arc<Self>) {
+    pub(super) async fn run_timers(self: Arc<Self>) {
         let (mut term, mut next_campaign) = (0, Instant::now());
         loop {
             let status = self.replica.status();

@@ -59,7 +59,7 @@ impl Voter {
     }
 
     async fn commit(&self, commands: Bytes) -> Option<Vec<Outcome>> {
-        self.state.disk.keep_pace().await;
+        self.state.disk.wait_for_queue().await;
         let applied = self.replica.propose(self.replica.leading()?, commands).await;
         let (_, outcomes) =
             applied.inspect_err(|error| tracing::debug!(%error, "commands were not committed")).ok()?;
@@ -70,7 +70,7 @@ impl Voter {
     fn conclude(&self, Proposal { command, responder }: Proposal, outcome: Option<Outcome>) {
         let responder = match command {
             Command::Ask(_) if outcome == Some(Outcome::Waiting) => None,
-            Command::Ask(ask) => self.state.current().no_wait(ask.session, ask.request),
+            Command::Ask(ask) => self.state.current().remove_waiter(ask.session, ask.request),
             _ => responder,
         };
         if let Some(responder) = responder {

@@ -69,7 +69,8 @@ impl Voter {
         if let Some(failure) = self.failure() {
             return Err(Box::new(failure));
         }
-        let is_leader = tokio::time::timeout(ANSWERED_WITHIN / 2, self.surely_leads()).await == Ok(true);
+        let is_leader =
+            tokio::time::timeout(ANSWERED_WITHIN / 2, self.confirms_leadership()).await == Ok(true);
         let status = self.replica.status();
         Ok(self.agreed(|agreed| {
             // After a restart without a quorum, only the log has the latest list. During a change it has two.

@@ -50,7 +50,7 @@ impl Voter {
 
     /// The voters, holders and waiters, confirmed by a quorum.
     pub(crate) async fn status(&self, name: Option<&ServerName>) -> Reply {
-        if !self.surely_leads().await {
+        if !self.confirms_leadership().await {
             return self.elsewhere();
         }
         let voters = self.voter_statuses().await;

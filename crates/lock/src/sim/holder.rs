@@ -33,10 +33,10 @@ pub(super) enum Job {
 
 /// A process's next action.
 #[derive(Debug)]
-pub(super) enum Deed {
-    Send(Question),
+pub(super) enum Action {
+    Send(Query),
     /// Also sends a late duplicate, as if the first reply was lost.
-    SendTwice(Question),
+    SendTwice(Query),
     Claim(ServerName, Token),
     Write {
         name: ServerName,
@@ -48,7 +48,7 @@ pub(super) enum Deed {
 
 /// A request to a voter.
 #[derive(Debug, Clone)]
-pub(super) enum Question {
+pub(super) enum Query {
     Do(Command, Duration),
     Renew(SessionId, Asked),
 }
@@ -97,7 +97,7 @@ impl Holder {
         fresh: SessionId,
         is_calm: bool,
         random: &mut Random,
-    ) -> Vec<Deed> {
+    ) -> Vec<Action> {
         let clock = self.clock.at(now);
         let mut deeds = Vec::new();
         if self.session.as_ref().is_some_and(|(_, tenure)| tenure.until() <= clock) {
@@ -109,13 +109,13 @@ impl Holder {
                 let node = netkernel::NodeId::new("n").expect("a short name");
                 let lease_ms = u64::try_from(LEASE.as_millis()).expect("some seconds");
                 let open = Command::Open { session: fresh, node, lease_ms };
-                deeds.push(Deed::Send(Question::Do(open, clock)));
+                deeds.push(Action::Send(Query::Do(open, clock)));
             }
             return deeds;
         };
         if now >= self.renewed_at + 3_300_000 {
             self.renewed_at = now;
-            deeds.push(Deed::Send(Question::Renew(*session, tenure.begin_renewal(clock))));
+            deeds.push(Action::Send(Query::Renew(*session, tenure.begin_renewal(clock))));
         }
         match &mut self.job {
             Job::Idle if !is_calm && !random.one_in(3) => {
@@ -127,34 +127,34 @@ impl Holder {
                 };
                 let name = ServerName::new(name).expect("a short name");
                 let ask = Ask { session: *session, request: tenure.ask(), name, mode, waits: true };
-                deeds.push(Deed::Send(Question::Do(Command::Ask(ask.clone()), clock)));
+                deeds.push(Action::Send(Query::Do(Command::Ask(ask.clone()), clock)));
                 self.job = Job::Asking { ask, since: now, sent: now };
             }
             Job::Asking { ask, since, .. } if now > *since + 8_000_000 || random.one_in(60) => {
                 tenure.give_up(ask.request);
                 let withdraw = Command::Withdraw { session: *session, request: ask.request };
-                deeds.push(Deed::Send(Question::Do(withdraw, clock)));
+                deeds.push(Action::Send(Query::Do(withdraw, clock)));
                 self.job = Job::Idle;
             }
             Job::Asking { ask, sent, .. } if now > *sent + 2_000_000 => {
                 *sent = now;
-                deeds.push(Deed::Send(Question::Do(Command::Ask(ask.clone()), clock)));
+                deeds.push(Action::Send(Query::Do(Command::Ask(ask.clone()), clock)));
             }
             Job::Holding { token, .. } if !tenure.holds(*token, clock) => {
                 self.job = Job::Idle;
-                deeds.push(Deed::Lost);
+                deeds.push(Action::Lost);
             }
             Job::Holding { mode: Mode::Write, name, token, read: None, .. } => {
-                deeds.push(Deed::Claim(name.clone(), *token));
+                deeds.push(Action::Claim(name.clone(), *token));
             }
             Job::Holding { mode: Mode::Write, name, token, read: Some(read), is_written } if !*is_written => {
                 *is_written = true;
-                deeds.push(Deed::Write { name: name.clone(), token: *token, value: *read + 1 });
+                deeds.push(Action::Write { name: name.clone(), token: *token, value: *read + 1 });
             }
             Job::Holding { name, token, .. } if random.one_in(2) => {
                 tenure.release(*token);
-                let release = Question::Do(Command::Release { name: name.clone(), token: *token }, clock);
-                deeds.push(if random.one_in(4) { Deed::SendTwice(release) } else { Deed::Send(release) });
+                let release = Query::Do(Command::Release { name: name.clone(), token: *token }, clock);
+                deeds.push(if random.one_in(4) { Action::SendTwice(release) } else { Action::Send(release) });
                 self.job = Job::Idle;
             }
             _ => {}
@@ -162,16 +162,16 @@ impl Holder {
         deeds
     }
 
-    fn end(&mut self) -> Option<Deed> {
+    fn end(&mut self) -> Option<Action> {
         self.session = None;
         self.renewed_at = 0;
         let was_holding = matches!(self.job, Job::Holding { .. });
         self.job = Job::Idle;
-        was_holding.then_some(Deed::Lost)
+        was_holding.then_some(Action::Lost)
     }
 
     /// Handles a reply. Returns whether it got a lock.
-    pub(super) fn hear(&mut self, now: u64, answer: Answer) -> (bool, Vec<Deed>) {
+    pub(super) fn receive(&mut self, now: u64, answer: Answer) -> (bool, Vec<Action>) {
         let clock = self.clock.at(now);
         match answer {
             Answer::Opened(id, asked) if self.session.is_none() => {
@@ -201,7 +201,7 @@ impl Holder {
                 let Some(grants) = grants else { return (false, self.end().into_iter().collect()) };
                 let renewed = tenure.renewed(asked, clock, &grants);
                 let release =
-                    |(name, token)| Deed::Send(Question::Do(Command::Release { name, token }, clock));
+                    |(name, token)| Action::Send(Query::Do(Command::Release { name, token }, clock));
                 (false, renewed.strays.into_iter().map(release).collect())
             }
             Answer::Opened(..) => (false, Vec::new()),

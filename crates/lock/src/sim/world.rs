@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use netkernel::ServerName;
 use sim::Random;
 
-use super::holder::{Answer, Deed, Drifting, Holder, Job, Question};
+use super::holder::{Action, Answer, Drifting, Holder, Job, Query};
 use super::oracle::{Oracle, check_end, check_holders};
 use super::{Report, Scenario, Trace, Violation};
 use crate::proto::{Command, Leases, Outcome, Renewal, Rules, SessionId, Settled, State};
@@ -15,7 +15,7 @@ pub(super) struct World {
     now: u64,
     random: Random,
     trace: Option<Trace>,
-    events: BTreeMap<(u64, u64), Happening>,
+    events: BTreeMap<(u64, u64), SimEvent>,
     numbers: u64,
     voters: Vec<Voter>,
     /// The actual leader.
@@ -47,14 +47,14 @@ struct Entry {
 }
 
 #[derive(Debug)]
-enum Happening {
+enum SimEvent {
     /// A process runs its next step.
     Step(usize),
     /// A request reaches a voter.
     Arrive {
         from: usize,
         to: usize,
-        question: Question,
+        question: Query,
     },
     /// The leader's next entry is committed.
     Commit {
@@ -72,7 +72,7 @@ enum Happening {
         voter: usize,
         term: u64,
         from: usize,
-        question: Question,
+        question: Query,
     },
     Answer {
         to: usize,
@@ -134,9 +134,9 @@ impl World {
     }
 
     fn play(&mut self) -> Result<(), String> {
-        self.after(0, Happening::Elect);
-        (0..VOTERS).for_each(|voter| self.after(1, Happening::Tick(voter)));
-        (0..HOLDERS).for_each(|holder| self.after(2, Happening::Step(holder)));
+        self.after(0, SimEvent::Elect);
+        (0..VOTERS).for_each(|voter| self.after(1, SimEvent::Tick(voter)));
+        (0..HOLDERS).for_each(|holder| self.after(2, SimEvent::Step(holder)));
         while let Some(((now, _), happening)) = self.events.pop_first() {
             if now > ENDS_AT {
                 break;
@@ -153,7 +153,7 @@ impl World {
         check_end(&self.state)
     }
 
-    fn after(&mut self, delay: u64, happening: Happening) {
+    fn after(&mut self, delay: u64, happening: SimEvent) {
         self.numbers += 1;
         self.events.insert((self.now + delay, self.numbers), happening);
     }
@@ -168,35 +168,35 @@ impl World {
         200 + self.random.below(if is_late { 4_000_000 } else { 20_000 })
     }
 
-    fn happen(&mut self, happening: Happening) -> Result<(), String> {
+    fn happen(&mut self, happening: SimEvent) -> Result<(), String> {
         match happening {
-            Happening::Step(at) => self.step(at),
-            Happening::Arrive { from, to, question } => self.arrive(from, to, question),
-            Happening::Commit { term } if term == self.term => {
+            SimEvent::Step(at) => self.step(at),
+            SimEvent::Arrive { from, to, question } => self.arrive(from, to, question),
+            SimEvent::Commit { term } if term == self.term => {
                 if let Some(entry) = self.pending.pop_front() {
                     self.apply(entry)?;
                 }
             }
-            Happening::Tick(voter) => self.tick(voter),
-            Happening::Expire { voter, command } if voter == self.leader => {
+            SimEvent::Tick(voter) => self.tick(voter),
+            SimEvent::Expire { voter, command } if voter == self.leader => {
                 self.write(command, None);
             }
-            Happening::Confirmed { voter, term, from, question } => {
+            SimEvent::Confirmed { voter, term, from, question } => {
                 self.confirmed((voter, term), from, &question);
             }
-            Happening::Answer { to, answer } => {
+            SimEvent::Answer { to, answer } => {
                 let paused_until = self.holders[to].paused_until;
                 if paused_until > self.now {
-                    self.after(paused_until - self.now, Happening::Answer { to, answer });
+                    self.after(paused_until - self.now, SimEvent::Answer { to, answer });
                     return Ok(());
                 }
-                let (is_granted, deeds) = self.holders[to].hear(self.now, answer);
+                let (is_granted, deeds) = self.holders[to].receive(self.now, answer);
                 self.report.granted += u64::from(is_granted);
                 self.do_all(to, deeds);
             }
-            Happening::Write { name, token, value } => self.oracle.write(name, token, value)?,
-            Happening::Elect => self.elect()?,
-            Happening::Depose { voter, term } if self.voters[voter].leads == Some(term) => {
+            SimEvent::Write { name, token, value } => self.oracle.write(name, token, value)?,
+            SimEvent::Elect => self.elect()?,
+            SimEvent::Depose { voter, term } if self.voters[voter].leads == Some(term) => {
                 self.voters[voter].leads = None;
             }
             _ => {}
@@ -209,7 +209,7 @@ impl World {
         let holder = &mut self.holders[at];
         if holder.paused_until > now {
             let delay = holder.paused_until - now;
-            return self.after(delay, Happening::Step(at));
+            return self.after(delay, SimEvent::Step(at));
         }
         if holder.side.is_some_and(|(_, until)| until < now || is_calm) {
             holder.side = None;
@@ -218,7 +218,7 @@ impl World {
         let fresh = SessionId(self.numbers);
         let deeds = self.holders[at].step(now, fresh, is_calm, &mut self.random);
         // A pause does most harm to a holder whose renewal is on its way.
-        let is_renewing = deeds.iter().any(|deed| matches!(deed, Deed::Send(Question::Renew(..))));
+        let is_renewing = deeds.iter().any(|deed| matches!(deed, Action::Send(Query::Renew(..))));
         let is_exposed = is_renewing && self.holders[at].believes(now).is_some();
         self.do_all(at, deeds);
         if !is_calm && self.random.one_in(if is_exposed { 3 } else { 100 }) {
@@ -228,35 +228,35 @@ impl World {
             self.holders[at].side = Some((None, now + self.random.below(15_000_000)));
         }
         let pause = 20_000 + self.random.below(150_000);
-        self.after(pause, Happening::Step(at));
+        self.after(pause, SimEvent::Step(at));
     }
 
-    fn do_all(&mut self, at: usize, deeds: Vec<Deed>) {
+    fn do_all(&mut self, at: usize, deeds: Vec<Action>) {
         for deed in deeds {
             match deed {
-                Deed::Send(question) => self.send(at, question),
-                Deed::SendTwice(question) => {
+                Action::Send(question) => self.send(at, question),
+                Action::SendTwice(question) => {
                     self.send(at, question.clone());
                     let (delay, to) = (self.random.below(1_000_000), self.leader);
-                    self.after(delay, Happening::Arrive { from: at, to, question });
+                    self.after(delay, SimEvent::Arrive { from: at, to, question });
                 }
-                Deed::Claim(name, token) => {
+                Action::Claim(name, token) => {
                     let value = self.oracle.claim(name, token);
                     if let Job::Holding { read, is_written, .. } = &mut self.holders[at].job {
                         // A higher token has fenced this holder off, so it releases the lock.
                         (*read, *is_written) = (value.or(Some(0)), value.is_none());
                     }
                 }
-                Deed::Write { name, token, value } => {
+                Action::Write { name, token, value } => {
                     let delay = self.delay();
-                    self.after(delay, Happening::Write { name, token, value });
+                    self.after(delay, SimEvent::Write { name, token, value });
                 }
-                Deed::Lost => self.report.lost += 1,
+                Action::Lost => self.report.lost += 1,
             }
         }
     }
 
-    fn send(&mut self, from: usize, question: Question) {
+    fn send(&mut self, from: usize, question: Query) {
         let to = match self.holders[from].side {
             Some((None, _)) => return,
             Some((Some(voter), _)) => voter,
@@ -264,30 +264,30 @@ impl World {
         };
         if self.is_calm() || !self.random.one_in(30) {
             let delay = self.delay();
-            self.after(delay, Happening::Arrive { from, to, question });
+            self.after(delay, SimEvent::Arrive { from, to, question });
         }
     }
 
-    fn arrive(&mut self, from: usize, to: usize, question: Question) {
+    fn arrive(&mut self, from: usize, to: usize, question: Query) {
         let Some(term) = self.voters[to].leads else { return };
         match question {
             // A partitioned leader's entries are never committed.
-            Question::Do(command, asked) if to == self.leader => self.write(command, Some((from, asked))),
-            Question::Do(..) => {}
-            Question::Renew(session, _) => {
+            Query::Do(command, asked) if to == self.leader => self.write(command, Some((from, asked))),
+            Query::Do(..) => {}
+            Query::Renew(session, _) => {
                 let voter = &mut self.voters[to];
                 let now = voter.clock.at(self.now);
                 if !voter.leases.renew(term, now, session, super::holder::LEASE) {
                     return;
                 }
                 let delay = 500 + self.random.below(5_000);
-                self.after(delay, Happening::Confirmed { voter: to, term, from, question });
+                self.after(delay, SimEvent::Confirmed { voter: to, term, from, question });
             }
         }
     }
 
-    fn confirmed(&mut self, (voter, term): (usize, u64), from: usize, question: &Question) {
-        let Question::Renew(session, asked) = *question else { return };
+    fn confirmed(&mut self, (voter, term): (usize, u64), from: usize, question: &Query) {
+        let Query::Renew(session, asked) = *question else { return };
         let leads = voter == self.leader && term == self.term;
         let Voter { leases, copy, .. } = &self.voters[voter];
         let grants = match leases.answer(leads, if leads { &self.state } else { copy }, session) {
@@ -296,13 +296,13 @@ impl World {
             Renewal::Renewed(grants) => Some(grants),
         };
         let delay = self.delay();
-        self.after(delay, Happening::Answer { to: from, answer: Answer::Renewed { session, asked, grants } });
+        self.after(delay, SimEvent::Answer { to: from, answer: Answer::Renewed { session, asked, grants } });
     }
 
     fn write(&mut self, command: Command, from: Option<(usize, std::time::Duration)>) {
         self.pending.push_back(Entry { term: self.term, command, from });
         let (delay, term) = (1_000 + self.random.below(5_000), self.term);
-        self.after(delay, Happening::Commit { term });
+        self.after(delay, SimEvent::Commit { term });
     }
 
     fn apply(&mut self, Entry { term, command, from }: Entry) -> Result<(), String> {
@@ -336,12 +336,12 @@ impl World {
     fn answer(&mut self, to: usize, answer: Answer) {
         if self.is_calm() || !self.random.one_in(30) {
             let delay = self.delay();
-            self.after(delay, Happening::Answer { to, answer });
+            self.after(delay, SimEvent::Answer { to, answer });
         }
     }
 
     fn tick(&mut self, at: usize) {
-        self.after(100_000, Happening::Tick(at));
+        self.after(100_000, SimEvent::Tick(at));
         let Some(term) = self.voters[at].leads else { return };
         let state = if at == self.leader { &self.state } else { &self.voters[at].copy };
         let sessions: Vec<_> = state.sessions().collect();
@@ -351,7 +351,7 @@ impl World {
             self.report.expired += 1;
             // A busy process may take seconds from a decision to the log.
             let delay = if self.random.one_in(10) { self.random.below(5_000_000) } else { 0 };
-            self.after(delay, Happening::Expire { voter: at, command: Command::Expire { session, term } });
+            self.after(delay, SimEvent::Expire { voter: at, command: Command::Expire { session, term } });
         }
     }
 
@@ -368,7 +368,7 @@ impl World {
         }
         if let Some(term) = self.voters[before].leads {
             let learns = self.random.below(12_000_000);
-            self.after(learns, Happening::Depose { voter: before, term });
+            self.after(learns, SimEvent::Depose { voter: before, term });
             // Some processes are on the old leader's side.
             for holder in &mut self.holders {
                 if self.random.one_in(3) {
@@ -382,7 +382,7 @@ impl World {
         self.report.elections += 1;
         if !self.is_calm() {
             let next = 1_000_000 + self.random.below(15_000_000);
-            self.after(next, Happening::Elect);
+            self.after(next, SimEvent::Elect);
         }
         Ok(())
     }

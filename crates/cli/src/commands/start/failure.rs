@@ -25,7 +25,7 @@ pub(super) fn explain(error: StartError, id: &NodeId, data_dir: Option<&Path>) -
         StartError::Bind(error @ BindError::Undialable { .. }) => {
             anyhow!("{error}: give --advertise <host:port> a name or address of this machine, and its port")
         }
-        StartError::UserCookie(error) => cookie::unmade(&error),
+        StartError::UserCookie(error) => cookie::own_cookie_error(&error),
         StartError::Tls(error) => tls::unusable(&error),
         StartError::DataDir { path, source } => {
             anyhow!("cannot create the data directory {path} ({}): {}", reason(&source), cure(&source))

@@ -11,7 +11,7 @@ use super::{document, name_of, values};
 use crate::args::Options;
 use crate::client::Session;
 use crate::commands::watch::reconnect;
-use crate::output::{self, Format, UNPRINTED, print_text};
+use crate::output::{self, Format, WRITE_FAILED, print_text};
 use crate::render::text::{BAD, STRONG, printable};
 
 /// Prints changes until the table is dropped.
@@ -67,14 +67,14 @@ fn print(entries: &[TableEntry], has_missed: bool, format: Format) -> Result<()>
             Format::Json => json!({"ok": true, "data": {"missed": true}}).to_string(),
             Format::Text => format!("{BAD}some changes were missed{BAD:#}: scan the table again"),
         };
-        print_text(&line).context(UNPRINTED)?;
+        print_text(&line).context(WRITE_FAILED)?;
     }
     for entry in entries {
         let line = match format {
             Format::Json => format!(r#"{{"ok":true,"data":{}}}"#, document(entry)?),
             Format::Text => format!("{STRONG}{}{STRONG:#}  {}", name_of(&entry.key), values(entry)),
         };
-        print_text(&line).context(UNPRINTED)?;
+        print_text(&line).context(WRITE_FAILED)?;
     }
     Ok(())
 }

@@ -83,7 +83,7 @@ impl OpenLocks {
                 _ = search.wait_for(|search| search.may_be_alone) => {}
             }
         };
-        let _alone = tokio::time::timeout(COMPANY_WITHIN.min(self.within / 2), has_company).await;
+        let _alone = tokio::time::timeout(JOINED_WITHIN.min(self.within / 2), has_company).await;
         let left = deadline.map_or(self.within, |at| at.saturating_duration_since(Instant::now()));
         let opened = layer.service.open(&voters, self.lease, left).await;
         match &opened {
@@ -175,6 +175,6 @@ impl Cluster {
 /// Long enough for an election on a slow network, and short enough to wait for a dead holder's locks.
 const LEASE: Duration = Duration::from_secs(10);
 const WITHIN: Duration = Duration::from_secs(30);
-const COMPANY_WITHIN: Duration = Duration::from_secs(5);
+const JOINED_WITHIN: Duration = Duration::from_secs(5);
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(10);
