@@ -21,12 +21,13 @@
 //! - [`args`] is the command tree, and [`values`] parses its values. [`commands`] implements the commands.
 //! - [`client`] is the session with a node, and [`cookie`] loads the secret.
 //! - [`output`] and [`render`] print the answers, and [`log`] writes to standard error.
-//! - [`everyone`] runs a command on all members. [`survey`] collects their reports, [`doctor`] diagnoses them, and [`ui`] is the
+//! - [`all_members`] runs a command on all members. [`survey`] collects their reports, [`doctor`] diagnoses them, and [`ui`] is the
 //!   dashboard that shows both.
 //! - [`proxy`] injects network faults. [`demo`] is the demonstration.
 //! - [`echo`] is the server that stock nodes run, and [`exporter`] serves their metrics to Prometheus.
 
 mod activity;
+mod all_members;
 mod args;
 mod client;
 mod clock;
@@ -36,10 +37,9 @@ mod cookie;
 mod demo;
 mod doctor;
 mod echo;
-mod everyone;
 mod log;
 mod output;
-mod placed;
+mod placement;
 mod proxy;
 mod render;
 mod ring;

@@ -10,7 +10,7 @@ use netkernel::{Accepted, Dispatch, NodeId, Peer, Refusal, Responder, Role, Serv
 
 use tokio::time::Instant;
 
-use crate::away::DownMembers;
+use crate::down_members::DownMembers;
 use crate::newcomers::Newcomers;
 
 /// Dispatches a node's incoming messages to its layers.

@@ -12,9 +12,9 @@ use netkernel::{
 use thiserror::Error;
 use tokio::time::Instant;
 
-use crate::answers::Part;
 use crate::failure::Failure;
-use crate::passing::{Pass, Recipient};
+use crate::forward::{Pass, Recipient};
+use crate::large_answers::Part;
 use crate::protocol::{Command, Request, Response, VERSION};
 
 /// A session with the control server of one node.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use netkernel::{Dispatch, ServerName};
 
-use crate::calling::CallKey;
+use crate::calls::CallKey;
 use crate::failure::Failure;
 use crate::metrics::Metric;
 use crate::server::Commands;

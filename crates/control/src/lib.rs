@@ -24,9 +24,8 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod activity;
-mod answers;
-mod benching;
-mod calling;
+mod bench;
+mod calls;
 mod census;
 mod changes;
 mod client;
@@ -36,18 +35,20 @@ mod drain;
 mod durable;
 mod events;
 mod failure;
+mod forward;
 mod group_list;
 mod growing;
 mod journal;
-mod kinds;
+mod keyed;
+mod large_answers;
 mod layer;
 mod live;
 mod locks;
+mod long_poll;
 mod lookups;
 pub mod metrics;
 mod node;
-mod observing;
-mod passing;
+mod observe;
 #[cfg(feature = "process")]
 #[doc(hidden)]
 pub mod process;
@@ -59,13 +60,11 @@ pub mod server;
 mod status;
 mod table_admin;
 mod table_bulk;
-mod tabling;
-mod waiting;
+mod table_requests;
 
 pub use activity::{Activity, ActivityReport, HotKeyInfo, MailboxInfo, SeriesInfo};
-pub use answers::Part;
-pub use benching::{Bench, Measurement, Stand};
-pub use calling::{Call, CallKey, Cast, JsonMessage, MessageInfo, Messages};
+pub use bench::{Bench, Measurement, Stand};
+pub use calls::{Call, CallKey, Cast, JsonMessage, MessageInfo, Messages};
 pub use client::{Client, ClientError, ask};
 pub use drain::{Depart, Departed};
 pub use durable::{
@@ -74,15 +73,16 @@ pub use durable::{
 };
 pub use events::{Event, Events};
 pub use failure::Failure;
+pub use forward::{Pass, Recipient};
 pub use group_list::{GroupInfo, ListGroups};
-pub use kinds::{Active, ActiveKey, KeyState, KindInfo, Kinds};
+pub use keyed::{Active, ActiveKey, KeyState, KindInfo, Kinds};
+pub use large_answers::Part;
 pub use live::{Follow, Followed, Place, RingNodeInfo, Watch, Watched, WatchedEvent};
 pub use locks::{
     LockHolderInfo, LockInfo, LockWaiterInfo, Locks, LocksInfo, RecoverLocks, ReleaseLock, ReplaceVoter,
     SetVoters, VoterInfo,
 };
-pub use observing::{Observation, Observe};
-pub use passing::{Pass, Recipient};
+pub use observe::{Observation, Observe};
 pub use protocol::{
     COMMANDS, Command, Done, Get, Has, Info, Insert, Inspect, InspectedMember, Inspection, Join, Leave,
     LinkInfo, Meet, MemberInfo, Members, Metrics, NodeInfo, NodeReport, Nodes, Owner, Ping, Readiness, Ready,
@@ -98,4 +98,6 @@ pub use table_admin::{AlterTable, TableAltered, TableChange};
 pub use table_bulk::{
     ClearTable, DumpTable, LoadTable, TableLoaded, TablePage, TableRecord, TableValue, UploadValue,
 };
-pub use tabling::{Table, TableAnswer, TableCopy, TableEntry, TableInfo, TableKey, TableRequest, Tables};
+pub use table_requests::{
+    Table, TableAnswer, TableCopy, TableEntry, TableInfo, TableKey, TableRequest, Tables,
+};

@@ -13,29 +13,29 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::activity::{Activity, ActivityReport};
-use crate::answers::Part;
-use crate::benching::{Bench, Measurement, Stand};
-use crate::calling::{Call, CallKey, Cast, MessageInfo, Messages};
+use crate::bench::{Bench, Measurement, Stand};
+use crate::calls::{Call, CallKey, Cast, MessageInfo, Messages};
 use crate::drain::{Depart, Departed};
 use crate::durable::{
     BackUpStore, BackupPart, DiscardFailing, InspectKey, LostShard, RecoverStore, Shards, StoreInfo,
     StoredKey,
 };
 use crate::failure::Failure;
+use crate::forward::Pass;
 use crate::group_list::{GroupInfo, ListGroups};
 use crate::growing::growing;
-use crate::kinds::{Active, ActiveKey, KeyState, KindInfo, Kinds};
+use crate::keyed::{Active, ActiveKey, KeyState, KindInfo, Kinds};
+use crate::large_answers::Part;
 use crate::live::{Follow, Followed, Watch, Watched};
 use crate::locks::{Locks, LocksInfo, RecoverLocks, ReleaseLock, ReplaceVoter, SetVoters};
 use crate::metrics::Metric;
-use crate::observing::{Observation, Observe};
-use crate::passing::Pass;
+use crate::observe::{Observation, Observe};
 use crate::risk::{Risk, Risks};
 use crate::rotation::{AddKey, KeysInfo, ListKeys, RetireKey, UseKey};
 use crate::status::{NodeStatus, Status};
 use crate::table_admin::{AlterTable, TableAltered};
 use crate::table_bulk::{ClearTable, DumpTable, LoadTable, TableLoaded, TablePage, UploadValue};
-use crate::tabling::{Table, TableAnswer, TableInfo, Tables};
+use crate::table_requests::{Table, TableAnswer, TableInfo, Tables};
 
 /// A command of the control server.
 pub trait Command: Serialize + DeserializeOwned + Send + Sync + 'static {

@@ -19,19 +19,19 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-pub use crate::answers::MESSAGE_BYTES_MAX;
 pub use crate::cookies::load_keys;
+pub use crate::large_answers::MESSAGE_BYTES_MAX;
 pub use crate::layer::{BoxFuture, Layer};
 
-use crate::answers::Answers;
 use crate::cookies::Keys;
 use crate::drain::{self, StoredWeight};
 use crate::journal::Journal;
+use crate::large_answers::Answers;
+use crate::long_poll::waits;
 use crate::metrics::{self, Metric};
 use crate::node::Operated;
 use crate::protocol::{Request, Response};
 use crate::readiness::{self, Health};
-use crate::waiting::waits;
 use crate::{COMMANDS, Command, Events, Failure, Part};
 
 /// The parts of a node that a [`Server`] operates.

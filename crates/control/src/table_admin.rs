@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::growing::growing;
-use crate::tabling::TableKey;
+use crate::table_requests::TableKey;
 
 /// Changes a table that the node has open.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::growing::growing;
-use crate::tabling::TableKey;
+use crate::table_requests::TableKey;
 
 /// Reads the next page of a table at a quorum. The node keeps no state between pages.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

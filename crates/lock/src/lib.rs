@@ -60,12 +60,12 @@
 )]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod admin;
 mod clock;
 mod error;
 mod events;
 mod lock;
 mod locks;
-mod operate;
 pub mod proto;
 mod raft;
 mod route;

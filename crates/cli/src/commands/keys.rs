@@ -10,10 +10,10 @@ use clusterluck::control::{AddKey, KeysInfo, ListKeys, RetireKey, UseKey};
 use clusterluck::netkernel::{Cookie, KeyName};
 use serde_json::{Value, json};
 
+use crate::all_members::{AllMembers, Answers};
 use crate::args::Options;
 use crate::client::Session;
 use crate::cookie;
-use crate::everyone::{AllMembers, Answers};
 use crate::output::{self, Answer, Format};
 use crate::render::table::{Cell, Table};
 use crate::render::text::{BAD, GOOD, STRONG, counted, listed, printable};

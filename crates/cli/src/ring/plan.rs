@@ -15,7 +15,7 @@ use super::data::{self, Moves};
 use crate::client::Session;
 use crate::commands::change::weight;
 use crate::output::Answer;
-use crate::placed;
+use crate::placement;
 use crate::render::table::{Cell, Table};
 use crate::render::text::{BAD, FAINT, printable};
 use crate::usage::program;
@@ -93,7 +93,7 @@ impl PlanCommand {
             steps,
         };
         check(&plan)?;
-        let ring = placed::ring(&members, &plan.fingerprint).context(
+        let ring = placement::ring(&members, &plan.fingerprint).context(
             "the ring changed during planning, or the node's release places keys differently: retry",
         )?;
         let looked_at = Outcome::of(&plan, &ring)?;

@@ -12,12 +12,12 @@
 //! POST /cast/echo/say?on=ash          the same for a message that is not answered
 //! ```
 //!
-//! It changes no membership. [`guard`] authorises requests. [`picture`] and [`layers`] supply the page's data.
+//! It changes no membership. [`guard`] authorises requests. [`document`] and [`layers`] supply the page's data.
 
+mod document;
 mod guard;
 mod http;
 mod layers;
-mod picture;
 mod target;
 
 use std::sync::Arc;
@@ -146,7 +146,7 @@ impl LastPoll {
         let age = now.at.saturating_duration_since(began);
         let (state_document, directory) = match Box::pin(layers.look(now, age)).await {
             Ok((application, directory)) => {
-                let mut picture = picture::picture(rounds, age, read_only);
+                let mut picture = document::picture(rounds, age, read_only);
                 picture["application"] = application;
                 (Ok(picture.to_string().into()), directory)
             }

@@ -20,7 +20,7 @@
 mod builder;
 mod follower;
 mod handle;
-mod known;
+mod view;
 
 pub use builder::{Builder, ConnectError};
 pub use follower::FollowError;

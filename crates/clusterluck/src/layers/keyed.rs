@@ -19,8 +19,8 @@ use keyed::{Key, Keyed, Kind, Members, Placement, PlacementId, Servers, SpawnErr
 use netkernel::{Dispatch, Net, NodeId, ServerName};
 
 use super::Base;
-use crate::away::DownMembers;
 use crate::cluster::Cluster;
+use crate::down_members::DownMembers;
 use crate::names;
 
 /// A node's keyed servers and names. They follow its ring from their first use on, so that a node without any does nothing for them.

@@ -17,10 +17,10 @@ use consensus::{Applied, Log, Membership, ReplicaId, Snapshot, Term, Transport, 
 use netkernel::{CallError, Net, NodeId, Refusal, host};
 use serde::{Deserialize, Serialize};
 
+use super::bootstrap::ANSWERED_WITHIN;
 use super::changes::start_voter;
 use super::elections::{REQUEST_TIMEOUT, has_quorum};
-use super::forming::ANSWERED_WITHIN;
-use super::forms::{Position, VoterSets};
+use super::formats::{Position, VoterSets};
 use super::network::Mesh;
 use super::state::{Agreed, voter_nodes};
 use super::voter::Voter;

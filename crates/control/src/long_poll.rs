@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use gossip::View;
 
-use crate::benching::Bench;
-use crate::calling::Call;
+use crate::bench::Bench;
+use crate::calls::Call;
 use crate::drain::Depart;
 use crate::failure::Failure;
+use crate::forward::Pass;
 use crate::live::{Follow, Followed, RingNodeInfo, Watch, Watched};
 use crate::node::{Operated, info};
-use crate::passing::Pass;
 use crate::protocol::Command;
 use crate::server::Run;
 use crate::table_admin::AlterTable;
 use crate::table_bulk::{ClearTable, DumpTable, LoadTable};
-use crate::tabling::Table;
+use crate::table_requests::Table;
 
 /// Whether a command waits for an event or for other nodes, possibly indefinitely.
 pub(crate) fn waits(command: &str) -> bool {

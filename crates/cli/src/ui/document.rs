@@ -10,14 +10,14 @@ use serde_json::{Value, json};
 use crate::clock::time_of_day;
 use crate::commands::doctor::finding_document;
 use crate::doctor::{Rounds, passed};
-use crate::placed;
+use crate::placement;
 use crate::survey::{Reported, Survey};
 
 /// The document. `age` is how long the page has been served: rates come from two documents.
 pub(super) fn picture(rounds: &Rounds, age: Duration, read_only: bool) -> Value {
     let (survey, findings) = (rounds.now(), rounds.findings());
     let fingerprint = survey.on(&survey.by).map_or("", |said| said.fingerprint.as_str());
-    let ring = survey.on(&survey.by).and_then(|said| placed::ring(said.members.values(), fingerprint));
+    let ring = survey.on(&survey.by).and_then(|said| placement::ring(said.members.values(), fingerprint));
     let rings: BTreeSet<&str> = survey.said().map(|(_, said)| said.fingerprint.as_str()).collect();
     json!({
         "ring": survey.ring,

@@ -14,9 +14,9 @@ use tokio::time::Instant;
 
 use crate::client::ask;
 use crate::failure::Failure;
+use crate::forward::forward_failure;
 use crate::growing::growing;
 use crate::node::{Operated, member};
-use crate::passing::forward_failure;
 use crate::server::Run;
 
 /// Makes a node call and cast to another member for a while. It loads a live link.
