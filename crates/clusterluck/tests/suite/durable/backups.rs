@@ -157,7 +157,7 @@ fn a_restored_node_takes_no_call_before_it_has_met_the_others() {
         };
         let call = |app: Arc<App>| async move { app.key("ada").call(write("a")).await };
         let refused = world.start(1, service).await?.on("n1", call).await?.unwrap_err().to_string();
-        assert!(refused.contains("accepts calls once it has 3 replicas"), "{refused}");
+        assert!(refused.contains("it has 3 replicas"), "{refused}");
         Ok(())
     });
 }

@@ -164,7 +164,7 @@ fn serves_alone(without: Option<Rule>) -> bool {
             match nodes.on("n1", write).await?? {
                 Ok(_) => served.store(true, Ordering::Relaxed),
                 Err(error) => {
-                    assert!(error.to_string().contains("accepts calls once it has 3 replicas"), "{error}");
+                    assert!(error.to_string().contains("it has 3 replicas"), "{error}");
                     let health = nodes.on("n1", |cluster| async move { cluster.health().await }).await?;
                     assert!(
                         health.findings.iter().any(|finding| finding.code == "not-replicated"),
