@@ -30,7 +30,23 @@ use crate::wire::{Greeting, Operation, Reply, Request};
 
 /// This layer on one node. Clones are the same. Nothing runs until the store is [opened](Self::open).
 #[derive(Clone)]
-pub struct Service(Arc<Shared>);
+pub struct Service {
+    shared: Arc<Shared>,
+    _owner: Arc<Owner>,
+}
+
+/// Closes the store when the last [`Service`] is dropped. The running node and [`Shared`] refer to each other, so they would
+/// otherwise outlive a runtime that ends without a shutdown, and keep the files locked.
+struct Owner(Arc<Shared>);
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.0.tasks.stop();
+        if let Phase::Running(node) = self.0.close() {
+            node.abort();
+        }
+    }
+}
 
 /// What a [`Service`] is built on.
 pub struct Parts {
@@ -91,7 +107,7 @@ impl Service {
     #[must_use]
     pub fn new(Parts { system, groups, topology, members, data_dir }: Parts) -> Self {
         let router = Router::new(system.clone(), members);
-        Self(Arc::new(Shared {
+        let shared = Arc::new(Shared {
             me: system.node().clone(),
             net: Arc::clone(system.net().expect("the router has checked it")),
             system,
@@ -105,19 +121,20 @@ impl Service {
             phase: Mutex::new(Phase::Closed),
             opened: OnceCell::new(),
             tasks: Tasks::on_current_runtime(),
-        }))
+        });
+        Self { _owner: Arc::new(Owner(Arc::clone(&shared))), shared }
     }
 
     /// The receiver of messages to [`server_name`](crate::server_name).
     #[must_use]
     pub fn dispatch(&self) -> Arc<dyn Dispatch> {
-        Arc::new(Inbox(Arc::downgrade(&self.0)))
+        Arc::new(Inbox(Arc::downgrade(&self.shared)))
     }
 
     /// Calls the store, whether or not this node has opened it.
     #[must_use]
     pub fn caller(&self) -> Caller {
-        Caller(Arc::clone(&self.0.router))
+        Caller(Arc::clone(&self.shared.router))
     }
 
     /// Opens this node's files, so that it keeps replicas. It does not wait for other nodes. If the store is open already, the
@@ -128,10 +145,10 @@ impl Service {
     /// [`OpenError`]
     pub async fn open(&self, settings: Settings) -> Result<Store, OpenError> {
         settings.check()?;
-        if self.0.tasks.is_stopped() {
+        if self.shared.tasks.is_stopped() {
             return Err(OpenError::Stopped);
         }
-        let shared = &self.0;
+        let shared = &self.shared;
         let start = || async {
             let node = shared.start(&settings).await?;
             let (sender, mut receiver) = mpsc::channel::<Publication>(PUBLICATIONS_MAX);
@@ -154,36 +171,36 @@ impl Service {
     ///
     /// [`SpawnError`]
     pub fn declare<S: GenServer + Wire>(&self, kind: &str, how: Kind<S>) -> Result<(), SpawnError> {
-        self.0.add_kind(kind, Arc::new(how))
+        self.shared.add_kind(kind, Arc::new(how))
     }
 
     /// The store, if a program has opened it on this node.
     #[must_use]
     pub fn store(&self) -> Option<Store> {
-        self.0.opened.initialized().then(|| Store::new(Arc::clone(&self.0)))
+        self.shared.opened.initialized().then(|| Store::new(Arc::clone(&self.shared)))
     }
 
     /// Whether a program has spawned this kind on this node.
     #[must_use]
     pub fn runs(&self, kind: &str) -> bool {
-        locked(&self.0.kinds).contains_key(kind)
+        locked(&self.shared.kinds).contains_key(kind)
     }
 
     /// The kinds that a program has spawned on this node, without the internal ones.
     #[must_use]
     pub fn kinds(&self) -> Vec<String> {
-        locked(&self.0.kinds).keys().filter(|kind| !kind.starts_with('$')).cloned().collect()
+        locked(&self.shared.kinds).keys().filter(|kind| !kind.starts_with('$')).cloned().collect()
     }
 
     /// The store as this node sees it. `None` if no program has opened it here.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
-        let mut status = match self.0.phase() {
+        let mut status = match self.shared.phase() {
             Phase::Closed => return None,
             Phase::Running(node) => node.status(),
             Phase::Failed(problem) => Status { problems: vec![problem], ..Status::default() },
         };
-        let Counters { turns, failed_turns, dropped_publications } = &self.0.counts;
+        let Counters { turns, failed_turns, dropped_publications } = &self.shared.counts;
         status.counts.turns = turns.load(Ordering::Relaxed);
         status.counts.failed_turns = failed_turns.load(Ordering::Relaxed);
         status.counts.dropped_publications = dropped_publications.load(Ordering::Relaxed);
@@ -193,12 +210,12 @@ impl Service {
     /// Whether the data directory has files of a store, open or not. It blocks.
     #[must_use]
     pub fn has_files(&self) -> bool {
-        self.0.folder.as_deref().is_some_and(disk::has_files)
+        self.shared.folder.as_deref().is_some_and(disk::has_files)
     }
 
     /// Hands the leadership of all shards to other voters, and takes no more. Returns false if some are left after `within`.
     pub async fn hand_over(&self, within: Duration) -> bool {
-        match self.0.phase() {
+        match self.shared.phase() {
             Phase::Running(node) => tokio::time::timeout(within, node.hand_over()).await.is_ok(),
             _ => true,
         }
@@ -206,9 +223,8 @@ impl Service {
 
     /// Stops all replicas and closes the files. All that was acknowledged is on disk already.
     pub async fn shutdown(&self) {
-        self.0.tasks.end().await;
-        let phase = std::mem::replace(&mut *locked(&self.0.phase), Phase::Closed);
-        if let Phase::Running(node) = phase {
+        self.shared.tasks.end().await;
+        if let Phase::Running(node) = self.shared.close() {
             node.stop().await;
         }
     }
@@ -259,6 +275,11 @@ impl Shared {
             };
             tracing::info!("the durable store is open again");
         }
+    }
+
+    /// Returns the phase before.
+    fn close(&self) -> Phase {
+        std::mem::replace(&mut *locked(&self.phase), Phase::Closed)
     }
 
     fn phase(&self) -> Phase {
@@ -346,7 +367,7 @@ impl Dispatch for Inbox {
 
 impl fmt::Debug for Service {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Service").field("folder", &self.0.folder).finish_non_exhaustive()
+        formatter.debug_struct("Service").field("folder", &self.shared.folder).finish_non_exhaustive()
     }
 }
 

@@ -22,6 +22,8 @@ mod life;
 #[cfg(feature = "locks")]
 mod locks;
 mod macros;
+#[cfg(all(feature = "durable", feature = "locks", feature = "sim", feature = "table"))]
+mod memory;
 mod names;
 #[cfg(all(feature = "locks", feature = "table"))]
 mod operations;

@@ -106,6 +106,11 @@ impl Node {
         }
     }
 
+    /// Ends the tasks without a last checkpoint.
+    pub(crate) fn abort(&self) {
+        self.tasks.stop();
+    }
+
     pub(crate) async fn stop(self: Arc<Self>) {
         self.tasks.end().await;
         let shards = std::mem::take(&mut *locked(&self.shards));

@@ -100,6 +100,8 @@ impl Kernel {
     }
 
     /// Starts accepting and dialing, and passes incoming messages to `dispatch`. Only the first call has an effect.
+    ///
+    /// The kernel keeps `dispatch` until it stops.
     pub fn serve(&self, dispatch: Arc<dyn Dispatch>) {
         if !self.shared.set_dispatch(dispatch) {
             return;
