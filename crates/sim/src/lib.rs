@@ -26,7 +26,7 @@ mod seeds;
 mod world;
 
 pub use random::Random;
-pub use rules::Rules;
+pub use rules::{Rules, disable_rule};
 pub use seeds::{Failure, Runs, Seeds};
 #[cfg(feature = "world")]
 pub use world::{

@@ -1,5 +1,8 @@
 //! The switch that disables one rule of a protocol.
 
+use std::any::Any;
+use std::cell::RefCell;
+
 /// The rules of a protocol that are in force: all of them, or all but one.
 ///
 /// A protocol core asks [`keep`](Self::keep) wherever it applies a rule. A test then disables the rule and expects the
@@ -33,8 +36,19 @@ impl<R: Copy + PartialEq> Rules<R> {
     }
 }
 
-impl<R> Default for Rules<R> {
+/// All rules, unless one was [disabled on this thread](disable_rule).
+impl<R: Copy + 'static> Default for Rules<R> {
     fn default() -> Self {
-        Self { disabled: None }
+        Self { disabled: DISABLED.with_borrow(|rule| rule.as_ref()?.downcast_ref().copied()) }
     }
+}
+
+/// Disables a rule in every core that this thread creates from now on. Each run of a world has a thread of its own, so its test
+/// can break whole nodes with this.
+pub fn disable_rule(rule: impl Any) {
+    DISABLED.set(Some(Box::new(rule)));
+}
+
+thread_local! {
+    static DISABLED: RefCell<Option<Box<dyn Any>>> = const { RefCell::new(None) };
 }

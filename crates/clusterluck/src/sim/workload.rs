@@ -14,23 +14,31 @@ use super::{Random, World};
 /// Sets, removes and reads keys of a table, five times a second. It checks [`Values`](super::history::Values).
 ///
 /// Half of the operations compete for a few keys. The others spread over many, so that a lost write is read before it is
-/// overwritten.
+/// overwritten. Once the world has settled, it reads every key before it writes again.
 #[cfg(feature = "table")]
 pub async fn table(table: table::Table<u64>) {
     use super::history::{Access, Values};
 
+    const HOT_KEYS: u64 = 4;
+    const COLD_KEYS: u64 = 40;
     let world = world();
     let (history, mut random) = (world.history::<Values>(), world.random());
+    let mut unread = 0..HOT_KEYS + COLD_KEYS;
     loop {
-        rest(&mut random, REST_MS_MAX).await;
-        let is_hot = random.one_in(2);
-        let key =
-            if is_hot { format!("hot{}", random.below(4)) } else { format!("cold{}", random.below(40)) };
-        let access = match random.below(16) {
-            0 if is_hot => Access::Remove,
-            0..7 => Access::Set(history.unique()),
-            _ => Access::Read,
+        let (number, access) = match world.is_settled().then(|| unread.next()).flatten() {
+            Some(number) => (number, Access::Read),
+            None => {
+                rest(&mut random, REST_MS_MAX).await;
+                let is_hot = random.one_in(2);
+                let number = if is_hot { random.below(HOT_KEYS) } else { HOT_KEYS + random.below(COLD_KEYS) };
+                match random.below(16) {
+                    0 if is_hot => (number, Access::Remove),
+                    0..7 => (number, Access::Set(history.unique())),
+                    _ => (number, Access::Read),
+                }
+            }
         };
+        let key = format!("{}{number}", if number < HOT_KEYS { "hot" } else { "cold" });
         let operation = history.begin(format!("{}/{key}", table.name()), access);
         let result = match access {
             Access::Set(value) => table.set(&key, value).await.map(|()| Vec::new()),

@@ -23,17 +23,36 @@ async fn shop(builder: Builder) -> sim::Result<Table<u64>> {
 
 #[test]
 fn a_cluster_with_everything_keeps_its_promises_and_repeats_in_another_process() {
-    const CHILD: &str = "CLUSTERLUCK_TEST_PRINTS_DIGEST";
     let faults = Faults::only([Fault::Crash, Fault::Partition]);
     let summary = Story::Everything.simulation(faults, 3 * SECOND, 8 * SECOND).self_check(0).run(0..1);
     assert!(summary.operations > 500 && !summary.faults.is_empty(), "{summary}");
-    let digest = format!("digest {:016x}", summary.digest);
+    assert_repeats_in_another_process(summary.digest);
+}
+
+#[test]
+fn twenty_seeds_repeat_on_another_thread_and_in_another_process() {
+    let simulation = Simulation::new(|world| async move {
+        Story::Table.start(&world).await?;
+        world.nemesis(Faults::all(), SECOND).await;
+        Ok(())
+    });
+    let repeated = if std::env::var_os(CHILD).is_some() { 0 } else { 20 };
+    let summary = simulation.self_check(repeated).run(0..20);
+    assert!(summary.faults.len() > 3, "{summary}");
+    assert_repeats_in_another_process(summary.digest);
+}
+
+const CHILD: &str = "CLUSTERLUCK_TEST_PRINTS_DIGEST";
+
+/// Runs the calling test again, in a process that prints its digest.
+fn assert_repeats_in_another_process(digest: u64) {
+    let digest = format!("digest {digest:016x}");
     if std::env::var_os(CHILD).is_some() {
         return println!("{digest}");
     }
-    let name = "simulation::a_cluster_with_everything_keeps_its_promises_and_repeats_in_another_process";
+    let name = std::thread::current().name().unwrap().to_owned();
     let mut child = Command::new(std::env::current_exe().unwrap());
-    let output = child.args([name, "--exact", "--nocapture"]).env(CHILD, "1").output().unwrap();
+    let output = child.args([&name, "--exact", "--nocapture"]).env(CHILD, "1").output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(printed.contains(&digest), "{digest} is not in: {printed}");
 }
@@ -148,23 +167,42 @@ fn real_nodes_repeat_unless_they_read_the_real_clock_or_real_random_numbers() {
         world.run_for(SECOND / 2).await;
         Ok(())
     });
-    simulation.clone().self_check(2).run(0..2);
     for seam in [Seam::Random, Seam::Clock] {
         let report = simulation.clone().open_seam(seam).try_run(0..1).unwrap_err();
         assert_eq!(report.rule(), "nondeterminism", "{seam:?}");
     }
 }
 
-#[test]
-fn a_keyed_server_that_keeps_its_state_in_a_table_rolls_back_after_a_pause() {
-    let simulation = Simulation::new(|world| async move {
-        Story::Sessions.start(&world).await?;
-        world.run_for(SECOND).await;
-        world.pause("n1");
-        world.run_for(9 * SECOND).await;
-        world.resume("n1");
-        world.run_for(SECOND).await;
-        Ok(())
+/// The rule that the nemesis breaks first.
+fn found(story: Story, faults: &[Fault], sabotage: fn()) -> String {
+    let storm = if faults.is_empty() { SECOND } else { 15 * SECOND };
+    let faults = Faults::only(faults.iter().copied());
+    let simulation = Simulation::new(move |world| {
+        let faults = faults.clone();
+        async move {
+            sabotage();
+            story.start(&world).await?;
+            world.nemesis(faults, storm).await;
+            world.run_for(2 * SECOND).await;
+            Ok(())
+        }
     });
-    assert_eq!(simulation.self_check(0).try_run(0..20).unwrap_err().rule(), "not linearizable");
+    simulation.self_check(0).shrinking_runs(0).try_run(0..200).unwrap_err().rule().to_owned()
+}
+
+#[test]
+fn the_nemesis_finds_that_a_keyed_server_with_its_state_in_a_table_rolls_back() {
+    assert_eq!(found(Story::Sessions, &[Fault::Pause, Fault::Partition], || ()), "not linearizable");
+}
+
+#[test]
+fn the_nemesis_finds_a_table_whose_writes_do_not_read_first() {
+    let sabotage = || ::sim::disable_rule(table::proto::Rule::WritesReadFirst);
+    assert_eq!(found(Story::Table, &[Fault::Kill, Fault::Reset], sabotage), "replaced value returned");
+}
+
+#[test]
+fn the_workload_finds_locks_whose_tokens_restart() {
+    let sabotage = || ::sim::disable_rule(lock::proto::Rule::TokensFence);
+    assert_eq!(found(Story::Voters, &[], sabotage), "token did not rise");
 }

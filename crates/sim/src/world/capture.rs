@@ -26,16 +26,36 @@ thread_local! {
 /// Runs `work` with `world` as the thread's current world.
 pub(super) fn within(world: &World, work: impl FnOnce()) {
     static HOOK: Once = Once::new();
-    HOOK.call_once(|| {
-        let previous = panic::take_hook();
-        panic::set_hook(Box::new(move |info| match current() {
-            Some(world) => record(&world, info),
-            None => previous(info),
-        }));
-    });
+    HOOK.call_once(Hook::install);
     WORLD.set(Some(world.clone()));
     tracing::subscriber::with_default(Logger(world.clone()), work);
     WORLD.set(None);
+}
+
+/// The process's panic hook. It passes the panics of other threads to the hook before it.
+struct Hook(Box<dyn Fn(&PanicHookInfo<'_>) + Send + Sync>);
+
+impl Hook {
+    fn install() {
+        let hook = Self(panic::take_hook());
+        panic::set_hook(Box::new(move |info| hook.call(info)));
+    }
+
+    fn call(&self, info: &PanicHookInfo<'_>) {
+        match current() {
+            Some(world) => record(&world, info),
+            None => self.0(info),
+        }
+    }
+}
+
+/// A program that sets its own hook drops this one. Without it, panics that tokio catches would pass unnoticed.
+impl Drop for Hook {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            Self::install();
+        }
+    }
 }
 
 pub(super) fn current() -> Option<World> {

@@ -178,7 +178,8 @@ impl State {
     }
 
     pub(super) fn reset_connections(&mut self, machine: usize) {
-        self.record(machine, Kind::Event, "its connections are reset");
+        let entry = self.record(machine, Kind::Fault, "its connections are reset");
+        self.timeline.close(entry, self.now_ms);
         self.network.reset(machine);
         self.settled = None;
     }

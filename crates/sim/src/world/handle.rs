@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
+use std::thread;
 use std::time::Duration;
 
 use super::run::IDLE_TURN_MS;
@@ -85,8 +86,16 @@ impl World {
         Self(Arc::new(Mutex::new(state)))
     }
 
+    /// It never returns to an abandoned thread, which could otherwise fill the memory with records.
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        loop {
+            let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            if state.abandoned.is_none_or(|abandoned| abandoned != thread::current().id()) {
+                return state;
+            }
+            drop(state);
+            thread::park();
+        }
     }
 
     pub(super) fn try_state(&self) -> Option<MutexGuard<'_, State>> {

@@ -55,7 +55,7 @@ pub(super) fn run(test: &Test, settings: Settings, seed: u64, skipped: &BTreeSet
             let scheduler = Scheduler { world: world.clone(), settings, pulse, processes: Vec::new() };
             capture::within(&world, || scheduler.run(&test));
         });
-    thread.expect("the system can start a thread");
+    let thread = thread.expect("the system can start a thread");
 
     let has_ended = |within| ended.recv_timeout(within) != Err(RecvTimeoutError::Timeout);
     // Checks are counted, not timed, so that a suspended computer does not look like a hung node.
@@ -74,9 +74,10 @@ pub(super) fn run(test: &Test, settings: Settings, seed: u64, skipped: &BTreeSet
         );
         state.fail(machine, "hung", message);
         drop(state);
-        // This stops a task that yields. Nothing stops one that does not.
+        // This stops a task that yields. One that does not stops only if it uses the world.
         pulse.abort();
         has_ended(settings.watchdog / WATCHDOG_CHECKS);
+        world.state().abandoned = Some(thread.thread().id());
     }
     Run::of(&mut world.state(), is_hung)
 }
@@ -84,6 +85,14 @@ pub(super) fn run(test: &Test, settings: Settings, seed: u64, skipped: &BTreeSet
 impl Run {
     pub(super) fn rule(&self) -> Option<&str> {
         self.failure.as_ref().map(|failure| failure.rule.as_str())
+    }
+
+    /// What a run with fewer faults must share. All errors of a test have one rule, so their texts count too, without numbers.
+    pub(super) fn symptom(&self) -> Option<String> {
+        self.failure.as_ref().map(|failure| match failure.rule.as_str() {
+            ERROR => failure.message.replace(|character: char| character.is_ascii_digit(), ""),
+            rule => rule.to_owned(),
+        })
     }
 
     pub(super) fn is_repeated_by(&self, other: &Self) -> bool {
@@ -99,8 +108,7 @@ impl Run {
             is_hung,
             names: state.names(0..state.machines.len()),
             faults: state.schedule.injected(),
-            // An abandoned thread may wake up and refer to entries.
-            timeline: if is_hung { state.timeline.clone() } else { std::mem::take(&mut state.timeline) },
+            timeline: std::mem::take(&mut state.timeline),
             trace: std::mem::take(&mut state.trace),
             summary,
         }
@@ -177,7 +185,7 @@ impl Scheduler {
                 *test = None;
                 if let Err(error) = result {
                     let message = error.to_string();
-                    world.state().fail(TEST, "error", message);
+                    world.state().fail(TEST, ERROR, message);
                 }
                 return Poll::Ready(());
             }
@@ -263,6 +271,8 @@ fn next_event(state: &State) -> (u64, usize) {
 }
 
 pub(super) const IDLE_TURN_MS: u64 = 10;
+/// The rule of a test that returns an error.
+const ERROR: &str = "error";
 const WATCHDOG_CHECKS: u32 = 10;
 /// Without optimisation the futures of a node's start are large.
 const STACK_BYTES: usize = 16 << 20;

@@ -98,8 +98,13 @@ impl Simulation {
     /// # Errors
     ///
     /// The report on the lowest seed that fails, or on a claim of [`World::sometimes`] that held in no seed.
+    ///
+    /// # Panics
+    ///
+    /// If the range is empty.
     #[track_caller]
     pub fn try_run(&self, seeds: Range<u64>) -> std::result::Result<Summary, Box<Report>> {
+        assert!(!seeds.is_empty(), "the range {seeds:?} has no seed, so nothing would be tested");
         let (first, failed) = (seeds.start, Mutex::new(Vec::new()));
         let is_replay = std::env::var_os(Seeds::REPLAY).is_some();
         let runs = Seeds::new(seeds).or_replay().run(|seed| {
@@ -165,7 +170,7 @@ impl Simulation {
 
     /// Leaves out all faults, then halves of them, and so on down to single ones, while the same rule is broken.
     fn shrink(&self, mut smallest: Run) -> Run {
-        let rule = smallest.rule().map(str::to_owned);
+        let symptom = smallest.symptom();
         let (mut skipped, mut runs) = (BTreeSet::new(), 0);
         let mut size = smallest.faults.len();
         while size > 0 {
@@ -175,7 +180,7 @@ impl Simulation {
                 let fewer = skipped.iter().chain(chunk).copied().collect();
                 let run = self.once(smallest.seed, &fewer);
                 runs += 1;
-                if run.rule() == rule.as_deref() {
+                if run.symptom() == symptom {
                     (smallest, skipped) = (run, fewer);
                 }
             }

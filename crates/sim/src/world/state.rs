@@ -6,6 +6,7 @@ use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
 use std::sync::Arc;
+use std::thread::ThreadId;
 
 use netkernel::BoxFuture;
 use storage::sim::{Disk, Mount, PowerLoss};
@@ -40,6 +41,8 @@ pub(super) struct State {
     pub(super) trace: Trace,
     pub(super) summary: Summary,
     pub(super) failure: Option<Failure>,
+    /// The run's thread, once the watchdog has given up on it.
+    pub(super) abandoned: Option<ThreadId>,
 }
 
 /// One start of a machine's program.
@@ -172,6 +175,7 @@ impl State {
             trace: Trace::default(),
             summary: Summary::default(),
             failure: None,
+            abandoned: None,
         };
         state.add("test".to_owned(), None);
         state.machines[TEST].phase = Phase::Running;

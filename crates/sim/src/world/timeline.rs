@@ -23,9 +23,9 @@ pub(super) struct Entry {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A fault that lasts for a while.
+    /// A fault. It lasts until it is closed.
     Fault,
-    /// A start, a repair, or a fault of one moment.
+    /// A start, a repair, or a change of members.
     Event,
     Note,
     Log,

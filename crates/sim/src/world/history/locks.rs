@@ -4,7 +4,7 @@ use super::{Operation, Promise, Violation};
 
 /// What an exclusive lock promises. The key is the lock's name, and each operation outputs the fencing token.
 ///
-/// - `two holders`: once a token was used, no lower one is.
+/// - `two holders`: once a token was granted or used, no lower one is used.
 /// - `token did not rise`: no token is granted twice, and a grant has a higher token than all grants before its request.
 #[derive(Debug)]
 pub enum Exclusive {}
@@ -29,11 +29,15 @@ impl Promise for Exclusive {
         let (mut last_used, mut grants) = (0, Vec::<(&Operation<_, _>, u64)>::new());
         for (index, operation) in operations.iter().enumerate() {
             match (operation.input, operation.output()) {
-                (Locking::Use, Some(&token)) if token < last_used => {
-                    let message = format!("token {token} is still held after token {last_used} was used");
-                    return Err(Violation::new("two holders", index, message));
+                (Locking::Use, Some(&token)) => {
+                    let granted = grants.iter().filter(|(grant, _)| grant.precedes(operation));
+                    let latest = granted.map(|(_, token)| *token).fold(last_used, u64::max);
+                    if token < latest {
+                        let message = format!("token {token} is still held after token {latest} was granted");
+                        return Err(Violation::new("two holders", index, message));
+                    }
+                    last_used = token;
                 }
-                (Locking::Use, Some(&token)) => last_used = token,
                 (Locking::Acquire, Some(&token)) => {
                     let conflicts = |(grant, other): &&(&Operation<_, _>, u64)| {
                         *other == token || (*other > token && grant.precedes(operation))

@@ -92,7 +92,7 @@ pub struct History<P: Promise> {
     records: Arc<Records<P>>,
 }
 
-/// An operation in progress. If it is dropped, its outcome is unknown.
+/// An operation in progress. If it is dropped, it has failed, and its outcome is unknown.
 #[must_use = "report the outcome by `done` or `failed`"]
 pub struct Pending<P: Promise> {
     history: History<P>,
@@ -192,7 +192,7 @@ impl<P: Promise> Pending<P> {
 
 impl<P: Promise> Drop for Pending<P> {
     fn drop(&mut self) {
-        self.end(Outcome::Unknown, Status::Pending, "unknown: cancelled");
+        self.end(Outcome::Unknown, Status::Failed, "unknown: cancelled");
     }
 }
 

@@ -99,6 +99,9 @@ fn a_lock_has_one_holder() {
         |tokens: [u64; 3]| [0, 1, 2].map(|at| done(2 * at, 2 * at + 1, Locking::Use, tokens[at as usize]));
     assert_eq!(broken::<Exclusive>(&uses([1, 2, 1])), Some(("two holders", 2)));
     assert_eq!(broken::<Exclusive>(&uses([1, 1, 2])), None);
+    let overlap = |granted| [done(1, granted, Locking::Acquire, 2), done(3, 4, Locking::Use, 1)];
+    assert_eq!(broken::<Exclusive>(&overlap(2)), Some(("two holders", 1)));
+    assert_eq!(broken::<Exclusive>(&overlap(5)), None);
 }
 
 #[test]

@@ -132,6 +132,8 @@ impl World {
 
 impl State {
     fn plan(&mut self, faults: &Faults, duration: Duration) -> Vec<Planned> {
+        // A misspelt name would protect nobody.
+        faults.kept.iter().for_each(|name| _ = self.index(name));
         let (members, others): (Vec<_>, Vec<_>) =
             self.in_service().into_iter().partition(|machine| self.is_member(*machine));
         let cast = Cast {

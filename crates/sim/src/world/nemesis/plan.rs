@@ -35,7 +35,7 @@ pub enum Fault {
     FullDisk,
     /// `fsync` fails. Afterwards the processes are restarted.
     FailedSync,
-    /// One machine restarts with an empty disk.
+    /// One of several members restarts with an empty disk.
     LostDisk,
     /// One or two new members start.
     Join,
@@ -50,7 +50,7 @@ pub enum Fault {
 #[must_use]
 pub struct Faults {
     kinds: BTreeSet<Fault>,
-    kept: BTreeSet<String>,
+    pub(super) kept: BTreeSet<String>,
 }
 
 impl Faults {
@@ -145,7 +145,8 @@ pub(super) fn plan(
             Fault::Remove => {
                 cast.depart(&mut random, |name| !faults.kept.contains(name) && founders.contains(name))
             }
-            Fault::LostDisk => random.sample(cast.members.clone(), 1),
+            // The only member's disk has the only replica.
+            Fault::LostDisk => random.sample(cast.members.clone(), usize::from(cast.members.len() > 1)),
             _ => cast.victims(&mut random, kind),
         };
         if names.is_empty() {

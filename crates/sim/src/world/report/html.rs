@@ -100,7 +100,8 @@ impl<'a> Chart<'a> {
             Kind::Event | Kind::Note => "event",
             Kind::Log => "log",
             Kind::Operation { status: Status::Done, .. } => "operation done",
-            Kind::Operation { .. } => "operation failed",
+            Kind::Operation { status: Status::Failed, .. } => "operation failed",
+            Kind::Operation { status: Status::Pending, .. } => "operation pending",
         };
         let is_other = key_of(entry).zip(self.key).is_some_and(|(own, key)| own != key);
         if is_other { format!("{class} other") } else { class.to_owned() }
@@ -119,5 +120,5 @@ fn escape(text: &str) -> String {
 
 const CLOSE_UP_MS: u64 = 3_000;
 const LEGEND: &str = "<p class=legend><i class=fault></i>fault <i class=event></i>event or note <i class=log></i>log line \
-    <i class=done></i>operation <i class=failed></i>failed or unknown <i class='done other'></i>on another key \
+    <i class=done></i>operation <i class=failed></i>failed <i class=pending></i>no answer <i class='done other'></i>on another key \
     <i class=failure></i>the failure. Point at a mark to read it.</p>";

@@ -35,11 +35,33 @@ fn a_panic_in_a_detached_task_fails_the_run() {
 }
 
 #[test]
+fn a_panic_fails_the_run_although_the_program_has_set_its_own_hook() {
+    let simulation = on_c1(|_| async {
+        #[expect(clippy::print_stderr, reason = "it stays the hook of the other tests")]
+        std::panic::set_hook(Box::new(|info| eprintln!("{info}")));
+        tokio::spawn(async { panic!("boom") });
+        sleep(SECOND).await;
+    });
+    assert_says(&report(&simulation), &["seed 7: panic at ", "boom"]);
+}
+
+#[test]
+#[should_panic = "has no seed"]
+fn an_empty_range_of_seeds_is_rejected() {
+    crate::run(5..5, |_| ready(Ok(())));
+}
+
+#[test]
 fn a_mistake_of_the_test_fails_the_run() {
     assert_says(&failure(|_| ready(Err("no luck".into()))), &["seed 7: error: test at 0.000 s: no luck"]);
     assert_says(&failure(|_| pending()), &["time limit", "600s"]);
     let unknown = failure(|world| async move { idle(&world, 1).await.map(|_| world.crash("c9")) });
     assert_says(&unknown, &["reports.rs", "no machine is named `c9`; there are [\"c1\"]"]);
+    let kept = failure(|world| async move {
+        world.nemesis(Faults::all().keep(["node1"]), SECOND).await;
+        Ok(())
+    });
+    assert_says(&kept, &["no machine is named `node1`"]);
 }
 
 #[test]
@@ -76,6 +98,21 @@ fn a_task_that_spins_is_named() {
         }
     });
     assert_says(&report(&simulation.watchdog(SECOND)), &["seed 7: hung: c1"]);
+}
+
+#[test]
+fn a_task_that_records_without_ever_waiting_is_named_and_stopped() {
+    let (sender, receiver) = std::sync::mpsc::sync_channel(1);
+    let simulation = on_c1(move |world| {
+        sender.send(world.clone()).unwrap();
+        async move {
+            loop {
+                world.note("again");
+            }
+        }
+    });
+    assert_says(&report(&simulation.watchdog(SECOND)), &["seed 7: hung: c1"]);
+    assert!(receiver.recv().unwrap().state().timeline.entries.is_empty());
 }
 
 async fn choose(world: World) {
@@ -149,6 +186,17 @@ fn shrinking_leaves_the_one_fault_that_matters() {
 }
 
 #[test]
+fn shrinking_does_not_drift_to_another_error() {
+    let simulation = Simulation::new(|world| async move {
+        idle(&world, 3).await?;
+        world.nemesis(Faults::only([Fault::Kill]), 30 * SECOND).await;
+        let has_restarted = world.state().machines.iter().any(|machine| machine.life > 0);
+        Err(if has_restarted { "a restart" } else { "no restart" }.into())
+    });
+    assert_says(&report(&simulation), &[": a restart", "Faults that matter (1 of "]);
+}
+
+#[test]
 fn a_claim_has_to_hold_in_some_seed() {
     let simulation = on_c1(|world| async move { world.sometimes(world.seed() == 3, "the seed is 3") });
     assert_eq!(simulation.run(0..5).claims["the seed is 3"], 1);
@@ -176,6 +224,20 @@ fn after_settling_no_operation_may_fail_or_be_stuck() {
     assert_says(&settle(1), &["unavailable: c1 at 1", "k: Read → refused: no quorum"]);
     assert_says(&settle(7), &["unavailable: c1 at 21."]);
     assert_says(&settle(100), &["stuck: c1 at 25.", "k: Read → no answer"]);
+}
+
+#[test]
+fn after_settling_an_operation_that_is_cancelled_has_failed() {
+    let report = failure(|world| async move {
+        idle(&world, 1).await?.each(|_| async {
+            loop {
+                let _read = World::current().unwrap().history::<Values>().begin("k", Access::Read);
+                sleep(SECOND).await;
+            }
+        });
+        world.settle(SECOND).await
+    });
+    assert_says(&report, &["unavailable: c1", "k: Read → unknown: cancelled"]);
 }
 
 #[test]
