@@ -24,7 +24,7 @@ impl Wire for Fetch {
     const TAG: &'static str = "fetch";
 }
 
-/// Has every article, or knows who does.
+/// Has each article, or knows the server that does.
 struct Desk {
     next: Option<Addr<Desk>>,
 }
@@ -35,7 +35,7 @@ impl GenServer for Desk {
     }
 }
 
-// Nothing here is about traces: what a handler calls belongs to the trace of its message.
+// This code needs no tracing: a handler's calls belong to the trace of its message.
 impl HandleCall<Fetch> for Desk {
     async fn call(&mut self, Fetch(article): Fetch, reply: ReplyTo<String>, cx: &mut Cx<Self>) -> Outcome {
         match &self.next {
@@ -52,7 +52,7 @@ impl HandleCall<Fetch> for Desk {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let exporter = SpanExporter::builder().with_http().build()?;
     let provider = SdkTracerProvider::builder().with_batch_exporter(exporter).build();
-    // Besides what servers do, it exports the spans of this program, in which requests begin.
+    // Besides the servers' spans, it exports this program's spans, in which requests begin.
     let layer = clusterluck_opentelemetry::layer(provider.tracer("shop"), &["three_nodes"]);
     tracing_subscriber::registry().with(layer).init();
 

@@ -1,4 +1,4 @@
-//! What a trace costs a call, in instructions of both ends, counted by valgrind: `cargo xtask bench trace`.
+//! The cost of tracing a call, in instructions at both ends, counted by valgrind: `cargo xtask bench trace`.
 
 #[path = "../../bench/src/instructions.rs"]
 #[expect(unreachable_pub, reason = "elsewhere it is a library's")]
@@ -41,7 +41,7 @@ impl HandleCall<Ask> for Clerk {
     }
 }
 
-/// Drops what it is given: what a collector's protocol costs is not counted.
+/// Discards all spans, so that the cost of a collector's protocol is not counted.
 #[derive(Debug)]
 struct Nowhere;
 
@@ -71,7 +71,7 @@ fn main() {
     }
 }
 
-/// Makes so many calls of the kind that the job names.
+/// Makes this number of calls of the job's kind.
 #[tokio::main(flavor = "current_thread")]
 async fn count(job: &str, times: u64) {
     let (place, how) = job.split_once(": ").expect("where and how");

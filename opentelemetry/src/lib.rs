@@ -23,7 +23,7 @@ where
 {
     // A second layer has the same tracer: it finds the current span by OpenTelemetry's own context.
     let _has_one = set_tracer(OpenTelemetry);
-    // Where a span stands in the source, and on which thread it began, is the same for all handlers, or chance.
+    // A span's source location is the same for all handlers, and its thread is arbitrary.
     let layer = OpenTelemetryLayer::new(tracer).with_location(false).with_threads(false);
     let filter = Targets::new().with_target(SERVERS, Level::INFO);
     let filter = filter.with_targets(targets.iter().map(|target| (*target, Level::INFO)));
@@ -58,7 +58,7 @@ impl GenServerTracer for OpenTelemetry {
         let parent = SpanId::from_bytes(parent.span_id());
         let parent =
             SpanContext::new(trace, parent, flags, true, state.parse::<TraceState>().unwrap_or_default());
-        // It fails where no layer of ours sees the span: then nobody exports it.
+        // It fails if none of our layers sees the span, which is then not exported.
         let _unseen = span.set_parent(Context::new().with_remote_span_context(parent));
     }
 }

@@ -17,25 +17,25 @@ use serde::de::DeserializeOwned;
 
 use crate::errors::{CallFailed, CallTimeout, Conflict};
 
-/// What sends the messages.
+/// The client or node that sends the messages.
 #[derive(Clone)]
 pub(crate) enum Sender {
     Client(Client),
     Node(Cluster),
 }
 
-/// Where a gen_server is.
+/// The location of a gen_server.
 #[derive(Debug, Clone)]
 pub(crate) enum Place {
     /// On this node.
     Node(NodeId),
-    /// On a node that holds this key.
+    /// On a replica of this key.
     Holder(Vec<u8>),
     /// It is the keyed server of this key, wherever that is.
     Keyed(String),
 }
 
-/// A message, and whom it is for.
+/// A message and its destination.
 pub(crate) struct Message {
     pub(crate) server: String,
     pub(crate) place: Place,
@@ -133,7 +133,7 @@ impl Sender {
         }
     }
 
-    /// The ring as it is known now.
+    /// The current ring.
     pub(crate) fn ring(&self) -> HashRing<RingMember> {
         match self {
             Self::Client(client) => client.ring(),
@@ -143,7 +143,7 @@ impl Sender {
 }
 
 impl Failure {
-    /// Nothing was carried out.
+    /// The message was not executed.
     pub(crate) fn unsent(reason: String) -> Self {
         Self { reason, executed: Executed::No, class: Class::Failed }
     }
@@ -161,7 +161,7 @@ impl From<CallError> for Failure {
             CallError::Unsupported { tag, .. } if tag == JsonRequest::TAG || tag == JsonCast::TAG => {
                 "its node runs an older release, which does not accept JSON messages: upgrade it".to_owned()
             }
-            // Its tag is that of all messages in JSON, which says nothing here.
+            // Its tag is the generic tag of JSON messages, which is useless here.
             CallError::Reply { .. } => {
                 "it was executed, but its reply is too large or cannot be read".to_owned()
             }

@@ -36,7 +36,7 @@ impl Serialize for Hosted {
     }
 }
 
-/// What the servers of a kind need on this node.
+/// The resources of a kind's servers on this node.
 #[derive(Clone)]
 struct Home {
     queue: Arc<Queue>,
@@ -59,7 +59,7 @@ pub(crate) fn kind(
     })
 }
 
-/// What a handler has done. Values are texts in JSON.
+/// The result of a handler. Values are JSON strings.
 #[derive(Deserialize)]
 struct Done {
     reply: String,
@@ -99,7 +99,7 @@ enum Due {
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 impl Hosted {
-    /// Runs a handler, and returns its reply. After an error the turn has to be rolled back.
+    /// Runs a handler, and returns its reply. After an error the turn must be rolled back.
     async fn turn(&mut self, request: JsonRequest, cx: &mut Cx<Self>) -> Result<(String, Outcome), Failure> {
         let home = cx.resource::<Home>().expect("`kind` has set it").clone();
         let stored = self.0.as_ref().map(|(version, fields)| (version, fields.as_str()));

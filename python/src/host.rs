@@ -23,7 +23,7 @@ pub(crate) fn forks() -> u64 {
     FORKS.load(Ordering::Relaxed)
 }
 
-/// This process is the child of a fork. The threads of every runtime have stayed with its parent.
+/// Records that this process is a forked child. The threads of every runtime stayed in the parent.
 #[pyfunction]
 pub(crate) fn forked() {
     FORKS.fetch_add(1, Ordering::Relaxed);
@@ -56,13 +56,13 @@ impl Host {
         })
     }
 
-    /// Whether it was made before this process was forked off. Then nothing of it may be touched: what its threads had locked
-    /// stays locked.
+    /// Whether it was created before this process was forked. If so, it must not be used, because its threads' locks stay
+    /// locked.
     pub(crate) fn is_of_parent(&self) -> bool {
         self.forks != forks()
     }
 
-    /// Does some work while Python does other things. It ends when this is closed.
+    /// Runs work in the background, until it completes or this is closed.
     pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> PyResult<AbortHandle> {
         let work = trace_here().run(work);
         Ok(self.tasks.spawn_on(work, self.handle()?).abort_handle())
@@ -76,12 +76,12 @@ impl Host {
         if self.closed.is_cancelled() { Err(failed("it is closed", "no")) } else { Ok(&self.handle) }
     }
 
-    /// Waits without the interpreter's lock, and looks after signals meanwhile: so Ctrl-C ends the wait.
+    /// Waits without the GIL, and checks for signals meanwhile, so that Ctrl-C ends the wait.
     pub(crate) fn wait<T: Send>(&self, py: Python<'_>, work: impl Future<Output = T> + Send) -> PyResult<T> {
         self.wait_and_look(py, trace_here().run(work), SIGNALS_EVERY)
     }
 
-    /// The same in a thread that Python sends no signals to.
+    /// Like `wait`, in a thread that receives no signals from Python.
     pub(crate) fn wait_aside<T: Send>(
         &self,
         py: Python<'_>,
@@ -90,8 +90,8 @@ impl Host {
         self.wait_and_look(py, work, Duration::MAX)
     }
 
-    /// The thread parks itself. `Handle::block_on` would need a timer of the runtime for each look, and every call would wake
-    /// the runtime once more to set it.
+    /// The thread parks itself. `Handle::block_on` would need a timer of the runtime for each check, and every call would
+    /// wake the runtime once more to set it.
     fn wait_and_look<T: Send>(
         &self,
         py: Python<'_>,
@@ -99,7 +99,7 @@ impl Host {
         look_every: Duration,
     ) -> PyResult<T> {
         let handle = self.handle()?;
-        // Given up once the thread has the lock again: `close` waits for that.
+        // Released once the thread has the GIL again, because `close` waits for that.
         let _waiting = Waiting::new(&self.waiting);
         let mut work = pin!(self.closed.run_until_cancelled(work));
         let waker = Waker::from(Arc::new(Parked(thread::current())));
@@ -120,7 +120,7 @@ impl Host {
         }
     }
 
-    /// Carries out the shutdown, lets go whoever still waits in here, and ends the runtime. The second time it does nothing.
+    /// Runs the shutdown, releases all waiting threads, and stops the runtime. A second call has no effect.
     pub(crate) fn close(&self, py: Python<'_>, shutdown: impl Future<Output = ()> + Send + 'static) {
         let Some(runtime) = self.runtime.lock().unwrap_or_else(PoisonError::into_inner).take() else {
             return;
@@ -130,7 +130,7 @@ impl Host {
             // A panic there has been reported, and leaves nothing to wait for.
             let _ended = runtime.block_on(shutdown);
             self.closed.cancel();
-            // An interpreter that ends stops its threads where they take the lock, which none may do in here.
+            // An exiting interpreter stops its threads when they take the GIL, which must not happen in here.
             for _ in 0..LEAVE_WITHIN.as_millis() {
                 if self.waiting.load(Ordering::Acquire) == 0 {
                     break;
@@ -171,12 +171,12 @@ pub(crate) fn of_parent() -> PyErr {
     failed("it belongs to the parent process: create a new one after a fork", "no")
 }
 
-/// As a call fails, because most of what is asked of a client is one.
+/// Raised as a failed call, because most operations of a client are calls.
 fn failed(reason: &'static str, executed: &'static str) -> PyErr {
     CallFailed::new_err((reason, executed))
 }
 
-/// No person notices, and ten a second cost nothing.
+/// Imperceptible to a user, and ten checks a second cost nothing.
 const SIGNALS_EVERY: Duration = Duration::from_millis(100);
-/// Threads that were let go need the interpreter's lock, which another may hold for a while.
+/// Released threads need the GIL, which another thread may hold for a while.
 const LEAVE_WITHIN: Duration = Duration::from_secs(1);

@@ -24,12 +24,12 @@ pub(crate) struct Keyed {
 }
 
 enum State {
-    /// In JSON; `None` for a key that begins. `init` brings it to life, before the first message.
+    /// In JSON, or `None` for a new key. `init` creates the object before the first message.
     Saved(Option<String>),
     Live(Object),
 }
 
-/// What travels of it.
+/// Its serialised state.
 #[derive(Serialize, Deserialize)]
 struct Saved {
     kind: String,
@@ -45,7 +45,7 @@ impl Wire for Keyed {
 #[derive(Clone)]
 struct Home(Weak<Queue>);
 
-/// The kind of that name. `merges`: Python can make one state of two.
+/// The kind of that name. `merges` means that Python can merge two states.
 pub(crate) fn kind(queue: &Arc<Queue>, system: &System, name: &str, merges: bool) -> Kind<Keyed> {
     // All kinds of a node have the same.
     let _known = system.set_host(Home(Arc::downgrade(queue)));
@@ -63,7 +63,7 @@ pub(crate) fn kind(queue: &Arc<Queue>, system: &System, name: &str, merges: bool
             return one;
         };
         let both = format!("[{first},{second}]");
-        // Python has logged what went wrong: then one of the two stays.
+        // Python has logged the error. One of the two states is kept.
         match now(queue.ask(Work::new("merge", 0, one.kind.clone(), Some(both))), MERGES_WITHIN) {
             Ok(merged) => Keyed { state: State::Saved(Some(merged)), ..one },
             Err(_logged) => one,
@@ -71,7 +71,7 @@ pub(crate) fn kind(queue: &Arc<Queue>, system: &System, name: &str, merges: bool
     })
 }
 
-/// Waits for Python where nothing can be awaited: states are written and merged in one go.
+/// Blocks on Python where nothing can be awaited, because states are saved and merged synchronously.
 pub(crate) fn now(asked: impl Future<Output = Answer>, within: Duration) -> Answer {
     let late = |_| Err(JsonFailure::Failed { reason: format!("it took longer than {within:?}") });
     let asked = async { tokio::time::timeout(within, asked).await.unwrap_or_else(late) };

@@ -1,17 +1,17 @@
-//! What the Python package `clusterluck` stands on.
+//! The native extension of the Python package `clusterluck`.
 //!
-//! | file | what it has |
+//! | file | contents |
 //! |---|---|
 //! | `host` | the runtime behind a client or a node, and how Python's threads wait in it |
-//! | `peer` | a client or a node, as Python has it |
+//! | `peer` | a client or a node, as a Python object |
 //! | `calls` | messages to gen_servers, and how they fail |
 //! | `serving` | gen_servers whose handlers are written in Python |
 //! | `keyed` | the same, one for each key |
 //! | `durable` | the same, with a state that is committed with each turn |
 //! | `store` | calls to durable servers, and registers |
 //! | `tables` | tables of values in JSON |
-//! | `logs` | what a node logs, for `logging` |
-//! | `watching` | what happens on a node |
+//! | `logs` | a node's log, for `logging` |
+//! | `watching` | a node's events |
 //!
 //! **No thread of the runtime ever takes the interpreter's lock.** Python's own threads come here for work and for results,
 //! and wait without the lock. So links never wait for Python, and nothing of ours runs in an interpreter that is ending.

@@ -1,4 +1,4 @@
-//! What a node logs, for Python's `logging`: the threads that handle messages take it along.
+//! Forwards a node's log to Python's `logging`, through the handler threads.
 
 use std::fmt::{Debug, Write};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -10,10 +10,10 @@ use tracing::{Event, Level, Metadata, Subscriber};
 
 use crate::serving::Queue;
 
-/// The nodes of this process. The first that runs takes what is logged: which of them an event is about, its text says.
+/// The nodes of this process. The first running node forwards the whole log. Each event's text names its node.
 static NODES: Mutex<Vec<Weak<Queue>>> = Mutex::new(Vec::new());
 
-/// From now on this node's threads take what is logged.
+/// Makes this node's threads forward the log.
 pub(crate) fn take(queue: &Arc<Queue>) {
     // Another subscriber is there if this is not the first node.
     let _known = tracing::subscriber::set_global_default(Logs);

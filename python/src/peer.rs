@@ -1,4 +1,4 @@
-//! A client or a node, as Python has it.
+//! A client or a node, as a Python object.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -28,17 +28,17 @@ use crate::{durable, keyed, logs};
 /// A client or a node.
 #[pyclass(frozen, module = "clusterluck._native")]
 pub(crate) struct Peer {
-    /// The id by which others know it.
+    /// Its id in the cluster.
     #[pyo3(get)]
     id: String,
-    /// Where others reach a node.
+    /// A node's advertised address.
     #[pyo3(get)]
     address: String,
-    /// Always there, but for while it is dropped.
+    /// `None` only during the drop.
     shared: Option<Arc<Shared>>,
 }
 
-/// What work that goes on keeps of it.
+/// The state that background work shares.
 pub(crate) struct Shared {
     pub(crate) host: Host,
     pub(crate) sender: Sender,
@@ -52,7 +52,7 @@ pub(crate) struct UnderWay(AbortHandle);
 
 #[pymethods]
 impl UnderWay {
-    /// Nobody waits any more.
+    /// Cancels the work.
     fn cancel(&self) {
         self.0.abort();
     }
@@ -174,13 +174,13 @@ impl Peer {
         shared.begin(number, shared.sender.clone().send(message))
     }
 
-    /// A file descriptor that can be read from when something has finished.
+    /// A file descriptor that becomes readable when work has finished.
     #[getter]
     fn bell(&self) -> PyResult<i32> {
         Ok(self.shared()?.finished.heard.as_raw_fd())
     }
 
-    /// What has finished since.
+    /// The results since the last call.
     fn finished(&self, py: Python<'_>) -> PyResult<Vec<Told>> {
         let finished = self.shared()?.finished.take();
         let told = finished.into_iter().map(|(number, outcome)| match outcome {
@@ -207,7 +207,7 @@ impl Peer {
         })?
     }
 
-    /// Keeps a kind of servers, one for each key.
+    /// Runs a kind of keyed servers.
     fn serve_keyed(&self, py: Python<'_>, kind: &str, merges: bool) -> PyResult<()> {
         let (shared, cluster) = self.node()?;
         let how = keyed::kind(&shared.queue, cluster.servers(), kind, merges);
@@ -248,12 +248,12 @@ impl Peer {
         shared.host.wait_aside(py, shared.queue.next())
     }
 
-    /// The objects that are of no use any more.
+    /// The objects whose servers have exited.
     fn ended(&self) -> PyResult<Vec<u64>> {
         Ok(std::mem::take(&mut *self.shared()?.queue.ended()))
     }
 
-    /// Ends it in good order. After this all that is asked of it raises an exception.
+    /// Closes it gracefully. Every later operation raises an exception.
     ///
     /// `is_exit`: a signal has asked the process to stop, so a node leaves the ring if the environment says so.
     #[pyo3(signature = (within, is_exit = false))]
@@ -345,7 +345,7 @@ impl Drop for Peer {
     fn drop(&mut self) {
         let shared = self.shared.take();
         if shared.as_ref().is_some_and(|shared| shared.host.is_of_parent()) {
-            // Its threads are not here, and what they had locked stays locked.
+            // Its threads do not exist here, and their locks stay locked.
             std::mem::forget(shared);
         }
     }
@@ -366,10 +366,10 @@ impl Shared {
     }
 }
 
-/// What an event loop is told: by number, a reply in JSON or an exception.
+/// A result for an event loop: its number, and a reply in JSON or an exception.
 type Told = (u64, Option<String>, Option<Py<PyAny>>);
 
-/// What has finished for an event loop, which hears of it by a byte. Each call that it has begun adds one.
+/// The completed work of an event loop, which is notified by a byte. Each call that it has begun adds one entry.
 struct Finished {
     outcomes: Mutex<Vec<(u64, Outcome)>>,
     rings: UnixStream,
@@ -388,13 +388,13 @@ impl Finished {
         let mut outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
         outcomes.push((number, outcome));
         if outcomes.len() == 1 {
-            // Where there is no room for a byte, there is one to be heard.
+            // If the buffer is full, an unread byte already signals the loop.
             let _rung = (&self.rings).write(&[1]);
         }
     }
 
     fn take(&self) -> Vec<(u64, Outcome)> {
-        // First, so that what comes after this rings again.
+        // First, so that a later result signals again.
         let _silent = (&self.heard).read(&mut [0; 64]);
         std::mem::take(&mut *self.outcomes.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -426,7 +426,7 @@ pub(crate) fn seconds(seconds: f64) -> PyResult<Duration> {
         .map_err(|error| PyValueError::new_err(format!("{seconds} s: {error}")))
 }
 
-/// The error with all that led to it.
+/// The error with all its causes.
 fn failed(error: impl std::error::Error) -> PyErr {
     let mut reason = error.to_string();
     let mut source = error.source();

@@ -1,7 +1,7 @@
 //! gen_servers whose handlers are written in Python.
 //!
-//! A server passes its messages on to the inbox of its Python object. A thread of Python's takes all that is there, handles one
-//! after the other, and answers each itself: where many callers wait, no thread has to be woken for each of them.
+//! A server forwards its messages to the inbox of its Python object. A Python thread takes the whole inbox, and handles and
+//! answers each message in turn. Many waiting callers therefore need no wake-up each.
 
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -21,7 +21,7 @@ use crate::host;
 /// An answer in JSON.
 pub(crate) type Answer = Result<String, JsonFailure>;
 
-/// Something that Python is to do.
+/// A job for Python.
 #[pyclass(frozen, module = "clusterluck._native")]
 pub(crate) struct Work {
     /// `call`, `cast`, `begin`, `save`, `rest`, `merge`, `turn`, `check` or `log`.
@@ -48,12 +48,12 @@ thread_local! {
     static TRACE: RefCell<Trace> = const { RefCell::new(Trace::NONE) };
 }
 
-/// The trace to which belongs what this thread of Python's sends.
+/// The trace of the messages that this Python thread sends.
 pub(crate) fn trace_here() -> Trace {
     TRACE.with_borrow(Trace::clone)
 }
 
-/// Who waits for the answer.
+/// The caller that waits for the answer.
 enum Asker {
     Caller(ReplyTo<Answer>),
     Server(oneshot::Sender<Answer>),
@@ -75,12 +75,12 @@ impl Work {
         self.answer(Err(JsonFailure::Failed { reason }));
     }
 
-    /// The message was not carried out.
+    /// The message was not executed.
     fn refused(&self, reason: String) {
         self.answer(Err(JsonFailure::Refused { reason }));
     }
 
-    /// The message was carried out, and its reply cannot be written.
+    /// The message was executed, but its reply cannot be encoded.
     fn unwritable(&self, reason: String) {
         self.answer(Err(JsonFailure::Reply { reason }));
     }
@@ -105,14 +105,14 @@ impl Work {
         }
     }
 
-    /// Whether its caller has left before it began.
+    /// Whether it was cancelled before it began.
     fn is_in_vain(&self) -> bool {
         let asker = self.asker.lock().unwrap_or_else(PoisonError::into_inner);
         matches!(&*asker, Some(Asker::Caller(reply)) if reply.is_cancelled())
     }
 }
 
-/// What waits for one Python object.
+/// The queued work of one Python object.
 pub(crate) struct Inbox {
     waiting: Mutex<Waiting>,
     room: Semaphore,
@@ -130,14 +130,14 @@ impl Inbox {
         Arc::new(Self { waiting: Mutex::default(), room: Semaphore::new(WAITING_MAX) })
     }
 
-    /// Puts something in. True if a thread has to be told.
+    /// Queues work. Returns whether a thread must be notified.
     fn put(&self, work: Work) -> bool {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.works.push(work);
         !std::mem::replace(&mut waiting.is_taken, true)
     }
 
-    /// Takes all that is there. Where there is nothing, it is nobody's from then on.
+    /// Takes all queued work. If there is none, it releases the inbox.
     fn take(&self) -> Vec<Work> {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let works = std::mem::take(&mut waiting.works);
@@ -158,7 +158,7 @@ pub(crate) struct Turn {
 
 #[pymethods]
 impl Turn {
-    /// What there is to do. If nothing, the turn is over: others may have the inbox.
+    /// Takes the queued work. If there is none, the turn ends, and other threads may take the inbox.
     fn take(&self) -> Vec<Work> {
         let others_wait = self.queue.sender.capacity() < QUEUED_MAX;
         if self.has_begun.swap(true, Ordering::Relaxed)
@@ -203,7 +203,7 @@ impl Queue {
         })
     }
 
-    /// Leaves a line for the log. Work that waits goes first: where much does, the line is dropped.
+    /// Queues a log line. Work has priority, so the line is dropped under load.
     pub(crate) fn log(&self, level: u64, line: String) {
         if self.sender.capacity() > QUEUED_MAX / 2 {
             let inbox = Inbox::new();
@@ -217,7 +217,7 @@ impl Queue {
         self.forks == host::forks() && !self.closed.is_cancelled()
     }
 
-    /// Nobody comes for work any more, and whoever asked for some stops waiting.
+    /// Closes the queue, and releases all waiting threads.
     pub(crate) fn close(&self) {
         self.closed.cancel();
     }
@@ -227,7 +227,7 @@ impl Queue {
         self.numbers.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Has Python do something that is for none of its objects.
+    /// Runs a job in Python that belongs to no object.
     pub(crate) async fn ask(&self, work: Work) -> Answer {
         self.ask_in(&Inbox::new(), work).await
     }
@@ -242,7 +242,7 @@ impl Queue {
         self.closed.run_until_cancelled(asked).await.flatten().ok_or_else(closing)?
     }
 
-    /// Waits for room in the inbox, and tells a thread of it. Once the node is closed, whoever asked is told so by the drop.
+    /// Waits for capacity in the inbox, and notifies a thread. Once the node is closed, dropping the work fails its caller.
     async fn put(&self, inbox: &Arc<Inbox>, work: Work) {
         inbox.room.acquire().await.expect("it is never closed").forget();
         if inbox.put(work) {
@@ -294,7 +294,7 @@ impl Object {
         self.queue.put(&self.inbox, Work::new("cast", self.number, tag, Some(text))).await;
     }
 
-    /// Has the object do something after all that waits for it: `begin`, `save` or `rest`.
+    /// Runs a job on the object after its queued work: `begin`, `save` or `rest`.
     pub(crate) async fn ask(
         &self,
         verb: &'static str,
@@ -314,7 +314,7 @@ impl Drop for Object {
     }
 }
 
-/// A gen_server of its own, by name.
+/// A named gen_server.
 pub(crate) struct Served(pub(crate) Object);
 
 impl GenServer for Served {
@@ -322,7 +322,7 @@ impl GenServer for Served {
         routes.call::<JsonRequest>().cast::<JsonRequest>();
     }
 
-    /// What it has accepted is handled first.
+    /// Its accepted messages are handled first.
     async fn terminate(self, _: Exit) {
         let _closing = self.0.ask("rest", "", "", None).await;
     }
@@ -344,5 +344,5 @@ impl HandleCast<JsonRequest> for Served {
 
 /// Inboxes that wait for a thread. Where there are more, their servers wait.
 const QUEUED_MAX: usize = 1_024;
-/// What a thread takes at once. The rest waits in the server's mailbox.
+/// The batch size of a thread. The rest waits in the server's mailbox.
 const WAITING_MAX: usize = 128;

@@ -28,7 +28,7 @@ impl Store {
         Self(peer)
     }
 
-    /// Waits until every shard takes calls.
+    /// Waits until every shard accepts calls.
     fn ready(&self, py: Python<'_>, within: f64) -> PyResult<Job> {
         let (caller, within) = (self.caller()?, seconds(within)?);
         Ok(Job::new(py, &self.0, async move { Ok(caller.ready(within).await.map(|()| NULL.to_owned())?) }))
@@ -172,7 +172,7 @@ enum Source {
 impl Cursor {
     /// The next item in JSON, which is `null` after the last one. `None` if the cursor has to be filled first.
     fn take(&self) -> PyResult<Option<String>> {
-        // In the child of a fork the lock may be held for ever.
+        // In the child of a fork the lock may be held forever.
         self.peer.get().shared()?;
         let item = self.buffer.items().pop_front();
         Ok(item.transpose()?)

@@ -1,4 +1,4 @@
-//! Tables of values in JSON, that several members hold.
+//! Replicated tables of JSON values.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ pub(crate) struct Table {
     table: clusterluck::table::Table<Json>,
 }
 
-/// What is to be done with one key: `get`, `set` or `remove`, the row, the field, the value in JSON, after how many seconds it
+/// An operation on one key: `get`, `set` or `remove`, the row, the field, the value in JSON, after how many seconds it
 /// expires, and how long to wait.
 type Wanted = (String, Vec<u8>, Option<Vec<u8>>, Option<String>, Option<f64>, f64);
 
@@ -57,7 +57,7 @@ impl Table {
 
 #[pymethods]
 impl Table {
-    /// Does it, and waits. What was read is in JSON.
+    /// Runs the operation, and waits. The result of a read is JSON.
     fn run(&self, py: Python<'_>, wanted: Wanted) -> PyResult<String> {
         Ok(self.peer.get().shared()?.host.wait(py, self.work(wanted)?)??)
     }
@@ -104,5 +104,5 @@ async fn page(scan: Arc<Mutex<Scan<Json>>>) -> Outcome {
     Ok(serde_json::to_string(&page).expect("it is JSON already"))
 }
 
-/// What Python takes in one go.
+/// The number of keys in a page.
 const PAGE_KEYS: usize = 256;

@@ -1,4 +1,4 @@
-//! What happens on a node, as `clusterluck watch` tells it.
+//! A node's events, as `clusterluck watch` reports them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ impl Watcher {
         Self { peer, watching: Arc::default() }
     }
 
-    /// The next events, in JSON. The first time there are none: what happens from then on comes next.
+    /// The next events, in JSON. The first call returns none, and sets the starting position.
     fn next(&self, py: Python<'_>) -> PyResult<String> {
         let shared = self.peer.get().shared()?;
         Ok(shared.host.wait(py, next(Arc::clone(&self.watching), Arc::clone(shared)))??)
@@ -42,11 +42,11 @@ impl Watcher {
 
 #[derive(Default)]
 struct Watching {
-    /// The member that is asked, and up to where its events are known.
+    /// The queried member, and the position in its events.
     at: Option<(NodeId, Place)>,
     /// Members that were asked before.
     asked: usize,
-    /// The reader has heard of a place to read from. From then on it waits for as long as no member answers.
+    /// The reader has a starting position. From then on it waits indefinitely for a member to answer.
     has_begun: bool,
 }
 
@@ -79,7 +79,7 @@ async fn next(watching: Arc<Mutex<Watching>>, shared: Arc<Shared>) -> Outcome {
 }
 
 impl Watching {
-    /// Asks one member after another where its events stand now, until one answers.
+    /// Asks each member in turn for its current event position, until one answers.
     async fn begin(&mut self, sender: &Sender) {
         loop {
             let members: Vec<NodeId> = match sender {
@@ -98,7 +98,7 @@ impl Watching {
     }
 }
 
-/// Asks a member what has happened since, and waits for something if there is nothing.
+/// Long-polls a member for the events after a position.
 async fn ask(sender: &Sender, node: &NodeId, from: Option<Place>) -> Result<Watched, ClientError> {
     if let Sender::Client(client) = sender {
         // So that there is a session with it.
@@ -123,9 +123,9 @@ fn told(name: &str, node: Option<&str>, details: &Value) -> Value {
     json!({"name": name, "node": node, "details": details})
 }
 
-/// How long one question for news stays open.
+/// The duration of one long poll.
 const POLL_MS: u64 = 20_000;
-/// How much later its answer may come.
+/// The additional time allowed for its answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// How long a reader looks for a first member that answers.
 const WITHIN: Duration = Duration::from_secs(5);

@@ -87,7 +87,7 @@ impl Cluster {
     /// # let cluster = Cluster::builder("one").cookie(Cookie::generate()?).start().await?;
     /// let names = cluster.spawn_names()?;
     /// let billing = cluster.servers().spawn_unnamed(Billing).await?;
-    /// names.register("billing", &billing).await?; // until it ends
+    /// names.register("billing", &billing).await?; // until it exits
     /// assert_eq!(names.whereis("billing").await?, Some(billing.addr()));
     /// # Ok(())
     /// # }

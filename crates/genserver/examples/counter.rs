@@ -2,10 +2,10 @@
 
 use genserver::{Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Request, System};
 
-/// Adds one. Nobody waits.
+/// Adds one, without a reply.
 struct Increment;
 
-/// Waits until the count is at least this, and tells how far it is.
+/// Waits until the count is at least this, and replies with the count.
 struct AtLeast(u64);
 
 impl Request for AtLeast {
@@ -35,7 +35,7 @@ impl HandleCall<AtLeast> for Counter {
         if self.count >= wanted {
             return reply.send(self.count);
         }
-        // Callers who gave up need no place.
+        // Drop the calls that were cancelled.
         self.waiting.retain(|(_, reply)| !reply.is_cancelled());
         self.waiting.push((wanted, reply));
         Outcome::Continue

@@ -1,4 +1,4 @@
-//! An echo server, called as a server of this node and as one that may be anywhere.
+//! An echo server, called through a local address, and through an address that may be remote.
 
 use genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, System, Wire};
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! A monitor that reacts to the death of a node: a standby takes over when the primary, on another node, is gone.
 //!
-//! Both nodes live in this process, on a network in memory.
+//! Both nodes run in this process, on an in-memory network.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,14 +37,14 @@ impl HandleCall<Ping> for Primary {
     }
 }
 
-/// Waits for the primary's end, and takes over then.
+/// Takes over when the primary exits.
 struct Standby {
     primary: Addr<Primary>,
     active: bool,
     waiting: Vec<ReplyTo<()>>,
 }
 
-/// Answered as soon as the standby is at work.
+/// Answered as soon as the standby is active.
 struct WhenActive;
 
 impl Request for WhenActive {

@@ -1,4 +1,4 @@
-//! A supervised pool of workers: one that panics is started again, and the others do not notice.
+//! A supervised pool of workers. A worker that panics is restarted, and the others are unaffected.
 
 use std::time::Duration;
 
@@ -25,8 +25,7 @@ impl HandleCall<Divide> for Worker {
 
 const WORKERS: usize = 4;
 
-/// Which worker takes the job of that number: at once, unless it is just being started again. None while the system
-/// shuts down.
+/// The worker for this job. It waits if that worker is restarting, and returns `None` during a shutdown.
 async fn worker(system: &System, job: usize) -> Option<LocalAddr<Worker>> {
     system.wait_for(format!("worker-{}", job % WORKERS)).await
 }

@@ -1,6 +1,6 @@
-//! A server whose message gained a field: nodes that still send version 1 are understood.
+//! A server whose message gained a field. It still accepts version 1 from older nodes.
 //!
-//! `old` is the program as it was, still running on another node; the rest is the program as it is now.
+//! `old` is the previous program, which still runs on another node. The rest is the current program.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ mod old {
     }
 }
 
-/// Version 2 has a default, and so always an answer.
+/// Version 2 has a default, so it always has an answer.
 #[derive(Serialize, Deserialize)]
 struct Get {
     key: String,
@@ -58,7 +58,7 @@ struct GetV1 {
     key: String,
 }
 
-/// What callers of version 1 expect: nothing instead of the default.
+/// The reply that callers of version 1 expect: `None` instead of the default.
 #[derive(Serialize)]
 struct ReplyV1(Option<String>);
 

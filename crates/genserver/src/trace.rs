@@ -37,7 +37,7 @@
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let clerk = System::local().spawn_unnamed(Clerk).await?;
-//! let request = TraceContext::new([0x4b; 16], [0xb7; 8], 1); // of a `traceparent` header, say
+//! let request = TraceContext::new([0x4b; 16], [0xb7; 8], 1); // for example from a `traceparent` header
 //! assert_eq!(trace::run(request, clerk.call(Which)).await?, request);
 //! # Ok(())
 //! # }

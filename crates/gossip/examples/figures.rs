@@ -1,4 +1,4 @@
-//! Prints how fast a change spreads through a ring, what it costs, and what a ring costs in which nothing happens.
+//! Prints the propagation time and cost of a change, and the cost of an idle ring.
 //!
 //! ```text
 //! cargo xtask sim --figures [--least N] [--nodes N] [--seed S] [--runs R] [--minute 1]
@@ -34,10 +34,10 @@ fn main() -> ExitCode {
     }
 }
 
-/// What the rings of one size came to.
+/// The results for one ring size.
 #[derive(Default)]
 struct Measured {
-    /// Ticks until all had an insert, of each insert.
+    /// For each insert, the ticks until all nodes had it.
     ticks: Vec<u64>,
     rumours: u64,
     answers: u64,
@@ -98,7 +98,7 @@ fn tables(arguments: &Arguments) -> ExitCode {
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// A ring in which nothing happens for a while, and then some inserts.
+/// Runs an idle ring for a while, and then some inserts.
 fn spread(nodes: usize, seed: u64, measured: &mut Measured) {
     let mut fleet = Fleet::settled(nodes, seed % 3, seed);
     fleet.run_for(SETTLED_MS);
@@ -120,7 +120,7 @@ fn spread(nodes: usize, seed: u64, measured: &mut Measured) {
     }
 }
 
-/// How long a minute takes.
+/// Measures the real time of a simulated minute.
 #[expect(clippy::disallowed_methods, reason = "the clock of this machine is what is measured")]
 fn minute(arguments: &Arguments) -> ExitCode {
     let nodes = arguments.nodes.unwrap_or(1_000);
@@ -164,11 +164,11 @@ fn arguments(mut words: VecDeque<String>) -> Result<Arguments, String> {
     Ok(arguments)
 }
 
-/// What a figure counts time in.
+/// The time unit of the results.
 const TICK_MS: u64 = 100;
 
-/// How long a ring is left alone at first.
+/// The warm-up time of a ring.
 const SETTLED_MS: u64 = 5_000;
 
-/// How long it is watched while nothing happens.
+/// How long the idle ring is measured.
 const IDLE_MS: u64 = 10_000;

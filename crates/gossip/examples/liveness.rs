@@ -1,13 +1,12 @@
-//! Prints how fast failures are seen and how often they are imagined, beside plain SWIM in the same scenarios.
+//! Prints detection times and false positives, beside plain SWIM in the same scenarios.
 //!
 //! ```text
 //! cargo xtask sim --liveness [--least N] [--nodes N] [--seed S] [--runs R] [--only TABLE] [--soak H]
 //! ```
 //!
 //! `--least` and `--nodes` are the smallest and the largest cluster (default 10 and 1,000), `--runs` how many seeds of
-//! each row (default 3), `--only` one of the tables `loss`, `pauses`, `slow` and `pace` (default all).
-//! `--soak H` simulates H hours of 50 whole nodes under a removal policy instead, and fails if anyone was removed but who
-//! had ended for good.
+//! each row (default 3), `--only` one of the tables `loss`, `pauses`, `slow` and `pace` (default all). `--soak H`
+//! simulates H hours of 50 whole nodes under a removal policy instead, and fails if a live node was removed.
 
 use std::collections::VecDeque;
 use std::process::ExitCode;
@@ -73,7 +72,7 @@ fn tables(arguments: &Arguments) {
         arguments.seed, arguments.runs
     );
     println!("False alarms are of nodes that ran: suspected, or said to be down.\n");
-    // As quick as ours at its quickest, and as patient as ours at its most patient.
+    // Plain SWIM with our shortest suspicion timeout, and with our longest.
     let patient = Pace::plain_swim().suspicion(Duration::from_secs(12), 1);
     let beside =
         [("ours", Pace::lan()), ("plain SWIM, 2 s", Pace::plain_swim()), ("plain SWIM, 12 s", patient)];
@@ -112,7 +111,7 @@ fn tables(arguments: &Arguments) {
     }
 }
 
-/// What each pace is for, beside the others.
+/// Compares the paces in the conditions that each is meant for.
 fn paces(arguments: &Arguments, nodes: usize) {
     let (lan, wan, busy) = (("lan", Pace::lan()), ("wan", Pace::wan()), ("busy", Pace::busy()));
     let rows = |name: &str, paces: &[&(&str, Pace)], scenario: fn(Trial) -> Trial| {
@@ -160,7 +159,7 @@ fn row(
     );
 }
 
-/// Fifty nodes that remove whom they have not heard for ten minutes, for so many hours.
+/// Runs fifty nodes for this many hours. They remove members that are silent for ten minutes.
 fn soak(seed: u64, hours: u64) -> ExitCode {
     let Soak { removed, killed, is_whole, partitions, frames } = Soak::run(50, hours, seed);
     println!(
@@ -192,5 +191,5 @@ fn arguments(mut words: VecDeque<String>) -> Result<Arguments, String> {
     Ok(arguments)
 }
 
-/// Seeds of each row: one alone says little of what is left to chance.
+/// The seeds for each row. A single seed would be too noisy.
 const RUNS: u64 = 3;

@@ -29,7 +29,7 @@
 //! let system = System::local(); // or System::new(kernel, config), for groups over many nodes
 //! let groups = Groups::new(system.clone());
 //! let guest = system.spawn_unnamed(Guest).await?;
-//! groups.join("room:7", &guest)?; // until it ends
+//! groups.join("room:7", &guest)?; // until it exits
 //!
 //! assert_eq!(groups.members::<Guest>("room:7"), [guest.addr()]);
 //! assert_eq!(groups.abcast("room:7", &Say("hello".into())).await?.members, 1);

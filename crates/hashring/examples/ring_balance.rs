@@ -1,5 +1,5 @@
-//! Draws who owns how much of a ring, before and after a node is added, as bars in the terminal and as two rings in
-//! an SVG: `cargo run --example ring_balance [FILE.svg]`.
+//! Draws each node's share of a ring, before and after a node is added, as bars in the terminal and as two rings in an
+//! SVG: `cargo run --example ring_balance [FILE.svg]`.
 
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -8,7 +8,7 @@
 //! let copies: Vec<&&str> = ring.replicas(b"user:42", 2).collect();
 //! assert_eq!(*copies[0], owner);
 //!
-//! // What would a new node, twice as strong, change? Only what moves to it.
+//! // Plan a new node of double weight. Keys move only to that node.
 //! let newcomer = NodeSpec::new("douglas").weight(320);
 //! let plan = ring.plan(&[Op::Insert(newcomer.clone())])?;
 //! assert!(plan.moves().all(|step| step.to == Some(&"douglas")));

@@ -12,12 +12,12 @@
 //! # kernel.serve(service.dispatch());
 //! # let lease = Duration::from_secs(10);
 //! # let locks = service.open(&Voters::new(["ash"])?, lease, lease).await?;
-//! let lock = locks.write("billing").within(Duration::from_secs(30)).await?; // waits in line
-//! println!("token {}", lock.token()); // give it along with each write
+//! let lock = locks.write("billing").within(Duration::from_secs(30)).await?; // waits in the queue
+//! println!("token {}", lock.token()); // send it with each write
 //! lock.release().await?;
 //!
 //! let of = 4.try_into()?;
-//! let slot = locks.slot("reports", of).await?; // one of four; dropped, it is released
+//! let slot = locks.slot("reports", of).await?; // one of four; dropping it releases it
 //! assert!(slot.is_held());
 //! # Ok(())
 //! # }

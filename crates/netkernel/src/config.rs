@@ -41,7 +41,7 @@ use crate::transport::{Tcp, Transport};
 /// let cookie = Cookie::generate()?;
 /// let config = Config::builder(NodeId::new("a")?, Noise::new(&cookie)).listen("127.0.0.1:0".parse()?).build()?;
 /// assert_eq!(config.id().as_str(), "a");
-/// // What cannot work is refused before anything is started.
+/// // Invalid settings are rejected before anything starts.
 /// let refused = Config::builder(NodeId::new("a")?, Noise::new(&cookie)).message_bytes_max(16 << 20).build();
 /// assert!(matches!(refused, Err(ConfigError::Exceeds { .. })));
 /// # Ok::<(), Box<dyn std::error::Error>>(())

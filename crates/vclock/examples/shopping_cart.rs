@@ -27,16 +27,16 @@ fn main() -> Result<(), Box<dyn Error>> {
     berlin.write(&VClock::new(), Cart::from(["cheese"]), "berlin")?;
     show("three devices change it at once", &berlin, &lisbon);
 
-    // Whole sets are exchanged, in any order and as often as one likes. No write is lost, since none of the
-    // three writers had seen another's; the bread alone is gone, which two of them had seen.
+    // Replicas exchange whole sets, in any order and any number of times. No write is lost, because the three writes
+    // are concurrent. Only the bread is gone, which two of the writers had seen and replaced.
     lisbon.sync(&berlin)?;
     berlin.sync(&lisbon)?;
     assert_eq!(berlin, lisbon);
     assert_eq!(berlin.values().len(), 3);
     show("the replicas exchange their state", &berlin, &lisbon);
 
-    // What siblings mean is for the application to say: a cart is the union of them. The result is one more
-    // write, having read them all, so it replaces them wherever it arrives.
+    // The application resolves siblings: a cart is their union. The result is a new write that has read them all, so it
+    // replaces them on every replica.
     let dot = lisbon.next_dot("lisbon")?;
     lisbon.reconcile(dot, |carts| carts.flatten().copied().collect())?;
     berlin.sync(&lisbon)?;

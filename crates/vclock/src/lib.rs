@@ -9,7 +9,7 @@
 //! here.increment("ash")?;
 //! let mut there = here.clone();
 //! there.increment("birch")?;
-//! assert!(here < there); // there knows all that is known here, and more
+//! assert!(here < there); // `there` has seen all events of `here`, and more
 //! # Ok::<(), vclock::CounterOverflow>(())
 //! ```
 //!
@@ -88,7 +88,7 @@
 //! assert!(stored.clock().is_concurrent(incoming.clock()));
 //! let dropped = stored.trim(4, &policy);
 //! assert_eq!(dropped.len(), 1);
-//! assert!(incoming > stored); // a hidden conflict: what "retired" wrote would be overwritten
+//! assert!(incoming > stored); // a hidden conflict: the write of "retired" would be overwritten
 //! # Ok::<(), vclock::CounterOverflow>(())
 //! ```
 //!

@@ -7,7 +7,7 @@
 //! use proptest::prelude::*;
 //! use vclock::{VClock, strategies};
 //!
-//! /// A register of one's own, with a merge of one's own.
+//! /// A custom register with a custom merge.
 //! #[derive(Clone, Debug, PartialEq)]
 //! struct Highest(VClock<u8>, u32);
 //!

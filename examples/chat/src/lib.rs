@@ -1,4 +1,4 @@
-//! Chat rooms behind axum. `POST /rooms/{room}` says a line, and a WebSocket at the same path follows the room.
+//! Chat rooms behind axum. `POST /rooms/{room}` posts a line, and a WebSocket at the same path follows the room.
 
 use axum::Router;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
@@ -61,7 +61,7 @@ async fn say(
     match cluster.keyed::<Room>("rooms").key(room).say(text).await {
         Ok(Ok(listeners)) => Ok(format!("listeners: {listeners}\n")),
         Ok(Err(reason)) => Err((StatusCode::SERVICE_UNAVAILABLE, reason)),
-        // A retry is safe only if the line was certainly not said.
+        // A retry is safe only if the line was certainly not posted.
         Err(error) if error.executed() == Executed::No => {
             Err((StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
         }
@@ -80,7 +80,7 @@ async fn listen(
     Ok(upgrade.max_message_size(LINE_BYTES_MAX).on_upgrade(|socket| forward(lines, socket)))
 }
 
-/// Ends with the socket or the node. A slow socket misses lines, and holds up nobody else.
+/// Ends with the socket or the node. A slow socket misses lines, and delays no other.
 async fn forward(mut lines: Subscription<Line>, mut socket: WebSocket) {
     loop {
         let text = tokio::select! {

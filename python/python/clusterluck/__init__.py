@@ -1,4 +1,4 @@
-"""Decentralised clusters: call gen_servers written in any language, and write them in Python.
+"""Stateful distributed services: call gen_servers in any language, and write them in Python.
 
 >>> from clusterluck import Client
 >>> with Client("10.0.0.11:7022") as luck:                     # doctest: +SKIP

@@ -94,7 +94,7 @@ impl fmt::Display for DownReason {
             Self::LinkLost => "connection lost",
             Self::Silent => "silent for too long",
             Self::Stalled => "did not read for too long",
-            Self::Protocol => "violated the protocol",
+            Self::Protocol => "broke the protocol",
             Self::Restarted => "restarted",
             Self::KeyRetired => "its key was retired",
         })

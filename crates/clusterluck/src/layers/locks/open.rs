@@ -149,8 +149,8 @@ impl Cluster {
     /// # let cluster = Cluster::builder("ash").cookie(Cookie::generate()?).start().await?;
     /// # let voters = ["ash"];
     /// let locks = cluster.locks(voters).await?; // such as ["ash", "birch", "cedar"]
-    /// let lock = locks.write("billing").await?; // waits in line, 30 s at most
-    /// println!("token {}", lock.token()); // whatever is written to checks it
+    /// let lock = locks.write("billing").await?; // waits for at most 30 s
+    /// println!("token {}", lock.token()); // the resource must check it
     /// lock.release().await?;
     /// # Ok(())
     /// # }
