@@ -14,5 +14,5 @@ impl HandleCast<Put> for Store {
 }
 
 pub fn ask(here: LocalAddr<Store>) {
-    let _call = here.call(Put); //~ `Put` cannot be called with: it does not say what its reply is
+    let _call = here.call(Put); //~ `Put` cannot be used in a call: it has no reply type
 }

@@ -7,8 +7,8 @@ pub struct Store;
 
 impl GenServer for Store {}
 
-impl HandleCall<Get> for Store { //~ `Get` cannot be called with: it does not say what its reply is
-    async fn call(&mut self, _: Get, reply: ReplyTo<u64>, _: &mut Cx<Self>) -> Outcome { //~ `Get` cannot be called with: it does not say what its reply is
+impl HandleCall<Get> for Store { //~ `Get` cannot be used in a call: it has no reply type
+    async fn call(&mut self, _: Get, reply: ReplyTo<u64>, _: &mut Cx<Self>) -> Outcome { //~ `Get` cannot be used in a call: it has no reply type
         reply.send(7)
     }
 }
