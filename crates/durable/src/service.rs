@@ -28,7 +28,7 @@ use crate::store::{Caller, Store};
 use crate::sync::locked;
 use crate::wire::{Greeting, Operation, Reply, Request};
 
-/// This layer on one node. Clones are the same. Nothing runs until the store is [opened](Self::open).
+/// This layer on one node. Clones share it. Nothing runs until the store is [opened](Self::open).
 #[derive(Clone)]
 pub struct Service {
     shared: Arc<Shared>,
@@ -48,11 +48,11 @@ impl Drop for Owner {
     }
 }
 
-/// What a [`Service`] is built on.
+/// The dependencies of a [`Service`].
 pub struct Parts {
     /// The node's gen_servers. It must have a network.
     pub system: System,
-    /// Where [`publish`](crate::DurableCx::publish) sends.
+    /// The groups that [`publish`](crate::DurableCx::publish) sends to.
     pub groups: Groups,
     /// The members, for placing replicas.
     pub topology: Arc<dyn Topology>,
@@ -103,7 +103,7 @@ enum Phase {
 impl Service {
     /// # Panics
     ///
-    /// Outside a tokio runtime, or if the system has no network.
+    /// Panics outside a tokio runtime, or if the system has no network.
     #[must_use]
     pub fn new(Parts { system, groups, topology, members, data_dir }: Parts) -> Self {
         let router = Router::new(system.clone(), members);
@@ -213,7 +213,8 @@ impl Service {
         self.shared.folder.as_deref().is_some_and(disk::has_files)
     }
 
-    /// Hands the leadership of all shards to other voters, and takes no more. Returns false if some are left after `within`.
+    /// Hands the leadership of all shards to other voters, and stops campaigning. Returns false if it still leads some after
+    /// `within`.
     pub async fn hand_over(&self, within: Duration) -> bool {
         match self.shared.phase() {
             Phase::Running(node) => tokio::time::timeout(within, node.hand_over()).await.is_ok(),
@@ -221,7 +222,7 @@ impl Service {
         }
     }
 
-    /// Stops all replicas and closes the files. All that was acknowledged is on disk already.
+    /// Stops all replicas and closes the files. All acknowledged writes are already on disk.
     pub async fn shutdown(&self) {
         self.shared.tasks.end().await;
         if let Phase::Running(node) = self.shared.close() {
@@ -257,7 +258,10 @@ impl Shared {
         loop {
             let started = tokio::time::Instant::now();
             let problem = node.failure().await;
-            tracing::error!(?problem, "the durable store has stopped on this node; the other replicas serve");
+            tracing::error!(
+                ?problem,
+                "the durable store has stopped on this node; the other replicas continue to serve"
+            );
             *locked(&self.phase) = Phase::Failed(problem.clone());
             node.stop().await;
             if problem == Problem::RestoredFolder {

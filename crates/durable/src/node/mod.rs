@@ -1,4 +1,4 @@
-//! The open store on one node: its replicas, and what it hears of the others.
+//! The open store on one node: its replicas, and its view of the other nodes.
 
 mod hosting;
 mod peers;
@@ -158,7 +158,7 @@ impl Node {
         let me = &self.shared.me;
         let cause = match shard.and_then(|shard| shard.awaited_voters()) {
             Some(voters) => Error::unavailable(format_args!(
-                "shard {number} takes calls when it has {voters} replicas: open the durable store on every member"
+                "shard {number} accepts calls once it has {voters} replicas: open the durable store on every member"
             )),
             None => Error::unavailable(format_args!(
                 "`{me}` does not lead shard {number}, and no leader has answered"

@@ -27,7 +27,7 @@ pub struct Kernel {
     _stop: Arc<Stop>,
 }
 
-/// Why a kernel could not be set up.
+/// Why a kernel could not start.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum BindError {
@@ -43,13 +43,13 @@ pub enum BindError {
     #[error("the system's random number generator failed")]
     Randomness,
     /// The node listens on a wildcard address, which cannot be dialed. Set an address to advertise.
-    #[error("listening at {address} needs an address to advertise, at which others reach this node")]
+    #[error("listening at {address} needs an address to advertise to other nodes")]
     Advertise {
         /// The requested address.
         address: Address,
     },
     /// The advertised address is a wildcard or has no port, so it cannot be dialed.
-    #[error("{address} cannot be advertised: others cannot reach a node there")]
+    #[error("{address} cannot be advertised: other nodes cannot connect to it")]
     Undialable {
         /// The address to advertise.
         address: Address,
@@ -68,8 +68,8 @@ pub enum Stopped {
 }
 
 impl Kernel {
-    /// Listens, if the configuration says so. Nothing is accepted or dialed before [`serve`](Self::serve); messages
-    /// for nodes named to [`connect`](crate::Net::connect) wait until then.
+    /// Binds the listen address, if one is configured. Nothing is accepted or dialed before [`serve`](Self::serve);
+    /// messages for nodes named to [`connect`](crate::Net::connect) wait until then.
     ///
     /// # Errors
     ///
@@ -155,7 +155,7 @@ impl Kernel {
         true
     }
 
-    /// Fails the calls to a node that the layer above has found down. Sent calls fail with
+    /// Fails the calls to a node that the layer above has declared down. Sent calls fail with
     /// [`LinkDown`](crate::CallError::LinkDown), and queued calls with [`NotConnected`](crate::CallError::NotConnected). If a
     /// session still exists, as with a silent host, later calls fail too until the node is heard again. Without a session,
     /// [`Dispatch::is_down`] decides. Casts keep waiting.
