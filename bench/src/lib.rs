@@ -27,10 +27,12 @@
 //! - [`measure`](Measure): contenders and targets
 //! - [`report`](Report): arguments, rounds, output
 //! - [`clock`](ns_per_op): ways to turn a closure into a sample
+//! - [`cache_line`](cache_line_round_trip_ns): the distance between two cores
 //! - [`instructions`](instructions_per_op): counted by callgrind, for a busy machine
 //! - [`memory`](CountingAllocator): live and peak heap bytes, for a binary that installs the allocator
 //! - [`resident`](resident_bytes_per_item): memory as the system sees it
 
+mod cache_line;
 mod clock;
 mod instructions;
 mod measure;
@@ -38,6 +40,7 @@ mod memory;
 mod report;
 mod resident;
 
+pub use cache_line::cache_line_round_trip_ns;
 pub use clock::{consume, ns_per_op, ns_per_op_with_setup, seconds};
 pub use instructions::{counting_job, instructions_per_op};
 pub use measure::{Better, Measure, Target};

@@ -5,7 +5,7 @@ use std::{env, fs, io};
 
 use serde::Serialize;
 
-use crate::{Better, Measure, Target};
+use crate::{Better, Measure, Target, cache_line_round_trip_ns};
 
 const ROUNDS_MIN: usize = 5;
 const ROUNDS_DEFAULT: usize = 7;
@@ -17,6 +17,7 @@ pub struct Report {
     rounds: usize,
     only: Option<String>,
     contender: Option<String>,
+    is_across_cores: bool,
     document: Document,
 }
 
@@ -35,6 +36,8 @@ struct MeasureRecord {
     targets: Vec<TargetRecord>,
     /// The contenders without a row.
     failed: Vec<Failure>,
+    /// The round trip of a cache line between two cores, before and after the rounds.
+    cache_line_ns: Option<(f64, f64)>,
 }
 
 #[derive(Serialize)]
@@ -87,8 +90,15 @@ impl Report {
             rounds,
             only,
             contender,
+            is_across_cores: false,
             document: Document { name: name.to_owned(), rounds, measures: Vec::new() },
         }
+    }
+
+    /// Also reports the distance between two cores with each measure.
+    #[must_use]
+    pub fn across_cores(self) -> Self {
+        Self { is_across_cores: true, ..self }
     }
 
     /// Whether `--only` lets a measure of this name run: to spare what it takes to prepare one.
@@ -117,8 +127,10 @@ impl Report {
                 Some(&contender.name) == ours.as_ref() || contender.name.contains(text.as_str())
             });
         }
+        let before = self.is_across_cores.then(cache_line_round_trip_ns);
         let (samples, failed) = sampled(&mut measure, self.rounds);
-        let record = MeasureRecord::new(&measure, &samples, failed);
+        let mut record = MeasureRecord::new(&measure, &samples, failed);
+        record.cache_line_ns = before.map(|before| (before, cache_line_round_trip_ns()));
         record.print();
         self.document.measures.push(record);
     }
@@ -197,6 +209,7 @@ impl MeasureRecord {
             rows: rows.collect(),
             targets: targets.collect(),
             failed,
+            cache_line_ns: None,
         }
     }
 
@@ -221,13 +234,18 @@ impl MeasureRecord {
             let verdict = if target.met { "met" } else { "MISSED" };
             println!("target {}: {} — {verdict}", target.target, figure(target.measured));
         }
+        if let Some((before, after)) = self.cache_line_ns {
+            println!(
+                "\na cache line's round trip between the cores: {before:.0} ns before, {after:.0} ns after"
+            );
+        }
         for Failure { contender, why } in &self.failed {
             println!("\n{contender} — failed: {why}");
         }
     }
 }
 
-fn median(mut samples: Vec<f64>) -> f64 {
+pub(crate) fn median(mut samples: Vec<f64>) -> f64 {
     samples.sort_by(f64::total_cmp);
     let middle = samples.len() / 2;
     if samples.len() % 2 == 1 { samples[middle] } else { f64::midpoint(samples[middle - 1], samples[middle]) }

@@ -20,7 +20,7 @@ fn main() {
     if let Some((contender, servers)) = bench::counting_job() {
         return idle(&contender, servers);
     }
-    let mut report = Report::from_args("actors");
+    let mut report = Report::from_args("actors").across_cores();
     let runtime = runtime(2);
     let mut erlang = Erlang::start();
     if erlang.is_none() {

@@ -23,7 +23,7 @@ const RECEIVER: Column = ("peak memory of the receiver", "MB", false, |outcome| 
 const DROPPED: Column = ("messages dropped", "messages", false, |outcome| outcome.dropped as f64);
 
 pub fn all() {
-    let mut report = Report::from_args("net");
+    let mut report = Report::from_args("net").across_cores();
     certificates::make();
     for contender in ALL {
         if let Some(missing) = contender.missing() {
