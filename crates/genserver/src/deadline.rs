@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::alarm::Alarm;
 use crate::lock::Lock;
+use crate::padded::Padded;
 
 /// The receiver of a deadline's expiry.
 pub(crate) trait Expire: Send + Sync {
@@ -25,7 +26,7 @@ pub(crate) const FOREVER: Duration = Duration::from_secs(60 * 60 * 24 * 365);
 
 /// All deadlines of a system.
 pub(crate) struct Deadlines {
-    shards: [Mutex<Shard>; SHARDS],
+    shards: [Padded<Mutex<Shard>>; SHARDS],
     alarm: Alarm,
 }
 
@@ -51,7 +52,7 @@ impl Note {
 impl Deadlines {
     pub(crate) fn new() -> Self {
         let shard = || Mutex::new(Shard { notes: Vec::new(), tidy_at: TIDY_MIN, earliest: None });
-        Self { shards: std::array::from_fn(|_| shard()), alarm: Alarm::default() }
+        Self { shards: std::array::from_fn(|_| Padded(shard())), alarm: Alarm::default() }
     }
 
     /// Notifies `whom`, if it is still alive, at `due` or up to a millisecond later.

@@ -1,4 +1,4 @@
-//! One allocation for each message: it holds first the message, then the handler that runs on it.
+//! The envelope of a message: one allocation, which holds first the message, then the handler that runs on it.
 //!
 //! The running handler owns the server's state, in its box, and gives it back at the end. So nothing is borrowed
 //! across the queue, and the future needs no second allocation. Messages that came together from another node share
@@ -103,8 +103,16 @@ pub(crate) trait Open<C> {
 
 /// Puts a message into its envelope, as part of the current trace.
 pub(crate) fn seal<S: GenServer, C: Content<S>>(content: C) -> Pin<Box<impl Envelope<S> + Open<C>>> {
+    seal_traced(content, Traced::now())
+}
+
+/// Puts a message into its envelope, as part of its sender's trace.
+pub(crate) fn seal_traced<S: GenServer, C: Content<S>>(
+    content: C,
+    traced: Traced,
+) -> Pin<Box<impl Envelope<S> + Open<C>>> {
     let handle = |core, content: C| content.handle(core);
-    Box::pin(Sealed::Waiting { content, handle, traced: Traced::now() })
+    Box::pin(Sealed::Waiting { content, handle, traced })
 }
 
 impl<S, C, H, F> Envelope<S> for Sealed<C, H, F>

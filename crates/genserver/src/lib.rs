@@ -298,6 +298,7 @@ mod lock;
 mod mailbox;
 mod message;
 mod monitor;
+mod padded;
 mod pid;
 mod process;
 mod registry;
@@ -323,6 +324,7 @@ mod taken;
 pub mod testing;
 mod timer;
 pub mod trace;
+mod unsealed;
 
 pub use address::{Addr, Call, Cast, LocalAddr, Multicall};
 pub use broadcast::Broadcast;

@@ -4,6 +4,7 @@
 //! capacity from acceptance until its handler starts. Capacity is released in batches: whenever a handler suspends, and at least
 //! every few dozen messages. The system lane needs no limit, because it holds at most one entry per monitor, timer and task.
 
+use std::any::Any;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,13 +16,14 @@ use tokio::sync::oneshot;
 use crate::envelope::{Envelope, Letter};
 use crate::exit::Exit;
 use crate::lock::Lock;
+use crate::padded::Padded;
 use crate::seat::Seat;
 use crate::server::GenServer;
 use crate::sync::{AtomicBool, Mutex};
-use crate::taken::{Queued, Room, Signals, Taken, Urgency};
+use crate::taken::{Burst, Entry, Queued, Room, Signals, Taken, UnsealedCall, UnsealedCasts, Urgency};
 
 pub(crate) struct Mailbox<S> {
-    state: Mutex<State<S>>,
+    state: Padded<Mutex<State<S>>>,
     /// Something other than an ordinary message has come since the server last looked.
     attention: AtomicBool,
 }
@@ -65,7 +67,7 @@ struct Sleeper {
 impl<S: GenServer> Mailbox<S> {
     pub(crate) fn new(room: Room) -> Self {
         Self {
-            state: Mutex::new(State {
+            state: Padded(Mutex::new(State {
                 queue: VecDeque::new(),
                 system: VecDeque::new(),
                 room,
@@ -75,7 +77,7 @@ impl<S: GenServer> Mailbox<S> {
                 signals: Signals::default(),
                 sleeper: None,
                 idle: Vec::new(),
-            }),
+            })),
             attention: AtomicBool::new(false),
         }
     }
@@ -87,14 +89,50 @@ impl<S: GenServer> Mailbox<S> {
         bytes: i64,
         reserved: bool,
     ) -> Result<(), (Pin<Box<E>>, Rejected)> {
+        self.accept(letter, bytes, reserved, |queue, letter| {
+            queue.push_back(Queued { entry: Entry::Sealed(letter), room: Room { messages: 1, bytes } });
+        })
+    }
+
+    /// The same for a local call.
+    pub(crate) fn push_call(&self, call: Arc<dyn UnsealedCall<S>>, reserved: bool) -> Result<(), Rejected> {
+        let push =
+            |queue: &mut VecDeque<_>, call| queue.push_back(Queued { entry: Entry::Call(call), room: ONE });
+        self.accept(call, 0, reserved, push).map_err(|(_, rejected)| rejected)
+    }
+
+    /// The same for a local cast. It joins the last entry, if that has casts of its type.
+    pub(crate) fn push_cast<M: 'static>(&self, cast: M, reserved: bool) -> Result<(), (M, Rejected)>
+    where
+        Burst<M>: UnsealedCasts<S>,
+    {
+        self.accept(cast, 0, reserved, |queue, cast| {
+            if let Some(Queued { entry: Entry::Casts(casts), room }) = queue.back_mut()
+                && let Some(burst) = (&mut **casts as &mut dyn Any).downcast_mut::<Burst<M>>()
+            {
+                burst.push(cast);
+                room.messages += 1;
+            } else {
+                queue.push_back(Queued { entry: Entry::Casts(Box::new(Burst::of(cast))), room: ONE });
+            }
+        })
+    }
+
+    fn accept<T>(
+        &self,
+        message: T,
+        bytes: i64,
+        reserved: bool,
+        push: impl FnOnce(&mut VecDeque<Queued<S>>, T),
+    ) -> Result<(), (T, Rejected)> {
         let mut state = self.state.locked();
         if let Err(rejected) = state.intake.check() {
-            return Err((letter, rejected));
+            return Err((message, rejected));
         }
         if !reserved && !state.room.take(bytes) {
-            return Err((letter, Rejected::Full));
+            return Err((message, Rejected::Full));
         }
-        state.queue.push_back(Queued { letter, room: Room { messages: 1, bytes } });
+        push(&mut state.queue, message);
         let sleeper = state.wake_for_work();
         drop(state);
         wake(sleeper);
@@ -120,7 +158,7 @@ impl<S: GenServer> Mailbox<S> {
     pub(crate) fn push_many(&self, letter: Letter<S>, room: Room) -> Result<(), Rejected> {
         let mut state = self.state.locked();
         state.intake.check()?;
-        state.queue.push_back(Queued { letter, room });
+        state.queue.push_back(Queued { entry: Entry::Sealed(letter), room });
         let sleeper = state.wake_for_work();
         drop(state);
         wake(sleeper);
@@ -188,7 +226,7 @@ impl<S: GenServer> Mailbox<S> {
         }
         if taken.batch.is_empty() && taken.signals.may_take(ready) {
             std::mem::swap(&mut taken.batch, &mut state.queue);
-            taken.crowded = taken.batch.len() > 1;
+            taken.crowded = taken.batch.len() > 1 || taken.batch.front().is_some_and(Queued::is_burst);
         }
         let nothing = !taken.is_ready(ready) && taken.signals.stop.is_none();
         let mut idle = Vec::new();
@@ -287,7 +325,7 @@ impl<S: GenServer> Mailbox<S> {
         drop(idle);
         wake(waiting.iter().filter_map(|seat| seat.close()));
         wake(links);
-        system.into_iter().chain(queue.into_iter().map(|queued| queued.letter)).collect()
+        system.into_iter().chain(queue.into_iter().flat_map(Queued::into_letters)).collect()
     }
 
     /// The number of used or reserved slots. Zero after the server has ended, because all were rejected then.
@@ -354,3 +392,6 @@ fn wake(sleepers: impl IntoIterator<Item = Waker>) {
         sleeper.wake();
     }
 }
+
+/// The room of one local message.
+const ONE: Room = Room { messages: 1, bytes: 0 };

@@ -21,6 +21,7 @@ use crate::exit::{Ended, Exit, Stop};
 use crate::lock::Lock;
 use crate::mailbox::{Mailbox, Rejected};
 use crate::monitor::Watcher;
+use crate::padded::Padded;
 use crate::pid::Pid;
 use crate::remote::refusal;
 use crate::rounds::Look;
@@ -40,13 +41,7 @@ pub(crate) struct Process<S: GenServer> {
     pub(crate) subject: OnceLock<Arc<Subject>>,
     me: Weak<Self>,
     started: Instant,
-    handled: AtomicU64,
-    /// The number of the handler that runs, 0 between two.
-    running: AtomicU64,
-    /// Where the name of the last handler's message lies: a handler of another takes the lock to name it.
-    label: AtomicUsize,
-    /// The next round looks at this server.
-    watched: AtomicBool,
+    activity: Padded<Activity>,
     handling: Mutex<Track>,
     end: Mutex<End>,
     /// Its state goes to `then` when it has shut down.
@@ -84,6 +79,18 @@ struct Track {
     kill_at: Option<Instant>,
 }
 
+/// The server's task writes this for each message, and senders never read it.
+#[derive(Default)]
+struct Activity {
+    handled: AtomicU64,
+    /// The number of the handler that runs, 0 between two.
+    running: AtomicU64,
+    /// Where the name of the last handler's message lies: a handler of another takes the lock to name it.
+    label: AtomicUsize,
+    /// The next round looks at this server.
+    watched: AtomicBool,
+}
+
 #[derive(Default)]
 struct End {
     exit: Option<Exit>,
@@ -116,10 +123,7 @@ impl<S: GenServer> Process<S> {
             subject: OnceLock::new(),
             me: me.clone(),
             started: Instant::now(),
-            handled: AtomicU64::new(0),
-            running: AtomicU64::new(0),
-            label: AtomicUsize::new(0),
-            watched: AtomicBool::new(false),
+            activity: Padded::default(),
             handling: Mutex::default(),
             end: Mutex::default(),
             reclaimed: AtomicBool::new(false),
@@ -129,27 +133,27 @@ impl<S: GenServer> Process<S> {
 
     /// The task has begun another message. Only the server's own task counts.
     pub(crate) fn begun(&self, message: &'static str) {
-        self.handled.store(self.handled.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        self.activity.handled.store(self.activity.handled.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
         self.runs(message);
     }
 
     /// Whether it has begun a message: before that it is in its `init`.
     pub(crate) fn has_begun(&self) -> bool {
-        self.handled.load(Ordering::Relaxed) > 0
+        self.activity.handled.load(Ordering::Relaxed) > 0
     }
 
     /// A handler runs from now on.
     pub(crate) fn runs(&self, message: &'static str) {
-        if self.label.load(Ordering::Relaxed) != message.as_ptr().addr() {
-            self.label.store(message.as_ptr().addr(), Ordering::Relaxed);
+        if self.activity.label.load(Ordering::Relaxed) != message.as_ptr().addr() {
+            self.activity.label.store(message.as_ptr().addr(), Ordering::Relaxed);
             let mut track = self.handling.locked();
             track.label = message;
             track.found = None;
         }
         // `init` runs before the first message, and `terminate`, after the last, has another name than that.
-        self.running.store(self.handled.load(Ordering::Relaxed) + 1, Ordering::Release);
-        if !self.watched.load(Ordering::Relaxed) {
-            self.watched.store(true, Ordering::Relaxed);
+        self.activity.running.store(self.activity.handled.load(Ordering::Relaxed) + 1, Ordering::Release);
+        if !self.activity.watched.load(Ordering::Relaxed) {
+            self.activity.watched.store(true, Ordering::Relaxed);
             let me: Weak<dyn Look> = self.me.clone();
             self.system.rounds().add(me);
         }
@@ -157,12 +161,12 @@ impl<S: GenServer> Process<S> {
 
     /// The handler that ran is done.
     pub(crate) fn rests(&self) {
-        self.running.store(0, Ordering::Release);
+        self.activity.running.store(0, Ordering::Release);
     }
 
     /// The running handler has suspended for the first time, or was found running.
     pub(crate) fn takes_long(&self, now: Instant) {
-        let running = self.running.load(Ordering::Acquire);
+        let running = self.activity.running.load(Ordering::Acquire);
         if running == 0 {
             return;
         }
@@ -183,7 +187,7 @@ impl<S: GenServer> Process<S> {
     /// What runs, if it is known to take long, and since when.
     fn current(&self, track: &Track) -> Option<(&'static str, Instant)> {
         let (number, since) = track.found?;
-        (self.running.load(Ordering::Acquire) == number).then_some((track.label, since))
+        (self.activity.running.load(Ordering::Acquire) == number).then_some((track.label, since))
     }
 
     /// Asks to be told at `due`.
@@ -242,7 +246,7 @@ impl<S: GenServer> Process<S> {
     /// What takes the state of this server, which has shut down; `None` if that is to terminate.
     pub(crate) fn heir(&self) -> Option<impl FnOnce(S) + use<S>> {
         let then = if self.reclaimed.load(Ordering::Relaxed) { self.then.locked().take() } else { None }?;
-        let handled = self.handled.load(Ordering::Relaxed);
+        let handled = self.activity.handled.load(Ordering::Relaxed);
         Some(move |server| then(Ended { state: Ok(server), handled }))
     }
 
@@ -250,7 +254,7 @@ impl<S: GenServer> Process<S> {
     pub(crate) fn tell_end(&self, exit: Exit) {
         let then = self.then.locked().take();
         if let Some(then) = then {
-            then(Ended { state: Err(exit), handled: self.handled.load(Ordering::Relaxed) });
+            then(Ended { state: Err(exit), handled: self.activity.handled.load(Ordering::Relaxed) });
         }
     }
 }
@@ -290,7 +294,7 @@ impl<S: GenServer> Expire for Process<S> {
 impl<S: GenServer> Look for Process<S> {
     fn look(&self, now: Instant) {
         // First, so that the next message asks for another look. One that begins at this very moment may not.
-        self.watched.store(false, Ordering::Relaxed);
+        self.activity.watched.store(false, Ordering::Relaxed);
         self.takes_long(now);
     }
 }

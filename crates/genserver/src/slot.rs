@@ -10,8 +10,11 @@ use crate::lock::Lock;
 use crate::sync::Mutex;
 
 /// One call's reply slot. It is filled once, by the first of the handler, the deadline and the caller's cancellation.
-pub(crate) struct Slot<R> {
+///
+/// It also carries the request, so that a call is one allocation. Only the caller and the mailbox know that type.
+pub(crate) struct Slot<R, Q: ?Sized = dyn Send + Sync> {
     state: Mutex<State<R>>,
+    pub(crate) request: Q,
 }
 
 struct State<R> {
@@ -23,7 +26,8 @@ struct State<R> {
 enum Progress<R> {
     Queued,
     Handling,
-    Answered(Result<R, CallError>),
+    /// The error is boxed, because the slot crosses between cores twice.
+    Answered(Result<R, Box<CallError>>),
     Over,
 }
 
@@ -38,12 +42,15 @@ impl<R> Progress<R> {
     }
 }
 
-impl<R> Slot<R> {
+impl<R, Q> Slot<R, Q> {
     /// A slot whose caller is to be woken by `caller`.
-    pub(crate) fn new(caller: Waker) -> Self {
-        Self { state: Mutex::new(State { progress: Progress::Queued, caller: Some(caller), handler: None }) }
+    pub(crate) fn new(caller: Waker, request: Q) -> Self {
+        let state = State { progress: Progress::Queued, caller: Some(caller), handler: None };
+        Self { state: Mutex::new(state), request }
     }
+}
 
+impl<R, Q: ?Sized> Slot<R, Q> {
     /// Marks the handler as started. False if the caller has left, in which case it must not run.
     pub(crate) fn begin(&self) -> bool {
         let mut state = self.state.locked();
@@ -61,10 +68,10 @@ impl<R> Slot<R> {
 
     /// There will be no answer.
     pub(crate) fn fail(&self, error: impl FnOnce(Stage) -> CallError) {
-        self.end(|stage| Err(error(stage)));
+        self.end(|stage| Err(Box::new(error(stage))));
     }
 
-    fn end(&self, answer: impl FnOnce(Stage) -> Result<R, CallError>) {
+    fn end(&self, answer: impl FnOnce(Stage) -> Result<R, Box<CallError>>) {
         let mut state = self.state.locked();
         let Some(stage) = state.progress.stage() else { return };
         state.progress = Progress::Answered(answer(stage));
@@ -89,7 +96,7 @@ impl<R> Slot<R> {
     }
 
     /// The answer, for the caller.
-    pub(crate) fn poll_answer(&self, context: &mut Context<'_>) -> Poll<Result<R, CallError>> {
+    pub(crate) fn poll_answer(&self, context: &mut Context<'_>) -> Poll<Result<R, Box<CallError>>> {
         let mut state = self.state.locked();
         if state.progress.stage().is_some() {
             keep(&mut state.caller, context);
@@ -112,7 +119,7 @@ impl<R> Slot<R> {
     }
 }
 
-impl<R: Send> Expire for Slot<R> {
+impl<R: Send, Q: Send + Sync> Expire for Slot<R, Q> {
     fn expire(&self, _now: Instant) -> Option<Instant> {
         self.fail(|stage| CallError::Timeout { stage });
         None

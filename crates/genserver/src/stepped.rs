@@ -266,7 +266,8 @@ fn undecodable(message: &Tagged) -> JsonError {
 
 impl<S: GenServer> Drop for Stepped<S> {
     fn drop(&mut self) {
-        let waiting = self.process.mailbox.close(&Exit::Shutdown);
+        let accepted = self.process.mailbox.close(&Exit::Shutdown);
+        let waiting: Vec<_> = self.taken.drain().chain(accepted).collect();
         let owned = (self.core.take(), std::mem::replace(&mut self.turn, Turn::None), waiting);
         contain(|| scope::enter(&mut self.scope, || drop(owned)));
         self.process.ended(&Exit::Shutdown);

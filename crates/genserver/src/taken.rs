@@ -1,14 +1,84 @@
 //! Queued messages, their capacity accounting, and the server's side of the mailbox.
 
+use std::any::Any;
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use crate::envelope::Letter;
 
 /// A queued entry.
 pub(crate) struct Queued<S> {
-    pub(crate) letter: Letter<S>,
+    pub(crate) entry: Entry<S>,
     /// The capacity that it uses: one message, or a batch.
     pub(crate) room: Room,
+}
+
+pub(crate) enum Entry<S> {
+    Sealed(Letter<S>),
+    Call(Arc<dyn UnsealedCall<S>>),
+    /// As many as its room says.
+    Casts(Box<dyn UnsealedCasts<S>>),
+}
+
+/// A local call, which gets its envelope from the server.
+pub(crate) trait UnsealedCall<S>: Send + Sync {
+    fn seal(self: Arc<Self>) -> Letter<S>;
+}
+
+/// Local casts, which get their envelopes from the server.
+pub(crate) trait UnsealedCasts<S>: Any + Send {
+    fn seal_next(&mut self) -> Letter<S>;
+}
+
+/// Consecutive messages of one type. A single one needs no buffer.
+pub(crate) struct Burst<M> {
+    first: Option<M>,
+    rest: VecDeque<M>,
+}
+
+impl<M> Burst<M> {
+    pub(crate) fn of(message: M) -> Self {
+        Self { first: Some(message), rest: VecDeque::new() }
+    }
+
+    pub(crate) fn push(&mut self, message: M) {
+        self.rest.push_back(message);
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<M> {
+        self.first.take().or_else(|| self.rest.pop_front())
+    }
+}
+
+impl<S: 'static> Queued<S> {
+    pub(crate) fn is_burst(&self) -> bool {
+        matches!(self.entry, Entry::Casts(_)) && self.room.messages > 1
+    }
+
+    /// Splits off the first of several local casts.
+    fn split(&mut self) -> Option<Letter<S>> {
+        match &mut self.entry {
+            Entry::Casts(casts) if self.room.messages > 1 => {
+                self.room.messages -= 1;
+                Some(casts.seal_next())
+            }
+            _ => None,
+        }
+    }
+
+    /// The letter of an entry that cannot be split.
+    fn seal(self) -> Letter<S> {
+        match self.entry {
+            Entry::Sealed(letter) => letter,
+            Entry::Call(call) => call.seal(),
+            Entry::Casts(mut casts) => casts.seal_next(),
+        }
+    }
+
+    pub(crate) fn into_letters(self) -> impl Iterator<Item = Letter<S>> {
+        let mut left = Some(self);
+        std::iter::from_fn(move || left.as_mut()?.split().or_else(|| left.take().map(Self::seal)))
+    }
 }
 
 /// A number of messages, and of bytes they hold on to.
@@ -68,7 +138,7 @@ pub(crate) struct Taken<S> {
     pub(crate) signals: Signals,
 }
 
-impl<S> Taken<S> {
+impl<S: 'static> Taken<S> {
     pub(crate) fn new() -> Self {
         Self {
             system: VecDeque::new(),
@@ -88,22 +158,27 @@ impl<S> Taken<S> {
         if !self.signals.may_take(ready) {
             return None;
         }
-        let Queued { letter, room } = self.batch.pop_front()?;
+        let split = self.batch.front_mut()?.split();
         self.begun.messages += 1;
+        if split.is_some() {
+            return split;
+        }
+        let queued = self.batch.pop_front()?;
+        let room = queued.room;
         if room.messages > 1 {
             // They are kept together, and so are their bytes.
             self.rest = Room { messages: room.messages - 1, ..room };
         } else {
             self.begun.bytes += room.bytes;
         }
-        Some(letter)
+        Some(queued.seal())
     }
 
     /// Takes back the letter that was popped last, if it holds more messages: they are next.
     pub(crate) fn put_back(&mut self, letter: Letter<S>) {
         let room = std::mem::take(&mut self.rest);
         if room.messages > 0 {
-            self.batch.push_front(Queued { letter, room });
+            self.batch.push_front(Queued { entry: Entry::Sealed(letter), room });
         }
     }
 
@@ -118,7 +193,7 @@ impl<S> Taken<S> {
 
     /// Everything not begun, to be refused.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = Letter<S>> {
-        self.system.drain(..).chain(self.batch.drain(..).map(|queued| queued.letter))
+        self.system.drain(..).chain(self.batch.drain(..).flat_map(Queued::into_letters))
     }
 }
 

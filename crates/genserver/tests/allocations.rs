@@ -81,7 +81,7 @@ async fn casts(sum: &LocalAddr<Sum>, count: u64) {
 const BURST: u64 = 500;
 
 #[tokio::test]
-async fn a_local_cast_allocates_its_envelope_and_nothing_else() {
+async fn a_burst_of_local_casts_allocates_their_envelopes_and_one_buffer() {
     let sum = System::local().spawn_unnamed(Sum(0)).await.unwrap();
     // The queues grow to their size first.
     casts(&sum, 10 * BURST).await;
@@ -91,7 +91,9 @@ async fn a_local_cast_allocates_its_envelope_and_nothing_else() {
     let bursts = 20;
     // Of the call that ends a burst, the envelope, the slot and, now and then, the list of deadlines.
     let of_calls = 3 * bursts;
-    assert!(allocations <= 20 * BURST + of_calls, "{allocations} for {} casts", 20 * BURST);
+    // The burst itself, and its buffer, which doubles from 4 to 512 messages.
+    let of_buffers = 9 * bursts;
+    assert!(allocations <= 20 * BURST + of_calls + of_buffers, "{allocations} for {} casts", 20 * BURST);
 }
 
 #[tokio::test]

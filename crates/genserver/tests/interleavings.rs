@@ -6,6 +6,8 @@
 mod lock;
 #[path = "../src/mailbox.rs"]
 mod mailbox;
+#[path = "../src/padded.rs"]
+mod padded;
 #[path = "../src/seat.rs"]
 mod seat;
 #[path = "../src/taken.rs"]
@@ -31,7 +33,7 @@ mod exit {
 }
 
 mod server {
-    pub(crate) trait GenServer {}
+    pub(crate) trait GenServer: 'static {}
     impl GenServer for super::Nothing {}
 }
 

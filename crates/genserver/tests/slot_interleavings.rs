@@ -3,6 +3,7 @@
 
 #[path = "../src/lock.rs"]
 mod lock;
+#[expect(dead_code, reason = "these calls carry no request")]
 #[path = "../src/slot.rs"]
 mod slot;
 
@@ -54,7 +55,7 @@ fn a_call_ends_once_whoever_is_first() {
             thread::spawn(move || assert!(slot.expire(now()).is_none()))
         };
         let ended = block_on(poll_fn(|context| slot.poll_answer(context)));
-        match ended {
+        match ended.map_err(|error| *error) {
             Ok(7) | Err(CallError::Timeout { stage: Stage::Queued | Stage::Handling }) => {}
             other => panic!("{other:?}"),
         }
@@ -91,7 +92,7 @@ fn a_call_abandoned_while_it_is_answered_is_over() {
 }
 
 /// A handler that answers the call, if it comes to it.
-fn answering(slot: &Arc<Slot<u32>>) -> thread::JoinHandle<()> {
+fn answering(slot: &Arc<Slot<u32, ()>>) -> thread::JoinHandle<()> {
     let slot = Arc::clone(slot);
     thread::spawn(move || {
         if slot.begin() {
@@ -100,8 +101,8 @@ fn answering(slot: &Arc<Slot<u32>>) -> thread::JoinHandle<()> {
     })
 }
 
-fn loom_slot() -> Slot<u32> {
-    Slot::new(Waker::noop().clone())
+fn loom_slot() -> Slot<u32, ()> {
+    Slot::new(Waker::noop().clone(), ())
 }
 
 /// The time makes no difference here.

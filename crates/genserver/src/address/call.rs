@@ -4,7 +4,7 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,20 +13,20 @@ use netkernel::statistics::Sample;
 use tokio::time::Instant;
 
 use super::destination::{Destination, Outgoing, Reader, Writer};
-use super::target::{CallTarget, Target, Waiting, call_error};
+use super::target::{CallTarget, Waiting, call_error};
 use crate::chain::{Chain, circle};
 use crate::config::Config;
 use crate::deadline::FOREVER;
-use crate::envelope::CallOf;
 use crate::error::{CallError, Stage};
 use crate::mailbox::Rejected;
 use crate::message::Request;
-use crate::reply::ReplyTo;
 use crate::scope;
 use crate::seat::Admitted;
 use crate::slot::Slot;
 use crate::stream::Place;
-use crate::trace;
+use crate::sync::Mutex;
+use crate::trace::{self, Traced};
+use crate::unsealed::{self, CallSlot};
 
 /// A call, from [`LocalAddr::call`](crate::LocalAddr::call) or [`Addr::call`](crate::Addr::call). Await it for the
 /// reply.
@@ -81,7 +81,7 @@ impl Limit {
 enum State<M: Request> {
     Here { target: Arc<dyn CallTarget<M>>, message: M },
     AwaitingRoom(Box<AwaitingRoom<M>>),
-    AwaitingAnswer { target: Arc<dyn CallTarget<M>>, slot: Arc<Slot<M::Reply>> },
+    AwaitingAnswer { target: Arc<dyn CallTarget<M>>, slot: Arc<CallSlot<M>> },
     There { remote: Remote<M>, message: M },
     Sent { call: Sent, remote: Remote<M> },
     Failed(Box<CallError>),
@@ -94,11 +94,10 @@ enum Sent {
     Opening(netkernel::Opening),
 }
 
+type Received = Result<(Bytes, Option<ByteStream>), netkernel::CallError>;
+
 impl Sent {
-    fn poll(
-        &mut self,
-        context: &mut Context<'_>,
-    ) -> Poll<Result<(Bytes, Option<ByteStream>), netkernel::CallError>> {
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Received> {
         match self {
             Self::Call(call) => Pin::new(call).poll(context).map_ok(|body| (body, None)),
             Self::Opening(opening) => Pin::new(opening).poll(context),
@@ -108,8 +107,7 @@ impl Sent {
 
 struct AwaitingRoom<M: Request> {
     waiting: Waiting<dyn CallTarget<M>>,
-    call: CallOf<M>,
-    slot: Arc<Slot<M::Reply>>,
+    slot: Arc<CallSlot<M>>,
     deadline: Option<Instant>,
 }
 
@@ -118,9 +116,6 @@ struct Remote<M: Request> {
     writer: &'static Writer<M>,
     reader: Reader<M>,
 }
-
-/// The end of a step: the next state, or how the call ends.
-type Step<M> = Result<State<M>, Poll<Result<<M as Request>::Reply, CallError>>>;
 
 impl<M: Request> Call<M> {
     pub(super) fn here(target: Arc<dyn CallTarget<M>>, message: M) -> Self {
@@ -183,34 +178,19 @@ impl<M: Request> Call<M> {
         Ok((reply, place.take()))
     }
 
-    /// Polls a call that has been sent, where it is; `None` if it has not.
-    fn poll_sent(&mut self, context: &mut Context<'_>) -> Option<Poll<Result<M::Reply, CallError>>> {
-        let polled = match &mut self.state {
-            State::AwaitingAnswer { slot, .. } => slot.poll_answer(context),
-            State::Sent { call, remote } => call.poll(context).map(|answer| match answer {
-                Ok((body, opened)) => {
-                    if let Some((place, stream)) = self.stream.as_ref().zip(opened) {
-                        place.put(stream);
-                    }
-                    remote.read(&body)
-                }
-                Err(error) => Err(remote.destination.call_error(error)),
-            }),
-            _ => return None,
-        };
-        if let Poll::Ready(answer) = &polled {
-            let sent = std::mem::replace(&mut self.state, State::Over);
-            if answer.is_err() || self.sample.is_some() {
-                self.report(&sent, answer.as_ref().err());
-            }
+    /// Ends a call that was sent.
+    #[inline]
+    fn end(&mut self, error: Option<&CallError>) {
+        if error.is_some() || self.sample.is_some() {
+            self.report(error);
         }
-        Some(polled)
+        self.state = State::Over;
     }
 
     /// Reports the end of a call that has failed or is timed.
     #[cold]
-    fn report(&self, sent: &State<M>, error: Option<&CallError>) {
-        let called: &dyn fmt::Display = match sent {
+    fn report(&self, error: Option<&CallError>) {
+        let called: &dyn fmt::Display = match &self.state {
             State::AwaitingAnswer { target, .. } => {
                 target.series().end(self.sample, error.map(CallError::name));
                 target.pid()
@@ -226,102 +206,90 @@ impl<M: Request> Call<M> {
         }
     }
 
-    /// Ends a call that no mailbox of this node has taken.
+    /// Counts a call that no mailbox of this node has taken.
     #[cold]
-    fn unsent(&self, target: &dyn CallTarget<M>, error: CallError) -> Step<M> {
+    fn unsent(&self, target: &dyn CallTarget<M>, error: CallError) -> State<M> {
         target.series().end(self.sample, Some(error.name()));
-        Err(Poll::Ready(Err(error)))
-    }
-
-    fn step(&mut self, state: State<M>, context: &mut Context<'_>) -> Step<M> {
-        match state {
-            State::Here { target, message } => self.start(target, message, context),
-            State::AwaitingRoom(mut awaiting) => match awaiting.waiting.poll(context) {
-                Poll::Pending => {
-                    self.state = State::AwaitingRoom(awaiting);
-                    Err(Poll::Pending)
-                }
-                Poll::Ready(Admitted::Late) => {
-                    scope::waited_in_vain(awaiting.waiting.target().pid());
-                    self.unsent(awaiting.waiting.target(), CallError::Timeout { stage: Stage::Queued })
-                }
-                Poll::Ready(admitted) => {
-                    let AwaitingRoom { waiting, call, slot, deadline } = *awaiting;
-                    let submit = |target: &(dyn CallTarget<M> + 'static), room| {
-                        let submitted = target.submit(call, room);
-                        submitted.map_err(|(_, rejected)| self.unsent(target, call_error(rejected)))
-                    };
-                    match waiting.finish(admitted, submit) {
-                        Ok(target) => {
-                            note(&*target, &slot, deadline);
-                            Ok(State::AwaitingAnswer { target, slot })
-                        }
-                        Err(ended) => ended,
-                    }
-                }
-            },
-            State::There { remote, message } => {
-                let call = self.send(&message, &remote)?;
-                Ok(State::Sent { call, remote })
-            }
-            sent @ (State::AwaitingAnswer { .. } | State::Sent { .. }) => Ok(sent),
-            State::Failed(error) => Err(Poll::Ready(Err(*error))),
-            State::Over => panic!("a call is not polled after it ended"),
-        }
+        State::Failed(Box::new(error))
     }
 
     /// Puts a call into the mailbox of a server that is here.
-    fn start(&mut self, target: Arc<dyn CallTarget<M>>, message: M, context: &mut Context<'_>) -> Step<M> {
+    #[inline]
+    fn start(&mut self, target: Arc<dyn CallTarget<M>>, message: M, context: &Context<'_>) {
         let inherited = scope::inherited();
         self.sample = target.count();
         if let Some(path) = inherited.waiting.as_ref().and_then(|waiting| circle(waiting, target.pid())) {
-            return self.unsent(&*target, CallError::Cycle(path));
+            self.state = self.unsent(&*target, CallError::Cycle(path));
+            return;
         }
         let deadline = self.limit.deadline(target.system().config(), inherited.deadline);
-        let slot = Arc::new(Slot::new(context.waker().clone()));
-        let reply =
-            ReplyTo::here(Arc::clone(&slot), deadline, inherited.waiting.map(Chain::new).map(Arc::new))
-                .with_stream(self.stream.clone());
-        match target.submit(CallOf { message, reply }, false) {
+        let (chain, stream) = (inherited.waiting.map(Chain::new).map(Arc::new), self.stream.clone());
+        let sent = unsealed::Sent { message, deadline, chain, stream, traced: Traced::now() };
+        let slot = Arc::new(Slot::new(context.waker().clone(), Mutex::new(Some(sent))));
+        let rejected = match target.submit(&slot, false) {
             Ok(()) => {
-                // The slot knows the waker already: whoever answers in the meantime uses it.
                 note(&*target, &slot, deadline);
                 self.state = State::AwaitingAnswer { target, slot };
-                Err(Poll::Pending)
+                return;
             }
-            Err((call, Rejected::Full)) => match Waiting::new(Arc::clone(&target), deadline) {
+            Err(Rejected::Full) => match Waiting::new(Arc::clone(&target), deadline) {
                 Ok(waiting) => {
-                    Ok(State::AwaitingRoom(Box::new(AwaitingRoom { waiting, call, slot, deadline })))
+                    self.state = State::AwaitingRoom(Box::new(AwaitingRoom { waiting, slot, deadline }));
+                    return;
                 }
-                Err(rejected) => self.unsent(&*target, call_error(rejected)),
+                Err(rejected) => rejected,
             },
-            Err((_, rejected)) => self.unsent(&*target, call_error(rejected)),
+            Err(rejected) => rejected,
+        };
+        self.state = self.unsent(&*target, call_error(rejected));
+    }
+
+    /// Continues a call whose wait for room has ended.
+    fn admit(&self, awaiting: AwaitingRoom<M>, admitted: Admitted) -> State<M> {
+        let AwaitingRoom { waiting, slot, deadline } = awaiting;
+        if admitted == Admitted::Late {
+            scope::waited_in_vain(waiting.target().pid());
+            return self.unsent(waiting.target(), CallError::Timeout { stage: Stage::Queued });
+        }
+        let submit = |target: &(dyn CallTarget<M> + 'static), room| {
+            target.submit(&slot, room).map_err(|rejected| self.unsent(target, call_error(rejected)))
+        };
+        match waiting.finish(admitted, submit) {
+            Ok(target) => {
+                note(&*target, &slot, deadline);
+                State::AwaitingAnswer { target, slot }
+            }
+            Err(failed) => failed,
         }
     }
 
     /// Hands a call to the network.
-    fn send(&self, message: &M, remote: &Remote<M>) -> Result<Sent, Poll<Result<M::Reply, CallError>>> {
+    fn send(&self, message: &M, remote: Remote<M>) -> State<M> {
         let inherited = scope::inherited();
         let destination = &remote.destination;
         let remaining = self.limit.remaining(destination.system.config(), inherited.deadline);
         if remaining.is_zero() {
-            return Err(Poll::Ready(Err(CallError::Timeout { stage: Stage::Queued })));
+            return State::Failed(Box::new(CallError::Timeout { stage: Stage::Queued }));
         }
-        match destination.prepare(remote.writer, inherited.waiting.as_deref(), message) {
+        let call = match destination.prepare(remote.writer, inherited.waiting.as_deref(), message) {
             Ok(Outgoing { net, name, body }) if self.stream.is_some() => {
-                let opening = trace::send(|| net.open(&destination.node, name, body, remaining));
-                Ok(Sent::Opening(opening))
+                Sent::Opening(trace::send(|| net.open(&destination.node, name, body, remaining)))
             }
-            Ok(outgoing) => Ok(Sent::Call(outgoing.call(&destination.node, remaining))),
-            Err(why) => Err(Poll::Ready(Err(destination.unsendable(why, remote.writer)))),
-        }
+            Ok(outgoing) => Sent::Call(outgoing.call(&destination.node, remaining)),
+            Err(why) => return State::Failed(Box::new(destination.unsendable(why, remote.writer))),
+        };
+        State::Sent { call, remote }
     }
 }
 
 impl<M: Request> Remote<M> {
-    fn read(&self, body: &Bytes) -> Result<M::Reply, CallError> {
+    fn answer(&self, received: Received, place: Option<&Place>) -> Result<M::Reply, CallError> {
+        let (body, opened) = received.map_err(|error| self.destination.call_error(error))?;
+        if let Some((place, stream)) = place.zip(opened) {
+            place.put(stream);
+        }
         let &Writer { tag, version, .. } = self.writer;
-        (self.reader)(&self.destination.system, body).map_err(|error| {
+        (self.reader)(&self.destination.system, &body).map_err(|error| {
             tracing::warn!(tag, %error, "a reply cannot be decoded");
             CallError::Reply { tag: tag.to_owned(), version }
         })
@@ -329,9 +297,9 @@ impl<M: Request> Remote<M> {
 }
 
 /// Leaves a note of a call's deadline.
-fn note<R: Send + 'static>(target: &(impl Target + ?Sized), slot: &Arc<Slot<R>>, deadline: Option<Instant>) {
+fn note<M: Request>(target: &dyn CallTarget<M>, slot: &Arc<CallSlot<M>>, deadline: Option<Instant>) {
     if let Some(deadline) = deadline {
-        let slot: Weak<Slot<R>> = Arc::downgrade(slot);
+        let slot: Weak<CallSlot<M>> = Arc::downgrade(slot);
         target.system().deadlines().add(deadline, slot);
     }
 }
@@ -340,15 +308,37 @@ impl<M: Request> Future for Call<M> {
     type Output = Result<M::Reply, CallError>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let call = self.get_mut();
+        let this = self.get_mut();
         loop {
-            if let Some(polled) = call.poll_sent(context) {
-                return polled;
-            }
-            let state = std::mem::replace(&mut call.state, State::Over);
-            match call.step(state, context) {
-                Ok(next) => call.state = next,
-                Err(polled) => return polled,
+            // A call that waits is polled in place. Its state is moved only when it changes.
+            let admitted = match &mut this.state {
+                State::AwaitingAnswer { slot, .. } => {
+                    let answer = ready!(slot.poll_answer(context));
+                    this.end(answer.as_ref().err().map(Box::as_ref));
+                    return Poll::Ready(answer.map_err(|error| *error));
+                }
+                State::Sent { call, remote } => {
+                    let answer = remote.answer(ready!(call.poll(context)), this.stream.as_ref());
+                    this.end(answer.as_ref().err());
+                    return Poll::Ready(answer);
+                }
+                State::AwaitingRoom(awaiting) => Some(ready!(awaiting.waiting.poll(context))),
+                _ => None,
+            };
+            match (std::mem::replace(&mut this.state, State::Over), admitted) {
+                (State::Here { target, message }, _) => {
+                    this.start(target, message, context);
+                    if matches!(this.state, State::AwaitingAnswer { .. }) {
+                        // The slot has the waker already.
+                        return Poll::Pending;
+                    }
+                }
+                (State::AwaitingRoom(awaiting), Some(admitted)) => {
+                    this.state = this.admit(*awaiting, admitted)
+                }
+                (State::There { remote, message }, _) => this.state = this.send(&message, remote),
+                (State::Failed(error), _) => return Poll::Ready(Err(*error)),
+                _ => panic!("a call is not polled after it ended"),
             }
         }
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use netkernel::SendError;
+use netkernel::{Net, SendError, ServerName};
 
 use super::call::Limit;
 use super::destination::{Destination, Unsendable, Writer};
@@ -40,7 +40,7 @@ enum State<M: 'static> {
     AwaitingRoom(Box<AwaitingRoom<M>>),
     There(Remote<M>),
     Sending(Box<(Sending, Remote<M>)>),
-    Failed(CastError<M>),
+    Failed(Box<CastError<M>>),
     Over,
 }
 
@@ -56,8 +56,22 @@ struct Remote<M: 'static> {
 }
 
 impl<M: 'static> Remote<M> {
-    fn unsendable(self, why: Unsendable) -> CastError<M> {
-        CastError::new(self.destination.cast_failure(why, self.writer), self.message)
+    /// Hands it to the network, if there is room.
+    fn try_send(&self) -> Result<(), Box<Unsent>> {
+        let prepared = self.destination.prepare(self.writer, None, &self.message);
+        let outgoing = prepared.map_err(Unsent::Unsendable)?;
+        let (net, name) = (outgoing.net, outgoing.name);
+        let sent = outgoing.try_cast(&self.destination.node);
+        Ok(sent.map_err(|error| Unsent::Network(Arc::clone(net), name.clone(), error))?)
+    }
+
+    fn error(self, why: Unsent) -> CastError<M> {
+        match why {
+            Unsent::Unsendable(why) => {
+                CastError::new(self.destination.cast_failure(why, self.writer), self.message)
+            }
+            Unsent::Network(.., error) => self.unsent(error),
+        }
     }
 
     fn unsent(self, error: SendError) -> CastError<M> {
@@ -67,8 +81,11 @@ impl<M: 'static> Remote<M> {
 
 type Sending = Pin<Box<dyn Future<Output = Result<(), SendError>> + Send>>;
 
-/// The end of a step: the next state, or how the cast ends.
-type Step<M> = Result<State<M>, Poll<Result<(), CastError<M>>>>;
+/// Why a cast to another node has not left.
+enum Unsent {
+    Unsendable(Unsendable),
+    Network(Arc<dyn Net>, ServerName, SendError),
+}
 
 impl<M: Send + 'static> Cast<M> {
     pub(super) fn here(target: Arc<dyn CastTarget<M>>, message: M) -> Self {
@@ -81,7 +98,7 @@ impl<M: Send + 'static> Cast<M> {
     }
 
     pub(super) fn failed(error: CastError<M>) -> Self {
-        Self { state: State::Failed(error), limit: Limit::Default }
+        Self { state: State::Failed(Box::new(error)), limit: Limit::Default }
     }
 
     /// Sets how long to wait for capacity, overriding the [`Config`](crate::Config).
@@ -96,81 +113,45 @@ impl<M: Send + 'static> Cast<M> {
             State::Here { target, message } => target
                 .submit(message, false)
                 .map_err(|(message, rejected)| CastError::new(cast_failure(rejected), message)),
-            State::There(remote) => {
-                let Remote { destination, message, writer } = &remote;
-                match destination.prepare(writer, None, message) {
-                    Ok(outgoing) => {
-                        outgoing.try_cast(&destination.node).map_err(|error| remote.unsent(error))
-                    }
-                    Err(why) => Err(remote.unsendable(why)),
-                }
-            }
-            State::Failed(error) => Err(error),
+            State::There(remote) => remote.try_send().map_err(|why| remote.error(*why)),
+            State::Failed(error) => Err(*error),
             _ => unreachable!("a cast that is sent now has not been polled"),
         }
     }
 
-    fn step(&mut self, state: State<M>, context: &mut Context<'_>) -> Step<M> {
-        let failed = |reason, message| Err(Poll::Ready(Err(CastError::new(reason, message))));
-        match state {
-            State::Here { target, message } => match target.submit(message, false) {
-                Ok(()) => Err(Poll::Ready(Ok(()))),
-                Err((message, Rejected::Full)) => {
-                    let deadline = self.limit.deadline(target.system().config(), scope::deadline());
-                    match Waiting::new(target, deadline) {
-                        Ok(waiting) => Ok(State::AwaitingRoom(Box::new(AwaitingRoom { waiting, message }))),
-                        Err(rejected) => failed(cast_failure(rejected), message),
-                    }
-                }
-                Err((message, rejected)) => failed(cast_failure(rejected), message),
-            },
-            State::AwaitingRoom(mut awaiting) => match awaiting.waiting.poll(context) {
-                Poll::Pending => {
-                    self.state = State::AwaitingRoom(awaiting);
-                    Err(Poll::Pending)
-                }
-                Poll::Ready(Admitted::Late) => failed(CastFailure::Busy, awaiting.message),
-                Poll::Ready(admitted) => {
-                    let AwaitingRoom { waiting, message } = *awaiting;
-                    match waiting.finish(admitted, |target, room| target.submit(message, room)) {
-                        Ok(_target) => Err(Poll::Ready(Ok(()))),
-                        Err((message, rejected)) => failed(cast_failure(rejected), message),
-                    }
-                }
-            },
-            State::There(remote) => self.send(remote),
-            State::Sending(mut sending) => match sending.0.as_mut().poll(context) {
-                Poll::Pending => {
-                    self.state = State::Sending(sending);
-                    Err(Poll::Pending)
-                }
-                Poll::Ready(Ok(())) => Err(Poll::Ready(Ok(()))),
-                Poll::Ready(Err(error)) => Err(Poll::Ready(Err(sending.1.unsent(error)))),
-            },
-            State::Failed(error) => Err(Poll::Ready(Err(error))),
-            State::Over => panic!("a cast is not polled after it ended"),
+    /// The state of a cast that a mailbox has rejected.
+    #[cold]
+    fn rejected(&self, target: Arc<dyn CastTarget<M>>, message: M, rejected: Rejected) -> State<M> {
+        let deadline = self.limit.deadline(target.system().config(), scope::deadline());
+        let waiting =
+            if matches!(rejected, Rejected::Full) { Waiting::new(target, deadline) } else { Err(rejected) };
+        match waiting {
+            Ok(waiting) => State::AwaitingRoom(Box::new(AwaitingRoom { waiting, message })),
+            Err(rejected) => State::Failed(Box::new(CastError::new(cast_failure(rejected), message))),
         }
     }
 
-    /// Hands a cast to the network, which may have to wait for room.
-    fn send(&mut self, remote: Remote<M>) -> Step<M> {
-        let Remote { destination, message, writer } = &remote;
-        let outgoing = match destination.prepare(writer, None, message) {
-            Ok(outgoing) => outgoing,
-            Err(why) => return Err(Poll::Ready(Err(remote.unsendable(why)))),
+    /// The state of a cast that the network has not taken.
+    #[cold]
+    fn unsent(&self, remote: Remote<M>, why: Unsent) -> State<M> {
+        let Unsent::Network(net, name, SendError::Busy { body, .. }) = why else {
+            return State::Failed(Box::new(remote.error(why)));
         };
-        let (net, name) = (outgoing.net, outgoing.name);
-        match outgoing.try_cast(&destination.node) {
-            Ok(()) => Err(Poll::Ready(Ok(()))),
-            Err(SendError::Busy { body, .. }) => {
-                let remaining = self.limit.remaining(destination.system.config(), scope::deadline());
-                let (net, node, name) = (Arc::clone(net), destination.node.clone(), name.clone());
-                let sending = async move { net.cast(&node, &name, body, remaining).await };
-                let sending = trace::capture().run(sending);
-                Ok(State::Sending(Box::new((Box::pin(sending), remote))))
-            }
-            Err(error) => Err(Poll::Ready(Err(remote.unsent(error)))),
+        let remaining = self.limit.remaining(remote.destination.system.config(), scope::deadline());
+        let node = remote.destination.node.clone();
+        let sending = trace::capture().run(async move { net.cast(&node, &name, body, remaining).await });
+        State::Sending(Box::new((Box::pin(sending), remote)))
+    }
+}
+
+impl<M> AwaitingRoom<M> {
+    fn finish(self, admitted: Admitted) -> Result<(), CastError<M>> {
+        let Self { waiting, message } = self;
+        if admitted == Admitted::Late {
+            return Err(CastError::new(CastFailure::Busy, message));
         }
+        let submitted = waiting.finish(admitted, |target, room| target.submit(message, room));
+        submitted.map(drop).map_err(|(message, rejected)| CastError::new(cast_failure(rejected), message))
     }
 }
 
@@ -178,13 +159,34 @@ impl<M: Send + 'static> Future for Cast<M> {
     type Output = Result<(), CastError<M>>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let cast = self.get_mut();
+        let this = self.get_mut();
         loop {
-            let state = std::mem::replace(&mut cast.state, State::Over);
-            match cast.step(state, context) {
-                Ok(next) => cast.state = next,
-                Err(polled) => return polled,
-            }
+            this.state = match std::mem::replace(&mut this.state, State::Over) {
+                State::Here { target, message } => match target.submit(message, false) {
+                    Ok(()) => return Poll::Ready(Ok(())),
+                    Err((message, rejected)) => this.rejected(target, message, rejected),
+                },
+                State::There(remote) => match remote.try_send() {
+                    Ok(()) => return Poll::Ready(Ok(())),
+                    Err(why) => this.unsent(remote, *why),
+                },
+                State::AwaitingRoom(mut awaiting) => {
+                    let Poll::Ready(admitted) = awaiting.waiting.poll(context) else {
+                        this.state = State::AwaitingRoom(awaiting);
+                        return Poll::Pending;
+                    };
+                    return Poll::Ready(awaiting.finish(admitted));
+                }
+                State::Sending(mut sending) => {
+                    let Poll::Ready(sent) = sending.0.as_mut().poll(context) else {
+                        this.state = State::Sending(sending);
+                        return Poll::Pending;
+                    };
+                    return Poll::Ready(sent.map_err(|error| sending.1.unsent(error)));
+                }
+                State::Failed(error) => return Poll::Ready(Err(*error)),
+                State::Over => panic!("a cast is not polled after it ended"),
+            };
         }
     }
 }

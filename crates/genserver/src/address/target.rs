@@ -7,7 +7,6 @@ use std::task::{Context, Poll};
 use netkernel::statistics::{Sample, Series};
 use tokio::time::Instant;
 
-use crate::envelope::{CallOf, CastOf, Open, seal};
 use crate::error::{CallError, CastFailure, Stage};
 use crate::mailbox::Rejected;
 use crate::message::Request;
@@ -17,6 +16,8 @@ use crate::seat::{Admitted, Seat};
 use crate::server::{GenServer, HandleCall, HandleCast};
 use crate::system::System;
 use crate::taken::Room;
+use crate::trace::Traced;
+use crate::unsealed::CallSlot;
 
 /// A local server's mailbox, whatever the server's type.
 pub(crate) trait Target: Send + Sync {
@@ -28,7 +29,7 @@ pub(crate) trait Target: Send + Sync {
 
 /// A local server that is called with `M`.
 pub(crate) trait CallTarget<M: Request>: Target {
-    fn submit(&self, call: CallOf<M>, reserved: bool) -> Result<(), (CallOf<M>, Rejected)>;
+    fn submit(&self, call: &Arc<CallSlot<M>>, reserved: bool) -> Result<(), Rejected>;
     fn series(&self) -> &Series;
     /// Counts a call that begins.
     fn count(&self) -> Option<Sample>;
@@ -58,9 +59,8 @@ impl<S: GenServer> Target for Process<S> {
 }
 
 impl<S: HandleCall<M>, M: Request> CallTarget<M> for Process<S> {
-    fn submit(&self, call: CallOf<M>, reserved: bool) -> Result<(), (CallOf<M>, Rejected)> {
-        let sealed = self.mailbox.push(seal::<S, _>(call), 0, reserved);
-        sealed.map_err(|(mut letter, rejected)| (letter.as_mut().open(), rejected))
+    fn submit(&self, call: &Arc<CallSlot<M>>, reserved: bool) -> Result<(), Rejected> {
+        self.mailbox.push_call(Arc::<CallSlot<M>>::clone(call), reserved)
     }
 
     #[inline]
@@ -75,8 +75,8 @@ impl<S: HandleCall<M>, M: Request> CallTarget<M> for Process<S> {
 
 impl<S: HandleCast<M>, M: Send + 'static> CastTarget<M> for Process<S> {
     fn submit(&self, message: M, reserved: bool) -> Result<(), (M, Rejected)> {
-        let sealed = self.mailbox.push(seal::<S, _>(CastOf(message)), 0, reserved);
-        sealed.map_err(|(mut letter, rejected)| (letter.as_mut().open().0, rejected))
+        let pushed = self.mailbox.push_cast((message, Traced::now()), reserved);
+        pushed.map_err(|((message, _), rejected)| (message, rejected))
     }
 }
 

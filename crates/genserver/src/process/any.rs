@@ -92,7 +92,7 @@ impl<S: GenServer> AnyProcess for Process<S> {
             type_name: type_name::<S>(),
             mailbox_messages: self.mailbox.depth(self.options.mailbox_messages),
             mailbox_capacity: self.options.mailbox_messages,
-            handled: self.handled.load(Ordering::Relaxed),
+            handled: self.activity.handled.load(Ordering::Relaxed),
             paused: self.mailbox.is_paused(),
             uptime: self.started.elapsed(),
             handling: current.map(|(message, since)| Handling { message, busy: since.elapsed() }),

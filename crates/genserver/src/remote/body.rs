@@ -256,7 +256,7 @@ impl Parcel {
 pub(crate) fn alike(bodies: &[Bytes], start: usize) -> usize {
     let Some(first) = bodies.first() else { return 0 };
     let goes_along = |body: &&Bytes| body.len() < COPY_BELOW && body.starts_with(&first[..start]);
-    bodies.iter().take_while(goes_along).count()
+    bodies.iter().take(PARCEL_MESSAGES_MAX).take_while(goes_along).count()
 }
 
 pub(crate) fn encode_reply<R: Serialize>(reply: &R) -> Result<Bytes, postcard::Error> {
@@ -274,6 +274,8 @@ pub(crate) fn decode_here<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeE
     if rest.is_empty() { Ok(value) } else { Err(DecodeError::Surplus(rest.len())) }
 }
 
+/// A full mailbox takes a few dozen messages at a time. Without a limit, all that wait would be compared each time.
+const PARCEL_MESSAGES_MAX: usize = 128;
 const LAYOUT: u8 = 1;
 const NAMED: u8 = 0;
 const NUMBER: u8 = 1;

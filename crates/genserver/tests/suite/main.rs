@@ -3,6 +3,7 @@
 
 mod bodies;
 mod broadcast;
+mod bursts;
 mod calls;
 mod cancellation;
 #[path = "../common/mod.rs"]
