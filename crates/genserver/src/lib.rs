@@ -12,14 +12,14 @@
 //! }
 //!
 //! impl Wire for Say {
-//!     const TAG: &'static str = "say"; // what other nodes know it by
+//!     const TAG: &'static str = "say"; // its name on the wire
 //! }
 //!
 //! struct Echo;
 //!
 //! impl GenServer for Echo {
 //!     fn routes(routes: &mut Routes<Self>) {
-//!         routes.call::<Say>(); // what other nodes may send
+//!         routes.call::<Say>(); // the messages that other nodes may send
 //!     }
 //! }
 //!
