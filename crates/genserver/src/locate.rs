@@ -16,6 +16,11 @@ pub trait Locate: Send + Sync {
     /// Up to `count` distinct nodes for `key`: the owner, then its replicas in order. A shorter answer is a prefix of a longer
     /// one.
     fn locate(&self, key: &[u8], count: usize) -> Located;
+
+    /// All members, including those that own no keys but may still have data. By default, up to 255 replicas of one key.
+    fn all_members(&self) -> Vec<NodeId> {
+        self.locate(b"", u8::MAX.into()).nodes
+    }
 }
 
 /// The placement of a key.

@@ -12,9 +12,9 @@ use control::{
     Dataset, Finding, NodeStatus, Remaining, ReplicaSet, ReplicaState, Replication, Severity, TableInfo,
 };
 use genserver::{Locate, Located, Wire};
-use gossip::View;
+use gossip::{Status, View};
 use hashring::Placement;
-use netkernel::{Dispatch, ServerName};
+use netkernel::{Dispatch, NodeId, ServerName};
 use table::{Health, Open, Settings, Tables};
 
 use self::bulk::Uploads;
@@ -232,6 +232,11 @@ impl Locate for OnView {
         let set = self.0.ring().replica_set(key, &placement);
         let nodes = set.map_or_else(|_| Vec::new(), |set| set.map(|member| member.id.clone()).collect());
         Located { nodes, layout: *self.0.fingerprint().as_bytes() }
+    }
+
+    fn all_members(&self) -> Vec<NodeId> {
+        let joined = self.0.members().iter().filter(|member| member.status != Status::Joining);
+        joined.map(|member| member.id.clone()).collect()
     }
 }
 

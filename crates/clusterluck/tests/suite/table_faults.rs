@@ -1,7 +1,8 @@
-//! Tables in the simulation of whole clusters: a frozen coordinator, and a disk that fails.
+//! Tables in the simulation of whole clusters: a frozen coordinator, a disk that fails, and changes of members.
 
 use clusterluck::Builder;
-use clusterluck::sim::{self, SECOND, Simulation};
+use clusterluck::sim::{self, SECOND, Simulation, World, workload};
+use clusterluck::table::proto::Rule;
 use clusterluck::table::{Table, WatchError};
 
 async fn shop(builder: Builder) -> sim::Result<Table<u64>> {
@@ -62,3 +63,50 @@ fn a_write_that_is_acknowledged_after_a_failed_fsync_survives_a_power_loss() {
     });
     simulation.self_check(0).run(0..4);
 }
+
+/// Three members are under load. Returns what the checkers report for the first seed that fails without the rule.
+/// With the rule that seed must pass.
+fn failure_without<F>(rule: Rule, story: fn(World) -> F) -> String
+where
+    F: Future<Output = sim::Result> + Send + 'static,
+{
+    let simulation = |without: Option<Rule>| {
+        let simulation = Simulation::new(move |world| async move {
+            without.into_iter().for_each(::sim::disable_rule);
+            world.start(3, shop).await?.each(|stock| workload::table(Table::clone(&stock)));
+            story(world).await
+        });
+        simulation.self_check(0)
+    };
+    let failure = (0..SEEDS).find_map(|seed| simulation(Some(rule)).survey(seed..seed + 1).1.pop());
+    let failure = failure.expect("a seed fails");
+    simulation(None).run(failure.seed..failure.seed + 1);
+    failure.message
+}
+
+#[test]
+fn two_quorums_after_nodes_join_in_a_partition_are_found() {
+    let failure = failure_without(Rule::FormerHoldersCount, |world| async move {
+        world.run_for(SECOND).await;
+        world.partition(["n1", "n2"]);
+        let _joined = [world.join(), world.join()];
+        world.run_for(10 * SECOND).await;
+        Ok(())
+    });
+    assert!(failure.contains("lost write") || failure.contains("replaced value returned"), "{failure}");
+}
+
+#[test]
+fn unreadable_keys_after_three_leaves_are_found() {
+    let failure = failure_without(Rule::SilentAreLeftOut, |world| async move {
+        let _joined = [world.join(), world.join(), world.join()];
+        for old in ["n1", "n2", "n3"] {
+            world.run_for(2 * SECOND).await;
+            world.leave(old).await?;
+        }
+        world.settle(2 * SECOND).await
+    });
+    assert!(failure.contains("although the cluster has settled"), "{failure}");
+}
+
+const SEEDS: u64 = 4;

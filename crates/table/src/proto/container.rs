@@ -131,10 +131,6 @@ impl Container {
         self.head.holding
     }
 
-    pub(super) fn set_holding(&mut self, holding: Holding) {
-        self.head.holding = holding;
-    }
-
     pub(super) fn set_behind(&mut self, is_behind: bool) {
         self.head.is_behind = is_behind;
     }

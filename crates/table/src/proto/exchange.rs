@@ -13,7 +13,7 @@ use super::placement::{Holding, ReplicaSet};
 use super::ports::{Action, Notice};
 use super::record::Dots;
 use super::replica::{Pull, Replica};
-use super::rules::Rule;
+use super::sources::Report;
 use super::storing::Step;
 use crate::key::Key;
 
@@ -31,7 +31,9 @@ impl<R> Machine<R> {
     /// Sends the summaries of shared partitions to one peer, or to all.
     pub(super) fn compare(&mut self, with: Option<&NodeId>) {
         let is_meant = |node: &&NodeId| {
-            **node != self.me && with.is_none_or(|with| with == *node) && !self.unreachable.contains(*node)
+            **node != self.me
+                && with.is_none_or(|with| with == *node)
+                && !self.peers.unreachable.contains(*node)
         };
         let mut summaries: BTreeMap<NodeId, Vec<Summary>> = BTreeMap::new();
         for (partition, replica) in
@@ -93,12 +95,14 @@ impl<R> Machine<R> {
             else {
                 continue;
             };
-            replica.note_summary(from, id, is_behind);
-            if replica.container.hash() != hash {
+            // A disk that rejects writes completes no pull.
+            let needs_report = replica.note_summary(from, is_behind) && !self.is_refused;
+            if needs_report || replica.container.hash() != hash {
                 replica.pulls.differs.insert(from.clone());
                 self.lacking.insert(partition);
             } else if replica.set().holding == holding {
-                taken.extend(self.synced_with(partition, from));
+                let report = Report { id, is_behind, previous: ReplicaSet::default() };
+                taken.extend(self.synced_with(partition, from, Some(report)));
             }
         }
         if !seen.is_empty() {
@@ -137,7 +141,10 @@ impl<R> Machine<R> {
     /// A replica's disk was restored to an older state. With its old id it would write events that peers have seen already.
     fn restored(&mut self, partition: u16) {
         let id = self.new_id();
-        self.replicas.entry(partition).and_modify(|replica| replica.recover(id, self.now));
+        let (Some(replica), Some(ring)) = (self.replicas.get_mut(&partition), &self.placement) else {
+            return;
+        };
+        replica.recover(id, ring, self.now);
         self.pulling.remove(&partition);
         self.lacking.insert(partition);
         self.waiting.push((partition, Step::Head));
@@ -155,8 +162,12 @@ impl<R> Machine<R> {
             self.next_lacking = partition + 1;
             // A silent node may answer again, but must not delay the pulls from others.
             let (is_idle, has_room) = (self.pulling.is_empty(), self.pulling.len() < PULLS_MAX);
-            let is_asked =
-                |node: &NodeId| !self.unreachable.contains(node) && (is_idle || !self.silent.contains(node));
+            let is_asked = |node: &NodeId| {
+                !self.peers.is_silent(node)
+                    || (is_idle
+                        && !self.peers.unreachable.contains(node)
+                        && !self.peers.absent.contains(node))
+            };
             if has_room
                 && self
                     .replicas
@@ -190,7 +201,7 @@ impl<R> Machine<R> {
         let Some(&ReplicaSet { holding, .. }) = self.replica_set(partition) else { return };
         let piece = self.replicas.get(&partition).map(|replica| Piece {
             now_ms: self.now_ms(),
-            former: replica.former(self.now).collect(),
+            former: replica.previous.nodes.to_vec(),
             ..replica.container.piece(&seen.0, after.as_ref(), self.limits.piece_bytes)
         });
         self.send(&from, Message::Piece { partition, life, holding, after, piece });
@@ -217,7 +228,7 @@ impl<R> Machine<R> {
         if piece.seen.0.latest(&replica.container.id()) > latest {
             return self.restored(partition);
         }
-        replica.note_piece(&from, &mut piece);
+        replica.note_piece(&mut piece);
         let goes_on = piece.until.is_none() || piece.until > after;
         match arrived(std::mem::take(&mut piece.records), piece.seen.0.clock(), piece.now_ms, now_ms) {
             Ok(records) if !self.can_time(&records) => self.stop_pull(partition, RETRY_AFTER),
@@ -254,21 +265,27 @@ impl<R> Machine<R> {
 
     fn finish_pull(&mut self, partition: u16) {
         let Some(Replica { pulls, .. }) = self.replicas.get_mut(&partition) else { return };
-        let Pull { from, is_agreed, .. } = pulls.current.take().expect("only a pull in progress finishes");
+        let Pull { from, is_agreed, report, .. } =
+            pulls.current.take().expect("only a pull in progress finishes");
         self.pulling.remove(&partition);
         pulls.differs.remove(&from);
         if !is_agreed {
             // The source may still acknowledge writes in another replica set, so this is not all of its data.
             self.stop_pull(partition, RETRY_AFTER);
-        } else if let Some(taken) = self.synced_with(partition, &from) {
+        } else if let Some(taken) = self.synced_with(partition, &from, report) {
             self.send(&from, Message::Taken { copies: vec![taken] });
         }
     }
 
     /// A replica has all records of a node with the same replica set. Returns the acknowledgement, if that node is handing off.
-    fn synced_with(&mut self, partition: u16, with: &NodeId) -> Option<(u16, Holding)> {
+    fn synced_with(
+        &mut self,
+        partition: u16,
+        with: &NodeId,
+        report: Option<Report>,
+    ) -> Option<(u16, Holding)> {
         let replica = self.replicas.get_mut(&partition)?;
-        replica.mark_synced(with);
+        replica.mark_synced(with, report);
         let taken = (!replica.set().includes(with)).then_some((partition, replica.set().holding));
         self.settle(partition);
         taken
@@ -276,12 +293,10 @@ impl<R> Machine<R> {
 
     /// Checks whether a replica has finished syncing.
     fn settle(&mut self, partition: u16) {
-        let Some(replica) = self.replicas.get_mut(&partition) else { return };
-        let is_silent = |node: &NodeId| {
-            (self.unreachable.contains(node) || self.silent.contains(node))
-                && self.rules.keep(Rule::SilentAreLeftOut)
+        let (Some(replica), Some(ring)) = (self.replicas.get_mut(&partition), &self.placement) else {
+            return;
         };
-        if replica.catch_up(self.now, self.limits, is_silent) {
+        if replica.catch_up(self.now, ring, &self.peers, self.limits.silent_after) {
             self.waiting.push((partition, Step::Head));
         }
         if replica.is_settled() {

@@ -42,11 +42,7 @@ pub struct Machine<R> {
     pub(super) next_lacking: u16,
     /// Partitions with a pull in progress.
     pub(super) pulling: BTreeSet<u16>,
-    pub(super) unreachable: BTreeSet<NodeId>,
-    /// When each hand-off target was last heard.
-    pub(super) heard: BTreeMap<NodeId, Duration>,
-    /// Nodes that have a session and did not answer: the table may not be open there.
-    pub(super) silent: BTreeSet<NodeId>,
+    pub(super) peers: Peers,
     pub(super) requests: BTreeMap<u64, Running<R>>,
     /// Whether the caller of a request still waits for its answer.
     pub(crate) is_awaited: fn(&R) -> bool,
@@ -67,6 +63,25 @@ pub struct Machine<R> {
     /// When the next value expires, or an earlier time.
     pub(super) next_expiry: Duration,
     pub(super) actions: Vec<Action<R>>,
+}
+
+/// What this node knows of the others.
+#[derive(Debug, Default)]
+pub(super) struct Peers {
+    /// Nodes without a session.
+    pub(super) unreachable: BTreeSet<NodeId>,
+    /// Nodes that have a session and did not answer: the table may not be open there.
+    pub(super) silent: BTreeSet<NodeId>,
+    /// Nodes that have neither opened the table nor a file of it, as they have reported under the current ring.
+    pub(super) absent: BTreeSet<NodeId>,
+    /// When each hand-off target was last heard.
+    pub(super) heard: BTreeMap<NodeId, Duration>,
+}
+
+impl Peers {
+    pub(super) fn is_silent(&self, node: &NodeId) -> bool {
+        [&self.unreachable, &self.silent, &self.absent].iter().any(|nodes| nodes.contains(node))
+    }
 }
 
 impl<R> Machine<R> {
@@ -105,9 +120,7 @@ impl<R> Machine<R> {
             lacking: BTreeSet::new(),
             next_lacking: 0,
             pulling: BTreeSet::new(),
-            unreachable: BTreeSet::new(),
-            heard: BTreeMap::new(),
-            silent: BTreeSet::new(),
+            peers: Peers::default(),
             requests: BTreeMap::new(),
             // Late answers to an earlier run are none to this one.
             next_request: seed >> 16,
@@ -130,20 +143,32 @@ impl<R> Machine<R> {
 
     /// Replaces a failed machine of the same run, whose messages may still be in flight.
     pub(crate) fn succeed(&mut self) {
-        for replica in self.replicas.values_mut() {
-            replica.container.set_holding(Holding::default());
-        }
+        self.replicas.values_mut().for_each(|replica| replica.is_doubtful = true);
+    }
+
+    /// The connected nodes that a new replica waits for. They may not have the table.
+    pub(crate) fn awaited(&self) -> BTreeSet<&NodeId> {
+        let awaited = self.replicas.values().filter(|replica| replica.is_in_set()).flat_map(Replica::awaited);
+        awaited.filter(|node| !self.peers.unreachable.contains(*node)).collect()
+    }
+
+    /// Records which of those have neither opened the table nor a file of it. They were asked after the last ring change.
+    pub(crate) fn set_absent(&mut self, nodes: BTreeSet<NodeId>) -> Vec<Action<R>> {
+        self.stop_pulls(|pull| nodes.contains(&pull.from));
+        nodes.iter().for_each(|node| self.mark_silent(node));
+        self.peers.absent = nodes;
+        self.proceed()
     }
 
     /// Handles an input, and returns the actions to execute.
     pub fn handle(&mut self, now: Duration, input: Input<R>) -> Vec<Action<R>> {
         self.now = self.now.max(now);
         match input {
-            Input::Place(placement) => self.place(&placement),
+            Input::Place(placement) => self.place(placement),
             Input::Request(request, reply) => self.request(request, Stage::Whole, reply),
             Input::Message { from, message } => self.receive(from, message),
             Input::Reachable(node) => {
-                self.unreachable.remove(&node);
+                self.peers.unreachable.remove(&node);
                 self.compare(Some(&node));
             }
             Input::Unreachable(node) => self.lose(&node),
@@ -189,8 +214,9 @@ impl<R> Machine<R> {
     }
 
     pub(super) fn receive(&mut self, from: NodeId, message: Message) {
-        self.silent.remove(&from);
-        if let Some(heard) = self.heard.get_mut(&from) {
+        self.peers.silent.remove(&from);
+        self.peers.absent.remove(&from);
+        if let Some(heard) = self.peers.heard.get_mut(&from) {
             *heard = self.now;
         }
         match message {
@@ -217,7 +243,11 @@ impl<R> Machine<R> {
     }
 
     /// Applies a new ring.
-    fn place(&mut self, placement: &Placement) {
+    fn place(&mut self, mut placement: Placement) {
+        if let Some(earlier) = self.placement.as_ref().filter(|_| !self.rules.keep(Rule::SilentAreLeftOut)) {
+            placement = placement.among(earlier.members().clone());
+        }
+        self.peers.absent.clear();
         let earlier = self.placement.replace(placement.clone());
         for partition in 0..PARTITIONS {
             let before = earlier.as_ref().map(|earlier| earlier.of(partition));
@@ -238,13 +268,15 @@ impl<R> Machine<R> {
             self.replicas.insert(partition, replica);
         }
         let Some(replica) = self.replicas.get_mut(&partition) else { return };
-        replica.place(partition, before, &ring, self.now);
+        replica.place(ring.of(partition), before, &ring, self.now);
+        // After a restart the stored replica set shows whether it has missed a change.
+        self.waiting.extend((replica.is_stored && before.is_some()).then_some((partition, Step::Head)));
         if replica.is_in_set() || before.is_some() {
             self.lacking.insert(partition);
         }
         if !replica.is_in_set() && before.is_some() {
             self.pulling.remove(&partition);
-            self.heard.extend(replica.set().nodes.iter().map(|node| (node.clone(), self.now)));
+            self.peers.heard.extend(replica.set().nodes.iter().map(|node| (node.clone(), self.now)));
             self.waiting
                 .extend((!self.rules.keep(Rule::CopiesAreHandedOver)).then_some((partition, Step::Drop)));
         }

@@ -169,7 +169,8 @@ pub struct Piece {
     pub(super) copy: CopyId,
     /// Whether that replica has not synced with all replicas itself.
     pub(super) is_behind: bool,
-    /// Recent former replicas, which may have writes that no current replica has.
+    /// The replica set in which it served reads immediately before the current one. The first releases name the nodes that have left
+    /// the set within a minute.
     pub(super) former: Vec<NodeId>,
     /// The time at its node.
     pub(super) now_ms: u64,

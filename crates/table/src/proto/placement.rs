@@ -8,13 +8,14 @@ use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::ports::Copies;
 use crate::key::PARTITIONS;
 
 /// The replica set of each partition of a table, as one node sees the ring at one moment.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Placement {
     partitions: Arc<[ReplicaSet]>,
-    /// The nodes with a replica of any partition.
+    /// The nodes that may have a replica of any partition, or may have had one.
     members: Arc<BTreeSet<NodeId>>,
 }
 
@@ -41,9 +42,15 @@ impl Placement {
         &self.partitions[usize::from(partition)]
     }
 
-    /// The members that are not replicas of this partition.
-    pub(super) fn others(&self, partition: u16) -> impl Iterator<Item = &NodeId> {
-        self.members.iter().filter(move |node| !self.of(partition).includes(node))
+    /// Adds the members that are in no replica set, such as those that are leaving. New replicas sync with them too.
+    #[must_use]
+    pub fn among(mut self, members: impl IntoIterator<Item = NodeId>) -> Self {
+        Arc::make_mut(&mut self.members).extend(members);
+        self
+    }
+
+    pub(super) fn members(&self) -> &BTreeSet<NodeId> {
+        &self.members
     }
 }
 
@@ -52,6 +59,10 @@ impl ReplicaSet {
         let mut names: Vec<&str> = nodes.iter().map(NodeId::as_str).collect();
         names.sort_unstable();
         Self { holding: Holding(xxh3_64(names.join("\n").as_bytes())), nodes: nodes.into() }
+    }
+
+    pub(super) fn quorum(&self) -> usize {
+        Copies::Majority.of(self.nodes.len())
     }
 
     pub(super) fn includes(&self, node: &NodeId) -> bool {

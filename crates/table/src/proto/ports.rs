@@ -121,7 +121,7 @@ pub enum Request {
     /// Guard a key with a fencing token, and read it. Writes with a lower token or without one are rejected from then on,
     /// and the key has at most one value. The answer is [`Answer::Claimed`].
     ///
-    /// That holds while the key's replica set is unchanged.
+    /// That holds whenever quorum reads see every write.
     Claim {
         /// The key.
         key: Key,

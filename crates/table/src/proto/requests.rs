@@ -79,7 +79,7 @@ impl<R> Machine<R> {
             return Err(Failure::Busy);
         }
         let wanted = request.copies().of(replica_set.nodes.len());
-        let reached = replica_set.nodes.iter().filter(|node| !self.unreachable.contains(*node)).count();
+        let reached = replica_set.nodes.iter().filter(|node| !self.peers.unreachable.contains(*node)).count();
         if reached < wanted {
             Err(Failure::Unreached { reached, wanted })
         } else {
@@ -140,7 +140,7 @@ impl<R> Machine<R> {
         // Each replica is asked by as many requests as any other.
         let first = usize::try_from(number % others.len().max(1) as u64).expect("below a usize");
         let next = others.iter().cycle().skip(first).take(others.len()).filter(|node| {
-            **node != self.me && !running.asked.contains(node) && !self.unreachable.contains(*node)
+            **node != self.me && !running.asked.contains(node) && !self.peers.unreachable.contains(*node)
         });
         let next: Vec<NodeId> = next.take(needed).cloned().collect();
         running.asked.extend(next.iter().cloned());
@@ -148,7 +148,7 @@ impl<R> Machine<R> {
         let (reached, wanted) = (pages.len(), running.wanted);
         // A replica that refused may be ready long before a silent one answers, so the caller had better retry.
         let is_hopeless =
-            *is_hurried && next.is_empty() && running.open.iter().all(|node| self.silent.contains(node));
+            *is_hurried && next.is_empty() && running.open.iter().all(|node| self.peers.is_silent(node));
         if running.open.is_empty() || is_hopeless {
             return self.fail(number, Failure::Unreached { reached, wanted });
         }
@@ -292,7 +292,7 @@ impl<R> Machine<R> {
             return self.fail(number, Failure::Fenced { token: page.token() });
         }
         let others = running.replica_set.nodes.iter();
-        let others = others.filter(|node| **node != self.me && !self.unreachable.contains(*node));
+        let others = others.filter(|node| **node != self.me && !self.peers.unreachable.contains(*node));
         let others: Vec<NodeId> = others.cloned().collect();
         running.open.extend(others.iter().cloned());
         let holding = running.replica_set.holding;
@@ -374,7 +374,7 @@ impl<R> Machine<R> {
 
     /// The session with a node has ended, so it will answer no pending request.
     pub(super) fn lose(&mut self, node: &NodeId) {
-        self.unreachable.insert(node.clone());
+        self.peers.unreachable.insert(node.clone());
         for number in self.waiting_for(node) {
             self.refused(node, number);
         }
@@ -383,7 +383,7 @@ impl<R> Machine<R> {
 
     /// A node has a session, and has not answered a pull. Reads that wait only for such nodes fail.
     pub(super) fn mark_silent(&mut self, node: &NodeId) {
-        if self.silent.insert(node.clone()) {
+        if self.peers.silent.insert(node.clone()) {
             self.waiting_for(node).into_iter().for_each(|number| self.read(number));
         }
     }

@@ -14,15 +14,16 @@ pub enum Rule {
     StoredFirst,
     /// A write replaces what a quorum has, not only what one replica has.
     WritesReadFirst,
-    /// A new replica serves no reads until it has synced with all other replicas.
+    /// A new replica does not count until it has synced with the other replicas.
     NewCopiesCatchUp,
-    /// It also syncs with recent former replicas, and asks all other members whether they have the partition.
+    /// It also syncs with all other members, because any of them may have been a replica.
     FormerHoldersCount,
-    /// It does not wait for silent nodes that are fewer than a quorum.
+    /// It waits neither for nodes that have left, nor for silent members that cannot have a write of their own.
     SilentAreLeftOut,
-    /// A replica whose node believed itself alone syncs when it learns of others.
+    /// Disabling it has no effect.
+    #[deprecated = "a replica that believed itself alone may replace a lost one: use `LostCopiesCount`"]
     LoneCopiesCatchUp,
-    /// A replica that replaces a lost one does wait for silent nodes, and acknowledges no write of a claimed key meanwhile.
+    /// A replica that may replace a lost one does wait for the silent nodes of its replica set.
     LostCopiesCount,
     /// A replica answers only coordinators with the same replica set.
     HoldersMatch,
@@ -50,7 +51,7 @@ pub(crate) struct Limits {
     /// So many events of a replica, at most, may be with other replicas before they are on its own disk. If they have more of
     /// them, an earlier state of the disk was put back.
     pub(crate) ahead_events: u64,
-    /// How long a replica that has to sync waits for nodes that answer nothing.
+    /// How long a new replica waits for silent members, even if it does not need them.
     pub(crate) silent_after: Duration,
 }
 
@@ -85,7 +86,7 @@ impl Rules {
 #[cfg(feature = "sim")]
 impl Rule {
     /// All of them.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 15] = [
         Self::SeenFillsRecords,
         Self::GoneIsDropped,
         Self::StoredFirst,
@@ -93,7 +94,6 @@ impl Rule {
         Self::NewCopiesCatchUp,
         Self::FormerHoldersCount,
         Self::SilentAreLeftOut,
-        Self::LoneCopiesCatchUp,
         Self::LostCopiesCount,
         Self::HoldersMatch,
         Self::CopiesAreHandedOver,

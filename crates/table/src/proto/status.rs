@@ -63,10 +63,10 @@ impl<R> Machine<R> {
     /// Whether a replica that is being handed off has yet to reach a quorum and every replica that answers.
     fn is_owed(&self, replica: &Replica) -> bool {
         let is_heard =
-            |node: &NodeId| self.heard.get(node).is_none_or(|heard| self.now < *heard + UNHEARD_AFTER);
+            |node: &NodeId| self.peers.heard.get(node).is_none_or(|heard| self.now < *heard + UNHEARD_AFTER);
         let replicas = replica.set().nodes.len();
         replicas - replica.awaited().count() < Copies::Majority.of(replicas)
-            || replica.awaited().any(|node| !self.unreachable.contains(node) && is_heard(node))
+            || replica.awaited().any(|node| !self.peers.unreachable.contains(node) && is_heard(node))
     }
 
     /// The size of all keys and records on this node.

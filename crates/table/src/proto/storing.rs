@@ -50,8 +50,6 @@ enum Follow {
         page: Page,
         /// Whether it was sent to the other replicas already.
         is_replicated: bool,
-        /// Whether this replica counts towards the quorum.
-        is_counted: bool,
     },
     /// The request cannot be executed here.
     NotWritten { request: u64, failure: Failure },
@@ -147,12 +145,14 @@ impl<R> Machine<R> {
                 .extend(steps.into_iter().filter_map(Step::refuse).map(|follow| (partition, follow)));
         };
         let mut draft = Draft::new(&replica.container);
-        if replica.is_in_set() {
+        if replica.is_confirmed() {
             draft.set_holding(replica.set().holding);
         }
         let execute =
             |step: Step| step.execute(&mut draft, |holding| self.agrees(partition, holding), self.now_ms());
-        let mut follows: Vec<Follow> = steps.into_iter().filter_map(execute).collect();
+        // `collect` would shrink the steps' vector in place. That fragments glibc's heap, and triples the memory of a key.
+        let mut follows = Vec::with_capacity(steps.len());
+        follows.extend(steps.into_iter().filter_map(execute));
         for follow in &mut follows {
             if let Follow::Written { page, .. } = follow {
                 draft.fill(page);
@@ -240,12 +240,11 @@ impl<R> Machine<R> {
 
     fn follow(&mut self, partition: u16, follow: Follow, is_stored: bool) {
         match follow {
-            Follow::Written { request, page, is_replicated, is_counted } if is_stored => {
+            Follow::Written { request, page, is_replicated } if is_stored => {
                 if !is_replicated {
                     self.replicate(request, &page);
                 }
-                let me = self.me.clone();
-                if is_counted { self.stored(&me, request) } else { self.refused(&me, request) }
+                self.stored(&self.me.clone(), request);
             }
             Follow::Written { request, is_replicated: true, .. } => {
                 // The others may have stored it, under an event that is free here.
@@ -300,26 +299,22 @@ impl Step {
                 let later = draft.fence(&key, token).err();
                 return Some(Follow::Fenced { to: from, request, key, later });
             }
+            Self::Write { request, .. } if draft.stored().is_behind() => {
+                return Some(Follow::NotWritten { request, failure: Failure::Starting });
+            }
             Self::Write { request, writes, .. } => {
                 let mut keys = Vec::with_capacity(writes.len());
-                let mut is_counted = true;
                 for (key, read, value) in writes {
                     let order = value.as_ref().and_then(|value| value.order);
                     if let Err(token) = draft.admit(&key, order.map_or(0, Order::highest_admitted)) {
                         return Some(Follow::NotWritten { request, failure: Failure::Fenced { token } });
                     }
-                    is_counted &= order.is_none() || draft.knows_tokens();
                     if draft.write(&key, &read, value).is_err() {
                         return Some(Follow::NotWritten { request, failure: Failure::NotStored });
                     }
                     keys.push(key);
                 }
-                return Some(Follow::Written {
-                    request,
-                    page: Page::of(keys),
-                    is_replicated: false,
-                    is_counted,
-                });
+                return Some(Follow::Written { request, page: Page::of(keys), is_replicated: false });
             }
             Self::Merge { from, request, records, .. } => {
                 let is_fenced_off = |(key, siblings): &(Key, Siblings)| {
@@ -328,11 +323,11 @@ impl Step {
                 if records.iter().any(is_fenced_off) {
                     return Some(Follow::Answered { to: from, request, is_done: false });
                 }
-                let is_guarded = records.iter().any(|(_, siblings)| siblings.order().is_some());
                 for (key, siblings) in records {
                     draft.merge(&key, siblings);
                 }
-                let is_done = !is_guarded || draft.knows_tokens();
+                // A new replica does not count: it may lack a fence, and the earlier replica set may still have a quorum.
+                let is_done = !draft.stored().is_behind();
                 return Some(Follow::Answered { to: from, request, is_done });
             }
             Self::Sync { number, after, piece, records } => {

@@ -124,7 +124,18 @@ impl World {
         if matches!(self.scenario.story, Story::Moves | Story::Deaths) && self.rings.iter().any(is_same) {
             return;
         }
-        self.is_rebalancing = true;
+        let earlier = &self.rings[self.rebalancing_from.unwrap_or(self.rings.len() - 1)..];
+        let last = &earlier[earlier.len() - 1][row];
+        let returns = |node: &Ix| !last.contains(node) && earlier.iter().any(|ring| ring[row].contains(node));
+        if ring[row].iter().any(returns) || last.len().min(ring[row].len()) == 1 {
+            // Every second run has only changes for which the checkers make no exception.
+            if !self.scenario.seed.is_multiple_of(2) {
+                return;
+            }
+            let era = self.eras[self.eras.len() - 1][row] + 1;
+            self.oracle.rebalancing.ambiguous.insert((self.keys[row][0].partition(), era));
+        }
+        self.rebalancing_from.get_or_insert(self.rings.len() - 1);
         self.publish(ring, row);
     }
 

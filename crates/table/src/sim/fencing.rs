@@ -112,8 +112,6 @@ impl Fencing {
 mod tests {
     use super::*;
 
-    const STORMY: &Rebalancing = &Rebalancing { has_faults: true, skipped: BTreeSet::new() };
-
     /// Operations with higher tokens begin later.
     fn by(token: u64, era: u64, is_rebalancing: bool) -> Operation {
         Operation { token, origin: Origin { begun_us: token, era, is_rebalancing, partition: 0 } }
@@ -121,13 +119,13 @@ mod tests {
 
     fn claim(fencing: &mut Fencing, claim: Operation, found: &[AppendId]) -> Result<(), String> {
         fencing.begin_claim(claim);
-        fencing.claimed(claim.token, &found.iter().copied().collect(), STORMY)
+        fencing.claimed(claim.token, &found.iter().copied().collect(), &Rebalancing::stormy(1))
     }
 
     fn after_one_append() -> Fencing {
         let mut fencing = Fencing::default();
         claim(&mut fencing, by(1, 0, false), &[]).unwrap();
-        fencing.appended(7, by(1, 0, false), STORMY).unwrap();
+        fencing.appended(7, by(1, 0, false), &Rebalancing::stormy(1)).unwrap();
         fencing
     }
 
@@ -153,15 +151,25 @@ mod tests {
     fn an_append_after_the_next_claim_must_be_rejected() {
         let mut fencing = after_one_append();
         claim(&mut fencing, by(2, 0, false), &[7]).unwrap();
-        assert!(fencing.appended(8, by(1, 0, false), STORMY).unwrap_err().contains("after the next claim"));
+        assert!(
+            fencing
+                .appended(8, by(1, 0, false), &Rebalancing::stormy(1))
+                .unwrap_err()
+                .contains("after the next claim")
+        );
     }
 
     #[test]
     fn the_latest_holder_must_read_its_own_write() {
         let (mut fencing, none) = (after_one_append(), &BTreeSet::new());
         let write = (by(1, 0, false), &[7].into());
-        assert!(fencing.read((by(1, 0, true), none), write, STORMY).unwrap_err().contains("and reads {}"));
-        fencing.read((by(1, 1, true), none), write, STORMY).unwrap();
+        assert!(
+            fencing
+                .read((by(1, 0, true), none), write, &Rebalancing::stormy(1))
+                .unwrap_err()
+                .contains("and reads {}")
+        );
+        fencing.read((by(1, 1, true), none), write, &Rebalancing::stormy(1)).unwrap();
         assert_eq!(fencing.stale_reads, 1);
     }
 }

@@ -39,7 +39,8 @@ pub enum Story {
     Disks,
     /// Other nodes become replicas, and each node hears of it in its own time. All nodes run and reach each other.
     Moves,
-    /// Other nodes become replicas while links break and nodes are killed. Reads may be out of date until all know of the change.
+    /// Other nodes become replicas while links break and nodes are killed. With an odd seed no request may miss a write. With an even one,
+    /// nodes also return to replica sets that they have just left, and some sets have a single node.
     Storms,
     /// Other nodes become replicas, and one node dies and never comes back. It stays a replica, or becomes one.
     Deaths,

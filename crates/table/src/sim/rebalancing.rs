@@ -20,18 +20,31 @@ pub(super) struct Rebalancing {
     pub(super) has_faults: bool,
     /// The eras of each partition in which a node was no replica without ever learning of it.
     pub(super) skipped: BTreeSet<(u16, u64)>,
+    /// The eras of each partition that new replicas cannot always order. Such an era brings back a node that has left the set during
+    /// the same rebalancing, or has one replica, or follows an era with one.
+    pub(super) ambiguous: BTreeSet<(u16, u64)>,
 }
 
 impl Rebalancing {
     /// Whether `request` is allowed to miss the effect of `write`.
     ///
-    /// Only during rebalancing, and only between different replica sets. Without faults the later replica set must still see the
-    /// writes of the earlier one, unless one of its nodes skipped that era.
+    /// Only during rebalancing, only between different replica sets, and only if an ambiguous era follows the earlier one. Without
+    /// faults the later replica set must still see the writes of the earlier one, unless one of its nodes skipped that era.
     pub(super) fn may_miss(&self, request: Origin, write: Origin) -> bool {
         let is_skipped = || self.skipped.contains(&(write.partition, write.era));
+        let later = (write.partition, request.era.min(write.era) + 1)..(write.partition, u64::MAX);
         request.is_rebalancing
+            && self.ambiguous.range(later).next().is_some()
             && request.era != write.era
             && (self.has_faults || request.era < write.era || is_skipped())
+    }
+}
+
+#[cfg(test)]
+impl Rebalancing {
+    /// A run with faults, in which this era of partition 0 is ambiguous.
+    pub(super) fn stormy(era: u64) -> Self {
+        Self { has_faults: true, skipped: BTreeSet::new(), ambiguous: [(0, era)].into() }
     }
 }
 
@@ -45,15 +58,21 @@ mod tests {
 
     #[test]
     fn nothing_is_missed_within_one_replica_set_or_after_rebalancing() {
-        let stormy = Rebalancing { has_faults: true, ..Rebalancing::default() };
+        let stormy = Rebalancing::stormy(2);
         assert!(stormy.may_miss(origin(2, true), origin(1, false)));
         assert!(!stormy.may_miss(origin(1, true), origin(1, true)));
         assert!(!stormy.may_miss(origin(2, false), origin(1, true)));
     }
 
     #[test]
+    fn nothing_is_missed_unless_an_ambiguous_era_follows() {
+        assert!(!Rebalancing::stormy(1).may_miss(origin(2, true), origin(1, false)));
+        assert!(!Rebalancing::stormy(1).may_miss(origin(1, true), origin(2, true)));
+    }
+
+    #[test]
     fn without_faults_only_an_outdated_or_skipped_ring_misses_a_write() {
-        let mut calm = Rebalancing::default();
+        let mut calm = Rebalancing { has_faults: false, ..Rebalancing::stormy(2) };
         assert!(calm.may_miss(origin(1, true), origin(2, true)));
         assert!(!calm.may_miss(origin(2, true), origin(1, true)));
         calm.skipped.insert((0, 1));

@@ -99,8 +99,8 @@ pub(super) struct World {
     pub(super) oracle: Oracle,
     pub(super) report: Report,
     pub(super) is_quiet: bool,
-    /// Whether the last ring change was unfinished when the last request began.
-    pub(super) is_rebalancing: bool,
+    /// The ring before the changes that were unfinished when the last request began.
+    pub(super) rebalancing_from: Option<usize>,
     pub(super) is_settled: bool,
 }
 
@@ -136,7 +136,7 @@ impl World {
             oracle: Oracle::default(),
             report: Report { runs: 1, ..Report::default() },
             is_quiet: false,
-            is_rebalancing: false,
+            rebalancing_from: None,
             is_settled: false,
         };
         world.oracle.rebalancing.has_faults = scenario.story == Story::Storms;
@@ -249,9 +249,9 @@ impl World {
             self.known[node] + 1 == self.rings.len()
                 && counts.is_some_and(|counts| counts.behind + counts.leaving == 0)
         };
-        self.is_rebalancing = self.is_rebalancing && !(0..NODES).all(is_done);
+        self.rebalancing_from = self.rebalancing_from.filter(|_| !(0..NODES).all(is_done));
         let (partition, era) = (self.keys[row][0].partition(), self.eras[self.known[node]][row]);
-        Origin { begun_us: self.now_us, partition, era, is_rebalancing: self.is_rebalancing }
+        Origin { begun_us: self.now_us, partition, era, is_rebalancing: self.rebalancing_from.is_some() }
     }
 
     pub(super) fn is_running(&self, node: Ix, run: u64) -> bool {
@@ -260,7 +260,7 @@ impl World {
 
     /// What a node learns of the replicas of that time.
     pub(super) fn placement(&self, version: usize) -> Placement {
-        self.placements[version].clone()
+        self.placements[version].clone().among((0..NODES).map(id))
     }
 
     /// What a node takes for the replicas when it starts.
@@ -346,7 +346,7 @@ const FIRST_RING: [[Ix; 3]; 2] = [[0, 1, 2], [1, 2, 3]];
 /// From then on nothing bad happens.
 pub(super) const QUIET_AT_US: u64 = 5_000_000;
 const LOOK_EVERY_US: u64 = 50_000;
-/// A replica may wait a minute for a former replica that was lost.
-const SETTLES_WITHIN_US: u64 = 75_000_000;
+/// Three rounds of anti-entropy.
+const SETTLES_WITHIN_US: u64 = 15_000_000;
 /// Nobody waits for long for a node that is dead.
 const DEAD_WITHIN_US: u64 = 8_000_000;

@@ -99,7 +99,7 @@ fn a_replica_that_lost_its_disk_does_not_help_an_earlier_token() {
     nodes.cut_off(Some("ash"));
     let late = |count| Request::Put { key: key(), token: 1, count, value: Some("late".into()) };
     assert_eq!(nodes.ask("cedar", late(count + 1)), Err(Failure::Unsure { stored: 1, wanted: 2 }));
-    assert_eq!(nodes.ask("birch", late(count + 2)), Err(Failure::Unsure { stored: 1, wanted: 2 }));
+    assert_eq!(nodes.ask("birch", late(count + 2)), Err(Failure::Starting));
 
     nodes.cut_off(None);
     assert_eq!(nodes.claim("cedar", 1), Err(Failure::Fenced { token: 2 }));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use table::Key;
 use table::proto::{Failure, Input, Message, Request};
 
-use crate::starting::{Nodes, id, set};
+use crate::machines::{Nodes, id, set};
 
 const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
 

@@ -109,12 +109,6 @@ impl<'a> Draft<'a> {
         self.siblings(key).admit(token).or_else(|later| if holds { Err(later) } else { Ok(()) })
     }
 
-    /// Whether a write of a claimed key counts towards the quorum. A new replica may not know the latest token yet, so it could
-    /// accept the write of an earlier holder.
-    pub(in crate::proto) fn knows_tokens(&self) -> bool {
-        !self.of.is_behind() || !self.of.rules.keep(Rule::LostCopiesCount)
-    }
-
     /// Refuses earlier tokens from now on.
     ///
     /// # Errors

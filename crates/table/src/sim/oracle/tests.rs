@@ -166,7 +166,7 @@ fn a_write_to_one_replica_is_lost_only_with_a_disk() {
 #[test]
 fn a_stale_read_is_counted_during_rebalancing_and_rejected_after_it() {
     let mut history = History::default();
-    history.oracle.rebalancing.has_faults = true;
+    history.oracle.rebalancing = Rebalancing::stormy(1);
     history.set(1);
     history.ring(1, true);
     assert_eq!(history.judge(&[], false).unwrap().stale_reads, 1);
@@ -177,7 +177,7 @@ fn a_stale_read_is_counted_during_rebalancing_and_rejected_after_it() {
 #[test]
 fn a_value_survives_only_a_removal_that_began_during_rebalancing() {
     let mut history = History::default();
-    history.oracle.rebalancing.has_faults = true;
+    history.oracle.rebalancing = Rebalancing::stormy(1);
     history.set(1);
     history.ring(1, true);
     history.remove();

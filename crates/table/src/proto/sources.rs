@@ -1,0 +1,67 @@
+//! The nodes that a new replica must sync with, and when it may stop waiting for the rest. Time is not an input.
+//!
+//! A node counts as synced only if it had the same replica set throughout. From then on it acknowledges nothing for earlier sets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use netkernel::NodeId;
+
+use super::placement::ReplicaSet;
+use super::siblings::CopyId;
+
+#[derive(Debug, Default)]
+pub(super) struct Sources {
+    /// Every member that it has not synced with, and every known former replica.
+    pub(super) missing: BTreeSet<NodeId>,
+    /// Nodes that are known to have been the only replica.
+    sole: BTreeSet<NodeId>,
+    /// The replicas that it has synced with, including itself.
+    pub(super) reports: BTreeMap<NodeId, Report>,
+}
+
+/// The state of a source's replica when the sync began.
+#[derive(Debug, Clone)]
+pub(super) struct Report {
+    pub(super) id: CopyId,
+    pub(super) is_behind: bool,
+    /// The replica set in which it served reads immediately before the current one. Empty if there is none.
+    pub(super) previous: ReplicaSet,
+}
+
+impl Sources {
+    /// Adds the nodes of an earlier replica set, unless they are `synced`.
+    pub(super) fn add(&mut self, earlier: &ReplicaSet, synced: &BTreeSet<NodeId>) {
+        self.missing.extend(earlier.nodes.iter().filter(|node| !synced.contains(*node)).cloned());
+        self.sole.extend(earlier.nodes.first().filter(|_| earlier.nodes.len() == 1).cloned());
+    }
+
+    /// Whether the silent nodes have no acknowledged write that the synced nodes lack. `absent` nodes do not have the table.
+    ///
+    /// Unless it `is_intact`, this replica may replace a lost one, which was in a quorum with a silent node of its set.
+    pub(super) fn suffice(&self, set: &ReplicaSet, absent: &BTreeSet<NodeId>, is_intact: bool) -> bool {
+        let serving = self.reports.iter().filter(|(node, report)| set.includes(node) && !report.is_behind);
+        if serving.count() >= set.quorum() {
+            return true;
+        }
+        let has_previous_quorum = self.reports.values().any(|Report { previous, .. }| {
+            let witnesses = previous.nodes.iter().filter_map(|node| self.reports.get(node));
+            witnesses.filter(|report| report.previous.holding == previous.holding).count()
+                >= previous.quorum().max(set.quorum())
+        });
+        // Every quorum has two nodes, unless its replica set has only one.
+        let silent: Vec<_> = self.missing.difference(absent).collect();
+        let are_no_quorum = match silent[..] {
+            [] => true,
+            [node] => set.nodes.len() > 1 && !self.sole.contains(node),
+            _ => false,
+        };
+        (has_previous_quorum || are_no_quorum)
+            && (is_intact || self.are_new(set) || !self.missing.iter().any(|node| set.includes(node)))
+    }
+
+    /// Whether a quorum of the set is syncing. Then the set is new, or more disks are lost than it can survive.
+    pub(super) fn are_new(&self, set: &ReplicaSet) -> bool {
+        self.reports.iter().filter(|(node, report)| set.includes(node) && report.is_behind).count()
+            >= set.quorum()
+    }
+}

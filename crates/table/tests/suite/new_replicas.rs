@@ -1,0 +1,136 @@
+//! When a new replica counts: never because time has passed.
+
+use std::time::Duration;
+
+use netkernel::MemoryNetwork;
+use table::proto::{Copies, Request, Select};
+
+use crate::common::nodes;
+use crate::machines::{Nodes, key, set};
+
+const ALL: [&str; 5] = ["a", "b", "c", "d", "e"];
+
+/// All five are members, and these replicas have a value.
+fn written_at(replicas: &[&str]) -> Nodes {
+    let mut nodes = Nodes::start(&ALL);
+    nodes.place_among(&ALL, replicas, &ALL);
+    nodes.run(5);
+    nodes.ask(replicas[0], set("first", "old")).unwrap();
+    nodes
+}
+
+#[track_caller]
+fn assert_unavailable(nodes: &mut Nodes, at: &str) {
+    nodes.run(LONG_S);
+    let read = Request::Read { what: Select::Key(key("first")), copies: Copies::Majority };
+    for request in [read, set("second", "unacknowledged")] {
+        let outcome = nodes.ask(at, request);
+        assert!(outcome.is_err(), "{outcome:?}");
+    }
+}
+
+#[test]
+fn nodes_that_join_a_minority_do_not_make_it_a_quorum() {
+    let mut nodes = Nodes::start(&ALL);
+    nodes.place(&ALL[..3], &ALL[..3]);
+    nodes.run(5);
+    nodes.reach("c", false);
+    nodes.ask("a", set("first", "old")).unwrap();
+    ["a", "b"].iter().for_each(|name| nodes.crash(name));
+    nodes.reach("c", true);
+    nodes.place_among(&ALL[2..], &ALL[2..], &ALL);
+    ALL[2..].iter().for_each(|at| assert_unavailable(&mut nodes, at));
+
+    nodes.boot("b");
+    nodes.place_among(&["b"], &ALL[2..], &ALL);
+    nodes.reach("b", true);
+    nodes.run(5);
+    assert_eq!(nodes.values("d", "first"), ["old"]);
+}
+
+#[test]
+fn a_quorum_of_the_previous_replicas_suffices_however_many_members_are_down() {
+    let mut nodes = written_at(&["a", "b", "c"]);
+    ["c", "e"].iter().for_each(|name| nodes.crash(name));
+    nodes.place_among(&ALL, &["a", "c", "d"], &ALL);
+    nodes.run(5);
+    assert_eq!(nodes.values("d", "first"), ["old"]);
+}
+
+#[test]
+fn a_lost_disk_is_replaced_from_the_other_replicas_however_many_members_are_down() {
+    let mut nodes = written_at(&["a", "b", "c"]);
+    nodes.crash("a");
+    nodes.node("a").disk.clear();
+    nodes.boot("a");
+    nodes.reach("a", true);
+    ["d", "e"].iter().for_each(|name| nodes.crash(name));
+    nodes.place_among(&["a"], &["a", "b", "c"], &ALL);
+    nodes.run(5);
+    nodes.crash("b");
+    assert_eq!(nodes.values("a", "first"), ["old"]);
+}
+
+#[test]
+fn a_single_replica_moves_while_another_member_is_down() {
+    let mut nodes = written_at(&["a"]);
+    nodes.crash("e");
+    nodes.place_among(&ALL, &["b"], &ALL);
+    nodes.run(5);
+    assert_eq!(nodes.values("b", "first"), ["old"]);
+}
+
+#[test]
+fn only_its_removal_ends_the_wait_for_a_single_replica() {
+    for next in [&["b"][..], &["a", "b", "c"]] {
+        let mut nodes = written_at(&["a"]);
+        nodes.crash("a");
+        nodes.place_among(&ALL, next, &ALL);
+        assert_unavailable(&mut nodes, "b");
+        nodes.place_among(&ALL, &ALL[1..=next.len()], &ALL[1..]);
+        nodes.run(5);
+        assert_eq!(nodes.values("b", "first"), [""; 0]);
+    }
+}
+
+#[test]
+fn the_successor_of_a_removed_replica_waits_for_one_that_is_down() {
+    let mut nodes = written_at(&["a", "b", "c"]);
+    ["a", "b"].iter().for_each(|name| nodes.crash(name));
+    nodes.place_among(&ALL, &["b", "c", "d"], &ALL[1..]);
+    assert_unavailable(&mut nodes, "c");
+}
+
+#[test]
+fn a_replica_that_was_down_during_ring_changes_syncs_like_a_new_one() {
+    let mut nodes = written_at(&["a", "b", "c"]);
+    nodes.crash("c");
+    nodes.place_among(&ALL, &["a", "b", "d"], &ALL);
+    nodes.run(5);
+    nodes.reach("a", false);
+    nodes.ask("b", set("first", "missed by a and c")).unwrap();
+    nodes.boot("c");
+    ["b", "d"].iter().for_each(|name| nodes.crash(name));
+    ["a", "c"].iter().for_each(|name| nodes.reach(name, true));
+    nodes.place_among(&ALL, &["a", "c", "d"], &ALL);
+    assert_unavailable(&mut nodes, "a");
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_without_the_table_are_not_waited_for_unless_they_have_its_file() {
+    let (network, folder) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let nodes = nodes(&network, &ALL, Some(folder.path())).await;
+    for name in ["d", "e"] {
+        std::fs::create_dir(folder.path().join(name)).unwrap();
+        std::fs::write(folder.path().join(name).join("old.table"), "not opened yet").unwrap();
+    }
+    for (name, is_usable) in [("new", true), ("old", false)] {
+        let table = nodes[0].tables.table::<u64>(name).open().await.unwrap();
+        nodes[1].tables.table::<u64>(name).open().await.unwrap();
+        let within = if is_usable { Duration::from_secs(4) } else { Duration::from_secs(LONG_S) };
+        assert_eq!(table.set("key", 1).timeout(within).await.is_ok(), is_usable, "{name}");
+    }
+}
+
+/// Longer than any timeout of the protocol.
+const LONG_S: u64 = 70;
