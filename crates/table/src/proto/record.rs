@@ -40,8 +40,8 @@ impl Record {
         });
         let parts = (beyond, siblings.fence, written.collect::<Vec<_>>());
         let bytes = postcard::to_allocvec(&parts).expect("plain data can be written");
-        // Without what the vector has to spare: the record stays in memory.
-        Self(bytes.into_boxed_slice().into())
+        // A copy of the exact size, because the record stays in memory.
+        Self(Bytes::copy_from_slice(&bytes))
     }
 
     /// Reads what was written with the same clock, or an earlier one.
