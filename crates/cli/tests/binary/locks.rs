@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clusterluck::Cluster;
+use rustix::process::Signal;
 use serde_json::json;
 
 use crate::schemas::assert_valid;
@@ -67,6 +68,32 @@ async fn an_operator_sees_who_holds_a_lock_frees_it_and_changes_the_voters() {
     let alive = ash.run(&["locks", "--recover", "--voters", "ash"]).await.failure();
     assert!(alive.starts_with("a quorum of the voters ash, birch, cedar is alive"), "{alive}");
     assert!(slot.is_held());
+}
+
+/// The runbook for a lost quorum. It takes the 10 s for which a recovery waits.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_recovers_the_locks_from_two_dead_voters() {
+    let place = Place::new();
+    let ash = place.node("ash", &["--locks", NAMED]).await;
+    let meet = format!("127.0.0.1:{}", ash.port);
+    let mut others = Vec::new();
+    for id in ["birch", "cedar"] {
+        others.push(place.node(id, &["--locks", NAMED, "--meet", &meet]).await);
+    }
+    let holder = Cluster::builder("holder").cookie_file(place.cookie()).meet(&meet);
+    let holder = holder.start_joined(Duration::from_secs(60)).await.unwrap();
+    let open = || holder.locks(VOTERS).within(Duration::from_secs(60));
+    let before = open().await.unwrap().write("billing").await.unwrap();
+
+    for node in others {
+        node.signal(Signal::KILL);
+        node.ended().await;
+    }
+    ash.change(&["mremove", "birch", "cedar", "--force"]).await;
+    let recovered = ash.run(&["--timeout", "60s", "locks", "--recover", "--voters", "ash"]).await;
+    assert!(recovered.success, "{recovered:?}");
+    let after = open().await.unwrap().write("billing").await.unwrap();
+    assert!(!before.is_held() && after.token() > before.token());
 }
 
 #[tokio::test]

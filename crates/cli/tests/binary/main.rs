@@ -51,5 +51,6 @@ mod tables;
 mod terminal;
 mod tls;
 mod transcripts;
+mod tutorial;
 mod ui;
 mod watch;

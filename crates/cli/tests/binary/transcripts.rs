@@ -15,15 +15,17 @@ use crate::guide::{files_in, read};
 use crate::support::{Place, not_tested};
 
 /// What is typed, one thing after the other.
-enum Step {
+pub(crate) enum Step<'a> {
     /// The block of a page that begins with this line, as it stands.
     Block(&'static str, &'static str),
     /// The block that starts a node, but for its id, its machine, and the folder of its data: all run on one machine.
     Node(&'static str, &'static str),
     /// What the text tells of around its blocks.
-    Shell(&'static str),
+    Shell(&'a str),
+    /// A block without prompts or output, except for its calls of cargo.
+    Script(&'static str, &'static str),
 }
-use Step::{Block, Node, Shell};
+use Step::{Block, Node, Script, Shell};
 
 #[tokio::test]
 async fn two_nodes_by_hand() {
@@ -81,7 +83,7 @@ async fn three_machines_and_their_operation() {
 }
 
 /// Types it all into one shell, and holds what is printed to what is shown. Gives what the nodes have logged.
-async fn assert_transcripts(name: &str, steps: &[Step]) -> String {
+pub(crate) async fn assert_transcripts(name: &str, steps: &[Step<'_>]) -> String {
     let (mut script, mut shown) = (String::new(), Vec::new());
     for step in steps {
         match step {
@@ -100,6 +102,10 @@ async fn assert_transcripts(name: &str, steps: &[Step]) -> String {
                     &mut script,
                     &mut shown,
                 );
+            }
+            Script(page, begins) => {
+                let block = block(page, begins);
+                script.extend(block.split_inclusive('\n').filter(|line| !line.starts_with("cargo ")));
             }
             Shell(line) => script += &format!("{line}\nsettled\n"),
         }
