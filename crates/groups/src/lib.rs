@@ -40,18 +40,8 @@
 //! On a kernel, route messages for [`server_name`] to [`Groups::dispatch`]. The umbrella crate `clusterluck` does this, and
 //! exposes the result as `Cluster::groups`.
 //!
-//! # Guarantees
-//!
-//! | | |
-//! |---|---|
-//! | writers | each node writes only its own members. Nothing is stored on disk |
-//! | updates | reach every connected node within a round trip. Lost updates are detected and resent |
-//! | a server exits | it leaves its groups |
-//! | a node stops or disconnects | the other nodes remove its members |
-//! | a partition | each side sees its own members. The sides exchange their lists when it heals |
-//! | consistency | eventual: two nodes may briefly see different members. A group is not a quorum, and elects no leader |
-//! | a broadcast | reaches each member at most once. A member with a full mailbox misses it, and is counted |
-//! | a node without group support | receives no updates |
+//! Groups are eventually consistent and in memory, and provide no mutual exclusion. The guide's page *Guarantees* has the behaviour
+//! under each fault. A broadcast reaches each member at most once. A node without this layer receives no updates.
 //!
 //! # Limits
 //!

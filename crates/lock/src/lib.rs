@@ -25,18 +25,9 @@
 //!
 //! The umbrella crate `clusterluck` opens them as `cluster.locks(["ash", "birch", "cedar"])`.
 //!
-//! # Guarantees
-//!
-//! | | |
-//! |---|---|
-//! | mutual exclusion | a name has one writer or any number of readers, and a semaphore one holder per slot. This assumes that clock rates differ by less than 1 % |
-//! | tokens | increase with each grant, across all names, [voter changes](Locks::set_voters) and a [recovery](Service::recover) |
-//! | a paused holder | may continue briefly after losing its lock. A resource that checks the token rejects it |
-//! | a partition | the side without a quorum grants and renews nothing. [`Lock::lost`] notifies its holders before others get their locks |
-//! | a crashed holder | keeps its locks until its lease expires, 10 s by default |
-//! | a crashed voter | does not affect holders. A failed leader is replaced within 1 s |
-//! | fairness | waiters are served in FIFO order. A reader does not overtake a writer |
-//! | not guaranteed | exclusion of effects that check no token |
+//! A lock has one writer or any number of readers, provided that clock rates differ by less than 1 %. Fencing tokens increase while a
+//! quorum of voters keep their disks. **A holder may run past its lease.** Only a resource that checks the token is protected. The
+//! guide's page *Guarantees* has the behaviour under each fault.
 //!
 //! # Limits
 //!
