@@ -103,11 +103,11 @@ impl Callers {
     /// Sends a message to one member after another until a server accepts it or the deadline passes. It is retried only
     /// after errors that guarantee that it was not executed.
     async fn send<R: DeserializeOwned>(&self, key: &Key, message: &Prepared<R>) -> Result<R, CallError> {
-        let (mut told, mut tries) = (None, 0_u32);
+        let (mut redirect, mut tries) = (None, 0_u32);
         loop {
             // Members that know different placements may send a caller in circles. Now and then it asks the owner instead.
-            let told_now = told.take().filter(|_| tries % TRIES_EACH != TRIES_EACH - 1);
-            let node = told_now.or_else(|| self.owner(key, tries));
+            let redirected = redirect.take().filter(|_| tries % TRIES_EACH != TRIES_EACH - 1);
+            let node = redirected.or_else(|| self.owner(key, tries));
             let error = match node {
                 Some(node) if self.owners.is_cut_off(&node) => return Err(CallError::NotConnected { node }),
                 Some(node) => {
@@ -126,11 +126,11 @@ impl Callers {
             };
             tries += 1;
             match &error {
-                CallError::NotOwner { owner } => told = Some(owner.clone()),
+                CallError::NotOwner { owner } => redirect = Some(owner.clone()),
                 error if may_pass(error) => {}
                 _ => return Err(error),
             }
-            if told.is_some() && tries < HOPS_AT_ONCE {
+            if redirect.is_some() && tries < HOPS_AT_ONCE {
                 continue;
             }
             let wait = WAIT_MIN * (1 << tries.min(WAIT_DOUBLINGS));

@@ -43,7 +43,7 @@ impl World {
         &mut self.calls[call as usize]
     }
 
-    /// Sends a call to the node it was told of, or else to the owner that its home knows.
+    /// Sends a call to the node that it was redirected to, or else to the owner that its home knows.
     pub(super) fn try_call(&mut self, number: CallId, to: Option<Ix>) {
         let now_us = self.now_us;
         if self.call(number).is_over {
@@ -63,8 +63,8 @@ impl World {
         let key = key.clone();
         let members = self.hosts[home].as_ref().expect("it runs").machine.members().clone();
         // Where callers are sent in circles, the owner knows best.
-        let told = to.filter(|_| tries % 4 != 3);
-        let Some(to) = told.or_else(|| members.placement.owner(key.name()).map(ix)) else {
+        let redirect = to.filter(|_| tries % 4 != 3);
+        let Some(to) = redirect.or_else(|| members.placement.owner(key.name()).map(ix)) else {
             return self.retry(number, None);
         };
         self.call(number).at = Some(to);
@@ -119,5 +119,5 @@ const CALLS: CallId = 1_500;
 const KEYS: u64 = 40;
 /// When the nodes have heard of each other.
 const FIRST_US: u64 = 1_000_000;
-/// As long as a call waits unless told otherwise.
+/// As long as a call waits by default.
 const WITHIN_US: u64 = 5_000_000;

@@ -28,7 +28,7 @@ pub enum Story {
     /// Members join, are drained and leave; links break, and news comes late and in leaps. No key may run twice, and no
     /// state may be lost.
     Changes,
-    /// The same, and nodes are killed and started again. What a killed node held may be lost.
+    /// The same, and nodes are killed and restarted. What a killed node held may be lost.
     Crashes,
     /// Nodes take each other for down and cannot talk, as in a partition. Keys run twice, and are merged after it.
     Opinions,

@@ -52,7 +52,7 @@ pub(super) enum Happening {
         node: Ix,
         run: u64,
     },
-    /// A caller tries, at this node if it was told of one.
+    /// A caller tries, at this node if it was redirected.
     Try {
         call: CallId,
         to: Option<Ix>,
@@ -429,5 +429,5 @@ pub(super) const QUIET_AT_US: u64 = 6_000_000;
 const LOOK_EVERY_US: u64 = 5_000;
 /// So long all has to stay as it is.
 const SETTLED_US: u64 = 500_000;
-/// Callers that nobody answers give up in this time.
+/// Unanswered calls time out after this.
 const SETTLES_WITHIN_US: u64 = 8_000_000;
