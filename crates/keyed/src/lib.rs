@@ -59,20 +59,20 @@
 //!
 //! The umbrella crate `clusterluck` does this from its hash ring, as `Cluster::spawn_keyed`.
 //!
-//! # What is promised
+//! Each key has one server while the members agree on which nodes are up. A message is handled at most once. State is in memory:
+//! **a crash loses it, and both sides of a partition run the key.** The guide's page *Guarantees* has the behaviour under each fault.
+//!
+//! # Behaviour
 //!
 //! | | |
 //! |---|---|
-//! | one at a time | while members agree on who is up, a key is served on one node, whatever changes and however late the news |
-//! | a partition | **both sides run the key**, and so may nodes that take each other for down. After it the two states are [merged](Kind::merge), and an [event](Event::Merged) reports it. A state that is moving meanwhile may be lost |
-//! | a move | the new server starts from exactly what the old one yielded, after that one handled all it had accepted. It starts with the next message |
-//! | a node's death | its keys restart empty, or from the state that had just moved there, and no others are touched. Calls that it had received end as `Maybe` |
-//! | a node that stops | [hands over](Servers::hand_over) all keys first, and no call fails |
-//! | a message | is handled at most once. It is retried only after errors that say that it was not executed, all within one deadline |
+//! | a move | the new server starts with the next message, from the state that the old one had after its last accepted message |
+//! | a node that stops | [hands off](Servers::hand_over) all keys first, and no call fails |
+//! | two servers of one key | are [merged](Kind::merge), and an [event](Event::Merged) reports it |
+//! | a retry | follows only errors that say that the message was not executed, all within one deadline |
 //! | order | as sent, for a caller that awaits each message, also across a move |
-//! | an idle key | keeps its state, and its server ends: timers and tasks with it |
-//! | a server that [stops](genserver::Outcome::Stop) | ends its key for good: the next message restarts empty |
-//! | never | a lock, a singleton, a database |
+//! | an idle key | keeps its state. Its server ends, with its timers and tasks |
+//! | a server that [stops](genserver::Outcome::Stop) | deletes its key's state: the next message starts an empty one |
 //!
 //! # Limits
 //!

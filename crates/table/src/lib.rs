@@ -23,17 +23,8 @@
 //! disk. There is no leader. **While the ring changes, a table is only eventually consistent** if a node returns to a replica set
 //! that it has just left, a key has a single replica, or a disk is lost.
 //!
-//! # Guarantees
-//!
-//! | | |
-//! |---|---|
-//! | an acknowledged write | is on the disks of a quorum, by default. It survives while a quorum of the key's replicas keep their disks |
-//! | a removed or replaced value | does not return with a replica that was down, however long |
-//! | a quorum read | sees every earlier quorum write, except in those cases |
-//! | a network partition | the side with a quorum of a key's replicas reads and writes it. The other side can only use [one replica](proto::Copies::One) |
-//! | concurrent writes | are all kept, until a write replaces them. Connected replicas converge |
-//! | a failed write | reports whether it [may take effect](TableError::executed). It replaces no write that began after it failed |
-//! | not provided | an order between keys, transactions |
+//! A quorum read sees every earlier quorum write, with exceptions during rebalancing. Concurrent writes are all kept. There are no
+//! transactions, and no order between keys. The guide's page *Guarantees* has the behaviour under each fault.
 //!
 //! # Limits
 //!

@@ -86,7 +86,8 @@ impl Rules {
 #[cfg(feature = "sim")]
 impl Rule {
     /// All of them.
-    pub const ALL: [Self; 15] = [
+    #[expect(deprecated, reason = "the length is part of the released type")]
+    pub const ALL: [Self; 16] = [
         Self::SeenFillsRecords,
         Self::GoneIsDropped,
         Self::StoredFirst,
@@ -94,6 +95,7 @@ impl Rule {
         Self::NewCopiesCatchUp,
         Self::FormerHoldersCount,
         Self::SilentAreLeftOut,
+        Self::LoneCopiesCatchUp,
         Self::LostCopiesCount,
         Self::HoldersMatch,
         Self::CopiesAreHandedOver,
