@@ -29,6 +29,8 @@ use crate::sync::locked;
 use crate::wire::{Greeting, Operation, Reply, Request};
 
 /// This layer on one node. Clones share it. Nothing runs until the store is [opened](Self::open).
+///
+/// Dropping the last clone closes the store, even while a [`Store`] exists.
 #[derive(Clone)]
 pub struct Service {
     shared: Arc<Shared>,

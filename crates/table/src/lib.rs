@@ -21,7 +21,7 @@
 //!
 //! A table maps keys to values. The ring places each key on three replicas by default, and each replica has it in memory and on
 //! disk. There is no leader. **While the ring changes, a table is only eventually consistent** if a node returns to a replica set
-//! that it has just left, a key has a single replica, or a disk is lost.
+//! that it has just left, a key has fewer than three replicas, or a disk is lost.
 //!
 //! A quorum read sees every earlier quorum write, with exceptions during rebalancing. Concurrent writes are all kept. There are no
 //! transactions, and no order between keys. The guide's page *Guarantees* has the behaviour under each fault.

@@ -82,11 +82,13 @@ impl<R> Machine<R> {
                 // An operator has copied a table's file from one node to the other. Both would write the same events.
                 self.rename(partition);
             }
+            // Every summary records a newcomer's id. Otherwise the first one recorded could be that of a replaced disk.
+            let is_first =
+                self.replicas.get_mut(&partition).is_some_and(|replica| replica.is_first(from, id));
             if let Some(life) = starting {
                 let latest = self.latest(partition, id);
-                let mut replica = self.replicas.get_mut(&partition);
-                let is_first = replica.as_mut().is_some_and(|replica| replica.is_first(from, id));
-                let replica = replica.filter(|_| self.clock.is_checked).zip(lasting);
+                let replica =
+                    self.replicas.get_mut(&partition).filter(|_| self.clock.is_checked).zip(lasting);
                 let longer_ms =
                     replica.and_then(|(replica, value)| replica.container.keeps_longer(&value, now_ms));
                 seen.push(Known { partition, id, life, latest, is_first, longer_ms });

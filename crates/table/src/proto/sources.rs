@@ -13,8 +13,8 @@ use super::siblings::CopyId;
 pub(super) struct Sources {
     /// Every member that it has not synced with, and every known former replica.
     pub(super) missing: BTreeSet<NodeId>,
-    /// Nodes that are known to have been the only replica.
-    sole: BTreeSet<NodeId>,
+    /// Nodes that are known to have been in a set of one or two. One may have the only replica. Two may each go on without the other.
+    indispensable: BTreeSet<NodeId>,
     /// The replicas that it has synced with, including itself.
     pub(super) reports: BTreeMap<NodeId, Report>,
 }
@@ -32,7 +32,7 @@ impl Sources {
     /// Adds the nodes of an earlier replica set, unless they are `synced`.
     pub(super) fn add(&mut self, earlier: &ReplicaSet, synced: &BTreeSet<NodeId>) {
         self.missing.extend(earlier.nodes.iter().filter(|node| !synced.contains(*node)).cloned());
-        self.sole.extend(earlier.nodes.first().filter(|_| earlier.nodes.len() == 1).cloned());
+        self.indispensable.extend(earlier.nodes.iter().filter(|_| earlier.nodes.len() <= 2).cloned());
     }
 
     /// Whether the silent nodes have no acknowledged write that the synced nodes lack. `absent` nodes do not have the table.
@@ -52,16 +52,30 @@ impl Sources {
         let silent: Vec<_> = self.missing.difference(absent).collect();
         let are_no_quorum = match silent[..] {
             [] => true,
-            [node] => set.nodes.len() > 1 && !self.sole.contains(node),
+            [node] => set.nodes.len() > 1 && !self.indispensable.contains(node),
             _ => false,
         };
         (has_previous_quorum || are_no_quorum)
-            && (is_intact || self.are_new(set) || !self.missing.iter().any(|node| set.includes(node)))
+            && (is_intact || self.are_new(set) || !silent.iter().any(|node| set.includes(node)))
     }
 
     /// Whether a quorum of the set is syncing. Then the set is new, or more disks are lost than it can survive.
     pub(super) fn are_new(&self, set: &ReplicaSet) -> bool {
         self.reports.iter().filter(|(node, report)| set.includes(node) && report.is_behind).count()
             >= set.quorum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_disk_waits_for_a_silent_replica_but_not_for_one_without_the_table() {
+        let [a, b, c] = ["a", "b", "c"].map(|name| NodeId::new(name).expect("a valid id"));
+        let set = ReplicaSet::new(vec![a, b, c.clone()]);
+        let sources = Sources { missing: BTreeSet::from([c]), ..Sources::default() };
+        assert!(!sources.suffice(&set, &BTreeSet::new(), false));
+        assert!(sources.suffice(&set, &sources.missing, false));
     }
 }

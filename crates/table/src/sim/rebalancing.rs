@@ -28,14 +28,15 @@ pub(super) struct Rebalancing {
 impl Rebalancing {
     /// Whether `request` is allowed to miss the effect of `write`.
     ///
-    /// Only during rebalancing, only between different replica sets, and only if an ambiguous era follows the earlier one. Without
+    /// Only during rebalancing, only between different replica sets, and only if an ambiguous era lies between them. Without
     /// faults the later replica set must still see the writes of the earlier one, unless one of its nodes skipped that era.
     pub(super) fn may_miss(&self, request: Origin, write: Origin) -> bool {
         let is_skipped = || self.skipped.contains(&(write.partition, write.era));
-        let later = (write.partition, request.era.min(write.era) + 1)..(write.partition, u64::MAX);
+        let later =
+            (write.partition, request.era.min(write.era) + 1)..=(write.partition, request.era.max(write.era));
         request.is_rebalancing
-            && self.ambiguous.range(later).next().is_some()
             && request.era != write.era
+            && self.ambiguous.range(later).next().is_some()
             && (self.has_faults || request.era < write.era || is_skipped())
     }
 }
@@ -68,6 +69,7 @@ mod tests {
     fn nothing_is_missed_unless_an_ambiguous_era_follows() {
         assert!(!Rebalancing::stormy(1).may_miss(origin(2, true), origin(1, false)));
         assert!(!Rebalancing::stormy(1).may_miss(origin(1, true), origin(2, true)));
+        assert!(!Rebalancing::stormy(3).may_miss(origin(2, true), origin(1, false)));
     }
 
     #[test]

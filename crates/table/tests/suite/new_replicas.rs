@@ -49,6 +49,35 @@ fn nodes_that_join_a_minority_do_not_make_it_a_quorum() {
 }
 
 #[test]
+fn a_node_that_joins_one_of_two_replicas_does_not_make_it_a_quorum() {
+    let mut nodes = Nodes::start(&ALL[..3]);
+    nodes.place(&["a", "b"], &["a", "b"]);
+    nodes.run(5);
+    nodes.ask("a", set("first", "old")).unwrap();
+    // Another node may be joining `b` meanwhile.
+    nodes.reach("b", false);
+    nodes.place(&["a", "c"], &["a", "b", "c"]);
+    assert_unavailable(&mut nodes, "a");
+}
+
+#[test]
+fn a_replica_that_heard_late_of_a_newcomer_does_not_take_its_second_disk_for_the_first() {
+    let mut nodes = written_at(&["b", "c", "d"]);
+    nodes.place_among(&["a", "b", "d", "e"], &["a", "b", "c"], &ALL);
+    nodes.run(5);
+    nodes.place_among(&["c"], &["a", "b", "c"], &ALL);
+    nodes.run(20);
+    nodes.reach("c", false);
+    nodes.ask("a", set("first", "missed by c")).unwrap();
+    ["a", "b"].iter().for_each(|name| nodes.crash(name));
+    nodes.node("a").disk.clear();
+    nodes.boot("a");
+    ["a", "c"].iter().for_each(|name| nodes.reach(name, true));
+    nodes.place_among(&["a"], &["a", "b", "c"], &ALL);
+    assert_unavailable(&mut nodes, "a");
+}
+
+#[test]
 fn a_quorum_of_the_previous_replicas_suffices_however_many_members_are_down() {
     let mut nodes = written_at(&["a", "b", "c"]);
     ["c", "e"].iter().for_each(|name| nodes.crash(name));
