@@ -82,8 +82,8 @@ async fn an_operator_recovers_the_locks_from_two_dead_voters() {
     }
     let holder = Cluster::builder("holder").cookie_file(place.cookie()).meet(&meet);
     let holder = holder.start_joined(Duration::from_secs(60)).await.unwrap();
-    let open = || holder.locks(VOTERS).within(Duration::from_secs(60));
-    let before = open().await.unwrap().write("billing").await.unwrap();
+    let open = |voters: &[&str]| holder.locks(voters.to_vec()).within(Duration::from_secs(60));
+    let before = open(&VOTERS).await.unwrap().write("billing").await.unwrap();
 
     for node in others {
         node.signal(Signal::KILL);
@@ -92,7 +92,7 @@ async fn an_operator_recovers_the_locks_from_two_dead_voters() {
     ash.change(&["mremove", "birch", "cedar", "--force"]).await;
     let recovered = ash.run(&["--timeout", "60s", "locks", "--recover", "--voters", "ash"]).await;
     assert!(recovered.success, "{recovered:?}");
-    let after = open().await.unwrap().write("billing").await.unwrap();
+    let after = open(&["ash"]).await.unwrap().write("billing").await.unwrap();
     assert!(!before.is_held() && after.token() > before.token());
 }
 

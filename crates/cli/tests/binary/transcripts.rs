@@ -65,7 +65,7 @@ async fn three_machines_and_their_operation() {
         Shell("kill -TERM $namesake; wait $namesake"),
         Block("security", "$ clusterluck cookie new new"),
         Block("operations", "$ clusterluck -H 10.0.0.13 leave"),
-        Shell("until grep -q 'alone' stranger.log; do sleep 0.05; done"),
+        Shell("until grep -q 'still trying' stranger.log; do sleep 0.05; done"),
     ];
     let logs = assert_transcripts("three machines", &steps).await;
     if logs.is_empty() {
