@@ -163,7 +163,7 @@ impl<M: Request> Call<M> {
         self
     }
 
-    /// Sends the call, and returns the reply with the byte stream, if the server opens one ([`ReplyTo::open`]).
+    /// Sends the call, and returns the reply with the byte stream, if the server opens one ([`ReplyTo::open`](crate::ReplyTo::open)).
     ///
     /// The [`timeout`](Self::timeout) applies to the reply. The stream has its own
     /// [idle timeout](ByteStream::set_idle_timeout).
@@ -334,7 +334,7 @@ impl<M: Request> Future for Call<M> {
                     }
                 }
                 (State::AwaitingRoom(awaiting), Some(admitted)) => {
-                    this.state = this.admit(*awaiting, admitted)
+                    this.state = this.admit(*awaiting, admitted);
                 }
                 (State::There { remote, message }, _) => this.state = this.send(&message, remote),
                 (State::Failed(error), _) => return Poll::Ready(Err(*error)),
