@@ -38,7 +38,7 @@ class Turn:
         self._remind(name, {"at": _seconds(due.timestamp() if isinstance(due, datetime) else due)}, message, value)
 
     def remind_every(self, name: str, period: float, message: str, value: object = None) -> None:
-        """Like `remind`, repeatedly. Missed runs make one run. Setting the same reminder again changes nothing."""
+        """Like `remind`, repeatedly. Missed runs are coalesced. Setting the same reminder again changes nothing."""
         if not period > 0:
             raise ValueError(f"the period is {period}: give a positive number of seconds")
         self._remind(name, {"every": _seconds(period)}, message, value)
