@@ -337,7 +337,7 @@ impl<S: GenServer> Drop for Life<S> {
 pub(crate) fn contain(body: impl FnOnce()) {
     if let Err(payload) = catch_unwind(AssertUnwindSafe(body)) {
         let exit = Exit::panicked(&*payload);
-        tracing::error!(%exit, "dropping what a server owned panicked");
+        tracing::error!(%exit, "a destructor or `on_end` callback of a server panicked");
     }
 }
 

@@ -14,7 +14,7 @@ use crate::render::text::{STRONG, place};
 /// The options of a change.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct How {
-    /// Skip the node's queue of operations; remove even if data or a quorum is lost
+    /// Skip the node's queue of operations; a removal proceeds even if data or a quorum is lost
     #[arg(short, long)]
     force: bool,
     #[command(flatten)]

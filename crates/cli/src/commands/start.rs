@@ -49,7 +49,7 @@ pub(crate) struct Start {
     #[arg(long, value_name = "NAME", env = "CLUSTERLUCK_RING", value_parser = Trimmed(str::parse::<RingName>))]
     ring: Option<RingName>,
 
-    /// The directory for this node's tables, Raft log and membership state
+    /// The directory for this node's tables, durable store, locks and membership
     #[arg(long, value_name = "PATH", env = "CLUSTERLUCK_DATA_DIR", value_parser = Trimmed(PathBufValueParser::new()))]
     data_dir: Option<PathBuf>,
 
@@ -78,7 +78,7 @@ pub(crate) struct Start {
     #[arg(long = "table", value_name = "NAME[:COPIES]", value_parser = Item(table), env = "CLUSTERLUCK_TABLES", value_delimiter = ',')]
     tables: Vec<Option<(String, usize)>>,
 
-    /// Open the lock service with these members as voters: three or five, the same on every node
+    /// Open the lock service with these members as voters: one, three or five, the same on every node
     #[arg(long, value_name = "ID,ID,ID", value_parser = Item(str::parse::<NodeId>), env = "CLUSTERLUCK_LOCKS", value_delimiter = ',')]
     locks: Vec<Option<NodeId>>,
 
@@ -96,7 +96,7 @@ pub(crate) struct Start {
     #[arg(long, env = "CLUSTERLUCK_LEAVE_ON_EXIT", value_parser = Trimmed(FalseyValueParser::new()))]
     leave_on_exit: bool,
 
-    /// The failure detector's timing: lan for one network, wan for slow or lossy lines, busy for
+    /// The failure detector's timing: lan for one network, wan for slow or lossy links, busy for
     /// hosts that stall for seconds
     #[arg(long, default_value = "lan", env = "CLUSTERLUCK_PACE")]
     #[arg(value_parser = Trimmed(EnumValueParser::<PaceName>::new()))]

@@ -237,11 +237,11 @@ fn finding(key: &Key, server: &ServerInfo) -> Finding {
                 Severity::Warning,
                 &subject,
                 problem,
-                "give what the handler awaits a timeout",
+                "add a timeout to the operation that the handler awaits",
             )
         }
         None => {
-            let advice = "check what its handlers wait for, or send it less";
+            let advice = "check what its handlers wait for, or reduce its load";
             Finding::new("full-mailbox", Severity::Warning, &subject, format!("has {waiting}"), advice)
         }
     }
@@ -282,7 +282,7 @@ impl Placement for OnUp {
 }
 
 impl Cluster {
-    /// Keeps a kind of servers: one for each key, on the key's owner, started by its first message. When the ring changes they
+    /// Runs a kind of servers: one for each key, on the key's owner, started by its first message. When the ring changes they
     /// move with their state. Every member that may own keys calls this once, right after it has started,
     /// or declares the kind with [`Builder::keyed`](crate::Builder::keyed).
     ///
@@ -340,7 +340,7 @@ impl Cluster {
         self.keyed_servers().spawn(kind, how)
     }
 
-    /// The servers of a kind that other members keep.
+    /// The servers of a kind that other members run.
     #[must_use]
     pub fn keyed<S: GenServer>(&self, kind: &str) -> Keyed<S> {
         self.keyed_servers().keyed(kind)
