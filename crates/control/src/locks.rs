@@ -50,11 +50,11 @@ pub struct LockInfo {
     pub slots: Option<u32>,
     /// The holders, ordered by their tokens: 10 at most, or 5,000 if only this name was requested.
     pub holders: Vec<LockHolderInfo>,
-    /// The total number of such names.
+    /// The total number of holders.
     pub holders_total: u64,
     /// The waiters in queue order, with the same limit.
     pub waiting: Vec<LockWaiterInfo>,
-    /// The total number of such names.
+    /// The total number of waiters.
     pub waiting_total: u64,
 }
 

@@ -16,7 +16,7 @@ pub struct AlterTable {
     pub change: TableChange,
 }
 
-/// A change of a table. Each is safe to retry.
+/// A change of a table. Each may be retried, but a repeated drop also deletes a recreated table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TableChange {

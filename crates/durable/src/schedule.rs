@@ -10,7 +10,7 @@ use netkernel::host;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// When a reminder repeats. Runs that were missed, for example during an outage, make one run.
+/// When a reminder repeats. Runs that were missed, for example during an outage, are coalesced into one.
 ///
 /// ```
 /// use std::time::Duration;

@@ -103,7 +103,7 @@ pub enum CallError {
     Exited {
         /// The exit reason.
         exit: Exit,
-        /// The call's progress at the deadline.
+        /// The call's progress when the server exited.
         stage: Stage,
     },
     /// The server or its node is shutting down and rejects messages.

@@ -32,8 +32,8 @@ use crate::taken::Taken;
 
 /// A server that its owner runs one *turn* at a time. A turn is one run of a handler.
 ///
-/// Between two turns the owner can read the state, and it decides when a reply leaves. Durable servers use this to commit a turn
-/// before anybody sees its result. The server has no name, other nodes cannot reach it, and `terminate` never runs.
+/// Between two turns the owner can read the state, and it decides when to reply. Durable servers use this to commit a turn
+/// before its result is visible. The server has no name, other nodes cannot reach it, and `terminate` never runs.
 ///
 /// Stage a message, and then [poll the turn](Self::poll_turn) until it is ready. A new server has its `init` staged.
 pub struct Stepped<S: GenServer> {

@@ -23,7 +23,7 @@ pub(crate) enum Message {
     Client { group: ServerName, request: ClientRequest },
 }
 
-/// What a client asks about a group.
+/// A client's request about a group.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ClientRequest {
     /// For the members on all nodes.

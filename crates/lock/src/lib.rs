@@ -1,4 +1,4 @@
-//! Distributed locks and semaphores. Three or five voters agree on the holders by Raft, and each grant has a fencing token.
+//! Distributed locks and semaphores. Named voters agree on the holders by Raft, and each grant has a fencing token.
 //!
 //! ```
 //! # use std::{sync::Arc, time::Duration};

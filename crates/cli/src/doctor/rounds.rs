@@ -1,4 +1,4 @@
-//! Repeats surveys, and separates lasting findings from transient ones.
+//! Repeats surveys, and separates persistent findings from transient ones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +46,7 @@ impl Rounds {
         &self.now
     }
 
-    /// The lasting findings.
+    /// The persistent findings.
     pub(crate) fn findings(&self) -> Vec<Finding> {
         self.found(true)
     }

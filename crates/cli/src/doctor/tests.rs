@@ -110,7 +110,7 @@ impl Reported {
     }
 }
 
-/// What is found after this has become wrong with a healthy cluster: the code, and in a sentence.
+/// The findings after this fault in a healthy cluster, each as its code and message.
 fn found(wrong: impl Fn(&mut Survey)) -> Vec<(&'static str, String)> {
     let mut now = healthy();
     wrong(&mut now);
@@ -381,6 +381,6 @@ fn what_was_wrong_with_a_member_hides_nothing_else() {
     let found = examine(Surveys { now: &now, before: None });
     assert_eq!(found.iter().map(|finding| finding.code).collect::<Vec<_>>(), ["down", "conflict"]);
     assert!(!found[0].is_same_problem(&found[1]) && !found[0].is_like(&found[1]));
-    // It may pass, and is told when it does not.
+    // It may be transient, and is reported if it persists.
     assert_eq!(lasting(before, now, CONFIRM_AFTER), (vec!["conflict"], false));
 }

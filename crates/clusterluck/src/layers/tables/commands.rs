@@ -1,4 +1,4 @@
-//! What operators do with tables: read, write, scan, watch and compare, with values in JSON.
+//! The operator's table commands: read, write, scan, watch and compare, with values in JSON.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 /// Executes operators' requests.
 pub(super) struct Operator {
     tables: Tables,
-    /// What operators watch, between two of their requests, and when they asked last.
+    /// The operators' watches between two requests, with the time of the last request.
     watched: Mutex<Watches>,
 }
 
