@@ -12,7 +12,7 @@ use crate::client::{ClientError, ask};
 use crate::failure::Failure;
 use crate::metrics::Metric;
 use crate::node::Operated;
-use crate::protocol::Metrics;
+use crate::node_requests::Metrics;
 use crate::status::{Dataset, NodeStatus, Status};
 
 /// All members by id, the collecting node included.

@@ -12,7 +12,7 @@ use netkernel::{Address, Net, NodeId};
 use crate::census::Census;
 use crate::failure::Failure;
 use crate::node::{Operated, member};
-use crate::protocol::{Done, Insert, Join, Remove, Update};
+use crate::ring_requests::{Done, Insert, Join, Remove, Update};
 use crate::risk::{Departure, RiskKind, risks};
 use crate::server::Run;
 

@@ -26,7 +26,7 @@ use crate::census::Census;
 use crate::failure::Failure;
 use crate::growing::growing;
 use crate::node::Operated;
-use crate::protocol::{Done, Leave};
+use crate::ring_requests::{Done, Leave};
 use crate::risk::{Departure, Risk, risks};
 use crate::status::Remaining;
 

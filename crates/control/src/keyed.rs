@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::growing::growing;
 use crate::node::info;
-use crate::protocol::NodeInfo;
+use crate::ring_requests::NodeInfo;
 
 /// The kinds of keyed servers that the node runs.
 #[derive(Debug, Clone, Serialize, Deserialize)]

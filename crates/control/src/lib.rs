@@ -48,12 +48,14 @@ mod long_poll;
 mod lookups;
 pub mod metrics;
 mod node;
+mod node_requests;
 mod observe;
 #[cfg(feature = "process")]
 #[doc(hidden)]
 pub mod process;
 mod protocol;
 mod readiness;
+mod ring_requests;
 mod risk;
 mod rotation;
 pub mod server;
@@ -82,13 +84,14 @@ pub use locks::{
     LockHolderInfo, LockInfo, LockWaiterInfo, Locks, LocksInfo, RecoverLocks, ReleaseLock, ReplaceVoter,
     SetVoters, VoterInfo,
 };
+pub use node_requests::{Info, LinkInfo, Metrics, NodeReport, Ping, Readiness, Ready, ServerInfo, Servers};
 pub use observe::{Observation, Observe};
-pub use protocol::{
-    COMMANDS, Command, Done, Get, Has, Info, Insert, Inspect, InspectedMember, Inspection, Join, Leave,
-    LinkInfo, Meet, MemberInfo, Members, Metrics, NodeInfo, NodeReport, Nodes, Owner, Ping, Readiness, Ready,
-    Remove, ServerInfo, Servers, Update, Weight, Weights,
-};
+pub use protocol::{COMMANDS, Command};
 pub use readiness::Health;
+pub use ring_requests::{
+    Done, Get, Has, Insert, Inspect, InspectedMember, Inspection, Join, Leave, Meet, MemberInfo, Members,
+    NodeInfo, Nodes, Owner, Remove, Update, Weight, Weights,
+};
 pub use risk::{Departure, Risk, RiskKind, Risks};
 pub use rotation::{AddKey, KeyInfo, KeysInfo, ListKeys, RetireKey, UseKey};
 pub use status::{

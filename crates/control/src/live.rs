@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::growing::growing;
-use crate::protocol::NodeInfo;
+use crate::ring_requests::NodeInfo;
 
 /// Returns the ring once it has changed.
 #[derive(Debug, Clone, Serialize, Deserialize)]

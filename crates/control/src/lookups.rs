@@ -9,9 +9,10 @@ use netkernel::NodeId;
 use crate::failure::Failure;
 use crate::metrics::{self, Metric};
 use crate::node::{Operated, REPLICAS, info, liveness, member};
-use crate::protocol::{
-    Get, Has, Info, Inspect, InspectedMember, Inspection, MemberInfo, Members, Metrics, NodeInfo, NodeReport,
-    Nodes, Owner, Ping, ServerInfo, Servers, Weight, Weights,
+use crate::node_requests::{Info, Metrics, NodeReport, Ping, ServerInfo, Servers};
+use crate::ring_requests::{
+    Get, Has, Inspect, InspectedMember, Inspection, MemberInfo, Members, NodeInfo, Nodes, Owner, Weight,
+    Weights,
 };
 use crate::server::Run;
 

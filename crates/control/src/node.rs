@@ -18,7 +18,8 @@ use crate::drain::StoredWeight;
 use crate::failure::Failure;
 use crate::journal::Journal;
 use crate::layer::Layer;
-use crate::protocol::{LinkInfo, MemberInfo, NodeInfo, NodeReport};
+use crate::node_requests::{LinkInfo, NodeReport};
+use crate::ring_requests::{MemberInfo, NodeInfo};
 use crate::status::{NodeStatus, Remaining};
 
 /// The node that commands operate on.

@@ -7,7 +7,8 @@ use crate::growing::growing;
 use crate::live::{Place, Watched};
 use crate::metrics::{self, Metric};
 use crate::node::Operated;
-use crate::protocol::{MemberInfo, NodeReport};
+use crate::node_requests::NodeReport;
+use crate::ring_requests::MemberInfo;
 use crate::server::Run;
 use crate::status::NodeStatus;
 

@@ -14,7 +14,7 @@ use netkernel::Net;
 use crate::census::{Census, Reply};
 use crate::failure::Failure;
 use crate::node::Operated;
-use crate::protocol::{Readiness, Ready};
+use crate::node_requests::{Readiness, Ready};
 use crate::server::Run;
 use crate::status::{Dataset, Finding, NodeStatus, ReplicaState, Replication, Severity};
 
