@@ -4,8 +4,9 @@ use control::server::BoxFuture;
 use genserver::{GenServer, Wire};
 use keyed::Kind;
 
-use crate::builder::{Builder, StartError};
+use crate::builder::Builder;
 use crate::cluster::Cluster;
+use crate::start_error::StartError;
 
 /// Sets up one feature on a node that does not serve yet.
 pub(crate) type Declaration = Box<dyn FnOnce(Cluster) -> BoxFuture<'static, Result<(), StartError>> + Send>;

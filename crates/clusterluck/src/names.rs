@@ -1,23 +1,22 @@
 //! The cluster-wide name registry. Each name is a keyed server that records the registered gen_server.
 
+mod registration;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use genserver::{
-    Addr, CallError, Cx, GenServer, HandleCall, HandleCast, Info, InitError, LocalAddr, MonitorRef, Outcome,
-    Pid, ReplyTo, Request, Routes, System, Wire,
-};
+use genserver::{Addr, CallError, GenServer, HandleCast, LocalAddr, Pid, System};
 use keyed::{Key, KeyError, Keyed, Kind, Servers, SpawnError};
 use netkernel::{PeerEvent, Role};
-use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::{Event, Events};
+use registration::{Claim, Find, Free, Name};
 
 /// The cluster-wide name registry, from [`Cluster::spawn_names`]. A name refers to one gen_server at a time. Clones
 /// share the registry.
@@ -338,125 +337,6 @@ async fn changed(events: &mut Events) -> bool {
 impl fmt::Debug for Names {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Names").field("held", &self.held().len()).finish()
-    }
-}
-
-/// The registration of one name.
-#[derive(Debug, Default, Serialize, Deserialize)]
-struct Name {
-    holder: Option<Pid>,
-    #[serde(skip)]
-    monitor: Option<MonitorRef>,
-}
-
-impl Wire for Name {
-    const TAG: &'static str = "name";
-}
-
-/// Registers this server.
-#[derive(Debug, Serialize, Deserialize)]
-struct Claim(Pid);
-
-impl Wire for Claim {
-    const TAG: &'static str = "claim name";
-}
-
-impl Request for Claim {
-    /// The other server, if the name is taken.
-    type Reply = Option<Pid>;
-}
-
-/// Unregisters this server.
-#[derive(Debug, Serialize, Deserialize)]
-struct Free(Pid);
-
-impl Wire for Free {
-    const TAG: &'static str = "free name";
-}
-
-impl Request for Free {
-    /// Whether it was registered.
-    type Reply = bool;
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-struct Find;
-
-impl Wire for Find {
-    const TAG: &'static str = "find name";
-}
-
-impl Request for Find {
-    type Reply = Option<Pid>;
-}
-
-impl Name {
-    fn watch(&mut self, cx: &mut Cx<Self>) {
-        self.monitor = self.holder.as_ref().map(|pid| {
-            let (node, incarnation, number) = (pid.node(), pid.incarnation(), pid.number());
-            let holder: Addr<Self> = cx.system().addr_of_instance(node, incarnation, number);
-            cx.monitor(&holder)
-        });
-    }
-
-    /// Of two servers that had the name on the two sides of a partition, one keeps it.
-    fn merge(one: Self, other: Self) -> Self {
-        if one.holder.is_some() { one } else { other }
-    }
-}
-
-impl GenServer for Name {
-    async fn init(&mut self, cx: &mut Cx<Self>) -> Result<(), InitError> {
-        self.watch(cx);
-        Ok(())
-    }
-
-    fn routes(routes: &mut Routes<Self>) {
-        routes.call::<Claim>().call::<Free>().call::<Find>();
-    }
-
-    /// The server has exited or is unreachable. If it is alive, its node reclaims the name after reconnecting.
-    async fn info(&mut self, info: Info, _cx: &mut Cx<Self>) -> Outcome {
-        match info {
-            Info::Down(down) if Some(down.monitor) == self.monitor => Outcome::Stop,
-            _ => Outcome::Continue,
-        }
-    }
-}
-
-impl HandleCall<Claim> for Name {
-    async fn call(&mut self, Claim(pid): Claim, reply: ReplyTo<Option<Pid>>, cx: &mut Cx<Self>) -> Outcome {
-        if self.holder.is_none() {
-            self.holder = Some(pid.clone());
-            self.watch(cx);
-        }
-        reply.send(self.holder.clone().filter(|holder| *holder != pid))
-    }
-}
-
-impl HandleCall<Free> for Name {
-    async fn call(&mut self, Free(pid): Free, reply: ReplyTo<bool>, _cx: &mut Cx<Self>) -> Outcome {
-        let had_it = self.holder.as_ref() == Some(&pid);
-        let _answered = reply.send(had_it);
-        if had_it || self.holder.is_none() { Outcome::Stop } else { Outcome::Continue }
-    }
-}
-
-impl HandleCall<Find> for Name {
-    async fn call(&mut self, _: Find, reply: ReplyTo<Option<Pid>>, cx: &mut Cx<Self>) -> Outcome {
-        let _answered = reply.send(self.holder.clone());
-        // A free name has no state to keep. Its server exits only after the calls in its mailbox, or each of them would start
-        // a new server.
-        let goes_on = self.holder.is_some() || cx.addr().try_cast(EndIfFree).is_ok();
-        if goes_on { Outcome::Continue } else { Outcome::Stop }
-    }
-}
-
-struct EndIfFree;
-
-impl HandleCast<EndIfFree> for Name {
-    async fn cast(&mut self, _: EndIfFree, _cx: &mut Cx<Self>) -> Outcome {
-        if self.holder.is_none() { Outcome::Stop } else { Outcome::Continue }
     }
 }
 

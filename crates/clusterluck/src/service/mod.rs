@@ -29,8 +29,9 @@ use tokio::time::Instant;
 
 pub use self::env::EnvError;
 pub use self::exporter::Exporter;
-use crate::builder::{Builder, StartError};
+use crate::builder::Builder;
 use crate::cluster::Cluster;
+use crate::start_error::StartError;
 
 /// Why [`Cluster::run_until_signal`] did not end with a graceful stop.
 #[derive(Debug, Error)]

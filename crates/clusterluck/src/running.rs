@@ -1,0 +1,118 @@
+//! The components of a running node: how they are connected, and the order in which they stop.
+
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use control::server::{MESSAGE_BYTES_MAX, Server};
+use genserver::System;
+use gossip::Gossip;
+use groups::Groups;
+use netkernel::{Kernel, KeyRing, Net, Stopped};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::down_members::DownMembers;
+use crate::layers::{Base, Layers};
+use crate::names::Names;
+use crate::seeds::{Search, Wanted};
+
+/// The state that a node's handles share. Dropping it with the last handle stops the node. The layers reference each
+/// other, so they would otherwise keep running.
+pub(crate) struct Running {
+    pub(crate) base: Base,
+    pub(crate) layers: Layers,
+    pub(crate) control: Server,
+    pub(crate) names: OnceLock<Names>,
+    pub(crate) stop: CancellationToken,
+    pub(crate) runtime: tokio::runtime::Handle,
+}
+
+/// The components of a node.
+pub(crate) struct Parts {
+    pub(crate) kernel: Kernel,
+    pub(crate) keys: KeyRing,
+    pub(crate) gossip: Gossip,
+    pub(crate) wanted: Wanted,
+    /// The data directory, if there is one.
+    pub(crate) data_dir: Option<PathBuf>,
+    pub(crate) pace: gossip::liveness::Pace,
+}
+
+impl Running {
+    /// Also returns the search for seeds and the tracker of down members, whose tasks the caller starts.
+    pub(crate) async fn new(parts: Parts) -> (Self, Search, Arc<DownMembers>) {
+        let Parts { kernel, keys, gossip, wanted, data_dir, pace } = parts;
+        let net: Arc<dyn Net> = Arc::new(kernel.clone());
+        let servers =
+            System::new(Arc::clone(&net), genserver::Config::default().reply_bytes_max(MESSAGE_BYTES_MAX));
+        let (tasks, stop, lookup) =
+            (TaskTracker::new(), CancellationToken::new(), Arc::clone(&wanted.lookup));
+        let (searching, search) = Search::new(net, gossip.clone(), wanted);
+        let groups = Groups::new(servers.clone());
+        let base = Base { kernel, gossip, servers, groups, tasks, search, lookup, data_dir, pace };
+        let layers = Layers::new(&base);
+        let away = Arc::new(DownMembers::new(base.gossip.clone()));
+        layers.keyed.fail_calls_across_cuts(Arc::clone(&away));
+        let Base { kernel, gossip, servers, data_dir, .. } = base.clone();
+        let operated = control::server::Parts {
+            kernel,
+            gossip,
+            servers,
+            layers: layers.all(),
+            release: crate::VERSION,
+            keys,
+            data_dir,
+        };
+        let (control, runtime) = (Server::start(operated).await, tokio::runtime::Handle::current());
+        (Self { base, layers, control, names: OnceLock::new(), stop, runtime }, searching, away)
+    }
+
+    pub(crate) async fn shutdown(&self, within: Duration) -> Stopped {
+        let deadline = Instant::now() + within.min(SHUTDOWN_MAX);
+        let left = || deadline.saturating_duration_since(Instant::now());
+        self.stop.cancel();
+        self.control.stop();
+        // Callers skip this node from now on. Without peers or without time, it simply stops.
+        let _told = tokio::time::timeout(left() / 4, self.base.gossip.set_draining(true)).await;
+        let layers = self.layers.all();
+        for layer in &layers {
+            layer.hand_over(left() * 5 / 8).await;
+        }
+        let mut is_drained = self.base.servers.shutdown(left() / 2).await == genserver::Stopped::Drained;
+        // After the gen_servers, whose handlers may have used them until now.
+        for layer in &layers {
+            is_drained &= layer.stop(left() / 2).await;
+        }
+        let gossip = self.base.gossip.shutdown(left() / 2).await.is_ok();
+        self.base.tasks.close();
+        let ended = async { tokio::join!(self.base.tasks.wait(), self.control.stopped()) };
+        let commands = tokio::time::timeout(left(), ended).await.is_ok();
+        match self.base.kernel.shutdown(left()).await {
+            Stopped::Drained if is_drained && gossip && commands => Stopped::Drained,
+            _ => Stopped::Forced,
+        }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.stop.cancel();
+        self.control.stop();
+        let (Base { kernel, gossip, servers, .. }, layers) = (self.base.clone(), self.layers.all());
+        let ending = async move {
+            kernel.shutdown(Duration::ZERO).await;
+            // No caller is left to receive the timeout.
+            let _hurried = gossip.shutdown(Duration::ZERO).await;
+            servers.shutdown(Duration::ZERO).await;
+            for layer in layers {
+                layer.stop(Duration::ZERO).await;
+            }
+        };
+        self.base.tasks.spawn_on(ending, &self.runtime);
+    }
+}
+
+/// A limit that keeps the deadline from overflowing.
+const SHUTDOWN_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
