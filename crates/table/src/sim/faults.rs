@@ -23,7 +23,8 @@ impl World {
         };
         if self.scenario.story == Story::Deaths && self.dead.is_none() {
             self.restart(node);
-            (self.dead, self.oracle.has_lost_disk) = (Some(node), true);
+            self.note_lost_disk(node);
+            self.dead = Some(node);
         }
         match self.random.below(8) {
             0 | 1 if breaks && node != peer => {
@@ -59,6 +60,12 @@ impl World {
         self.after(back_us, Happening::Boot(node));
     }
 
+    fn note_lost_disk(&mut self, node: Ix) {
+        for row in (0..ROWS.len()).filter(|row| self.rings.iter().any(|ring| ring[*row].contains(&node))) {
+            self.oracle.lost_disks.insert(self.keys[row][0].partition(), self.now_us);
+        }
+    }
+
     /// Loses a disk, puts it back to an earlier state, or changes a byte. No other replica may be in trouble.
     fn hurt_disk(&mut self, node: Ix) {
         let is_well = |host: &Option<Host>| {
@@ -74,7 +81,7 @@ impl World {
             return;
         }
         self.report.disks += 1;
-        self.oracle.has_lost_disk = true;
+        self.note_lost_disk(node);
         self.restart(node);
         let other = self.random.index(NODES);
         if other != node && self.random.one_in(4) {
@@ -127,7 +134,8 @@ impl World {
         let earlier = &self.rings[self.rebalancing_from.unwrap_or(self.rings.len() - 1)..];
         let last = &earlier[earlier.len() - 1][row];
         let returns = |node: &Ix| !last.contains(node) && earlier.iter().any(|ring| ring[row].contains(node));
-        if ring[row].iter().any(returns) || last.len().min(ring[row].len()) == 1 {
+        let has_single_replica = last.len().min(ring[row].len()) == 1;
+        if ring[row].iter().any(returns) || (has_single_replica && self.oracle.rebalancing.has_faults) {
             // Every second run has only changes for which the checkers make no exception.
             if !self.scenario.seed.is_multiple_of(2) {
                 return;

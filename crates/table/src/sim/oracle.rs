@@ -89,8 +89,8 @@ pub(super) struct Excused {
 pub(super) struct Oracle {
     pub(super) writes: Vec<Write>,
     pub(super) rebalancing: Rebalancing,
-    /// Whether a disk was lost, and with it the writes that only this replica had.
-    pub(super) has_lost_disk: bool,
+    /// When a replica of each partition last lost its disk, and with it the writes that only this replica had.
+    pub(super) lost_disks: BTreeMap<u16, u64>,
     /// The starts with a wrong clock that their nodes could not detect: by run, when they were.
     pub(super) wrong_clocks: BTreeMap<u64, u64>,
     pub(super) excused: Excused,
@@ -128,9 +128,14 @@ impl Oracle {
                 && self.wrong_clocks.values().any(|start_us| write.origin.begun_us < *start_us)
         };
         let unexplained_by_clocks = unexplained(read, &writes, may_expire_early);
+        let may_be_lost_with_disk = |Origin { partition, begun_us, .. }| {
+            self.lost_disks.get(&partition).is_some_and(|lost_us| begun_us <= *lost_us)
+        };
         for write in unexplained(read, &writes, |_| false) {
             let is_promised = write.is_acknowledged_before(read.origin.begun_us)
-                || (write.outcome == Outcome::OnOneReplica && read.is_final && !self.has_lost_disk);
+                || (write.outcome == Outcome::OnOneReplica
+                    && read.is_final
+                    && !may_be_lost_with_disk(write.origin));
             if !is_promised {
                 continue;
             }

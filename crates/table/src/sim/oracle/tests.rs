@@ -154,13 +154,17 @@ fn a_value_expires_neither_early_nor_late() {
 }
 
 #[test]
-fn a_write_to_one_replica_is_lost_only_with_a_disk() {
+fn a_write_to_one_replica_is_lost_only_with_a_later_loss_of_a_replicas_disk() {
     let mut history = History::default();
     history.set(1).outcome = Outcome::OnOneReplica;
     history.allows(&[]);
     assert!(history.judge(&[], true).unwrap_err().contains("lacks"));
-    history.oracle.has_lost_disk = true;
+    history.oracle.lost_disks.insert(1, 7);
+    assert!(history.judge(&[], true).unwrap_err().contains("lacks"));
+    history.oracle.lost_disks.insert(0, 7);
     assert!(history.judge(&[], true).is_ok());
+    history.set(2).outcome = Outcome::OnOneReplica;
+    assert!(history.judge(&[], true).unwrap_err().contains("lacks"));
 }
 
 #[test]
