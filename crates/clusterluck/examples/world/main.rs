@@ -11,6 +11,7 @@ use std::fmt::Debug;
 use std::process::ExitCode;
 
 use clusterluck::sim::{Error, Fault, Faults, SECOND};
+use clusterluck::table::proto::Rule;
 use stories::Story;
 
 const USAGE: &str = "\
@@ -19,6 +20,7 @@ const USAGE: &str = "\
 --seeds N         how many to run; a single one is shrunk and reported in full (100)
 --only A,B        only these kinds of faults, or `none`
 --without A,B     all kinds but these
+--disable RULE    break one rule of tables, to see that the checkers notice
 --twice           run each seed twice, and compare
 --html FILE       write the timeline of a single failing seed as a page";
 
@@ -36,7 +38,7 @@ fn main() -> ExitCode {
 /// Returns whether all seeds have passed.
 fn run(mut arguments: impl Iterator<Item = String>) -> Result<bool, Error> {
     let (mut first, mut count, mut faults, mut repeated, mut html) = (1_u64, 100, Faults::all(), 0, None);
-    let mut story = "everything".to_owned();
+    let (mut story, mut disabled) = ("everything".to_owned(), None);
     while let Some(flag) = arguments.next() {
         let mut value = || arguments.next().ok_or_else(|| format!("{flag} needs a value"));
         match flag.as_str() {
@@ -45,6 +47,7 @@ fn run(mut arguments: impl Iterator<Item = String>) -> Result<bool, Error> {
             "--seeds" => count = value()?.parse()?,
             "--only" => faults = Faults::only(kinds(&value()?)?),
             "--without" => faults = faults.without(kinds(&value()?)?),
+            "--disable" => disabled = Some(named(&Rule::ALL, &value()?)?),
             "--twice" => repeated = u64::MAX,
             "--html" => html = Some(value()?),
             _ => return Err(format!("unknown argument `{flag}`").into()),
@@ -54,7 +57,7 @@ fn run(mut arguments: impl Iterator<Item = String>) -> Result<bool, Error> {
     let simulation = match story.as_str() {
         "durable" => bank::simulation(faults, storm, recovery, None),
         name => named(&[Story::Everything, Story::Table, Story::Sessions, Story::Voters], name)?
-            .simulation(faults, storm, recovery),
+            .simulation(faults, storm, recovery, disabled),
     };
     let simulation = simulation.self_check(repeated);
     let seeds = first..first.saturating_add(count);

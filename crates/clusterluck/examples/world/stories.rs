@@ -8,7 +8,7 @@ use clusterluck::lock::{Locks, SetVotersError, Voters};
 use clusterluck::sim::history::Model;
 use clusterluck::sim::workload::{self, Probe};
 use clusterluck::sim::{self, Fault, Faults, SECOND, Simulation, World};
-use clusterluck::table::Table;
+use clusterluck::table::{Table, proto::Rule};
 use clusterluck::{Builder, Cluster, client};
 use serde::{Deserialize, Serialize};
 
@@ -37,7 +37,15 @@ impl Story {
     }
 
     /// The faults last for `storm`. Then the cluster has `recovery` to serve everybody again.
-    pub(crate) fn simulation(self, faults: Faults, storm: Duration, recovery: Duration) -> Simulation {
+    ///
+    /// Tables do not keep the rule `disabled`, so that the checkers have a fault to find.
+    pub(crate) fn simulation(
+        self,
+        faults: Faults,
+        storm: Duration,
+        recovery: Duration,
+        disabled: Option<Rule>,
+    ) -> Simulation {
         let faults = if matches!(self, Self::Everything) { faults.keep(VOTERS) } else { faults };
         Simulation::new(move |world| {
             // Any member may be a voter, and a sole voter must keep its disk.
@@ -51,6 +59,7 @@ impl Story {
                 _ => faults.clone(),
             };
             async move {
+                disabled.into_iter().for_each(::sim::disable_rule);
                 self.start(&world).await?;
                 world.nemesis(faults, storm).await;
                 world.settle(recovery).await

@@ -77,26 +77,16 @@ async fn back(nodes: &[Cluster]) {
     tokio::time::timeout(60 * SECOND, back).await.expect("some nodes do not reach each other");
 }
 
-/// A small generator: the steps of a test follow from its seed.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        usize::try_from(self.0 >> 33).unwrap() % bound
-    }
-}
-
 const STEPS: [Step; 3] = [Step::Add(1), Step::Use(1), Step::Retire(0)];
 
 /// Five nodes take the steps in any order, each its own, and some are started again in between.
 #[tokio::test(start_paused = true)]
 async fn any_order_of_steps_with_restarts_ends_with_the_new_key_alone_and_cuts_nobody_off() {
     for seed in 0..8 {
-        let mut random = Random(seed);
+        let mut random = sim::Random::new(seed);
         let mut steps: Vec<_> = (0..5).flat_map(|node| STEPS.map(|step| (node, step))).collect();
-        let order = (0..steps.len()).map(|_| steps.swap_remove(random.below(steps.len()))).collect();
-        rotate(5, order, |_| (random.below(4) == 0).then(|| random.below(5))).await;
+        let order = (0..steps.len()).map(|_| steps.swap_remove(random.index(steps.len()))).collect();
+        rotate(5, order, |_| random.one_in(4).then(|| random.index(5))).await;
     }
 }
 

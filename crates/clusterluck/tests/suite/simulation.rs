@@ -24,7 +24,7 @@ async fn shop(builder: Builder) -> sim::Result<Table<u64>> {
 #[test]
 fn a_cluster_with_everything_keeps_its_promises_and_repeats_in_another_process() {
     let faults = Faults::only([Fault::Crash, Fault::Partition]);
-    let summary = Story::Everything.simulation(faults, 3 * SECOND, 8 * SECOND).self_check(0).run(0..1);
+    let summary = Story::Everything.simulation(faults, 3 * SECOND, 8 * SECOND, None).self_check(0).run(0..1);
     assert!(summary.operations > 500 && !summary.faults.is_empty(), "{summary}");
     assert_repeats_in_another_process(summary.digest);
 }
@@ -60,7 +60,7 @@ fn assert_repeats_in_another_process(digest: u64) {
 #[test]
 fn locks_keep_their_promises_while_the_voters_change_under_faults() {
     let faults = Faults::only([Fault::Kill, Fault::LostDisk, Fault::Partition]);
-    Story::Voters.simulation(faults, 8 * SECOND, 20 * SECOND).self_check(0).run(0..2);
+    Story::Voters.simulation(faults, 8 * SECOND, 20 * SECOND, None).self_check(0).run(0..2);
 }
 
 #[test]
