@@ -57,6 +57,42 @@ impl Release {
     }
 }
 
+/// Writes a package into `folder` that builds the program `source` against the crates of `tree`, with these features.
+pub(crate) fn write_package(
+    folder: &Path,
+    name: &str,
+    source: &Path,
+    tree: &Path,
+    features: &[&str],
+) -> Result<()> {
+    let manifest = format!(
+        r#"[workspace]
+
+[package]
+name = "{name}"
+version = "0.0.0"
+edition = "2024"
+
+[[bin]]
+name = "{name}"
+path = '{source}'
+
+[dependencies]
+clusterluck = {{ path = '{library}', features = {features:?} }}
+serde = {{ version = "1", features = ["derive"] }}
+serde_json = "1"
+tempfile = "3"
+tokio = {{ version = "1", features = ["io-std", "io-util", "macros", "net", "rt-multi-thread", "time"] }}
+"#,
+        source = source.display(),
+        library = tree.join("crates/clusterluck").display(),
+    );
+    fs::create_dir_all(folder)
+        .and_then(|()| fs::write(folder.join("Cargo.toml"), manifest))
+        .and_then(|()| fs::copy(tree.join("Cargo.lock"), folder.join("Cargo.lock")).map(drop))
+        .with_context(|| format!("writing {}", folder.display()))
+}
+
 impl fmt::Display for Release {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.0[..7])

@@ -52,6 +52,14 @@ impl Nodes {
         Ok(Client::builder().cookie_file(self.cookie()).seed(&self.addresses[0]).connect().await?)
     }
 
+    /// The command line, about to operate the first node.
+    pub fn command_line(&self, binary: &str) -> Result<Command, Failure> {
+        let (_, port) = self.addresses[0].rsplit_once(':').ok_or("an address has a port")?;
+        let mut command = Command::new(binary);
+        command.args(["--port", port, "--cookie-file"]).arg(self.cookie());
+        Ok(command)
+    }
+
     /// A member in this process that stores nothing, for the layers that a client cannot use.
     pub async fn caller(&self) -> Result<Cluster, Failure> {
         let builder = builder("caller", self.folder.path()).weight(0).meet(&self.addresses[0]);

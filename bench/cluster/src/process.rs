@@ -50,6 +50,12 @@ impl Process {
         self.megabytes("VmHWM:")
     }
 
+    /// Lets the peak begin again at the current size, and returns that.
+    pub fn reset_peak(&self) -> Result<u64, Failure> {
+        std::fs::write(format!("/proc/{}/clear_refs", self.0.id()), "5")?;
+        Ok(self.resident_mb())
+    }
+
     fn megabytes(&self, field: &str) -> u64 {
         let parse = |line: &str| line.strip_prefix(field)?.trim().strip_suffix(" kB")?.parse::<u64>().ok();
         self.read("status").lines().find_map(parse).unwrap_or(0) / 1_000

@@ -1,9 +1,11 @@
 //! Benchmarks live in `bench/`, outside the workspace: their peers are nobody else's dependencies. The
-//! command line is measured as it is built, by [`cli`], and the builds themselves by [`build`].
+//! command line is measured as it is built, by [`cli`], the builds themselves by [`build`], and tables beside
+//! the latest release by [`released_table`].
 //! Traces are measured by an example of their own crate.
 
 mod build;
 mod cli;
+mod released_table;
 
 use std::path::Path;
 
@@ -16,6 +18,7 @@ use crate::cargo::{self, cargo};
 const MANIFESTS: [&str; 2] = ["bench/Cargo.toml", "bench/cluster/Cargo.toml"];
 const BUILD: &str = "build";
 const CLI: &str = "cli";
+const RELEASED_TABLE: &str = "released-table";
 /// An example of the crate for OpenTelemetry, which is a workspace of its own.
 const TRACE: &str = "trace";
 
@@ -35,13 +38,16 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     if arguments.name == CLI {
         return cli::run(root, &arguments.arguments);
     }
+    if arguments.name == RELEASED_TABLE {
+        return released_table::run(root);
+    }
     if arguments.name == TRACE {
         let mut command = cargo(root);
         command.args(["run", "--release", "--manifest-path", "opentelemetry/Cargo.toml"]);
         command.args(["--target-dir", "bench/target", "--example", "trace-figures"]);
         return cargo::run(&mut command);
     }
-    let mut known = vec![BUILD.to_owned(), CLI.to_owned(), TRACE.to_owned()];
+    let mut known = [BUILD, CLI, RELEASED_TABLE, TRACE].map(str::to_owned).to_vec();
     for manifest in MANIFESTS {
         let names = names(root, manifest)?;
         if names.contains(&arguments.name) {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 
 use crate::cargo::{self, cargo};
-use crate::released::LATEST;
+use crate::released::{LATEST, write_package};
 
 pub(super) struct Build {
     pub(super) name: &'static str,
@@ -55,31 +55,8 @@ pub(super) fn today(root: &Path) -> Result<Build> {
 
 /// Writes a package that builds today's `traffic` against the released crates, and returns its folder.
 fn traffic_package(root: &Path) -> Result<PathBuf> {
-    let (tree, folder) = (LATEST.tree(root)?, LATEST.folder(root).join("traffic-package"));
-    let manifest = format!(
-        r#"[workspace]
-
-[package]
-name = "released-traffic"
-version = "0.0.0"
-edition = "2024"
-
-[[bin]]
-name = "traffic"
-path = '{source}'
-
-[dependencies]
-clusterluck = {{ path = '{library}', features = ["locks", "table"] }}
-serde = {{ version = "1", features = ["derive"] }}
-serde_json = "1"
-tokio = {{ version = "1", features = ["io-std", "io-util", "macros", "rt-multi-thread", "time"] }}
-"#,
-        source = root.join("xtask/examples/traffic/main.rs").display(),
-        library = tree.join("crates/clusterluck").display(),
-    );
-    fs::create_dir_all(&folder)
-        .and_then(|()| fs::write(folder.join("Cargo.toml"), manifest))
-        .and_then(|()| fs::copy(tree.join("Cargo.lock"), folder.join("Cargo.lock")))
-        .with_context(|| format!("writing {}", folder.display()))?;
+    let (folder, source) =
+        (LATEST.folder(root).join("traffic-package"), root.join("xtask/examples/traffic/main.rs"));
+    write_package(&folder, "traffic", &source, &LATEST.tree(root)?, &["locks", "table"])?;
     Ok(folder)
 }
