@@ -7,22 +7,27 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use crate::schemas::assert_valid;
-use crate::support::{Place, in_time};
+use crate::support::{Node, Place, in_time};
 
 const VOTERS: [&str; 3] = ["ash", "birch", "cedar"];
 const NAMED: &str = "ash,birch,cedar";
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_operator_sees_who_holds_a_lock_frees_it_and_changes_the_voters() {
-    let place = Place::new();
+/// Starts `ash`, the other nodes, and a member in this process that takes locks.
+async fn start<'a>(place: &'a Place, ids: &[&str]) -> (Node<'a>, Vec<Node<'a>>, Cluster) {
     let ash = place.node("ash", &["--locks", NAMED]).await;
     let meet = format!("127.0.0.1:{}", ash.port);
     let mut others = Vec::new();
-    for id in ["birch", "cedar", "dogwood"] {
+    for id in ids {
         others.push(place.node(id, &["--locks", NAMED, "--meet", &meet]).await);
     }
     let holder = Cluster::builder("holder").cookie_file(place.cookie()).meet(&meet);
-    let holder = holder.start_joined(Duration::from_secs(60)).await.unwrap();
+    (ash, others, holder.start_joined(Duration::from_secs(60)).await.unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_sees_who_holds_a_lock_frees_it_and_changes_the_voters() {
+    let place = Place::new();
+    let (ash, _others, holder) = start(&place, &["birch", "cedar", "dogwood"]).await;
     let locks = holder.locks(VOTERS).within(Duration::from_secs(60)).await.unwrap();
     let (lock, slot) =
         (locks.write("billing").await.unwrap(), locks.slot("reports", 4.try_into().unwrap()).await.unwrap());
@@ -74,14 +79,7 @@ async fn an_operator_sees_who_holds_a_lock_frees_it_and_changes_the_voters() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_recovers_the_locks_from_two_dead_voters() {
     let place = Place::new();
-    let ash = place.node("ash", &["--locks", NAMED]).await;
-    let meet = format!("127.0.0.1:{}", ash.port);
-    let mut others = Vec::new();
-    for id in ["birch", "cedar"] {
-        others.push(place.node(id, &["--locks", NAMED, "--meet", &meet]).await);
-    }
-    let holder = Cluster::builder("holder").cookie_file(place.cookie()).meet(&meet);
-    let holder = holder.start_joined(Duration::from_secs(60)).await.unwrap();
+    let (ash, others, holder) = start(&place, &["birch", "cedar"]).await;
     let open = |voters: &[&str]| holder.locks(voters.to_vec()).within(Duration::from_secs(60));
     let before = open(&VOTERS).await.unwrap().write("billing").await.unwrap();
 

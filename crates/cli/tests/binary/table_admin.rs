@@ -40,6 +40,31 @@ async fn a_table_gets_another_replica_is_dropped_and_is_used_again() {
     assert_eq!(keys, json!([{"row": "alan", "field": null, "values": [41]}]));
 }
 
+/// The runbook for a lost quorum.
+#[tokio::test]
+async fn a_table_continues_from_its_last_replica_when_the_dead_members_are_removed() {
+    let place = Place::new();
+    let ash = place.node("ash", &["--table", "people"]).await;
+    let joining = ["--table", "people", "--meet", &format!("127.0.0.1:{}", ash.port)];
+    let dead = [place.node("birch", &joining).await, place.node("cedar", &joining).await];
+    for node in dead.iter().chain([&ash]) {
+        eventually("the node is ready", async || node.run(&["ping", "--ready"]).await.success).await;
+    }
+    ash.change(&["table", "people", "set", "ada", "1815"]).await;
+    eventually("all have it", async || ash.run(&["table", "people", "compare"]).await.success).await;
+    for node in dead {
+        node.signal(Signal::KILL);
+        node.ended().await;
+    }
+
+    ash.change(&["mremove", "birch", "cedar", "--force"]).await;
+    let new = place.node("dogwood", &joining).await;
+    eventually("the new node is ready", async || new.run(&["ping", "--ready"]).await.success).await;
+    let keys = new.data(&["table", "people", "scan"]).await;
+    assert_eq!(keys, json!([{"row": "ada", "field": null, "values": [1815]}]));
+    new.change(&["table", "people", "set", "alan", "1912"]).await;
+}
+
 #[tokio::test]
 async fn a_watch_outlives_its_node_reports_the_gap_and_ends_with_a_drop() {
     let place = Place::new();
