@@ -1,4 +1,4 @@
-//! Where to send: kinds of servers, and the servers of single keys, wherever those are.
+//! The addresses of keyed servers, and the routing of calls and casts to them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,13 +17,13 @@ use tokio::time::Instant;
 use crate::key::Key;
 use crate::wire::{What, prefix, server_name};
 
-/// Finds the [`Callers`] that an address belongs to which is read from a message. The creator of a system gives it one, by
-/// [`System::set_host`]: without it, messages with a [`KeyAddr`] cannot be read there.
+/// Finds the [`Callers`] for an address that is decoded from a message. Register it with [`System::set_host`]: without it, that
+/// system cannot decode messages that contain a [`KeyAddr`].
 #[derive(Clone)]
 pub struct FindCallers(Arc<dyn Fn() -> Option<Arc<Callers>> + Send + Sync>);
 
 impl FindCallers {
-    /// Finds them by `find`, which must not own the system.
+    /// Wraps the lookup function `find`, which must not own the system.
     pub fn new(find: impl Fn() -> Option<Arc<Callers>> + Send + Sync + 'static) -> Self {
         Self(Arc::new(find))
     }
@@ -31,22 +31,23 @@ impl FindCallers {
 
 /// Finds the member that serves a key, by this node's view. A member with a newer view redirects the caller.
 pub trait Owners: Send + Sync + 'static {
-    /// The key's owner. A later `nth` asks for another member that may know, because those before did not answer.
+    /// The key's owner. A higher `nth` selects a fallback member, because the earlier ones did not answer.
     fn owner(&self, name: &str, nth: usize) -> Option<NodeId>;
 
-    /// Makes sure that there is, or will be, a session with a member that is to be called. By default there always is.
+    /// Ensures that there is, or will be, a session with a member that is about to be called. The default does nothing.
     fn reach(&self, node: &NodeId) {
         let _ = node;
     }
 
-    /// Whether a call to this member leaves at once. If not, callers ask another member first: a call to a host that has
-    /// vanished would wait until the dial fails. By default it does.
+    /// Whether a call to this member is sent immediately. If not, callers try another member first: a call to an unreachable host
+    /// would wait until the dial fails. The default is `true`.
     fn is_connected(&self, node: &NodeId) -> bool {
         let _ = node;
         true
     }
 
-    /// Whether a node is up for others, and has had no link to this one for a while. It keeps its keys, so a retry is in vain.
+    /// Whether other members see a node as up, while this node has had no link to it for a while. It keeps its keys, so a retry
+    /// cannot succeed.
     fn is_cut_off(&self, node: &NodeId) -> bool {
         let _ = node;
         false
@@ -58,9 +59,9 @@ pub struct Callers {
     system: System,
     owners: Arc<dyn Owners>,
     layer: ServerName,
-    /// Nodes that took no messages when they were last called, and until when others are asked in their place.
+    /// Nodes that did not accept their last call, and until when they are skipped.
     away: Mutex<BTreeMap<NodeId, Instant>>,
-    /// When the present second of the log began, and the lines about failed messages in it.
+    /// The log's rate limit: the start of the current second, and the failed messages in it.
     logged: Mutex<(Instant, u32)>,
 }
 
@@ -72,7 +73,7 @@ impl Callers {
         Arc::new(Self { system, owners, layer: server_name(), away, logged })
     }
 
-    /// Keys may be users' input, and a flood of bad ones must not fill the log. Each caller has its error all the same.
+    /// Rate-limits the log, because keys may be user input. Each caller still gets its error.
     fn may_log(&self) -> bool {
         let (now, mut logged) = (Instant::now(), self.logged.lock().unwrap_or_else(PoisonError::into_inner));
         if now >= logged.0 + Duration::from_secs(1) {
@@ -82,7 +83,7 @@ impl Callers {
         logged.1 <= LINES_A_SECOND
     }
 
-    /// The member to ask for a key: its owner, or the next that may know if that one is away or has no session.
+    /// The member to call for a key: its owner, or a fallback if the owner is skipped or has no session.
     fn owner(&self, key: &Key, tries: u32) -> Option<NodeId> {
         let owner = |nth| self.owners.owner(key.name(), tries as usize / TRIES_EACH as usize + nth);
         let mut away = self.away.lock().unwrap_or_else(PoisonError::into_inner);
@@ -105,7 +106,7 @@ impl Callers {
     async fn send<R: DeserializeOwned>(&self, key: &Key, message: &Prepared<R>) -> Result<R, CallError> {
         let (mut redirect, mut tries) = (None, 0_u32);
         loop {
-            // Members that know different placements may send a caller in circles. Now and then it asks the owner instead.
+            // Members with different placements may redirect a caller in a loop, so it periodically returns to the owner.
             let redirected = redirect.take().filter(|_| tries % TRIES_EACH != TRIES_EACH - 1);
             let node = redirected.or_else(|| self.owner(key, tries));
             let error = match node {
@@ -142,8 +143,8 @@ impl Callers {
     }
 }
 
-/// Whether another try may succeed: a node is about to stop or to start, or the server ended as intended with the message in
-/// its mailbox. None of these messages was executed.
+/// Whether a retry may succeed: a node is stopping or starting, or the server exited normally with the message in its mailbox.
+/// None of these messages was executed.
 fn may_pass(error: &CallError) -> bool {
     match error {
         CallError::NotConnected { .. }
@@ -165,7 +166,7 @@ fn named(error: CallError, key: &Key) -> CallError {
     }
 }
 
-/// A kind of servers, of which every key has one. Cloning costs two reference counts.
+/// The address of a kind of keyed servers, which has one server for each key. Cloning costs two reference counts.
 pub struct Keyed<S> {
     callers: Arc<Callers>,
     kind: Arc<str>,
@@ -179,8 +180,8 @@ impl<S: GenServer> Keyed<S> {
         Self { callers, kind: kind.into(), server: PhantomData }
     }
 
-    /// The server of a key, of 1 to 255 bytes. Nothing is sent, and nothing is checked: another key has no server, and callers
-    /// get [`NoProc`](CallError::NoProc).
+    /// The server of a key of 1 to 255 bytes. This sends nothing and does not validate the key: calls to an invalid key fail with
+    /// [`NoProc`](CallError::NoProc).
     pub fn key(&self, name: impl AsRef<str>) -> KeyAddr<S> {
         let name = name.as_ref();
         let key = Key::new(&self.kind, name).map_err(|_| Malformed(Arc::clone(&self.kind), name.to_owned()));
@@ -197,12 +198,12 @@ pub struct KeyAddr<S> {
     server: PhantomData<fn(S)>,
 }
 
-/// A kind and a key of which one is malformed, as they were given.
+/// The kind and the key as they were given, if either is malformed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Malformed(Arc<str>, String);
 
 impl<S: GenServer> KeyAddr<S> {
-    /// Sends a request and waits for its reply. The key's server starts if it does not run.
+    /// Sends a request and waits for its reply. The key's server starts if it is not running.
     pub fn call<M>(&self, message: M) -> KeyCall<M>
     where
         S: HandleCall<M>,
@@ -224,7 +225,7 @@ impl<S: GenServer> KeyAddr<S> {
         Sending { callers: Arc::clone(&self.callers), key: self.key.clone(), message, timeout: None }
     }
 
-    /// The node that serves the key, as far as is known here.
+    /// The node that serves the key, by the local view.
     #[must_use]
     pub fn owner(&self) -> Option<NodeId> {
         self.callers.owners.owner(self.key.as_ref().ok()?.name(), 0)
@@ -247,7 +248,7 @@ impl<M> Sending<M> {
         let key = key.map_err(|malformed| {
             let name = malformed.to_string();
             if callers.may_log() {
-                // The key may be a user's input: the line has a limit, and no line break.
+                // The key may be user input, so the line is truncated and has no line break.
                 let shown: String = name.escape_debug().take(SHOWN_MAX).collect();
                 tracing::warn!(key = %shown, "invalid kind or key of a keyed server: a key has 1 to 255 bytes");
             }
@@ -302,7 +303,7 @@ where
 ///
 /// # Cancel safety
 ///
-/// Dropped before it completes, the message may have been accepted or not.
+/// If it is dropped before it completes, the message may or may not have been accepted.
 #[must_use = "a cast is not sent unless it is awaited"]
 pub struct KeyCast<M>(Sending<M>);
 
@@ -344,7 +345,7 @@ impl<S> PartialEq for KeyAddr<S> {
 
 impl<S> Eq for KeyAddr<S> {}
 
-/// As the kind and the key, which is all that travels.
+/// Serialises only the kind and the key.
 impl<S> Serialize for KeyAddr<S> {
     fn serialize<T: Serializer>(&self, serializer: T) -> Result<T::Ok, T::Error> {
         let parts = match &self.key {
@@ -420,17 +421,17 @@ const NO_CALLERS: &str =
     "the address of a key is read from a message, by a node or client that can call keyed servers";
 /// Characters of a malformed key in the log: more than the longest kind and key have.
 const SHOWN_MAX: usize = 400;
-/// Enough to tell which kinds and keys fail.
+/// Enough to identify the kinds and keys that fail.
 const LINES_A_SECOND: u32 = 10;
-/// How often one node is asked before the next.
+/// The attempts at one node before the next is tried.
 const TRIES_EACH: u32 = 4;
-/// Nodes that may be away at the same time before callers wait for one of them.
+/// How many nodes may be skipped at once, before callers wait for one of them.
 const OTHERS_MAX: usize = 8;
-/// A node that stops is gone by then, or has restarted.
+/// A stopping node has exited or restarted by then.
 const PASSED_OVER: Duration = Duration::from_secs(1);
 /// How often a caller follows `NotOwner` without a pause: to the key's server, and once more if the key has just moved.
 const HOPS_AT_ONCE: u32 = 3;
-/// The first wait between two tries, which doubles with each.
+/// The initial backoff, which doubles with each retry.
 const WAIT_MIN: Duration = Duration::from_millis(1);
 /// So that a caller notices within 64 ms that its key is served again.
 const WAIT_DOUBLINGS: u32 = 6;

@@ -1,4 +1,4 @@
-//! What happens to keyed servers.
+//! The events of keyed servers.
 
 use genserver::Exit;
 use netkernel::NodeId;
@@ -46,7 +46,7 @@ impl Events {
         Self(events)
     }
 
-    /// The next event, or `None` once the node has stopped and all were read.
+    /// The next event, or `None` once the node has stopped and all events were read.
     ///
     /// # Errors
     ///
@@ -54,7 +54,7 @@ impl Events {
     ///
     /// # Cancel safety
     ///
-    /// Dropped before it completes, it has taken no event.
+    /// It is cancel safe: no event is lost.
     pub async fn recv(&mut self) -> Result<Option<Event>, MissedEvents> {
         match self.0.recv().await {
             Ok(event) => Ok(Some(event)),
@@ -68,9 +68,9 @@ impl Events {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("{count} events were missed")]
 pub struct MissedEvents {
-    /// How many were overwritten for this reader.
+    /// How many events this reader has missed.
     pub count: u64,
 }
 
-/// Far more than ever come at once, unless a partition heals.
+/// Far more than any burst of events, except when a partition heals.
 pub(crate) const EVENTS_KEPT: usize = 1_024;

@@ -1,6 +1,6 @@
 //! The driver of a node's keys: it feeds the machine, and executes its actions.
 //!
-//! The keeper is behind a lock, and the task with an input runs it. So a new key's first message starts its server on the
+//! The keeper is behind a lock, and runs on whichever task has an input. So a new key's first message starts its server on the
 //! task that received it.
 
 use std::cell::Cell;
@@ -22,7 +22,7 @@ use crate::slots::Slots;
 pub(crate) type Input = proto::Input<Waiting, ReplyAt>;
 type Action = proto::Action<Waiting, ReplyAt>;
 
-/// Keeps the keys of one node.
+/// Manages the keys of one node.
 pub(crate) struct Keeper {
     shared: Arc<Shared>,
     machine: Machine<Waiting, ReplyAt>,
@@ -36,15 +36,15 @@ pub(crate) struct Keeper {
     look_at: Instant,
 }
 
-/// The only user code that runs under this lock makes, reads and merges servers. Its panics are caught.
+/// The only user code that runs under this lock creates, decodes and merges servers. Its panics are caught.
 ///
 /// # Panics
 ///
-/// If that code takes the lock, which it would wait for for ever.
+/// If that code takes the lock again, which would deadlock.
 pub(crate) fn locked(keeper: &Mutex<Keeper>) -> MutexGuard<'_, Keeper> {
     assert!(
         !IN_USERS_CODE.get(),
-        "what makes, reads or merges keyed servers cannot ask for this node's keys"
+        "a keyed server's factory, decoder or merge function cannot query this node's keys"
     );
     keeper.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -53,7 +53,7 @@ thread_local! {
     static IN_USERS_CODE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs a user's code under the keeper's lock.
+/// Runs user code under the keeper's lock.
 pub(crate) fn under_lock<T>(body: impl FnOnce() -> T) -> T {
     struct Leave;
     impl Drop for Leave {
@@ -69,7 +69,7 @@ pub(crate) fn under_lock<T>(body: impl FnOnce() -> T) -> T {
 impl Keeper {
     /// # Panics
     ///
-    /// Outside a tokio runtime, which is the one that requests to other members run on.
+    /// Outside a tokio runtime. Requests to other members run on the current one.
     pub(crate) fn new(shared: Arc<Shared>) -> Arc<Mutex<Self>> {
         let machine = Machine::new(shared.system.node().clone(), shared.run, Limits::default());
         let begun = Instant::now();
@@ -120,7 +120,7 @@ impl Keeper {
             Action::Drain(key) => return self.slots.drain(key),
             Action::Merge(key, state) => self.slots.merge(key, state),
             Action::Redirect(message, Some(owner)) => message.message.not_owner(&owner),
-            // All members are about to leave: another may come.
+            // All members are leaving, but a new one may join.
             Action::Redirect(message, None) => message.message.refuse(Refusal::Draining),
             Action::Refuse(message) => message.message.refuse(Refusal::Overloaded),
             Action::Unagreed(key) => {
@@ -133,7 +133,7 @@ impl Keeper {
         None
     }
 
-    /// A key's server has ended, after it had handled so many messages.
+    /// A key's server has ended, after handling `handled` messages.
     pub(crate) fn ended(&mut self, key: Key, state: Result<State, Exit>, handled: u64) {
         let ended = self.slots.ended(key, state, handled);
         self.input(ended);
@@ -157,12 +157,12 @@ impl Keeper {
         &self.machine
     }
 
-    /// The keys of a kind that are here.
+    /// The keys of a kind on this node.
     pub(crate) fn of_kind(&self, kind: &str) -> Vec<String> {
         self.slots.of_kind(kind)
     }
 
-    /// Asks other members nothing more.
+    /// Stops sending requests to other members.
     pub(crate) fn stop(&mut self) {
         self.outgoing.stop();
     }

@@ -1,4 +1,4 @@
-//! What a keyed server is known by.
+//! The identity of a keyed server.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -20,7 +20,7 @@ impl Key {
     ///
     /// # Errors
     ///
-    /// [`KeyError`] says which of the two is malformed.
+    /// [`KeyError`] if the kind or the key is malformed.
     pub fn new(kind: &str, name: &str) -> Result<Self, KeyError> {
         check(kind, name)?;
         Ok(Self(format!("{kind}{SEPARATOR}{name}").into()))
@@ -66,7 +66,7 @@ pub(crate) fn check_kind(kind: &str) -> Result<(), KeyError> {
     Ok(())
 }
 
-/// Why a key or the name of a kind is not one.
+/// Why a key or the name of a kind is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum KeyError {
@@ -84,7 +84,7 @@ pub enum KeyError {
     },
 }
 
-/// As it is written.
+/// Parses the form `carts/user:42`.
 impl FromStr for Key {
     type Err = KeyError;
 
@@ -110,7 +110,7 @@ impl From<Key> for String {
     }
 }
 
-/// So that a table of keys is searched without making one.
+/// Allows map lookups without allocating a key.
 impl Borrow<str> for Key {
     fn borrow(&self) -> &str {
         &self.0
@@ -129,11 +129,11 @@ impl fmt::Debug for Key {
     }
 }
 
-/// Kinds have no such character, so that the first one ends the kind.
+/// A kind's name cannot contain this character, so its first occurrence ends the kind.
 const SEPARATOR: char = '/';
-/// As the tags of messages.
+/// The same limit as for message tags.
 const KIND_BYTES_MAX: usize = 64;
-/// As the names of servers.
+/// The same limit as for server names.
 const NAME_BYTES_MAX: usize = 255;
 
 #[cfg(test)]

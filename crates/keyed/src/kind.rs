@@ -1,4 +1,4 @@
-//! Kinds of keyed servers: how their servers begin, sleep, move and merge.
+//! Kinds of keyed servers: how their servers are created, deactivated, moved and merged.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use crate::proto::State;
 use crate::slots::Watch;
 use crate::wire::Saved;
 
-/// How the servers of one kind are made and kept. A closure alone will do: `|key: &str| Cart::new(key)`.
+/// The factory and the settings of one kind of servers. A closure alone is enough: `|key: &str| Cart::new(key)`.
 ///
 /// ```
 /// # use genserver::*;
@@ -31,7 +31,7 @@ use crate::wire::Saved;
 ///     items: Vec<String>,
 /// }
 /// impl Wire for Cart {
-///     const TAG: &'static str = "cart"; // its state travels, as messages do
+///     const TAG: &'static str = "cart"; // the state is serialised like a message
 /// }
 /// impl GenServer for Cart {}
 ///
@@ -44,13 +44,13 @@ use crate::wire::Saved;
 pub struct Kind<S: GenServer> {
     begin: Box<dyn Fn(&str) -> S + Send + Sync>,
     merge: Option<Box<dyn Fn(S, S) -> S + Send + Sync>>,
-    /// How states are read, by tag and version.
+    /// The decoders of states, by tag and version.
     readers: BTreeMap<(&'static str, u16), Reader<S>>,
     idle: Duration,
     delete_after: Duration,
     mailbox: Option<usize>,
     resources: Resources,
-    /// Whether the state of any server was seen to come back as it was written.
+    /// Whether any server's state has passed a serialisation round trip.
     is_sound: AtomicBool,
 }
 
@@ -73,8 +73,8 @@ impl<S: GenServer + Wire> Kind<S> {
         }
     }
 
-    /// Makes one state of two, after a partition in which a key had a server on both sides. By default the one that has
-    /// handled more messages stays.
+    /// Merges two states, after a partition in which a key had a server on both sides. The default keeps the state that has
+    /// handled more messages.
     #[must_use]
     pub fn merge(mut self, merge: impl Fn(S, S) -> S + Send + Sync + 'static) -> Self {
         self.merge = Some(Box::new(merge));
@@ -99,7 +99,7 @@ impl<S: GenServer + Wire> Kind<S> {
         self
     }
 
-    /// Returns the servers on this node a value that is not part of their state, such as a connection pool. They get it by its
+    /// Gives the servers on this node a value that is not part of their state, such as a connection pool. They get it by its
     /// type, from [`Cx::resource`](genserver::Cx::resource). A server that has moved gets the value of its new node.
     #[must_use]
     pub fn resource<T: Any + Send + Sync>(mut self, resource: T) -> Self {
@@ -114,7 +114,7 @@ impl<S: GenServer + Wire> Kind<S> {
         self
     }
 
-    /// Reads the states of an earlier version, which come from nodes that are yet to be upgraded.
+    /// Converts states of an earlier version, which come from nodes that are not upgraded yet.
     #[must_use]
     pub fn upgrade<Old: Wire + Into<S>>(mut self) -> Self {
         let read: Reader<S> = |system, state| system.decode::<Old>(state).map(Into::into);
@@ -134,8 +134,8 @@ impl<S: GenServer + Wire> Kind<S> {
         Ok((server, saved.handled))
     }
 
-    /// Refuses the first server if its state cannot be written and read. Otherwise a type with a fault, such as a field that
-    /// serde leaves out, would lose each key's state when its server falls asleep.
+    /// Rejects the first server if its state fails a serialisation round trip. Otherwise a faulty type, such as one with a field
+    /// that serde omits, would lose each key's state when its server is deactivated.
     fn check(&self, system: &System, server: &S) -> Result<(), Exit> {
         if self.is_sound.load(Ordering::Relaxed) {
             return Ok(());
@@ -165,7 +165,7 @@ impl<S: GenServer> fmt::Debug for Kind<S> {
     }
 }
 
-/// A kind of any type.
+/// A type-erased kind.
 pub(crate) trait AnyKind: Send + Sync {
     fn idle(&self) -> Duration;
 
@@ -175,7 +175,7 @@ pub(crate) trait AnyKind: Send + Sync {
     fn start(&self, system: &System, watch: Watch, state: Option<&State>)
     -> Result<Arc<dyn AnyServer>, Exit>;
 
-    /// Makes one state of two.
+    /// Merges two states.
     fn merge(&self, system: &System, key: &Key, one: State, other: State) -> State;
 
     /// A saved state in JSON, or why it has no such form.
@@ -205,7 +205,7 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
         let (server, before) = match state.map(|state| (state, self.read(system, state))) {
             Some((_, Ok(read))) => read,
             Some((state, Err(exit))) if handled(system, state) != Some(0) => return Err(exit),
-            // A state that has handled no message holds nothing to keep. It may be of another type, which took none.
+            // A state that has handled no message can be discarded. It may be of another type, which accepted none.
             _ => {
                 let server = contain(|| under_lock(|| (self.begin)(watch.key().name())))?;
                 self.check(system, &server)?;
@@ -250,14 +250,14 @@ fn handled(system: &System, state: &State) -> Option<u64> {
     system.decode::<Saved>(state).ok().map(|saved| saved.handled)
 }
 
-/// The running server of a key, of any type.
+/// The type-erased running server of a key.
 pub(crate) trait AnyServer: Send + Sync {
     /// Returns the message if the server has ended or is about to.
     fn deliver(&self, message: Undecoded) -> Result<(), Undecoded>;
     fn info(&self) -> ServerInfo;
     /// Lets the server finish its mailbox and end. Its `Watch` gets the state.
     fn reclaim(&self);
-    /// Sends its state, after the messages that are waiting.
+    /// Sends its state, after the queued messages.
     fn in_json(&self, system: System, to: oneshot::Sender<Json>);
 }
 
@@ -298,7 +298,7 @@ fn failed(error: impl fmt::Display) -> Exit {
     Exit::Failed { reason: error.to_string() }
 }
 
-/// Runs a user's code, which may panic.
+/// Runs user code, and catches its panics.
 fn contain<T>(body: impl FnOnce() -> T) -> Result<T, Exit> {
     catch_unwind(AssertUnwindSafe(body)).map_err(|payload| {
         let text = payload.downcast_ref::<&str>().copied();
@@ -307,7 +307,7 @@ fn contain<T>(body: impl FnOnce() -> T) -> Result<T, Exit> {
     })
 }
 
-/// Longer than a user stays away from a page that is open, short enough that memory is not full of those who left.
+/// Longer than a typical pause in a user's session, and short enough that abandoned sessions do not fill the memory.
 const IDLE: Duration = Duration::from_secs(5 * 60);
 /// Six times a caller's timeout. A server that takes longer would delay its node's departure.
 const RECLAIM_WITHIN: Duration = Duration::from_secs(30);

@@ -26,7 +26,7 @@
 //!     items: Vec<String>,
 //! }
 //! impl Wire for Cart {
-//!     const TAG: &'static str = "cart"; // what moves has a version, as messages have
+//!     const TAG: &'static str = "cart"; // the state moves between nodes, so it has a tag and a version
 //! }
 //! impl GenServer for Cart {
 //!     fn routes(routes: &mut Routes<Self>) {
@@ -48,7 +48,7 @@
 //! # let ash = kernel.local().id;
 //! # let members = Members { placement: Arc::new(Alone(ash.clone())), present: BTreeSet::from([ash]) };
 //! let servers = Servers::new(system, 1);
-//! servers.place(members); // who is there, and who owns which key
+//! servers.place(members); // the live members, and the owner of each key
 //! # kernel.serve(Arc::new(servers.clone()) as Arc<dyn Dispatch>);
 //! let carts = servers.spawn("carts", |_key: &str| Cart::default())?;
 //! assert_eq!(carts.key("user:42").call(Put("apple".into())).await?, 1);
@@ -69,7 +69,7 @@
 //! | a move | the new server starts with the next message, from the state that the old one had after its last accepted message |
 //! | a node that stops | [hands off](Servers::hand_over) all keys first, and no call fails |
 //! | two servers of one key | are [merged](Kind::merge), and an [event](Event::Merged) reports it |
-//! | a retry | follows only errors that say that the message was not executed, all within one deadline |
+//! | a retry | happens only if the message was certainly not executed, and within the original deadline |
 //! | order | as sent, for a caller that awaits each message, also across a move |
 //! | an idle key | keeps its state. Its server ends, with its timers and tasks |
 //! | a server that [stops](genserver::Outcome::Stop) | deletes its key's state: the next message starts an empty one |
@@ -79,21 +79,21 @@
 //! | | |
 //! |---|---|
 //! | a key | 1 to 255 bytes, its kind's name 1 to 64 |
-//! | keys of a node | 1,000,000; callers of another one get `Overloaded` |
+//! | keys of a node | 1,000,000; messages for further keys fail with `Overloaded` |
 //! | messages that wait for a server to start or to arrive | 1,024 of a kind, and 16 MiB |
 //! | states in transit to a node | 512, besides those with waiting callers; 16 MiB in all |
-//! | a server that moves or falls asleep | has 30 s for what it has accepted. After that it is killed, and its state is [lost](Event::Lost) |
+//! | a server that moves or is deactivated | has 30 s to drain its mailbox. After that it is killed, and its state is [lost](Event::Lost) |
 //! | a state | has no limit of its own: a large one moves in parts |
 //!
-//! A node that keeps no kind of servers takes no part. One that keeps some and not others owns keys of those too, and callers
-//! get `NoProc`: every member that may own keys keeps the same kinds.
+//! A node without any kind does not participate. Every member that may own keys must register the same kinds: a node that lacks
+//! one still owns keys of it, and their callers get `NoProc`.
 //!
 //! # Module map
 //!
-//! - [`Servers`]: what a node keeps; [`Kind`]: how. [`Keyed`], [`KeyAddr`]: where to send.
-//! - [`Placement`], [`Members`], [`Owners`]: what has to be known of the members.
-//! - [`proto`]: the pure core, which decides who serves a key. `keeper` runs it, `slots` has the servers,
-//!   `requests` is what members ask each other.
+//! - [`Servers`]: a node's keyed servers. [`Kind`]: the settings of one kind. [`Keyed`], [`KeyAddr`]: addresses.
+//! - [`Placement`], [`Members`], [`Owners`]: the view of the membership that this crate needs.
+//! - [`proto`]: the pure core, which decides which node serves a key. `keeper` drives it, `slots` has the servers, and `requests`
+//!   is the transport between members.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(feature = "sim", doc = "- [`sim`]: the simulator of the core, and its oracle.")]
 #![cfg_attr(

@@ -1,4 +1,4 @@
-//! Where keys belong, as one node sees it at one moment.
+//! The placement of keys, as one node sees it at one moment.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 ///
 /// Members that are down or about to leave own nothing, so that their keys move.
 pub trait Placement: Send + Sync + 'static {
-    /// Identifies the placement: nodes with equal ids place every key alike.
+    /// Identifies the placement: nodes with equal ids place every key identically.
     fn id(&self) -> PlacementId;
 
     /// The member that owns the key; `None` if no member may own any.
@@ -28,7 +28,7 @@ pub struct PlacementId(pub [u8; 32]);
 /// The members of a cluster, as one of them sees them at one moment.
 #[derive(Clone)]
 pub struct Members {
-    /// Where keys belong.
+    /// The owner of each key.
     pub placement: Arc<dyn Placement>,
     /// The members that may hold keys: all but those that are down or were never heard from. Among them are members that
     /// own no keys, or are about to leave.
@@ -43,7 +43,7 @@ impl Members {
     }
 }
 
-/// The same members, and the same place for every key.
+/// Equal if the members and the placement are the same.
 impl PartialEq for Members {
     fn eq(&self, other: &Self) -> bool {
         self.placement.id() == other.placement.id() && self.present == other.present
@@ -69,7 +69,7 @@ impl Placement for Nowhere {
     }
 }
 
-/// Its first bytes in hexadecimal, as operators compare them.
+/// Its first bytes in hexadecimal, for operators to compare.
 impl fmt::Display for PlacementId {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0[..4].iter().try_for_each(|byte| write!(formatter, "{byte:02x}"))

@@ -23,7 +23,7 @@ use crate::wire::{Ask, Fetch, Reply, What, prefix, server_name};
 pub(crate) struct Incoming {
     next: u64,
     asks: BTreeMap<u64, Open>,
-    /// States that are fetched in parts, by number, each with when it was last asked for.
+    /// States that are fetched in parts, by number, each with the time of its last request.
     parcels: HashMap<u64, (Instant, State)>,
 }
 
@@ -34,23 +34,23 @@ pub(crate) struct ReplyAt {
     nth: usize,
 }
 
-/// Requests that came together.
+/// A batch of requests.
 struct Open {
     reply: ReplyTo<Vec<Option<Reply>>>,
     answers: Vec<Option<Reply>>,
     unanswered: usize,
-    /// Of the states among the answers.
+    /// The total size of the states in the answers.
     bytes: usize,
     until: Instant,
 }
 
 impl Incoming {
-    /// Takes requests in that came together. The machine is given each, with where its answer goes.
+    /// Accepts a batch of requests. Returns one input of the machine for each, with the slot for its answer.
     pub(crate) fn open(&mut self, ask: Ask, reply: ReplyTo<Vec<Option<Reply>>>) -> Vec<Input> {
         let Ask { from, requests } = ask;
         self.next += 1;
-        // A request for a list is answered when both have the same placement. No other request waits for longer than a
-        // tick: the answers that are there would wait with it.
+        // A request for a list is answered when both nodes have the same placement. No other request waits longer than a tick,
+        // because it would delay the other answers of its batch.
         let is_patient = requests.iter().any(|request| matches!(request, Request::ListKeys { .. }));
         let until = Instant::now() + if is_patient { LISTS_WITHIN } else { TICK };
         let answers = requests.iter().map(|_| None).collect();
@@ -97,7 +97,7 @@ impl Incoming {
         self.parcels.retain(|_, (asked, _)| now < *asked + PARCEL_KEPT);
     }
 
-    /// The next part of a large state; empty if it is not here any more.
+    /// The next part of a large state. Empty if the state was dropped.
     pub(crate) fn part(&mut self, Fetch { parcel, at }: &Fetch) -> Bytes {
         let Some((asked, state)) = self.parcels.get_mut(parcel) else { return Bytes::new() };
         *asked = Instant::now();
@@ -131,12 +131,12 @@ impl Outgoing {
         }
     }
 
-    /// Adds a request to those that go with the next message to a member.
+    /// Queues a request for the next message to a member.
     pub(crate) fn add(&mut self, to: NodeId, request: Request) {
         self.new.entry(to).or_default().push(request);
     }
 
-    /// Sends what was added.
+    /// Sends the queued requests.
     pub(crate) fn send(&mut self) {
         while self.tasks.try_join_next().is_some() {}
         for (to, requests) in std::mem::take(&mut self.new) {
@@ -160,7 +160,7 @@ impl Outgoing {
     }
 }
 
-/// Asks one member.
+/// Sends requests to one member.
 struct Asking {
     system: System,
     keeper: Weak<Mutex<Keeper>>,
@@ -177,7 +177,7 @@ impl Asking {
         let replies = self.call(&ask).await;
         let mut replies = match replies {
             Ok(replies) => replies,
-            // A member that keeps no kind of keyed servers holds no key.
+            // A member without any kind of keyed servers has no keys.
             Err(CallError::NoProc { .. }) => {
                 ask.requests.iter().map(|request| Some(nothing(request))).collect()
             }
@@ -211,7 +211,7 @@ impl Asking {
         locked(&keeper).input(answers);
     }
 
-    /// Fetches a large state, part by part, once there is room for it.
+    /// Fetches a large state in parts, once the budget allows it.
     async fn fetch(&self, parcel: u64, bytes: u64) -> Option<State> {
         let room = u32::try_from(bytes.div_ceil(1 << 10)).unwrap_or(u32::MAX).min(ROOM_KIB);
         let _room = self.room.acquire_many(room).await.ok()?;
@@ -242,11 +242,11 @@ fn nothing(request: &Request) -> Reply {
     })
 }
 
-/// Some 300 kB if all keys are as long as they may be.
+/// About 300 kB if all keys have the maximum length.
 const TOGETHER_MAX: usize = 1_024;
-/// States that go with one answer; the others are fetched one by one.
+/// The size limit of the states in one answer. Further states are fetched one by one.
 const STATES_KIB: u32 = 256;
-/// A quarter of the largest message, so that others have their turn between two parts.
+/// A quarter of the largest message, so that other messages can pass between two parts.
 const PART_BYTES: usize = 1 << 20;
 /// 16 MiB. A larger state is fetched while no other is in transit.
 const ROOM_KIB: u32 = 16 << 10;

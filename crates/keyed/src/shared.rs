@@ -18,16 +18,16 @@ use crate::kind::{AnyKind, AnyServer};
 use crate::placement::Members;
 use crate::proto::Counts;
 
-/// What the keeper, the network and callers share.
+/// The state that the keeper, the network and callers share.
 pub(crate) struct Shared {
     pub(crate) system: System,
     pub(crate) run: u64,
     pub(crate) members: watch::Sender<Members>,
     pub(crate) kinds: RwLock<HashMap<String, Kept>>,
-    /// The servers that run: messages for them go past the keeper.
+    /// The running servers. Messages for them bypass the keeper.
     pub(crate) running: RwLock<HashMap<Key, Arc<dyn AnyServer>>>,
     pub(crate) status: watch::Sender<Status>,
-    /// Since the node stops: how many messages were refused for that.
+    /// Set when the node stops: how many messages it has rejected since.
     pub(crate) refused: OnceLock<AtomicU64>,
     /// The keeper needs frequent ticks.
     pub(crate) unsettled: Notify,
@@ -36,17 +36,17 @@ pub(crate) struct Shared {
     events: Mutex<Option<broadcast::Sender<Event>>>,
 }
 
-/// A kind that this node keeps.
+/// A kind that is registered on this node.
 #[derive(Clone)]
 pub(crate) struct Kept {
     pub(crate) kind: Arc<dyn AnyKind>,
-    /// For messages that wait for a server.
+    /// The budget for messages that wait for a server.
     pub(crate) room: Arc<Semaphore>,
-    /// When this node began to keep it.
+    /// When it was registered.
     pub(crate) since: Instant,
 }
 
-/// How a node's keys are.
+/// The status of a node's keys.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Status {
     pub(crate) counts: Counts,
@@ -55,7 +55,7 @@ pub(crate) struct Status {
     pub(crate) has_owners: bool,
 }
 
-/// A message whose key has no running server, and the room it takes.
+/// A message whose key has no running server, and its share of the budget.
 pub(crate) struct Waiting {
     pub(crate) message: Undecoded,
     pub(crate) room: Option<OwnedSemaphorePermit>,
@@ -103,7 +103,7 @@ impl Shared {
     pub(crate) fn rest(&self, key: &Key) {
         let mut running = self.running.write().unwrap_or_else(PoisonError::into_inner);
         let server = running.remove(key);
-        // Most keys sleep, and room for all of them would take a quarter of what they take.
+        // Most keys are deactivated, and capacity for all of them would add a quarter to their memory.
         if running.len() < running.capacity() / 4 {
             let room = 2 * running.len();
             running.shrink_to(room);
@@ -113,11 +113,11 @@ impl Shared {
     }
 
     pub(crate) fn report(&self, event: Event) {
-        // An error means that nobody listens.
+        // An error means that there is no subscriber.
         let _nobody = self.events().as_ref().map(|events| events.send(event));
     }
 
-    /// Readers get the events that are left, and then no more.
+    /// Closes the event stream. Readers still get the remaining events.
     pub(crate) fn end_events(&self) {
         *self.events() = None;
     }
@@ -127,7 +127,7 @@ impl Shared {
     }
 
     pub(crate) fn show(&self, status: Status) {
-        // The counts change with every new key, and nobody waits for them.
+        // The counts change with every new key, and no task waits for them.
         self.status.send_if_modified(|known| {
             let before = std::mem::replace(known, status);
             (before.may_leave, before.has_owners) != (status.may_leave, status.has_owners)
@@ -143,7 +143,7 @@ impl Shared {
     }
 }
 
-/// As this node knows the members.
+/// Finds owners by this node's view of the members.
 impl Owners for Shared {
     fn owner(&self, name: &str, _nth: usize) -> Option<NodeId> {
         self.members.borrow().placement.owner(name).cloned()
@@ -157,7 +157,7 @@ impl Owners for Shared {
 type IsCutOff = dyn Fn(&NodeId) -> bool + Send + Sync;
 
 impl Waiting {
-    /// Returns the message back if the server has ended or is about to.
+    /// Returns the message if the server has ended or is about to.
     pub(crate) fn deliver(self, server: &dyn AnyServer) -> Result<(), Self> {
         let Self { message, room } = self;
         server.deliver(message).map_err(|message| Self { message, room })

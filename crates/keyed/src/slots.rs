@@ -1,4 +1,4 @@
-//! The servers of a node's keys: running, stopping, or asleep.
+//! The servers of a node's keys: running, stopping, or deactivated.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -22,7 +22,7 @@ pub(crate) struct Slots {
     keys: BTreeMap<Key, Slot>,
     /// The last key that the current sweep has checked.
     looked: Option<Key>,
-    /// Whether the log already says that servers end because their node stops.
+    /// Whether it was already logged that servers end because their node stops.
     has_logged_stop: bool,
 }
 
@@ -47,7 +47,7 @@ impl Watch {
 enum Slot {
     Running(Box<Running>),
     Stopping(Box<Stopping>),
-    /// Only its state is here. It has had no message since that time.
+    /// It is deactivated, and only its state is kept. It has had no message since that time.
     Asleep(Box<[u8]>, Instant),
 }
 
@@ -60,9 +60,9 @@ impl Slot {
 
 struct Running {
     server: Arc<dyn AnyServer>,
-    /// What it began with, until it has handled a message: if its `init` fails, this is all there is.
+    /// Its initial state, until it has handled a message. That state is kept if `init` fails.
     before: Option<State>,
-    /// What came after its end, before that was known here.
+    /// Messages that arrived after it ended, and before the keeper was notified.
     late: Vec<Waiting>,
     handled: u64,
     idle_since: Instant,
@@ -70,9 +70,9 @@ struct Running {
 
 #[derive(Default)]
 struct Stopping {
-    /// What the server began with: all there is if it has handled nothing, and fails.
+    /// The server's initial state, which is kept if it fails before it has handled a message.
     before: Option<State>,
-    /// What came meanwhile.
+    /// Messages that arrived while it was stopping.
     waiting: Vec<Waiting>,
     /// States of other servers of the key, to be merged with this one's.
     others: Vec<State>,
@@ -87,12 +87,12 @@ impl Slots {
         Self { shared, keeper, keys: BTreeMap::new(), looked: None, has_logged_stop: false }
     }
 
-    /// A key has come with its state. Its server starts with the next message.
+    /// A key has arrived with its state. Its server starts with the next message.
     pub(crate) fn start(&mut self, key: Key, state: &State) {
         self.keys.insert(key, Slot::asleep(state));
     }
 
-    /// Hands a message to the key's server, which starts if it does not run.
+    /// Delivers a message to the key's server, and starts the server if necessary.
     pub(crate) fn deliver(&mut self, key: Key, message: Waiting) -> Option<Input> {
         let state = match self.keys.get_mut(&key) {
             Some(Slot::Running(running)) => {
@@ -112,7 +112,7 @@ impl Slots {
         self.wake(key, state, [message])
     }
 
-    /// Starts a server. One that cannot start leaves its state, if it has any, for a node that can read it.
+    /// Starts a server. If that fails, any existing state is kept for a node that can decode it.
     fn wake(
         &mut self,
         key: Key,
@@ -164,7 +164,7 @@ impl Slots {
         None
     }
 
-    /// Another server of the key has run elsewhere, and yielded this state.
+    /// Merges the state of a second server that ran on another node.
     pub(crate) fn merge(&mut self, key: Key, other: State) {
         self.shared.report(Event::Merged { key: key.clone() });
         match self.keys.get_mut(&key) {
@@ -189,7 +189,7 @@ impl Slots {
         }
     }
 
-    /// Lets a running server end.
+    /// Asks a running server to stop.
     fn stop(&mut self, key: &Key, mut then: Stopping) {
         let Some(Slot::Running(running)) = self.keys.remove(key) else { return };
         // From now on messages go through the keeper, and wait or are redirected.
@@ -200,7 +200,7 @@ impl Slots {
         running.server.reclaim();
     }
 
-    /// A server has ended, after it had handled so many messages: as it was to, or of itself.
+    /// A server has ended after handling `handled` messages, on request or by itself.
     pub(crate) fn ended(&mut self, key: Key, state: Result<State, Exit>, handled: u64) -> Vec<Input> {
         match self.keys.remove(&key) {
             Some(Slot::Stopping(stopping)) => self.reclaimed(key, state, handled, *stopping),
@@ -247,7 +247,7 @@ impl Slots {
         self.wake(key, Some(state), waiting).into_iter().collect()
     }
 
-    /// A server has ended of itself.
+    /// A server has ended by itself.
     fn failed(&mut self, key: Key, exit: Exit, handled: u64, running: Running) -> Vec<Input> {
         let Running { before, late, .. } = running;
         if exit.is_failure() && handled == 0 {
@@ -328,7 +328,7 @@ impl Slots {
         self.keys.contains_key(key)
     }
 
-    /// The state of a key that sleeps.
+    /// The state of a deactivated key.
     pub(crate) fn asleep(&self, key: &Key) -> Option<State> {
         if let Slot::Asleep(state, _) = self.keys.get(key)? {
             Some(State::copy_from_slice(state))
@@ -337,7 +337,7 @@ impl Slots {
         }
     }
 
-    /// The keys of a kind that are here.
+    /// The keys of a kind on this node.
     pub(crate) fn of_kind(&self, kind: &str) -> Vec<String> {
         self.keys.keys().filter(|key| key.kind() == kind).map(|key| key.name().to_owned()).collect()
     }
@@ -351,7 +351,7 @@ fn ended(key: &Key, state: State, messages: Vec<Waiting>) -> Vec<Input> {
 
 /// Keys checked in one step of a sweep. It holds the keeper's lock for a millisecond at most.
 const LOOKS_MAX: usize = 4_096;
-/// Where servers may be idle for a very short time, as in tests.
+/// The lower bound, for very short idle times as in tests.
 const LOOK_MIN: Duration = Duration::from_millis(10);
-/// An idle node wakes no more often for this.
+/// The upper bound: long enough that an idle node rarely wakes up.
 const LOOK_MAX: Duration = Duration::from_secs(10);

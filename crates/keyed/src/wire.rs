@@ -1,4 +1,4 @@
-//! What travels between the layers of two nodes.
+//! The wire format of keyed servers.
 //!
 //! Every message is the body of a call to the system server `$keyed`:
 //!
@@ -31,14 +31,14 @@ pub(crate) enum What {
     Ask,
 }
 
-/// What stands before a message.
+/// The prefix of a message.
 pub(crate) fn prefix(what: What, key: Option<&Key>) -> Vec<u8> {
     let text = key.map_or("", Key::as_str);
     let length = u16::try_from(text.len()).expect("a key has some hundred bytes at most");
     [&[what as u8][..], &length.to_le_bytes(), text.as_bytes()].concat()
 }
 
-/// A message that has come, and where the text of its key is.
+/// A received message, with the text of its key.
 pub(crate) struct Arrived<'a> {
     pub(crate) what: What,
     pub(crate) key: &'a str,
@@ -63,7 +63,7 @@ impl<'a> Arrived<'a> {
     }
 }
 
-/// One keeper asks another, many things at once.
+/// A batch of requests from one keeper to another.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Ask {
     pub(crate) from: NodeId,
@@ -79,12 +79,12 @@ impl Call for Ask {
     type Reply = Vec<Option<Reply>>;
 }
 
-/// The answer to one of them.
+/// The answer to one request.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Reply {
-    /// All of it.
+    /// The complete answer.
     Whole(Answer),
-    /// A state that does not fit in with the others: to be fetched in parts.
+    /// A state that is too large for the batch, and must be fetched in parts.
     Large { parcel: u64, bytes: u64 },
 }
 
@@ -101,7 +101,7 @@ impl Call for Find {
     type Reply = Vec<(String, NodeId)>;
 }
 
-/// Asks for the part of a large state that begins at this byte.
+/// Requests the part of a large state that begins at this offset.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Fetch {
     pub(crate) parcel: u64,
@@ -113,11 +113,11 @@ impl Wire for Fetch {
 }
 
 impl Call for Fetch {
-    /// Empty if the state is not there any more.
+    /// Empty if the state was dropped.
     type Reply = Bytes;
 }
 
-/// The state of a server that is asleep or in transit.
+/// The state of a server that is deactivated or in transit.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Saved {
     /// The tag and version of the state's type.

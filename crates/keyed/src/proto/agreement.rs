@@ -11,7 +11,7 @@ use super::rules::{Rule, Rules};
 use crate::key::Key;
 use crate::placement::{Members, Placement, PlacementId};
 
-/// What this node knows of the others' placements.
+/// This node's view of the other members' placements.
 ///
 /// All agree when every present member has answered [`ListKeys`](Request::ListKeys) under this node's placement. From then on no
 /// member can start a key of this node: it would have to see another placement first, and would report a later epoch.
@@ -20,15 +20,15 @@ pub(super) struct Agreement {
     rules: Rules,
     members: Members,
     epoch: Epoch,
-    /// The members that have answered, and in which epoch of theirs.
+    /// The members that have answered, each with its epoch.
     answered: BTreeMap<NodeId, Epoch>,
-    /// The members that are being asked.
+    /// The members with a request in flight.
     asked: BTreeSet<NodeId>,
     /// The latest reported epoch of each member, and when it was reported.
     epochs: BTreeMap<NodeId, (Epoch, Duration)>,
-    /// The placements since all agreed last, that one first. Empty if there were too many.
+    /// The placements since the last agreement, oldest first. Empty if there were too many.
     history: Vec<Arc<dyn Placement>>,
-    /// Keys that others held at some time of this history, and that have not come here.
+    /// Keys that other members held during this history, and that have not arrived here.
     claimed: BTreeSet<Key>,
 }
 
@@ -77,8 +77,8 @@ impl Agreement {
         self.answered.len() == others || !self.rules.keep(Rule::AllAnswer)
     }
 
-    /// Whether no other node can have this key: it was this node's in every placement since all agreed last, and nobody else held
-    /// it then.
+    /// Whether no other node can have this key: it was this node's in every placement since the last agreement, and no other
+    /// member held it then.
     pub(super) fn is_mine_since(&self, key: &Key) -> bool {
         let is_mine = |placement: &Arc<dyn Placement>| placement.owner(key.name()) == Some(&self.me);
         self.rules.keep(Rule::OwnersStartAtOnce)
@@ -111,7 +111,7 @@ impl Agreement {
         self.members.present.iter().filter(|node| **node != self.me && !self.answered.contains_key(*node))
     }
 
-    /// Questions for all that are neither asked nor have answered.
+    /// The requests for all members that have not answered and have no request in flight.
     pub(super) fn questions(&mut self) -> Vec<(NodeId, Request)> {
         let open: Vec<NodeId> = self.silent().cloned().collect();
         let question = self.question(None);
@@ -134,7 +134,7 @@ impl Agreement {
         self.asked.remove(node);
     }
 
-    /// A member has answered. Returns the question for the rest of its list, if there is more.
+    /// Records a member's answer. Returns the request for the rest of its list, if there is more.
     pub(super) fn answered(&mut self, node: &NodeId, keys: &Keys, now: Duration) -> Option<Request> {
         if keys.next.is_some() {
             return Some(self.question(keys.next.clone()));
@@ -172,12 +172,12 @@ impl Agreement {
         }
     }
 
-    /// A key is being taken from another member.
+    /// A key is being fetched from another member.
     pub(super) fn claim(&mut self, key: Key) {
         self.claimed.insert(key);
     }
 
-    /// A key has come here.
+    /// A key has arrived on this node.
     pub(super) fn settle(&mut self, key: &Key) {
         self.claimed.remove(key);
     }
@@ -201,7 +201,7 @@ impl Agreement {
     }
 }
 
-/// Enough for the changes of a rolling restart of many nodes that come faster than all can agree.
+/// Enough for a rolling restart of many nodes, in which placements change faster than the members can agree.
 const HISTORY_MAX: usize = 8;
 /// Longer than any message can be in flight.
 const EPOCHS_KEPT: Duration = Duration::from_secs(3_600);

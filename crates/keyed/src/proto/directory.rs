@@ -1,4 +1,4 @@
-//! What other members have of this node's keys.
+//! The members that have a server or a backup of this node's keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use netkernel::NodeId;
 
 use crate::key::Key;
 
-/// What members have reported under the current placement, until it is fetched.
+/// The keys that members have reported under the current placement, until they are fetched.
 #[derive(Debug, Default)]
 pub(super) struct Directory {
     /// The members that serve each key.
@@ -28,7 +28,7 @@ pub(super) struct Receipts {
 }
 
 impl Directory {
-    /// The keys that members have anything of, those with a server first.
+    /// The keys that have a server or a backup on another member, those with a server first.
     pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
         self.servers.0.keys().chain(self.backups.0.keys())
     }

@@ -50,7 +50,7 @@ impl<M, R> Machine<M, R> {
                 self.keys.update(&key, |_| KeyState::Draining { to, reply });
                 return None;
             }
-            // With an older backup left somewhere, the next owner could not tell which state is the later one.
+            // While an older backup exists, the next owner could not tell which state is newer.
             (KeyState::Active | KeyState::Ended, _) if !self.receipts.pending.contains(&key) => {
                 self.keys.update(&key, |_| KeyState::Draining { to, reply });
                 self.actions.push(Action::Drain(key));
@@ -81,7 +81,7 @@ impl<M, R> Machine<M, R> {
         }
     }
 
-    /// Answers which keys here belong to a member.
+    /// Lists the keys on this node that belong to a member.
     pub(super) fn list(&mut self, to: &NodeId, after: Option<&Mark>, reply: R) {
         if !self.lists.are_made() {
             self.lists.make(self.foreign());
@@ -95,7 +95,7 @@ impl<M, R> Machine<M, R> {
         self.actions.push(Action::Answer(reply, Answer::Keys(keys)));
     }
 
-    /// The keys here that belong to others, by owner.
+    /// The keys on this node that belong to other members, by owner.
     fn foreign(&self) -> BTreeMap<NodeId, Vec<Key>> {
         let mut foreign: BTreeMap<NodeId, Vec<Key>> = BTreeMap::new();
         for key in self.keys.all() {

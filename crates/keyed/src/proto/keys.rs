@@ -9,9 +9,9 @@ use super::limits::Counts;
 use super::ports::State;
 use crate::key::Key;
 
-/// What a node has of one key. `M` is a message for the key, and `R` answers a member's request.
+/// The state of one key on a node. `M` is a message for the key, and `R` answers a member's request.
 pub(super) enum KeyState<M, R> {
-    /// The node has nothing of it.
+    /// The node has no server, state or backup of it.
     Absent,
     /// It is to be served here. It must not start before the members agree, or have timed out.
     Waiting { messages: Vec<M>, backup: Option<Backup> },
@@ -23,7 +23,7 @@ pub(super) enum KeyState<M, R> {
     Merging { has_ended: bool },
     /// Its server has ended. It must not be forgotten while a member has a backup that its next owner would restore.
     Ended,
-    /// Its server is finishing its mailbox. It takes no more messages.
+    /// Its server is draining its mailbox, and accepts no more messages.
     Draining { to: NodeId, reply: R },
     /// Its state was sent to a member, which has yet to acknowledge it.
     HandedOff(Backup),
@@ -51,7 +51,7 @@ pub(super) enum Phase {
 
 /// The states of all keys of a node.
 pub(super) struct KeyStates<M, R> {
-    /// Nearly all keys are `Active`. Apart from the others they need no memory for a state, and no tick visits them.
+    /// Nearly all keys are `Active`. They are stored separately, so that they need no memory for a state and no tick visits them.
     active: BTreeSet<Key>,
     others: BTreeMap<Key, KeyState<M, R>>,
     /// The number of keys in each phase.
@@ -182,7 +182,7 @@ impl<M, R> KeyStates<M, R> {
         }
     }
 
-    /// The keys that are neither `Absent` nor `Active`, and pass a test. They are in order.
+    /// The keys that are neither `Absent` nor `Active` and match a predicate, in order.
     pub(super) fn select(&self, test: impl Fn(&Key, &KeyState<M, R>) -> bool) -> Vec<Key> {
         self.others.iter().filter(|(key, state)| test(key, state)).map(|(key, _)| key.clone()).collect()
     }

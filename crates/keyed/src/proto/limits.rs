@@ -5,15 +5,15 @@ use std::time::Duration;
 /// The limits of a [`Machine`](super::Machine).
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// How long keys wait for members that do not agree, before they move and start all the same. Default 4 s: a call, which has
-    /// 5 s, is then answered still.
+    /// How long keys wait for the members to agree, before they move and start anyway. Default 4 s, so that a call with its
+    /// timeout of 5 s is still answered.
     pub patience: Duration,
-    /// How many keys a node serves; callers of another one are refused. Default 1,000,000.
+    /// How many keys a node serves. Messages for further keys are rejected. Default 1,000,000.
     pub keys: usize,
-    /// How many states are in transit to a node at once, besides those with waiting callers. Default 512: enough for large
-    /// messages from several nodes, few enough that a call soon has its turn.
+    /// How many states are in transit to a node at once, besides those with waiting callers. Default 512: enough to fill large
+    /// messages from several nodes, and few enough that calls are not delayed for long.
     pub moves: usize,
-    /// How many keys are listed in one answer. Default 8,192: the longest fill half a message.
+    /// How many keys are listed in one answer. Default 8,192: keys of the maximum length fill half a message.
     pub list: usize,
 }
 
@@ -23,16 +23,16 @@ impl Default for Limits {
     }
 }
 
-/// What a node has of keys.
+/// Statistics of a node's keys.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counts {
     /// Keys that are served here.
     pub active: usize,
-    /// Keys that are to be served here, once all agree or their state has come.
+    /// Keys that will be served here, once the members agree or their state has arrived.
     pub waiting: usize,
     /// Keys whose state is in transit to or from this node.
     pub moving: usize,
-    /// States that were given away and are kept until they have been received.
+    /// Backups of states that were handed off and are not acknowledged yet.
     pub copies: usize,
 }

@@ -1,4 +1,4 @@
-//! The keys here that belong to other members, as those ask for them.
+//! The lists of this node's keys that belong to other members.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,9 @@ use crate::placement::PlacementId;
 
 /// Lists of keys by owner, under one placement. `R` answers a member.
 pub(super) struct Lists<R> {
-    /// Made when the first member asks, because that visits every key. No key comes to belong to another member while
-    /// the placement stays.
+    /// Built on the first request, because that visits every key. No key changes its owner while the placement is unchanged.
     by_owner: Option<BTreeMap<NodeId, Vec<Key>>>,
-    /// Members that have a placement which this node has not seen yet, each with its last question.
+    /// Members with a placement that this node has not seen yet, each with its last request.
     early: BTreeMap<NodeId, Early<R>>,
 }
 
@@ -28,7 +27,7 @@ impl<R> Lists<R> {
         Self { by_owner: None, early: BTreeMap::new() }
     }
 
-    /// Keys belong elsewhere from now on. Returns the questions that waited for this placement.
+    /// Applies a new placement. Returns the requests that waited for it.
     pub(super) fn place(&mut self, placement: PlacementId) -> Vec<(NodeId, Option<Mark>, R)> {
         self.by_owner = None;
         let (ready, early): (BTreeMap<_, _>, _) =

@@ -112,7 +112,7 @@ impl<M, R> Machine<M, R> {
         self.keys.counts_of(kind)
     }
 
-    /// The member that serves a key, if this node knows it.
+    /// The member that serves a key, if known.
     #[must_use]
     pub fn holder(&self, key: &Key) -> Option<&NodeId> {
         match self.keys.get(key) {
@@ -194,7 +194,7 @@ impl<M, R> Machine<M, R> {
         });
     }
 
-    /// Forgets a key that is not to be served here after all. A backup of it stays.
+    /// Forgets a pending key that will not be served here. Its backup is kept.
     fn stop_waiting(&mut self, key: &Key) {
         self.keys.update(key, |state| match state {
             KeyState::Waiting { messages, backup } => {
@@ -293,7 +293,7 @@ impl<M, R> Machine<M, R> {
         }
     }
 
-    /// Serves a waiting key from now on.
+    /// Activates a waiting key.
     pub(super) fn start(&mut self, key: &Key, state: State) {
         let messages = std::mem::take(self.keys.messages(key).expect("only a waiting key starts"));
         let has_ended = state.is_empty() && messages.is_empty();
@@ -352,7 +352,7 @@ impl<M, R> Machine<M, R> {
         self.proceed();
     }
 
-    /// The keys of which this node has anything.
+    /// The keys that are not absent from this node.
     #[cfg(feature = "sim")]
     pub(crate) fn key_count(&self) -> usize {
         self.keys.all().len()

@@ -10,7 +10,7 @@ use crate::placement::{Members, PlacementId};
 /// The saved state of a server. It is empty if the server has ended, and the key then restarts empty.
 pub type State = Bytes;
 
-/// Numbers the placements that a node has seen, over its runs.
+/// Numbers the placements that a node has seen, across restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Epoch {
     /// The run of the node. Later runs have higher numbers.
@@ -19,61 +19,61 @@ pub struct Epoch {
     pub number: u64,
 }
 
-/// Something that happened outside. `M` is a message for a key, `R` what answers a request.
+/// An input of the machine. `M` is a message for a key, and `R` answers a request.
 #[derive(Debug)]
 pub enum Input<M, R> {
-    /// The members or their places changed.
+    /// The members or the placement changed.
     Members(Members),
-    /// A message came for a key.
+    /// A message arrived for a key.
     Message(Key, M),
-    /// Another member asks.
+    /// A request from another member.
     Request {
-        /// Who.
+        /// The sender.
         from: NodeId,
-        /// What.
+        /// The request.
         request: Request,
         /// Receives the answer. If it is dropped, the member retries.
         reply: R,
     },
-    /// What came of an [`Action::Request`]. Each ends once.
+    /// The outcome of an [`Action::Request`]. Each request has exactly one.
     Answer {
-        /// Who was asked.
+        /// The member that the request was sent to.
         from: NodeId,
-        /// What it was asked.
+        /// The request.
         request: Request,
-        /// `None` if no answer came.
+        /// `None` if no answer arrived.
         answer: Option<Answer>,
     },
-    /// The server of a key has ended: of itself, with an empty state, or because of [`Action::Drain`].
+    /// The server of a key has ended: by itself, with an empty state, or because of [`Action::Drain`].
     Ended(Key, State),
-    /// Time passed. To be given every [`TICK`](super::TICK) until the machine [is settled](super::Machine::is_settled), and
-    /// now and then after that.
+    /// Time has passed. Send it every [`TICK`](super::TICK) until the machine [is settled](super::Machine::is_settled), and
+    /// occasionally after that.
     Tick,
 }
 
-/// Something to do outside, in the order given.
+/// An output of the machine. Execute actions in order.
 #[derive(Debug)]
 pub enum Action<M, R> {
-    /// Ask a member, and give what comes of it as [`Input::Answer`].
+    /// Send a request to a member, and report the outcome as [`Input::Answer`].
     Request {
-        /// Whom.
+        /// The receiver.
         to: NodeId,
-        /// What.
+        /// The request.
         request: Request,
     },
     /// Answer a member.
     Answer(R, Answer),
     /// The key has arrived: its server resumes from this state.
     Start(Key, State),
-    /// Hand a message to the key's server. If there is none, the key is new.
+    /// Deliver a message to the key's server. If there is none, the key is new.
     Deliver(Key, M),
-    /// Let the key's server handle what it has accepted, end it, and give its state as [`Input::Ended`].
+    /// Drain the mailbox of the key's server, stop it, and report its state as [`Input::Ended`].
     Drain(Key),
-    /// Another server of the key, which ran beside the one here, has yielded this state: merge the two.
+    /// A second server of the key ran concurrently, and had this state. Merge it into the local one.
     Merge(Key, State),
     /// Redirect a message's sender to this member. `None` if no member may own keys.
     Redirect(M, Option<NodeId>),
-    /// Reject a message, because there is no room for another key.
+    /// Reject a message, because the node has reached its limit of keys.
     Refuse(M),
     /// The key starts here before all members have answered.
     Unagreed(Key),
@@ -83,19 +83,19 @@ pub enum Action<M, R> {
     NodeLost(NodeId),
 }
 
-/// What one member asks another. Every request may be repeated.
+/// A request between members. Every request is idempotent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     /// List your keys that this placement assigns to me. It is answered once the receiver has the same placement.
     ListKeys {
-        /// The placement of the member that asks.
+        /// The sender's placement.
         placement: PlacementId,
-        /// Its epoch.
+        /// The sender's epoch.
         epoch: Epoch,
-        /// The end of the answer before, which was not the whole list.
+        /// Where the previous page ended, if the list was incomplete.
         after: Option<Mark>,
     },
-    /// Let the key's server end, and give me its state.
+    /// Stop the key's server, and send me its state.
     Take(Key),
     /// No member serves this key: send me the backup that you kept when it moved.
     TakeCopy(Key),
@@ -106,28 +106,28 @@ pub enum Request {
 /// The answer to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// Keys that belong to the member that asked, in order.
+    /// The keys that belong to the requesting member, in order.
     Keys(Keys),
     /// The key's state. A backup is kept until the receiver [acknowledges](Request::Received) it.
     State(State),
-    /// The key was given to this member.
+    /// The key was handed off to this member.
     MovedTo(NodeId),
     /// The key is in transit: retry.
     Busy,
-    /// The member has nothing of the key, or has dropped its backup.
+    /// The member does not have the key, or has dropped its backup.
     Nothing,
 }
 
-/// A list of keys, or a part of it.
+/// A list of keys, or one page of it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Keys {
-    /// Those that it serves.
+    /// The keys that the answering member serves.
     pub active: Vec<Key>,
     /// The keys of which it has a backup.
     pub copies: Vec<Key>,
     /// Its epoch.
     pub epoch: Epoch,
-    /// The latest epoch of each other member that it has heard of.
+    /// The latest epoch that it knows of each other member.
     pub epochs: Vec<(NodeId, Epoch)>,
     /// Where the list continues, if there is more.
     pub next: Option<Mark>,

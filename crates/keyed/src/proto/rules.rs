@@ -1,18 +1,18 @@
-//! The rules that make a key run once, each to be taken out in the simulator.
+//! The rules that keep a key from running twice. The simulator can disable each of them.
 
 /// A rule of the protocol. `cargo xtask sim --keyed --without <rule>` looks for a seed that fails without it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Rule {
-    /// A member lists its keys only under the placement that it is asked for.
+    /// A member lists its keys only under the placement that the request names.
     PlacementsMatch,
     /// A key is taken or started only when all present members have answered.
     AllAnswer,
-    /// What was answered under one placement is void under the next.
+    /// An answer under one placement is void under the next.
     AnswersEnd,
-    /// An answer to a question of an earlier epoch is void.
+    /// An answer to a request of an earlier epoch is void.
     LateAnswersAreVoid,
-    /// What a member answered is void once a later epoch of it was heard of.
+    /// A member's answer is void once a later epoch of that member is known.
     LaterEpochsVoid,
     /// Members forward the epochs that they know of.
     EpochsSpread,
@@ -22,7 +22,7 @@ pub enum Rule {
     EndedIsKnown,
     /// A node leaves when it has no key, and all members agree that it owns none.
     LeaversAreEmpty,
-    /// A key that was this node's in every placement since all agreed starts without waiting.
+    /// A key that was this node's in every placement since the last agreement starts without waiting.
     OwnersStartAtOnce,
 }
 

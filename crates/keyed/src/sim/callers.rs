@@ -1,4 +1,4 @@
-//! Callers, who know no more than any node does.
+//! Simulated callers. Each has only the view of its own node.
 
 use super::host::Parcel;
 use super::oracle::CallId;
@@ -7,7 +7,7 @@ use super::world::{Happening, Ix, NODES, QUIET_AT_US, World};
 use crate::key::Key;
 use crate::proto::Input;
 
-/// A call and how far it has come.
+/// A call and its progress.
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) key: Key,
@@ -43,7 +43,7 @@ impl World {
         &mut self.calls[call as usize]
     }
 
-    /// Sends a call to the node that it was redirected to, or else to the owner that its home knows.
+    /// Sends a call to the node that it was redirected to, or else to the owner by its own node's view.
     pub(super) fn try_call(&mut self, number: CallId, to: Option<Ix>) {
         let now_us = self.now_us;
         if self.call(number).is_over {
@@ -62,7 +62,7 @@ impl World {
         let Call { home, ref key, tries, .. } = self.calls[number as usize];
         let key = key.clone();
         let members = self.hosts[home].as_ref().expect("it runs").machine.members().clone();
-        // Where callers are sent in circles, the owner knows best.
+        // In a redirect loop, the caller returns to the owner.
         let redirect = to.filter(|_| tries % 4 != 3);
         let Some(to) = redirect.or_else(|| members.placement.owner(key.name()).map(ix)) else {
             return self.retry(number, None);
@@ -75,7 +75,7 @@ impl World {
         }
     }
 
-    /// A call was not executed: it is tried again.
+    /// Retries a call that was not executed.
     pub(super) fn retry(&mut self, number: CallId, to: Option<Ix>) {
         self.report.redirects += u64::from(to.is_some());
         let call = self.call(number);
@@ -117,7 +117,7 @@ impl World {
 
 const CALLS: CallId = 1_500;
 const KEYS: u64 = 40;
-/// When the nodes have heard of each other.
+/// The nodes know each other by then.
 const FIRST_US: u64 = 1_000_000;
-/// As long as a call waits by default.
+/// The default timeout of a call.
 const WITHIN_US: u64 = 5_000_000;

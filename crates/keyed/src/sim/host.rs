@@ -15,14 +15,14 @@ use crate::proto::{Action, Answer, Input, Limits, Machine, Request, Rules, State
 pub(super) struct Host {
     pub(super) run: u64,
     pub(super) machine: Machine<CallId, Reply>,
-    /// Of the latest news it has had.
+    /// The version of its latest membership update.
     pub(super) version: u64,
     servers: BTreeMap<Key, Server>,
-    /// Requests in flight, and to whom.
+    /// Requests in flight, with their receivers.
     pub(super) requests: BTreeMap<u64, (Ix, Request)>,
 }
 
-/// Where an answer goes, over the session that the request came by.
+/// Where an answer goes: over the session on which the request arrived.
 #[derive(Debug)]
 pub(super) struct Reply {
     to: Ix,
@@ -30,7 +30,7 @@ pub(super) struct Reply {
     link: u64,
 }
 
-/// What goes over a session.
+/// A message on a session.
 pub(super) enum Parcel {
     Request(u64, Request),
     Answer(u64, Answer),
@@ -57,7 +57,7 @@ impl Host {
         Self { run, machine, version: 0, servers: BTreeMap::new(), requests: BTreeMap::new() }
     }
 
-    /// Whether it holds nothing but servers of such keys.
+    /// Whether it is settled, and has only servers of keys that match the predicate.
     pub(super) fn has_only(&self, is_right: impl Fn(&Key) -> bool) -> bool {
         self.machine.is_settled()
             && self.machine.key_count() == self.servers.len()
@@ -72,7 +72,7 @@ impl World {
         let now = Duration::from_micros(self.now_us);
         let Some(host) = &mut self.hosts[node] else { return };
         let actions = host.machine.handle(now, input);
-        // Where all nodes can talk, the time limit must never be what lets a key start.
+        // While all nodes are connected, no key may start because of the timeout.
         if self.scenario.story == Story::Opinions {
             host.machine.given_up_on().for_each(|other| self.oracle.suspects(node, ix(other)));
         }
@@ -117,7 +117,7 @@ impl World {
         }
     }
 
-    /// A node will get no answer, and notices.
+    /// A node's request fails without an answer.
     fn fail(&mut self, node: Ix, request: u64) {
         if let Some(run) = self.hosts[node].as_ref().map(|host| host.run) {
             self.after(200, Happening::Failure { node, run, request });
@@ -183,7 +183,7 @@ impl World {
         }
     }
 
-    /// Lets a server begin with its next message, or with its end.
+    /// Schedules a server's next message, or its exit.
     fn work(&mut self, node: Ix, key: &Key) {
         let takes_us = self.random.below(300);
         let Some(host) = &mut self.hosts[node] else { return };
@@ -218,7 +218,7 @@ impl World {
         }
     }
 
-    /// A server has ended: those whose calls it had not begun try again.
+    /// A server has ended, and its queued calls are retried.
     fn remove(&mut self, node: Ix, key: &Key) {
         let server = self.hosts[node].as_mut().and_then(|host| host.servers.remove(key));
         for call in server.into_iter().flat_map(|server| server.queue) {
@@ -227,5 +227,5 @@ impl World {
     }
 }
 
-/// One in so many messages is a server's last.
+/// A server stops after one in this many messages.
 const SERVERS_END: u64 = 60;

@@ -1,7 +1,7 @@
-//! A seeded simulation of six nodes and their callers: virtual time, links that break, news that comes late, and an oracle
-//! that knows what every key's server has done.
+//! A seeded simulation of six nodes and their callers: virtual time, broken links, delayed membership updates, and an oracle that
+//! records the history of every key.
 //!
-//! One seed derives everything, so a failure is its seed.
+//! The seed determines the whole run, so it reproduces any failure.
 //!
 //! ```
 //! use keyed::sim::{Scenario, Story};
@@ -22,15 +22,15 @@ use crate::proto::Rule;
 pub use oracle::Violation;
 pub use report::{Report, percentile};
 
-/// What happens to the nodes while they are called. In the end all is quiet, and each key has to be at its owner alone.
+/// The faults of a run. After they end, each key must be on its owner alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Story {
-    /// Members join, are drained and leave; links break, and news comes late and in leaps. No key may run twice, and no
-    /// state may be lost.
+    /// Members join, are drained and leave. Links break, and membership updates are delayed or skipped. No key may run twice, and
+    /// no state may be lost.
     Changes,
-    /// The same, and nodes are killed and restarted. What a killed node held may be lost.
+    /// The same, and nodes are killed and restarted. The states on a killed node may be lost.
     Crashes,
-    /// Nodes take each other for down and cannot talk, as in a partition. Keys run twice, and are merged after it.
+    /// Nodes consider each other down and cannot communicate, as in a partition. Keys run twice, and are merged afterwards.
     Opinions,
 }
 
@@ -48,17 +48,17 @@ pub struct Scenario {
     trace: Option<Trace>,
 }
 
-/// Takes what happens in a run, with the virtual time in microseconds.
+/// Receives the events of a run, with the virtual time in microseconds.
 pub type Trace = fn(u64, &str);
 
 impl Scenario {
-    /// The run of a story that this seed makes.
+    /// The run of a story with this seed.
     #[must_use]
     pub fn new(story: Story, seed: u64) -> Self {
         Self { story, seed, without: None, trace: None }
     }
 
-    /// Lets no node keep a rule of the protocol.
+    /// Disables a rule of the protocol on all nodes.
     #[must_use]
     pub fn without(mut self, rule: Rule) -> Self {
         self.without = Some(rule);
@@ -76,7 +76,7 @@ impl Scenario {
     ///
     /// # Errors
     ///
-    /// The first [`Violation`] of what the story promises.
+    /// The first [`Violation`] of the story's guarantees.
     pub fn run(self) -> Result<Report, Violation> {
         world::World::new(self).run()
     }

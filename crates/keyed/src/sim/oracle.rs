@@ -3,9 +3,9 @@
 //! A key normally has one *lineage*: a state that runs on one node, or is in transit from it. Each exception is stated in the
 //! guide, applies to one key, and is counted in the [`Report`](super::Report):
 //!
-//! - A key forks only between two nodes of which one took the other for down. The lineages must be merged in the end.
+//! - A key forks only between two nodes of which one considered the other down. The lineages must be merged in the end.
 //! - A lineage is lost only with the node that has it. The key then restarts empty, or from a state that it had earlier.
-//! - A state in transit may be lost if one of the nodes involved took another for down.
+//! - A state in transit may be lost if one of the nodes involved considered another down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,10 +18,10 @@ use crate::proto::State;
 /// A call, by its number.
 pub(super) type CallId = u32;
 
-/// What a simulated server keeps: the calls that it has handled. Two are merged by their union.
+/// The state of a simulated server: the calls that it has handled. Two states merge by their union.
 pub(super) type Done = BTreeSet<CallId>;
 
-/// Something happened that must not, or did not happen that must.
+/// A violation of a safety or liveness property.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("seed {seed}: {what}")]
 pub struct Violation {
@@ -34,7 +34,7 @@ pub struct Violation {
 #[derive(Default)]
 pub(super) struct Oracle {
     keys: BTreeMap<Key, History>,
-    /// Pairs of nodes, in both orders, of which one took the other for down since all members last agreed.
+    /// Pairs of nodes, in both orders, of which one considered the other down since the last agreement.
     estranged: BTreeSet<(Ix, Ix)>,
     pub(super) excused: Excused,
     /// The first violation.
@@ -60,7 +60,7 @@ struct History {
     in_transit: Vec<Transit>,
     /// Every state that a server has yielded. Its node keeps a copy for a while.
     yielded: BTreeSet<Done>,
-    /// The nodes that the key has been on since all members last agreed.
+    /// The nodes that the key has been on since the last agreement.
     visited: BTreeSet<Ix>,
     /// Whether one of them was killed since the key last started.
     is_orphaned: bool,
@@ -71,7 +71,7 @@ struct Transit {
     state: Done,
     /// Its sender was killed, so it arrives only if it had been sent.
     is_doomed: bool,
-    /// Its sender took another node for down, or was taken for down.
+    /// Its sender considered another node down, or was considered down.
     is_at_risk: bool,
 }
 
@@ -80,14 +80,14 @@ impl Oracle {
         self.found.get_or_insert(what);
     }
 
-    /// `node` takes `other` for down, or has stopped waiting for its answer.
+    /// `node` considers `other` down, or has stopped waiting for its answer.
     pub(super) fn suspects(&mut self, node: Ix, other: Ix) {
         self.estranged.extend([(node, other), (other, node)]);
         let transits = self.keys.values_mut().flat_map(|history| &mut history.in_transit);
         transits.for_each(|transit| transit.is_at_risk |= [node, other].contains(&transit.from));
     }
 
-    /// All nodes agree on who is up and on who has which key. Earlier suspicions excuse nothing from now on.
+    /// All nodes agree on the live members and on the location of each key. Earlier suspicions excuse nothing from now on.
     pub(super) fn agreed(&mut self) {
         self.estranged.clear();
         for (key, history) in &mut self.keys {
@@ -141,7 +141,7 @@ impl Oracle {
         history.in_transit.push(Transit { from: node, state, is_doomed: false, is_at_risk });
     }
 
-    /// The server on `node` has ended for good.
+    /// The server on `node` has ended permanently.
     pub(super) fn ended(&mut self, key: &Key, node: Ix) {
         self.keys.entry(key.clone()).or_default().running.remove(&node);
     }
@@ -175,7 +175,7 @@ impl History {
         at.map(|at| self.in_transit.remove(at)).is_some()
     }
 
-    /// Judges the start of a server that continues no lineage.
+    /// Checks the start of a server that continues no lineage.
     fn begin(&self, state: &Done, is_estranged: bool, excused: &mut Excused) -> Result<(), String> {
         if !state.is_empty() && !self.yielded.contains(state) {
             return Err(format!("starts from {state:?}, which no server yielded"));

@@ -1,11 +1,11 @@
-//! What was seen in simulated runs.
+//! Statistics of simulated runs.
 
 use std::fmt;
 use std::ops::AddAssign;
 
 use super::oracle::Excused;
 
-/// Counts of one run, or of many added up.
+/// Statistics of one run, or the sum of many.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report {
@@ -17,17 +17,17 @@ pub struct Report {
     pub maybe: u64,
     /// Calls that got no answer within five seconds.
     pub late: u64,
-    /// Times that a caller was sent to another node.
+    /// Redirects of callers.
     pub redirects: u64,
-    /// Changes of members.
+    /// Membership changes.
     pub changes: u64,
     /// Requests among nodes.
     pub requests: u64,
-    /// Servers that began afresh.
+    /// Servers that started empty.
     pub begun: u64,
-    /// Servers that went on from a state.
+    /// Servers that resumed from a state.
     pub moved: u64,
-    /// Servers that started beside another state of the key, because one node took another for down.
+    /// Servers that started although the key had another state, because one node considered another down.
     pub doubles: u64,
     /// States of two servers that were merged.
     pub merges: u64,
@@ -37,19 +37,19 @@ pub struct Report {
     pub lost: u64,
     /// Keys that restarted from an earlier state after a node was killed.
     pub rolled_back: u64,
-    /// States that were lost in transit, because one node took another for down.
+    /// States that were lost in transit, because one node considered another down.
     pub stranded: u64,
     /// Nodes that left.
     pub left: u64,
     /// How long the answered calls took, in microseconds.
     pub waits_us: Vec<u64>,
-    /// How long the first calls of new keys waited for their server to begin, in microseconds.
+    /// How long the first calls of new keys waited for their server to start, in microseconds.
     pub first_waits_us: Vec<u64>,
-    /// The longest time until all was settled after the last change, in microseconds.
+    /// The longest time to converge after the last change, in microseconds.
     pub settled_us: u64,
 }
 
-/// The time that this share of the waits did not exceed.
+/// A percentile of the durations.
 #[must_use]
 pub fn percentile(waits_us: &[u64], percent: usize) -> u64 {
     let mut waits = waits_us.to_vec();

@@ -1,4 +1,4 @@
-//! Time, the network, and what becomes of the members.
+//! Virtual time, the network, and membership changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,15 +18,15 @@ use crate::proto::{Input, TICK};
 /// A node, by its number.
 pub(super) type Ix = usize;
 
-/// Something that happens at some time.
+/// A scheduled event.
 pub(super) enum Happening {
-    /// A node learns who is there. `version` tells which news is the later.
+    /// A node receives a membership update. `version` orders the updates.
     News {
         node: Ix,
         run: u64,
         version: u64,
         members: Members,
-        /// The members that it takes for down.
+        /// The members that it considers down.
         absent: BTreeSet<Ix>,
     },
     Arrival {
@@ -42,7 +42,7 @@ pub(super) enum Happening {
         run: u64,
         request: u64,
     },
-    /// A server is done with a message, or with its end.
+    /// A server finishes a message, or exits.
     Handled {
         node: Ix,
         run: u64,
@@ -52,7 +52,7 @@ pub(super) enum Happening {
         node: Ix,
         run: u64,
     },
-    /// A caller tries, at this node if it was redirected.
+    /// A caller makes an attempt, at this node if it was redirected.
     Try {
         call: CallId,
         to: Option<Ix>,
@@ -61,17 +61,17 @@ pub(super) enum Happening {
     Cut,
     Kill(Ix),
     Boot(Ix),
-    /// Nothing changes any more.
+    /// Faults and membership changes end.
     Quiet,
-    /// Whether all is settled by now.
+    /// Checks whether the cluster has converged.
     Look,
 }
 
-/// A session between two nodes, as one of them sends over it.
+/// One direction of a session between two nodes.
 #[derive(Clone, Copy, Default)]
 struct Link {
     number: u64,
-    /// When the last message arrives: none overtakes another.
+    /// When the last message arrives. Messages stay in order.
     last_us: u64,
 }
 
@@ -85,10 +85,10 @@ pub(super) struct World {
     links: BTreeMap<(Ix, Ix), Link>,
     members: BTreeSet<Ix>,
     draining: BTreeSet<Ix>,
-    /// Since which news each node does not drain any more. It decides that itself, so it does not leave before it has heard.
+    /// The update in which each node cancelled its drain. A node decides that itself, so it does not leave on an older update.
     stays_since: BTreeMap<Ix, u64>,
     down: BTreeSet<Ix>,
-    /// Whom each node takes for down though it is not.
+    /// The members that each node wrongly considers down.
     doubts: BTreeMap<Ix, BTreeSet<Ix>>,
     pub(super) calls: Vec<Call>,
     pub(super) oracle: Oracle,
@@ -167,7 +167,8 @@ impl World {
             Happening::News { node, run, version, members, absent } => {
                 if let Some(host) = self.host(node, run).filter(|host| host.version < version) {
                     host.version = version;
-                    // Late news of a crash is wrong once the node is back. Other members would object, so only a lone node acts on it.
+                    // A late report of a crash is wrong once the node has restarted. Other members would refute it, so only a
+                    // lone node acts on it.
                     if self.scenario.story == Story::Opinions || members.present.iter().eq([&id(node)]) {
                         absent.into_iter().for_each(|other| self.oracle.suspects(node, other));
                     }
@@ -231,7 +232,7 @@ impl World {
         self.after(LOOK_EVERY_US, Happening::Look);
     }
 
-    /// The node, if it is in that run still.
+    /// The node, if it is still in that run.
     fn host(&mut self, node: Ix, run: u64) -> Option<&mut Host> {
         self.hosts[node].as_mut().filter(|host| host.run == run)
     }
@@ -258,7 +259,7 @@ impl World {
         true
     }
 
-    /// Ends the session between two nodes, and with it what is in flight. They have another at once.
+    /// Ends the session between two nodes, and drops its messages in flight. They reconnect immediately.
     fn cut(&mut self, one: Ix, other: Ix) {
         if one == other {
             return;
@@ -293,7 +294,7 @@ impl World {
         self.oracle.killed(node);
         (0..NODES).for_each(|other| self.cut(node, other));
         self.lose_calls(|call| call.home == node || call.at == Some(node));
-        // Some are back before anybody has noticed.
+        // Some nodes restart before their crash is detected.
         let back_us = if self.random.one_in(3) {
             self.random.below(3_000)
         } else {
@@ -304,7 +305,7 @@ impl World {
         self.after(back_us, Happening::Boot(node));
     }
 
-    /// Something changes about the members, as operators, policies and partitions change it.
+    /// Changes the membership, as operators, policies and partitions do.
     fn change(&mut self) {
         if self.is_quiet {
             return;
@@ -356,7 +357,7 @@ impl World {
     }
 
     fn may_leave(&self, node: Ix) -> bool {
-        // Those that are doubted cannot tell what they hold.
+        // Members that are wrongly considered down cannot report their keys.
         self.scenario.story != Story::Opinions
             && self.hosts[node].as_ref().is_some_and(|host| {
                 host.machine.may_leave()
@@ -364,7 +365,7 @@ impl World {
             })
     }
 
-    /// Lets all nodes learn who is there, each in its own time. Whoever learns late leaps over what came between.
+    /// Sends the membership to all nodes, each with its own delay. A node that gets it late skips the versions in between.
     fn publish(&mut self) {
         self.report.changes += 1;
         let version = self.report.changes;
@@ -382,7 +383,7 @@ impl World {
         }
     }
 
-    /// The members as a node sees them, or as they are.
+    /// The members as a node sees them, or the true membership.
     fn seen_by(&self, node: Option<Ix>) -> Members {
         let doubted = node.and_then(|node| self.doubts.get(&node));
         let is_up = |other: &&Ix| {
@@ -393,7 +394,7 @@ impl World {
         Members { placement: Arc::new(Owners(owners)), present: present.into_iter().map(id).collect() }
     }
 
-    /// Whether every key is at its owner alone, nothing else is left of any, and every call has ended.
+    /// Whether every key is on its owner alone, no backup or transfer remains, and every call has ended.
     fn is_settled(&self) -> bool {
         !self.calls.iter().any(Call::is_open) && self.are_keys_placed()
     }
@@ -406,7 +407,7 @@ impl World {
         })
     }
 
-    /// Ends the oracle's exceptions if all nodes are up, have the latest news, and have nothing left to move.
+    /// Ends the oracle's exceptions if all nodes are up, have the latest membership, and have nothing left to move.
     fn note_agreement(&mut self) {
         let is_informed =
             |host: &Option<Host>| host.as_ref().is_some_and(|host| host.version == self.report.changes);
@@ -420,14 +421,14 @@ fn micros(duration: std::time::Duration) -> u64 {
     u64::try_from(duration.as_micros()).expect("a short time")
 }
 
-/// Few, so that each is often in the middle of something when the next thing happens.
+/// Few nodes, so that an event often interrupts an operation in progress.
 pub(super) const NODES: usize = 6;
 const MEMBERS: usize = 4;
 const CUTS: usize = 20;
-/// From then on nothing changes.
+/// Faults and membership changes end at this time.
 pub(super) const QUIET_AT_US: u64 = 6_000_000;
 const LOOK_EVERY_US: u64 = 5_000;
-/// So long all has to stay as it is.
+/// How long the cluster must stay converged.
 const SETTLED_US: u64 = 500_000;
 /// Unanswered calls time out after this.
 const SETTLES_WITHIN_US: u64 = 8_000_000;

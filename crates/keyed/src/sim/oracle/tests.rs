@@ -28,7 +28,7 @@ fn moved() -> Oracle {
     oracle
 }
 
-/// It also runs on node 1, which takes node 0 for down, and has handled call 2 there.
+/// It also runs on node 1, which considers node 0 down, and has handled call 2 there.
 fn forked() -> Oracle {
     let mut oracle = running();
     oracle.suspects(1, 0);
