@@ -58,7 +58,7 @@ def test_what_a_table_cannot_do_is_said(node_of: NodeOf) -> None:
     with pytest.raises(Error, match="cannot be a table's name"):
         one.table("a/b")
     people = one.table("people", Person)
-    with pytest.raises(Error, match="in 3 copies, not values of type `json` in 2 copies"):
+    with pytest.raises(Error, match="on 3 replicas, not values of type `json` on 2 replicas"):
         one.table("people", copies=2)
     with pytest.raises(ValueError, match="an empty key"):
         people.get("")

@@ -1,4 +1,4 @@
-//! What an operator does to a whole table: drop it, change its replication factor, and repair a claimed key.
+//! Administration of a table: drop it, change its replication factor, and repair a claimed key.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::settings::Settings;
 use crate::table::{IntoKey, Table};
 use crate::wire::{Call, Progress, encode};
 
-/// How far a change of the replication factor has come, from [`Table::set_copies`].
+/// The progress of a change of the replication factor, from [`Table::set_copies`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Resize {

@@ -75,7 +75,7 @@ impl Catalog {
         locked(&self.guard)
     }
 
-    /// Stores a definition of this node's own, unless a later one is known.
+    /// Stores a definition that this node has created, unless a later one is known.
     pub(crate) async fn insert(&self, table: &str, definition: Definition) -> Result<(), StoreError> {
         let call = CatalogCall::Merge(Definitions::from([(table.to_owned(), definition)]));
         self.store(call, false).await
@@ -290,7 +290,7 @@ fn read(path: &Path) -> Result<Definitions, StoreError> {
     }
 }
 
-/// So many entries fit into one message.
+/// This many entries fit into one message.
 pub(crate) const ENTRIES_MAX: usize = 10_000;
 /// A drop names its members, so the size of all entries is limited too.
 pub(crate) const BYTES_MAX: usize = 2 << 20;

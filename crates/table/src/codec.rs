@@ -98,7 +98,7 @@ pub struct Json(String);
 pub struct NotJson(String);
 
 impl Json {
-    /// The text, without white space between its parts.
+    /// The compact text, without whitespace between tokens.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -130,7 +130,7 @@ impl fmt::Display for Json {
     }
 }
 
-/// In JSON it is what it says, in other formats a text.
+/// Serialises as the value itself in JSON, and as a string in other formats.
 impl Serialize for Json {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() {
@@ -151,7 +151,7 @@ impl<'de> Deserialize<'de> for Json {
     }
 }
 
-/// A text in JSON without the white space between its parts.
+/// Removes the whitespace between the tokens of a JSON text.
 fn compact(json: &str) -> String {
     let (mut is_text, mut is_escaped) = (false, false);
     let is_kept = |letter: &char| {

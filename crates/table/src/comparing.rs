@@ -89,5 +89,5 @@ impl Raw {
     }
 }
 
-/// A node reads all its values for it.
+/// A node reads all its values to answer.
 const WITHIN: Duration = Duration::from_secs(30);

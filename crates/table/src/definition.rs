@@ -1,4 +1,4 @@
-//! What a table is, after an operator has dropped it or changed its replication factor.
+//! The definition of a table that was dropped, or whose replication factor was changed.
 
 use std::collections::BTreeSet;
 

@@ -19,7 +19,7 @@ pub enum Health {
         status: Status,
         /// The [layout](genserver::Located::layout) of the ring that the table follows. Zeros before it knows one.
         layout: [u8; 32],
-        /// Why the disk has refused the last write, if it has.
+        /// Why the disk has rejected the last write, if it has.
         refused: Option<String>,
     },
     /// It is open, and its task has not answered within a second: it is overloaded, or is reloading its file.
@@ -28,7 +28,7 @@ pub enum Health {
     Opening,
     /// The last attempt to open it has failed.
     Failed {
-        /// Why.
+        /// The reason.
         error: String,
         /// Whether its type or its replication factor differs from the stored one, or from another node's.
         is_mismatch: bool,
@@ -56,5 +56,5 @@ pub(crate) fn causes(error: &dyn Error) -> String {
         .unwrap_or_default()
 }
 
-/// For all tables of a node together.
+/// The timeout for all tables of a node together.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(1);

@@ -77,7 +77,7 @@ impl Key {
         u16::try_from(xxh3_64(self.row_name()) >> (u64::BITS - PARTITIONS.ilog2())).expect("ten bits")
     }
 
-    /// As a store has it.
+    /// Its stored form.
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -126,7 +126,7 @@ impl Ord for Key {
     }
 }
 
-/// As `ada` or `ada/email`.
+/// Formats it as `ada` or `ada/email`.
 impl fmt::Display for Key {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}", self.row_name().escape_ascii())?;

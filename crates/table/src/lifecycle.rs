@@ -109,5 +109,5 @@ impl Lifecycle {
     }
 }
 
-/// A disk that fails is not asked more often.
+/// The retry interval for a failing disk.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

@@ -72,5 +72,5 @@ impl<T> fmt::Debug for Open<T> {
     }
 }
 
-/// One node may fail, and a quorum is left.
+/// With three replicas, a quorum survives the failure of one node.
 const COPIES: usize = 3;

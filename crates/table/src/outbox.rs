@@ -1,4 +1,4 @@
-//! The casts and replies of a table's driver, which never waits: what cannot go at once is sent by a task.
+//! Sends the casts and replies of a table's driver, which never waits. A task sends each message that cannot go immediately.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +17,13 @@ use crate::wire::{Cast, enclose};
 
 pub(crate) struct Outbox {
     raw: Arc<Raw>,
-    /// Messages that go in parts, or wait for room in the queue to their node.
+    /// Messages that are sent in parts, or wait for capacity in the queue to their node.
     late: JoinSet<()>,
-    /// How many kibibytes more may be late.
+    /// The remaining budget for delayed messages, in KiB.
     room: Arc<Semaphore>,
 }
 
-/// A node that waits for a reply, this one included.
+/// A node that waits for a reply. It may be this node.
 pub(crate) struct Caller {
     pub(crate) node: NodeId,
     pub(crate) responder: Responder,
@@ -34,7 +34,7 @@ impl Outbox {
         Self { raw, late: JoinSet::new(), room: Arc::new(Semaphore::new(KEPT_BYTES_MAX >> 10)) }
     }
 
-    /// A message that cannot be sent is lost, as others are: the machines compare their replicas when there is a session again.
+    /// A message that cannot be sent is dropped. Anti-entropy repairs the replicas when the nodes reconnect.
     pub(crate) fn cast(&mut self, to: NodeId, message: Message) {
         let Some(net) = self.raw.system.net() else { return };
         let (table, server, mut body) = (&self.raw.name, self.raw.server(), enclose(&Cast(message)));
@@ -52,7 +52,7 @@ impl Outbox {
         self.send_later(Arc::clone(net), to, body, None);
     }
 
-    /// A reply that cannot be sent ends its call as one without a reply.
+    /// If a reply cannot be sent, its call fails without a reply.
     pub(crate) fn reply(&mut self, Caller { node, responder }: Caller, value: &impl Serialize) {
         let body = enclose(value);
         match self.raw.system.net().filter(|_| !Parts::fits(&body) && node != *self.raw.system.node()) {

@@ -130,7 +130,7 @@ impl<T> fmt::Debug for Scan<T> {
     }
 }
 
-/// Enough that the network's delay does not count, and a page each fits into memory easily.
+/// Enough to hide the network latency, and few enough that their pages fit into memory.
 const ASKED_MAX: usize = 16;
 /// Without an answer the partitions are read one by one.
 const EMPTY_WITHIN: Duration = Duration::from_secs(1);

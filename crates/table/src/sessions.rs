@@ -1,4 +1,4 @@
-//! The sessions with other nodes, as a table needs to know them.
+//! The session events that a table needs.
 
 use netkernel::{NodeId, PeerEvent, PeerEvents, Role};
 
@@ -9,7 +9,7 @@ pub(crate) enum Session {
     Missed,
 }
 
-/// The next change of a session. For ever pending where there is no network, or none any more.
+/// The next change of a session. It never completes if there is no network, or after the network has stopped.
 pub(crate) async fn next(events: &mut Option<PeerEvents>) -> Session {
     while let Some(from) = events {
         match from.recv().await {

@@ -15,11 +15,11 @@ pub struct Settings {
 
 impl fmt::Display for Settings {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "values of type `{}` in {} copies", self.tag, self.copies)
+        write!(formatter, "values of type `{}` on {} replicas", self.tag, self.copies)
     }
 }
 
-/// Whether a table can have this name: it is part of a file's name.
+/// Whether this is a valid table name. The name is part of a file name.
 pub(crate) fn is_name(name: &str) -> bool {
     let is_fine = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
     (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_fine)

@@ -1,4 +1,4 @@
-//! A table as programs use it.
+//! The typed API of a table.
 
 use std::fmt;
 use std::sync::Arc;

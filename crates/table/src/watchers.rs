@@ -22,7 +22,7 @@ struct Watcher {
     unread_bytes: usize,
     missed: bool,
     waiting: Option<Caller>,
-    /// When it asked last.
+    /// The time of its last poll.
     asked: Instant,
 }
 
@@ -97,7 +97,7 @@ impl Watcher {
         }
     }
 
-    /// Answers if there is anything new, or in any case.
+    /// Answers if there are new changes, or unconditionally with `in_any_case`.
     fn answer(&mut self, in_any_case: bool, outbox: &mut Outbox) {
         if self.unread.is_empty() && !self.missed && !in_any_case {
             return;
@@ -115,9 +115,9 @@ impl Watcher {
     }
 }
 
-/// Of one node and table.
+/// The limit for each node and table.
 const WATCHERS_MAX: usize = 1_024;
-/// More than a watcher reads late that reads at all.
+/// More than the backlog of any watcher that keeps polling.
 const UNREAD_MAX: usize = 10_000;
 /// Twice what one node writes at once. Watchers of the same keys share the values.
 const UNREAD_BYTES_MAX: usize = 32 << 20;

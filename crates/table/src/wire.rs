@@ -1,4 +1,4 @@
-//! What travels between the nodes of a table, besides the [messages](crate::proto::Message) of its machines.
+//! The wire format of a table, besides the [messages](crate::proto::Message) of its machines.
 //!
 //! Those are [cast](Cast) to the table's server name, and these are the bodies of calls to it. The reply to a `Request` is a
 //! `Result<Answer, Failure>`, the reply to `Fingerprints` a list of partitions with a fingerprint each. Each of these
@@ -16,26 +16,26 @@ use crate::settings::Settings;
 /// Where a body is.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Envelope {
-    /// It follows.
+    /// The body follows the envelope.
     Whole,
-    /// It has come before, in parts with this id.
+    /// The body was sent ahead, in parts with this id.
     InParts { id: u64 },
 }
 
-/// From one node's machine to another's.
+/// A message from one node's machine to another's.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Cast(pub(crate) Message);
 
 /// A call to a node that has replicas of a table.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Call {
-    /// For a client.
+    /// A client's request.
     Request(Request),
     /// What are the fingerprints of your replicas?
     Fingerprints,
-    /// What has changed since you were asked last? Answered when something has, or after 20 s.
+    /// What has changed since the last poll? Answered after the next change, or after 20 s.
     Watch(Watch),
-    /// Keep this, until a message names it. The reply is empty.
+    /// Buffer this part until a message refers to it. The reply is empty.
     Part(Part),
     /// Which partitions are empty on this node? The reply is [`Empty`]. The first releases reject it.
     Empty,
@@ -79,32 +79,32 @@ pub(crate) enum CatalogCall {
 /// Some bytes of a large body.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Part {
-    /// Of the body, among those of its sender.
+    /// The body's id, unique for its sender.
     pub(crate) id: u64,
     /// The length of the body.
     pub(crate) total: u64,
-    /// How much of it has come before.
+    /// The position of this part in the body.
     pub(crate) offset: u64,
     pub(crate) bytes: Bytes,
 }
 
-/// Which changes are wanted.
+/// The filter of a watch.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Watch {
-    /// Chosen by who watches, at random.
+    /// A random id that the watcher chooses.
     pub(crate) id: u64,
-    /// What the row's name begins with.
+    /// The prefix of the row's name.
     pub(crate) prefix: Bytes,
-    /// In these partitions.
+    /// The partitions to watch.
     pub(crate) partitions: Vec<u16>,
 }
 
 /// The reply to [`Call::Watch`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Changes {
-    /// What the keys are now, in the order of the changes.
+    /// The new states of the keys, in the order of the changes.
     pub(crate) entries: Vec<Entry>,
-    /// There were more than the node keeps, or it did not know the watcher.
+    /// Changes were lost: the node's buffer overflowed, or it did not know the watcher.
     pub(crate) missed: bool,
 }
 
@@ -121,7 +121,7 @@ pub(crate) fn overview() -> ServerName {
     ServerName::system("tables").expect("a well-formed name")
 }
 
-/// Where a node syncs its catalog. The first releases have no such server.
+/// The server for catalog syncs. The first releases have no such server.
 pub(crate) fn catalog() -> ServerName {
     ServerName::system("table-catalog").expect("a well-formed name")
 }
@@ -135,6 +135,6 @@ pub(crate) fn enclose(value: &impl Serialize) -> Bytes {
     encode(&(Envelope::Whole, value))
 }
 
-/// Under which number `wire.lock` keeps the shape of these.
+/// The version under which `wire.lock` records these types.
 #[expect(dead_code, reason = "read by `cargo xtask wire` from the sources")]
 const PROTOCOL: u16 = 1;

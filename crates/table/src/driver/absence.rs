@@ -9,12 +9,12 @@ use netkernel::{BoxFuture, CallError, NodeId, Refusal};
 use crate::raw::Raw;
 use crate::wire::{Opened, overview};
 
-/// The question in flight, if there is one.
+/// The query in flight, if there is one.
 #[derive(Default)]
 pub(super) struct Absence(Option<BoxFuture<'static, BTreeSet<NodeId>>>);
 
 impl Absence {
-    /// Asks these nodes whether they have the table, unless a question is in flight.
+    /// Asks these nodes whether they have the table, unless a query is in flight.
     pub(super) fn ask(&mut self, raw: &Raw, nodes: BTreeSet<&NodeId>) {
         let Some(net) = raw.system.net().filter(|_| self.0.is_none() && !nodes.is_empty()) else { return };
         let (nodes, name): (Vec<NodeId>, _) = (nodes.into_iter().cloned().collect(), raw.name.clone());
@@ -25,7 +25,7 @@ impl Absence {
         }));
     }
 
-    /// The nodes that do not have the table. It never completes while there is no question. It is cancel safe.
+    /// The nodes that do not have the table. It never completes while there is no query. It is cancel safe.
     pub(super) async fn answered(&mut self) -> BTreeSet<NodeId> {
         let Some(replies) = &mut self.0 else { return std::future::pending().await };
         let absent = replies.await;

@@ -19,7 +19,7 @@ pub(crate) enum Event {
     Cast { from: NodeId, generation: u64, body: Bytes, _room: OwnedSemaphorePermit },
     /// A call from another node, or from this one.
     Call { caller: Caller, generation: u64, body: Bytes, _room: Option<OwnedSemaphorePermit> },
-    /// This node wants the state of its replicas.
+    /// A local query for the state of this node's replicas.
     Status(oneshot::Sender<Health>),
 }
 

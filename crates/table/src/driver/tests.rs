@@ -12,7 +12,7 @@ use crate::proto::{Batch, Copies, Stored};
 use crate::settings::Settings;
 use crate::store::Reader;
 
-/// A disk that fails in the middle of a commit, and for good.
+/// A disk that fails permanently in the middle of a commit.
 #[derive(Debug)]
 struct Broken;
 

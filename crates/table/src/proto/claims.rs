@@ -5,8 +5,8 @@
 //! the next claim finds a quorum that rejects its writes. A replica that has lost its disk has forgotten the tokens, so it
 //! does not count until it has synced.
 //!
-//! Tokens are ordered by whoever gives them out, such as a lock. See Kleppmann, *How to do distributed locking* (2016), and for
-//! the two rounds Lamport, *The Part-Time Parliament* (1998).
+//! The source of the tokens, such as a lock, orders them. See Kleppmann, *How to do distributed locking* (2016), and for the two
+//! rounds Lamport, *The Part-Time Parliament* (1998).
 
 use std::collections::BTreeMap;
 
@@ -69,34 +69,34 @@ impl Order {
 }
 
 impl Siblings {
-    /// Whether a write of this order may be stored beside what is known; 0 stands for a write without a token.
+    /// Checks whether a write with this token may be stored. 0 stands for a write without a token.
     ///
     /// # Errors
     ///
-    /// The latest token that was shown, if it is a later one.
+    /// The highest known token, if it is higher.
     pub(super) fn admit(&self, token: u64) -> Result<(), u64> {
         let latest = self.latest_token();
         if latest > token { Err(latest) } else { Ok(()) }
     }
 
-    /// Refuses earlier tokens from now on.
+    /// Rejects lower tokens from now on.
     ///
     /// # Errors
     ///
-    /// The latest token that was shown, if it is a later one.
+    /// The highest known token, if it is higher.
     pub(super) fn raise_fence(&mut self, token: u64) -> Result<(), u64> {
         self.admit(token)?;
         self.fence = self.fence.max(token);
         Ok(())
     }
 
-    /// The latest token that was shown for the key; 0 if it is not guarded.
+    /// The highest known token of the key; 0 if it is not guarded.
     pub(super) fn latest_token(&self) -> u64 {
         self.fence.max(self.order().map_or(0, |order| order.token))
     }
 }
 
-/// What a holder writes under a claim: the value, or nothing in its place.
+/// The write of a lock holder under a claim: a value, or a marker for its removal.
 pub(super) fn claimed_write(
     key: Key,
     token: u64,

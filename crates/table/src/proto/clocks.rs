@@ -1,8 +1,8 @@
 //! The clock by which values expire, and how a restarted node verifies it.
 //!
-//! Expiry times are stored by the node's own clock, and the remaining TTL travels. So clocks need not agree, but a clock that
-//! was changed while its node was down would expire values early, and anti-entropy would then remove them everywhere. A node that
-//! restarts with TTLs therefore asks its peers, which have two ways to answer:
+//! Expiry times are stored by the node's own clock, and messages carry the remaining TTL. So clocks need not agree, but a clock
+//! that was changed while its node was down would expire values early, and anti-entropy would then remove them everywhere. A node
+//! that restarts with TTLs therefore asks its peers, which have two ways to answer:
 //!
 //! - A peer has the same value, and compares the remaining TTLs.
 //! - A peer remembers what the node's clock showed before the restart, and knows how much time has passed since.
@@ -73,7 +73,7 @@ impl<R> Machine<R> {
         Duration::from_millis(expires_ms.saturating_add_signed(self.clock.ahead_ms))
     }
 
-    /// Whether this node can tell the remaining TTLs of a partition's values.
+    /// Whether this node can compute the remaining TTLs of a partition's values.
     pub(super) fn knows_ttls(&self, partition: u16) -> bool {
         self.clock.is_checked
             || self
@@ -82,7 +82,7 @@ impl<R> Machine<R> {
                 .is_none_or(|replica| replica.container.next_expiry_ms().is_none())
     }
 
-    /// Whether this node can tell when these values of a peer expire.
+    /// Whether this node can compute when these values of a peer expire.
     pub(super) fn can_time(&self, records: &[(Key, Siblings)]) -> bool {
         let mut values = records.iter().flat_map(|(_, siblings)| &siblings.values);
         self.clock.is_checked || values.all(|sibling| sibling.value.expires_ms == 0)
@@ -133,7 +133,7 @@ impl<R> Machine<R> {
         }
     }
 
-    /// A peer has found this node's clock so far ahead. The first such answer decides.
+    /// A peer reports how far this node's clock is ahead. The first such answer decides.
     pub(super) fn check_clock(&mut self, ahead_ms: i64) {
         let is_checked = std::mem::replace(&mut self.clock.is_checked, true);
         if !is_checked && ahead_ms.unsigned_abs() > TOLERANCE_MS {

@@ -17,20 +17,20 @@ use crate::key::Key;
 
 pub(super) use draft::{Draft, Unrecorded};
 
-/// What one node has of one partition of a table.
+/// One node's replica of one partition of a table.
 ///
 /// After Gonçalves, Almeida, Baquero and Fonte, *DottedDB: Anti-Entropy without Merkle Trees, Deletes without Tombstones*
-/// (2017). A key that is not here was removed if the replica has seen the event that wrote it, and else is not known yet.
+/// (2017). A missing key was removed if the replica has seen the event that wrote it, and otherwise has not arrived yet.
 ///
-/// It is what the disk has. A [`Draft`] collects changes, and [`apply`](Self::apply) takes them over once they are stored.
+/// It mirrors the disk. A [`Draft`] collects changes, and [`apply`](Self::apply) applies them once they are stored.
 #[derive(Debug)]
 pub(super) struct Container {
-    /// What is stored beside the records.
+    /// The metadata that is stored with the records.
     head: Head,
     records: BTreeMap<Key, Record>,
     /// Removed keys that were written by events which have not arrived yet.
     bare: BTreeSet<Key>,
-    /// When which key has a value that expires, in milliseconds.
+    /// The expiry times of values in milliseconds, each with its key.
     expiring: BTreeSet<(u64, Key)>,
     /// The hashes of all live events, combined by exclusive or.
     live: u64,
@@ -46,13 +46,13 @@ pub(super) struct Container {
 #[derive(Debug, Clone)]
 struct Reading {
     of: CopyId,
-    /// What the source had seen when it sent its first piece.
+    /// The events that the source had seen when it sent its first piece.
     seen: Seen,
-    /// All of that is known here for keys up to this one.
+    /// Those events are merged here for all keys up to this one.
     until: Key,
 }
 
-/// What a [`Draft`] has changed.
+/// The changes of a [`Draft`].
 #[derive(Debug)]
 pub(super) struct Changes {
     pub(super) head: Head,
@@ -63,7 +63,7 @@ pub(super) struct Changes {
     /// Whether there is anything to be stored.
     pub(super) is_needed: bool,
     bare: BTreeSet<Key>,
-    /// Entries of [`Container::expiring`] that are over, and new ones.
+    /// The entries to remove from [`Container::expiring`], and those to add.
     no_more_expiring: Vec<(u64, Key)>,
     expiring: Vec<(u64, Key)>,
     live: u64,
@@ -83,7 +83,7 @@ impl Container {
     ///
     /// # Errors
     ///
-    /// If a record is malformed, or the records are not those that the head was stored with.
+    /// If a record is malformed, or the records do not match the head's checksum.
     pub(super) fn load(head: Head, records: BTreeMap<Key, Record>, rules: Rules) -> Result<Self, BadRecord> {
         let mut container = Self { head, ..Self::new(CopyId::default(), rules) };
         let mut sum = 0;
@@ -135,12 +135,12 @@ impl Container {
         self.head.is_behind = is_behind;
     }
 
-    /// It writes with this id from now on.
+    /// Sets the id of its future writes.
     pub(super) fn rename(&mut self, id: CopyId) {
         self.head.id = id;
     }
 
-    /// All that is known of a key.
+    /// The values and the full causal context of a key.
     pub(super) fn siblings(&self, key: &Key) -> Siblings {
         let mut clock = self.clock().clone();
         if let Some(reading) = self.reading.as_ref().filter(|reading| *key <= reading.until) {
@@ -149,18 +149,18 @@ impl Container {
         self.record(key).siblings(&clock).expect("records are checked when they come here")
     }
 
-    /// What is known of every key.
+    /// The causal context that all keys share.
     pub(super) fn clock(&self) -> &Clock {
         const NOTHING: &Clock = &Clock::new();
         if self.rules.keep(Rule::SeenFillsRecords) { self.head.seen.clock() } else { NOTHING }
     }
 
-    /// What is known of a key besides [`clock`](Self::clock).
+    /// The record of a key, without the context that [`clock`](Self::clock) implies.
     pub(super) fn record(&self, key: &Key) -> Record {
         self.records.get(key).cloned().unwrap_or_default()
     }
 
-    /// The records from some key on, in order.
+    /// The records from a given key on, in order.
     pub(super) fn records(&self, from: Bound<&Key>) -> impl Iterator<Item = (&Key, &Record)> {
         self.records.range((from, Bound::Unbounded))
     }
@@ -200,7 +200,7 @@ impl Container {
         xxh3_64_with_seed(&self.head.seen.to_bytes(), self.live)
     }
 
-    /// What a replica that has seen `seen` lacks of the keys after one, in about `bytes_max` bytes.
+    /// The records after a key that a replica with these `seen` events lacks, up to about `bytes_max` bytes.
     pub(super) fn piece(&self, seen: &Seen, after: Option<&Key>, bytes_max: usize) -> Piece {
         let (mut records, mut live, mut bytes) = (Vec::new(), Vec::new(), 0);
         let (mut last, mut until): (Option<&Key>, _) = (None, None);
@@ -210,7 +210,7 @@ impl Container {
                 break;
             }
             let siblings = record.siblings(&Clock::new()).expect("records are checked when they come here");
-            // A record that replaced what has not arrived here is given to everyone: `seen` does not say that yet.
+            // A record that replaced an event which has not arrived here is always sent, because `seen` does not cover it yet.
             let is_beyond = siblings.is_fenced() || !siblings.beyond(self.clock()).is_empty();
             if is_beyond || siblings.values.iter().any(|sibling| !seen.contains(&sibling.dot)) {
                 bytes += record.len() + key.as_bytes().len();
@@ -231,16 +231,16 @@ impl Container {
         self.expiring.first().map(|(at_ms, _)| *at_ms)
     }
 
-    /// The value that expires last, and how long it has.
+    /// The value that expires last, with its remaining TTL.
     pub(super) fn ttl_probe(&self, now_ms: u64) -> Option<TtlProbe> {
-        // Some are kept for as long as can be counted.
+        // Skips TTLs that are too long to represent.
         let (at_ms, key) = self.expiring.iter().rev().find(|(at_ms, _)| left_ms(*at_ms, now_ms).is_some())?;
         let siblings = self.siblings(key);
         let sibling = siblings.values.iter().find(|sibling| sibling.value.expires_ms == *at_ms)?;
         Some(TtlProbe { key: key.clone(), written: written(sibling), left_ms: left_ms(*at_ms, now_ms)? })
     }
 
-    /// How much longer a value of another replica is kept here.
+    /// How much longer the TTL of another replica's value is here.
     pub(super) fn keeps_longer(&self, value: &TtlProbe, now_ms: u64) -> Option<i64> {
         let siblings = self.siblings(&value.key);
         let sibling = siblings.values.iter().find(|sibling| written(sibling) == value.written)?;
@@ -262,7 +262,7 @@ impl Container {
                 self.records.insert(key, record);
             }
         }
-        // The id and whether it is behind may have changed since the draft was begun.
+        // The id and `is_behind` may have changed since the draft was created.
         (self.head.seen, self.head.sum, self.head.holding) = (head.seen, head.sum, head.holding);
         (self.bare, self.live, self.bytes, self.fence, self.reading) = (bare, live, bytes, fence, reading);
     }
@@ -278,12 +278,12 @@ fn live(siblings: &Siblings) -> u64 {
     siblings.values.iter().fold(0, |hashes, sibling| hashes ^ hash(&sibling.dot))
 }
 
-/// Where the keys after one begin.
+/// The lower bound of the keys after `key`.
 pub(super) fn beyond(key: Option<&Key>) -> Bound<&Key> {
     key.map_or(Bound::Unbounded, Bound::Excluded)
 }
 
-/// When which values of a key expire.
+/// The expiry times of a key's values.
 fn expiring(key: &Key, siblings: &Siblings) -> impl Iterator<Item = (u64, Key)> {
     let times = siblings.values.iter().map(|sibling| sibling.value.expires_ms).filter(|at_ms| *at_ms > 0);
     times.map(|at_ms| (at_ms, key.clone()))
@@ -294,10 +294,10 @@ fn written(Sibling { dot, .. }: &Sibling) -> (CopyId, u64) {
     (dot.actor, dot.counter())
 }
 
-/// How long it is until then; negative if that was earlier.
+/// The time until `at_ms`; negative if it has passed.
 fn left_ms(at_ms: u64, now_ms: u64) -> Option<i64> {
     i64::try_from(at_ms).ok()?.checked_sub(i64::try_from(now_ms).ok()?)
 }
 
-/// What an event takes in a message, at most.
+/// The maximum size of an event in a message.
 const DOT_BYTES: usize = 10;

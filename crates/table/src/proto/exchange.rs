@@ -153,7 +153,7 @@ impl<R> Machine<R> {
         self.actions.push(Action::Notice(Notice::Restored { partition }));
     }
 
-    /// Begins the pulls that are due, some at a time.
+    /// Starts the pulls that are due, up to the concurrency limit.
     pub(super) fn pull(&mut self) {
         if self.lacking.is_empty() || self.pulling.len() >= PULLS_MAX {
             return;

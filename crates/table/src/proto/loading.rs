@@ -1,4 +1,4 @@
-//! What a node finds on its disk when it starts.
+//! Loads a node's replicas from its disk when it starts.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +55,7 @@ impl Stored {
     }
 }
 
-/// Why a table cannot be used. Its disk is as it was.
+/// Why a table cannot be used. Its stored data is unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum LoadError {

@@ -56,7 +56,7 @@ pub struct Machine<R> {
     pub(super) waiting_bytes: usize,
     /// The batch that is being stored.
     pub(super) storing: Option<Storing>,
-    /// The disk has refused a batch, and has not accepted a value since.
+    /// The disk has rejected a batch, and has not accepted a value since.
     pub(super) is_refused: bool,
     pub(super) next_comparison: Duration,
     pub(super) clock: ExpiryClock,
@@ -65,7 +65,7 @@ pub struct Machine<R> {
     pub(super) actions: Vec<Action<R>>,
 }
 
-/// What this node knows of the others.
+/// This node's view of its peers.
 #[derive(Debug, Default)]
 pub(super) struct Peers {
     /// Nodes without a session.
@@ -122,7 +122,7 @@ impl<R> Machine<R> {
             pulling: BTreeSet::new(),
             peers: Peers::default(),
             requests: BTreeMap::new(),
-            // Late answers to an earlier run are none to this one.
+            // Late answers to an earlier run must not match the requests of this one.
             next_request: seed >> 16,
             pieces: 0,
             next_patient: 0,
@@ -286,7 +286,7 @@ impl<R> Machine<R> {
     /// An id that no replica has or had.
     pub(super) fn new_id(&mut self) -> CopyId {
         self.ids += 1;
-        // 48 bits take seven bytes in each record, and no partition ever has so many replicas that two might share an id.
+        // 48 bits take seven bytes in each record, and make a collision among the replicas of a partition negligible.
         CopyId(xxh3_64_with_seed(&self.ids.to_le_bytes(), self.seed) >> 16)
     }
 

@@ -18,7 +18,7 @@ pub enum Message {
         request: u64,
         /// The sender's replica set. A receiver with another one rejects the request.
         holding: Holding,
-        /// Which keys.
+        /// The keys to read.
         what: Select,
         /// The token of a claim, which fences off lower ones. 0 for a plain read.
         fence: u64,
@@ -52,28 +52,28 @@ pub enum Message {
     /// Anti-entropy: summaries of the replicas that both nodes have, or that the sender is handing off. It is sent
     /// periodically and after ring changes.
     Compare {
-        /// One for each partition.
+        /// One summary for each partition.
         copies: Vec<Summary>,
     },
     /// The answer to `Compare`, for each replica that has just started or is syncing.
     Seen {
-        /// One for each.
+        /// One entry for each such replica.
         copies: Vec<Known>,
     },
     /// A request for the records that the sender lacks.
     Pull {
-        /// Which.
+        /// The partition.
         partition: u16,
         /// The life of the replica that pulls.
         life: Life,
-        /// What this replica has seen.
+        /// The events that this replica has seen.
         seen: Dots,
-        /// The last key of the piece before.
+        /// The last key of the previous piece.
         after: Option<Key>,
     },
     /// An answer to `Pull`.
     Piece {
-        /// Of which partition.
+        /// The partition.
         partition: u16,
         /// The life of the replica that has pulled.
         life: Life,
@@ -108,13 +108,13 @@ pub struct Life(pub(super) u64);
 /// Some records of a replica.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// The time at the node that sends this. Times in its records are of the same clock.
+    /// The sender's time. The expiry times in the records are by the same clock.
     pub(super) now_ms: u64,
-    /// What the replica has seen without gaps: the context of each record, also of those that it has not.
+    /// The events that the replica has seen without gaps. They are the context of every key, also of keys without a record.
     pub(super) clock: Clock,
-    /// In order.
+    /// Sorted by key.
     pub(super) records: Vec<(Key, Record)>,
-    /// The last key that was looked at, if there are more.
+    /// The last key that was scanned, if there are more.
     pub(super) next: Option<Key>,
 }
 
@@ -122,7 +122,7 @@ pub struct Page {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
     pub(super) partition: u16,
-    /// The replicas that its node knows of.
+    /// The replica set, by the sender's view.
     pub(super) holding: Holding,
     pub(super) id: CopyId,
     /// Equal in replicas that agree.
@@ -135,13 +135,13 @@ pub struct Summary {
     pub(super) lasting: Option<TtlProbe>,
 }
 
-/// A value that expires: from the time that it has at two nodes, the clock of one shows to be wrong.
+/// A value with a TTL. Comparing its remaining TTL on two nodes detects a wrong clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TtlProbe {
     pub(super) key: Key,
     /// The replica that wrote it, and the number of the event.
     pub(super) written: (CopyId, u64),
-    /// How long it has still, in milliseconds. Negative if its time is over.
+    /// The remaining TTL in milliseconds. Negative if it has expired.
     pub(super) left_ms: i64,
 }
 
@@ -150,35 +150,35 @@ pub(crate) struct TtlProbe {
 pub struct Known {
     pub(super) partition: u16,
     pub(super) id: CopyId,
-    /// Of the replica, when it asked.
+    /// The replica's life when it asked.
     pub(super) life: Life,
     /// The number of the latest event that it has seen of the replica; 0 if there is none. `None` if it cannot tell, because its
     /// own replica was lost.
     pub(super) latest: Option<u64>,
     /// Whether the replica's node is a new replica, and has had no other replica.
     pub(super) is_first: bool,
-    /// How much more time the replica's [`TtlProbe`] value has here, in milliseconds. `None` if it is not here, or if this replica
-    /// has just started itself.
+    /// How much longer the TTL of the replica's [`TtlProbe`] value is here, in milliseconds. `None` if the value is missing, or
+    /// if this replica has just started itself.
     pub(super) longer_ms: Option<i64>,
 }
 
-/// The records that one replica lacks of another, up to some key.
+/// The records of one replica that another lacks, up to some key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Piece {
-    /// The replica that it is from.
+    /// The source replica.
     pub(super) copy: CopyId,
     /// Whether that replica has not synced with all replicas itself.
     pub(super) is_behind: bool,
     /// The replica set in which it served reads immediately before the current one. The first releases name the nodes that have left
     /// the set within a minute.
     pub(super) former: Vec<NodeId>,
-    /// The time at its node.
+    /// The source's time.
     pub(super) now_ms: u64,
-    /// All that it has seen.
+    /// All events that the source has seen.
     pub(super) seen: Dots,
     /// The events in this piece whose values it has.
     pub(super) live: Dots,
-    /// The records that the other lacks.
+    /// The records that the receiver lacks.
     pub(super) records: Vec<(Key, Record)>,
     /// The last key of this piece, if there are more.
     pub(super) until: Option<Key>,

@@ -20,20 +20,22 @@
 //!    that replaces an event which has not arrived yet remembers that event until it does.
 //! 3. **Anti-entropy.** A replica sends its `seen`. Its peer returns the missing records, its own `seen`, and its live events. The
 //!    replica drops the values that the peer has seen and no longer has.
-//! 4. **New replicas** do not count until they have synced with every member that answers. They go on without silent members only
-//!    if they have synced with a quorum of the current or the previous replica set, or if a single member is silent. Otherwise they wait
-//!    until the members return or are removed. A replica that may replace a lost one also waits for the silent nodes of its set.
+//! 4. **New replicas** do not count until they have synced with every member that answers. They proceed without silent members
+//!    only if they have synced with a quorum of the current or the previous replica set, or if a single member is silent.
+//!    Otherwise they wait until the members return or are removed. A replica that may replace a lost one also waits for the
+//!    silent nodes of its set.
 //! 5. **Hand-off.** A former replica keeps its data until all new replicas have it.
 //! 6. **Replica sets must match.** A replica rejects a coordinator with another replica set.
-//! 7. **Restarts.** A replica whose checksum fails is treated as lost, and one that has missed a ring change as new. Any other syncs before it serves reads, and asks its peers for
-//!    the latest event with its id. An event must never stand for two values, so it takes a new id if a peer has a later event,
-//!    if a peer does not answer within two seconds, or if the replica set has changed. If the peers are far ahead, its disk was
-//!    restored to an older state. A slightly older state cannot be told from a crash.
+//! 7. **Restarts.** A replica whose checksum fails is treated as lost, and one that has missed a ring change as new. Any other
+//!    syncs before it serves reads, and asks its peers for the latest event with its id. An event must never stand for two
+//!    values, so it takes a new id if a peer has a later event, if a peer does not answer within two seconds, or if the replica
+//!    set has changed. If the peers are far ahead, its disk was restored to an older state. A slightly older state is
+//!    indistinguishable from a crash.
 //! 8. **TTLs** count down by each replica's own clock. A restarted node verifies its clock with its peers before it expires anything.
 //!
-//! [`Machine`] owns a node's replicas. `replica` has the states of one, `sources` the rule for a new one, `container` its data, and `siblings` the values of one key. `requests` is the
-//! coordinator, `claims` the fencing, `storing` the group commit, `exchange` the anti-entropy, and `clocks` the expiry. The simulator
-//! of the feature `sim` shows that each [`Rule`] is needed.
+//! [`Machine`] owns a node's replicas. `replica` has the states of one, `sources` the rule for a new one, `container` its data,
+//! and `siblings` the values of one key. `requests` is the coordinator, `claims` the fencing, `storing` the group commit,
+//! `exchange` the anti-entropy, and `clocks` the expiry. The simulator of the feature `sim` shows that each [`Rule`] is needed.
 
 mod claims;
 mod clocks;

@@ -1,4 +1,4 @@
-//! What replicas have of some keys, and how the pages of several replicas become one.
+//! Pages of records, and the merging of pages from several replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -15,7 +15,7 @@ use super::siblings::{Clock, Siblings};
 use crate::key::Key;
 
 impl Container {
-    /// What it has of these keys, up to the limits of a page.
+    /// The records of these keys, up to the limits of a page.
     pub(super) fn page(&self, what: &Select, limits: Limits, now_ms: u64) -> Page {
         let mut page = Page { now_ms, clock: self.clock().clone(), records: Vec::new(), next: None };
         let (from, row) = match what {
@@ -28,7 +28,7 @@ impl Container {
             }
             Select::Partition { after, .. } => (beyond(after.as_ref()), None),
         };
-        // The key that is named is always spoken of, so that its removal is written even where no value is left.
+        // The named key is always included, so that its removal is written even if it has no value left.
         if let Some(key) = what.named().filter(|key| self.record(key).is_empty()) {
             page.records.push((key.clone(), Record::default()));
         }
@@ -58,10 +58,10 @@ impl Select {
 }
 
 impl Draft<'_> {
-    /// Fills in what is known of the page's keys.
+    /// Fills in the records of the page's keys.
     ///
-    /// The page may travel before the draft is stored. So it leaves out the draft's events under other keys. If they were lost in
-    /// a crash and used again, the receiver would take the new values for replaced ones.
+    /// The page may be sent before the draft is stored, so it omits the draft's events under other keys. If they were lost in a
+    /// crash and reused, the receiver would mistake the new values for replaced ones.
     pub(super) fn fill(&mut self, page: &mut Page) {
         page.clock = self.stored().clock().clone();
         for (key, record) in &mut page.records {
@@ -72,7 +72,7 @@ impl Draft<'_> {
 }
 
 impl Page {
-    /// A page that has nothing of these keys yet.
+    /// A page of these keys with empty records.
     pub(super) fn of(keys: Vec<Key>) -> Self {
         let records = keys.into_iter().map(|key| (key, Record::default())).collect();
         Self { records, ..Self::default() }
@@ -85,7 +85,7 @@ impl Page {
     }
 }
 
-/// The records of another node, with times as they are here.
+/// The records of another node, with their times converted to the local clock.
 pub(super) fn arrived(
     records: Vec<(Key, Record)>,
     clock: &Clock,
@@ -100,7 +100,7 @@ pub(super) fn arrived(
     records.into_iter().map(arrive).collect()
 }
 
-/// Merges what several replicas have of the same keys. The page ends where the first of theirs does.
+/// Merges several replicas' pages of the same keys. The result ends where the shortest page does.
 pub(super) fn merged(
     pages: Vec<Page>,
     now_ms: u64,
@@ -184,9 +184,9 @@ impl Changes {
     }
 }
 
-/// What an entry of a [`Batch`](super::Batch) changes: the key and all the values that it has from then on. `None` for a head.
+/// Decodes an entry of a [`Batch`](super::Batch) into its key and all values that the key now has. `None` for a head.
 ///
-/// It can come without the values being others than before. `now` is the [time](super::Machine::time) of the machine.
+/// The values may be the same as before. `now` is the [time](super::Machine::time) of the machine.
 #[must_use]
 pub fn change(key: &Bytes, record: Option<&Bytes>, now: Duration) -> Option<Entry> {
     let key = Key::try_from(&**key).ok()?;

@@ -22,9 +22,9 @@ pub enum Input<R> {
     Request(Request, R),
     /// Another node's machine of this table has [sent](Action::Send) this.
     Message {
-        /// That node.
+        /// The sender.
         from: NodeId,
-        /// What it sent.
+        /// The message.
         message: Message,
     },
     /// A session with a node has begun. The two run anti-entropy.
@@ -46,7 +46,7 @@ pub enum Input<R> {
 pub enum Action<R> {
     /// Send a message to this table's machine on another node. It may be lost, and must not be duplicated.
     Send {
-        /// That node.
+        /// The receiver.
         to: NodeId,
         /// At most about 4 MiB.
         message: Message,
@@ -91,14 +91,14 @@ pub struct NotStored;
 pub enum Request {
     /// Read values.
     Read {
-        /// Which one.
+        /// The keys to read.
         what: Select,
         /// The consistency level.
         copies: Copies,
     },
     /// Store a value.
     Set {
-        /// Under which key.
+        /// The key.
         key: Key,
         /// At most [`VALUE_BYTES_MAX`](super::VALUE_BYTES_MAX).
         value: Bytes,
@@ -161,7 +161,7 @@ impl Request {
         }
     }
 
-    /// The key and what is known of it, for a write that need not read first.
+    /// The key and its causal context, for a write that need not read first.
     pub(super) fn take_replaced(&mut self) -> Option<(Key, Context)> {
         match self {
             Self::Set { key, replaces, .. } | Self::Remove { what: Select::Key(key), replaces, .. } => {
@@ -213,16 +213,16 @@ pub enum Select {
     Key(Key),
     /// A row and its fields.
     Row {
-        /// The row, or the last key of the page before.
+        /// The row, or the last key of the previous page.
         from: Key,
-        /// Whether `from` itself is left out.
+        /// Whether `from` itself is excluded.
         is_next: bool,
     },
     /// A partition.
     Partition {
-        /// Which one.
+        /// The partition's number.
         partition: u16,
-        /// The last key of the page before.
+        /// The last key of the previous page.
         after: Option<Key>,
     },
 }
@@ -295,7 +295,7 @@ pub struct Claimed {
 pub struct Found {
     /// The keys that have values. A request for a single key always returns it.
     pub entries: Vec<Entry>,
-    /// The last key that was looked at, if there are more.
+    /// The last key that was scanned, if there are more.
     pub next: Option<Key>,
 }
 
@@ -373,7 +373,7 @@ pub enum Failure {
     /// A key with several values cannot be claimed: merge them first.
     #[error("the key has {values} concurrent values, merge them before it is claimed")]
     Concurrent {
-        /// How many.
+        /// The number of values.
         values: usize,
     },
 }
@@ -392,12 +392,12 @@ impl Failure {
 pub enum Notice {
     /// A replica on disk was damaged. The node syncs it from the others.
     Damaged {
-        /// Which one.
+        /// The replica's partition.
         partition: u16,
     },
     /// The disk was restored to an older state: peers have later writes of this replica. It syncs from them.
     Restored {
-        /// Which one.
+        /// The replica's partition.
         partition: u16,
     },
     /// The node's clock was changed while it was down. Values keep the TTL that the other replicas know.
@@ -407,7 +407,7 @@ pub enum Notice {
     },
     /// A peer's message was malformed, and was dropped.
     Malformed {
-        /// That node.
+        /// The peer.
         from: NodeId,
     },
 }

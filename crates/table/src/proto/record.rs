@@ -1,4 +1,4 @@
-//! What a replica has in memory, on disk and in messages: the records of keys, and the head that belongs to them.
+//! The encoding of a replica in memory, on disk and in messages: the records of its keys, and its head.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use super::placement::Holding;
 use super::siblings::{Clock, CopyId, Order, Seen, Sibling, Siblings, Value};
 use crate::key::Key;
 
-/// What a replica knows of one key besides what it has seen as a whole. Empty for a key that it has not.
+/// The values and context of one key, without the context that the replica's clock implies. Empty for a missing key.
 ///
 /// Cloning costs one reference count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,7 +44,7 @@ impl Record {
         Self(Bytes::copy_from_slice(&bytes))
     }
 
-    /// Reads what was written with the same clock, or an earlier one.
+    /// Decodes a record that was encoded with the same clock, or an earlier one.
     ///
     /// # Errors
     ///
@@ -77,7 +77,7 @@ impl Record {
         self.0.len()
     }
 
-    /// As a store has it.
+    /// Its stored form.
     pub(super) fn into_bytes(self) -> Bytes {
         self.0
     }
@@ -97,7 +97,7 @@ impl Record {
 #[error("a malformed record")]
 pub(super) struct BadRecord;
 
-/// What is stored of a replica besides its records, in the same batch.
+/// A replica's metadata, which is stored in the same batch as its records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Head {
     /// The id in the events that it writes.
@@ -151,7 +151,7 @@ pub(super) enum BadHead {
     Later { format: u8 },
 }
 
-/// Events in the shortest form: one or two bytes each where replicas write in turn.
+/// A compact encoding of events: one or two bytes each if replicas write in turn.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Bytes", into = "Bytes")]
 pub struct Dots(pub(super) Seen);

@@ -28,7 +28,7 @@ use crate::key::Key;
 pub(super) struct Replica {
     pub(super) container: Container,
     pub(super) life: Life,
-    /// Whether it is on disk. The first batch of a new replica drops what is left of an earlier one.
+    /// Whether it is on disk. The first batch of a new replica drops the remains of an earlier one.
     pub(super) is_stored: bool,
     /// When it last began to sync.
     pub(super) since: Duration,
@@ -80,7 +80,7 @@ pub(super) struct Pulls {
 #[derive(Debug)]
 pub(super) struct Pull {
     pub(super) from: NodeId,
-    /// The last key of the piece before.
+    /// The last key of the previous piece.
     pub(super) after: Option<Key>,
     /// When it was requested, unless its answer is being stored.
     pub(super) asked: Option<Duration>,
@@ -259,12 +259,12 @@ impl Replica {
         );
     }
 
-    /// Whether a peer is to report what it knows of this replica.
+    /// Whether a peer has yet to report its view of this replica.
     pub(super) fn asks(&self, peer: &NodeId) -> bool {
         self.unconfirmed.contains(peer) || !self.is_intact
     }
 
-    /// A peer has reported that.
+    /// A peer has reported its view.
     pub(super) fn confirm(&mut self, from: &NodeId, known: &Known) {
         let is_ahead = known.latest.is_none_or(|latest| latest > self.container.latest());
         self.is_doubtful |= self.unconfirmed.remove(from) && is_ahead;

@@ -28,9 +28,9 @@ pub(super) struct Running<R> {
     /// How many replicas have to take part.
     wanted: usize,
     began: Duration,
-    /// Replicas that have been asked.
+    /// The replicas that were asked.
     asked: Vec<NodeId>,
-    /// Those that have not answered yet.
+    /// The replicas that have not answered yet.
     open: Vec<NodeId>,
     phase: Phase,
 }
@@ -59,7 +59,7 @@ impl<R> Machine<R> {
         self.write_found(running, entries.map(|entry| (entry.key, entry.context.0)).collect(), next);
     }
 
-    /// The replicas, and how many of them have to take part, if the request can be begun.
+    /// The replica set and the number of replicas required, if the request can start.
     fn check(&self, request: &Request) -> Result<(ReplicaSet, usize), Failure> {
         let partition = request.partition();
         let replica_set = self.replica_set(partition).ok_or(Failure::Starting)?;
@@ -137,7 +137,7 @@ impl<R> Machine<R> {
         let needed = (running.wanted - pages.len()).saturating_sub(running.open.len());
         let needed = if *is_hurried { usize::MAX } else { needed };
         let others = &running.replica_set.nodes;
-        // Each replica is asked by as many requests as any other.
+        // Rotating the first replica spreads the load evenly.
         let first = usize::try_from(number % others.len().max(1) as u64).expect("below a usize");
         let next = others.iter().cycle().skip(first).take(others.len()).filter(|node| {
             **node != self.me && !running.asked.contains(node) && !self.peers.unreachable.contains(*node)
@@ -146,7 +146,7 @@ impl<R> Machine<R> {
         running.asked.extend(next.iter().cloned());
         running.open.extend(next.iter().cloned());
         let (reached, wanted) = (pages.len(), running.wanted);
-        // A replica that refused may be ready long before a silent one answers, so the caller had better retry.
+        // A replica that rejected the read may be ready long before a silent one answers, so the caller should retry.
         let is_hopeless =
             *is_hurried && next.is_empty() && running.open.iter().all(|node| self.peers.is_silent(node));
         if running.open.is_empty() || is_hopeless {
@@ -196,7 +196,7 @@ impl<R> Machine<R> {
     fn have_read(&mut self, number: u64) {
         let Some(mut running) = self.requests.remove(&number) else { return };
         let Phase::Reading { pages, .. } = &mut running.phase else { return };
-        // A key without values is removed all the same where some replica has not heard of its removal.
+        // A key without values is still removed, because some replica may have missed its removal.
         let records = pages.iter().flat_map(|page| &page.records).filter(|(_, record)| !record.is_empty());
         let known: BTreeSet<Key> = records.map(|(key, _)| key.clone()).collect();
         let now_ms = self.now_ms();
@@ -209,7 +209,7 @@ impl<R> Machine<R> {
             return self.reply(running, Ok(Answer::Found(answer)));
         }
         if !(self.is_awaited)(&running.reply) {
-            // The read may include writes that began after the caller gave up. This request must not replace them.
+            // The read may include writes that began after the caller stopped waiting. This request must not replace them.
             return;
         }
         if let Request::Claim { key, token } = running.request.clone() {
@@ -224,7 +224,7 @@ impl<R> Machine<R> {
         if let Some(token @ 1..) = siblings.values().filter(is_checked).map(Siblings::latest_token).max() {
             return self.reply(running, Err(Failure::Fenced { token }));
         }
-        // The named key is removed though nobody has it: one replica may have removed it alone, and the other may never have had it.
+        // The named key is removed even if no replica has it: one may have removed it alone, and the other may never have had it.
         let is_meant = |key: &Key, siblings: &Siblings| {
             let is_found = known.contains(key) || what.named() == Some(key);
             matches!(what, Select::Key(_)) || (is_found && siblings.latest_token() == 0)
@@ -247,7 +247,7 @@ impl<R> Machine<R> {
         self.write(running, writes, value.as_ref(), Answer::Done { next });
     }
 
-    /// Writes by this node's replica, in place of what was read of each key. Without a value the keys are removed.
+    /// Writes through this node's replica, and replaces the values that were read. Without a value the keys are removed.
     pub(super) fn write(
         &mut self,
         mut running: Running<R>,
@@ -276,7 +276,7 @@ impl<R> Machine<R> {
         self.waiting.push((partition, Step::Write { request, holding, writes }));
     }
 
-    /// Whether a write is done only when several replicas have it. One that needs a single replica is first of all here.
+    /// Whether a write needs several replicas. A write that needs only one is stored here first.
     pub(super) fn is_shared(&self, number: u64) -> bool {
         self.requests.get(&number).is_some_and(|running| running.wanted > 1)
     }
@@ -320,7 +320,7 @@ impl<R> Machine<R> {
         }
     }
 
-    /// A replica has stored what a request writes, this node included.
+    /// A replica, possibly this node's, has stored a request's write.
     pub(super) fn stored(&mut self, from: &NodeId, number: u64) {
         if self.requests.get_mut(&number).is_some_and(|running| running.answered(from)) {
             self.have_stored(number, 1);
@@ -432,17 +432,17 @@ impl<R> Running<R> {
         Some(Value { bytes: std::mem::take(value), expires_ms, order: None })
     }
 
-    /// Whether this node had been asked. It has answered now.
+    /// Records a node's answer. Returns whether it was outstanding.
     fn answered(&mut self, node: &NodeId) -> bool {
         let at = self.open.iter().position(|open| open == node);
         at.map(|at| self.open.swap_remove(at)).is_some()
     }
 }
 
-/// Replicas that have not answered in this time are slow, and the others are asked as well.
+/// A replica that has not answered in this time is slow, and the read is also sent to the others.
 const PATIENCE: Duration = Duration::from_millis(30);
-/// A request ends in this time, and so does each of the two parts of one that reads before it writes.
+/// The timeout of a request. One that reads before it writes has this time for each phase.
 const WITHIN: Duration = Duration::from_secs(4);
-/// What may wait for the disk.
+/// The limit of the writes that wait for the disk.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 const REQUESTS_MAX: usize = 65_536;

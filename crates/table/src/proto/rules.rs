@@ -12,7 +12,7 @@ pub enum Rule {
     GoneIsDropped,
     /// Nothing is acknowledged before it is on disk.
     StoredFirst,
-    /// A write replaces what a quorum has, not only what one replica has.
+    /// A write replaces the values of a quorum, not only those of one replica.
     WritesReadFirst,
     /// A new replica does not count until it has synced with the other replicas.
     NewCopiesCatchUp,
@@ -33,23 +33,23 @@ pub enum Rule {
     StartsAreConfirmed,
     /// Checksums are verified when a replica is loaded.
     SumsAreChecked,
-    /// A quorum refuses earlier tokens from the moment that a key is claimed.
+    /// A quorum rejects lower tokens from the moment that a key is claimed.
     ClaimsRaiseFences,
-    /// Writes of guarded keys are refused where a later token is known.
+    /// A replica that knows a higher token rejects writes of a guarded key.
     FencesHold,
     /// A claim writes back the value that it has read, with its own token.
     ClaimsWriteBack,
 }
 
-/// How much goes into one message.
+/// The limits of messages, replication and syncing.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     /// A piece of a replica, or a page of keys, ends with the record that reaches this size.
     pub(crate) piece_bytes: usize,
-    /// The keys of a page.
+    /// The maximum number of keys in a page.
     pub(crate) page_keys: usize,
-    /// So many events of a replica, at most, may be with other replicas before they are on its own disk. If they have more of
-    /// them, an earlier state of the disk was put back.
+    /// How many of a replica's events may be replicated before they are on its own disk. If its peers have more, its disk was
+    /// restored to an older state.
     pub(crate) ahead_events: u64,
     /// How long a new replica waits for silent members, even if it does not need them.
     pub(crate) silent_after: Duration,
@@ -57,7 +57,7 @@ pub(crate) struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        // Longer than it takes to notice that a node does not answer, and shorter than clients wait.
+        // The wait for silent members is longer than it takes to detect them, and shorter than a client's timeout.
         Self {
             piece_bytes: 256 << 10,
             page_keys: 1_000,

@@ -20,7 +20,7 @@ pub(super) struct Sibling {
     pub(super) value: Value,
 }
 
-/// What a write stores.
+/// A stored value, with its expiry time and fencing order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Value {
     pub(super) bytes: Bytes,
@@ -30,7 +30,7 @@ pub(super) struct Value {
     pub(super) order: Option<Order>,
 }
 
-/// Orders the values of a guarded key: a later token first, then the count of its holder.
+/// Orders the values of a guarded key: by token, and then by the lock holder's write count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) struct Order {
     pub(super) token: u64,
@@ -39,19 +39,19 @@ pub(super) struct Order {
     pub(super) is_removed: bool,
 }
 
-/// All that a replica knows of one key: its concurrent values, and what they replaced.
+/// A replica's state of one key: its concurrent values, and their causal context.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Siblings {
     /// The events that were merged for this key. Covers those of the values.
     pub(super) context: Clock,
-    /// The greatest token that was shown for a guarded key; 0 for others.
+    /// The highest known token of a guarded key; 0 for other keys.
     pub(super) fence: u64,
-    /// By event, each once.
+    /// Sorted by event, without duplicates.
     pub(super) values: Vec<Sibling>,
 }
 
 impl Siblings {
-    /// Merges what another replica knows. A value stays if both have it, or if the side that lacks it has not seen it.
+    /// Merges another replica's state. A value stays if both have it, or if the side that lacks it has not seen it.
     ///
     /// Of guarded values only the greatest stays. So merging is associative, commutative and idempotent.
     pub(super) fn merge(&mut self, theirs: Self) {
@@ -96,7 +96,7 @@ impl Siblings {
         self.values.first().and_then(|sibling| sibling.value.order)
     }
 
-    /// Translates the times of another node's clock into those of this one's: `theirs_ms` there was `mine_ms` here.
+    /// Converts times from another node's clock to this node's: `theirs_ms` there was `mine_ms` here.
     pub(super) fn arrive(&mut self, theirs_ms: u64, mine_ms: u64) {
         for sibling in self.values.iter_mut().filter(|sibling| sibling.value.expires_ms > 0) {
             let left_ms = sibling.value.expires_ms.saturating_sub(theirs_ms);
@@ -109,7 +109,7 @@ impl Siblings {
         self.values.retain(|sibling| sibling.value.is_live(now_ms));
     }
 
-    /// Whether nothing is left but what it replaced.
+    /// Whether only its causal context is left.
     pub(super) fn is_bare(&self) -> bool {
         self.values.is_empty() && self.fence == 0
     }
@@ -130,7 +130,7 @@ impl Siblings {
 }
 
 impl Value {
-    /// Whether a reader sees it: its time is not over, and it does not stand for a removal.
+    /// Whether a reader sees it: it has not expired, and does not mark a removal.
     pub(super) fn is_present(&self, now_ms: u64) -> bool {
         self.is_live(now_ms) && self.order.is_none_or(|order| !order.is_removed)
     }
@@ -164,8 +164,8 @@ mod tests {
     use super::super::record::Record;
     use super::*;
 
-    /// What replicas may know of a key that is guarded since the events of replica `guarded`. An event has one value everywhere. A
-    /// guarded value goes only when a greater one comes.
+    /// Generates the states of a key that is guarded since the events of replica `guarded`. An event has the same value
+    /// everywhere. A guarded value is replaced only by a greater one.
     fn siblings(guarded: u64) -> impl Strategy<Value = Siblings> {
         let known = btree_map(0_u64..4, (1_u64..6, any::<bool>()), 0..4);
         (known, 0_u64..4).prop_map(move |(known, fence)| {

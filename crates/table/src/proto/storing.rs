@@ -19,7 +19,7 @@ use crate::key::Key;
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "few wait, and not for long")]
 pub(super) enum Step {
-    /// The head alone.
+    /// Only the head is stored.
     Head,
     /// The values that have expired are removed.
     Expire,
@@ -29,7 +29,7 @@ pub(super) enum Step {
     Write {
         request: u64,
         holding: Holding,
-        /// Key, what is replaced, and the new value. Without one the key is removed.
+        /// The key, the context to replace, and the new value. Without a value the key is removed.
         writes: Vec<(Key, Clock, Option<Value>)>,
     },
     /// A claim raises the token of a key.
@@ -74,7 +74,7 @@ pub(super) struct Storing {
 }
 
 impl<R> Machine<R> {
-    /// Stores what has been collected, unless a batch is in flight.
+    /// Commits the collected steps, unless a batch is in flight.
     pub(super) fn store(&mut self) {
         while self.storing.is_none() && !self.waiting.is_empty() {
             let mut waiting = self.next_steps();
@@ -111,7 +111,7 @@ impl<R> Machine<R> {
         }
     }
 
-    /// The steps of the next batch. A full disk still accepts removals, so after a refusal they get batches of their own.
+    /// The steps of the next batch. A full disk still accepts removals, so after a rejection they get batches of their own.
     fn next_steps(&mut self) -> Vec<(u16, Step)> {
         match self.waiting.first().filter(|_| self.is_refused).map(|(_, step)| step.adds_values()) {
             Some(adds) => self.waiting.extract_if(.., |(_, step)| step.adds_values() == adds).collect(),
@@ -119,7 +119,7 @@ impl<R> Machine<R> {
         }
     }
 
-    /// The disk has stored the batch in flight, or has refused it.
+    /// The disk has stored or rejected the batch in flight.
     pub(super) fn commit_ended(&mut self, is_stored: bool) {
         let adds_values = self.storing.as_ref().is_some_and(|storing| storing.adds_values);
         self.is_refused = !is_stored || (self.is_refused && !adds_values);
@@ -191,8 +191,8 @@ impl<R> Machine<R> {
         changes.is_needed && are_named && !self.is_refused && events <= self.limits.ahead_events
     }
 
-    /// The number of the latest event of another node's replica that is here, or is about to be stored. `None` where this node's
-    /// own replica was lost, with what it had.
+    /// The number of the latest event of another node's replica that is here, or is about to be stored. `None` if this node's own
+    /// replica was lost.
     pub(super) fn latest(&self, partition: u16, id: CopyId) -> Option<u64> {
         let replica = self.replicas.get(&partition).filter(|replica| !replica.container.is_behind())?;
         let storing = self.storing.iter().flat_map(|storing| &storing.changes);
@@ -247,7 +247,7 @@ impl<R> Machine<R> {
                 self.stored(&self.me.clone(), request);
             }
             Follow::Written { request, is_replicated: true, .. } => {
-                // The others may have stored it, under an event that is free here.
+                // Other replicas may have stored it, under an event that this replica would use again.
                 self.rename(partition);
                 self.refused(&self.me.clone(), request);
             }

@@ -1,4 +1,4 @@
-//! Clients, who remember what they have read.
+//! Simulated clients, which remember their reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -18,7 +18,7 @@ pub(super) type CallId = usize;
 
 pub(super) struct Call {
     client: usize,
-    /// The keys that it is about.
+    /// The keys that it reads or writes.
     keys: Vec<Key>,
     copies: Copies,
     /// Its writes, as the oracle knows them.
@@ -30,7 +30,7 @@ pub(super) struct Call {
     is_over: bool,
 }
 
-/// What each client has read of each key.
+/// Each client's last read of each key.
 pub(super) type Memory = BTreeMap<(usize, Key), (Context, BTreeSet<ValueId>)>;
 
 impl World {
@@ -41,7 +41,7 @@ impl World {
         }
     }
 
-    /// A client does something.
+    /// A client sends a request.
     pub(super) fn call(&mut self) {
         let client = self.random.index(CLIENTS);
         let row = self.random.index(ROWS.len());
@@ -54,7 +54,7 @@ impl World {
         };
         let copies = match self.random.below(16) {
             0 => Copies::One,
-            // A node that is alone cannot promise more, whatever it takes for a quorum.
+            // A node that is alone guarantees only one replica, even if it counts that as a quorum.
             _ if self.alone.contains(&at) => Copies::One,
             1 | 2 => Copies::All,
             _ => Copies::Majority,
@@ -92,7 +92,7 @@ impl World {
         }
     }
 
-    /// Records for the oracle what a request may write.
+    /// Records a request's possible writes in the oracle.
     fn note(
         &mut self,
         request: &Request,
@@ -140,7 +140,7 @@ impl World {
         let writes = std::mem::take(&mut call.writes);
         writes.iter().for_each(|write| self.oracle.writes[*write].ended_us = Some(now_us));
         match outcome {
-            // The last link may only just have healed. The next look repeats the final reads.
+            // The last link may only just have healed. The next check repeats the final reads.
             Err(_) if call.is_final => self.is_settled = false,
             Ok(Answer::Found(found)) => self.have_read(number, found),
             Ok(Answer::Done { next }) => {
@@ -190,7 +190,7 @@ impl World {
         }
     }
 
-    /// Nobody will answer what was in flight at a node.
+    /// The calls in flight at a node get no answer.
     pub(super) fn lose_calls(&mut self, node: Ix) {
         for call in self.calls.iter_mut().filter(|call| call.at == node) {
             call.is_over = true;
@@ -200,7 +200,7 @@ impl World {
         }
     }
 
-    /// Reads every key from all replicas that there are.
+    /// Reads every key from all existing replicas.
     pub(super) fn read_all(&mut self) {
         let copies = if self.dead.is_some() { Copies::Majority } else { Copies::All };
         for row in 0..ROWS.len() {

@@ -66,7 +66,7 @@ impl World {
         }
     }
 
-    /// Loses a disk, puts it back to an earlier state, or changes a byte. No other replica may be in trouble.
+    /// Erases a disk, restores it to an earlier state, or corrupts a byte. No other replica may be faulty at that time.
     fn hurt_disk(&mut self, node: Ix) {
         let is_well = |host: &Option<Host>| {
             let counts = host.as_ref().map(|host| host.machine.counts());
@@ -85,7 +85,7 @@ impl World {
         self.restart(node);
         let other = self.random.index(NODES);
         if other != node && self.random.one_in(4) {
-            // It keeps its disk, and may be away when the first is back.
+            // This node keeps its disk, and may be down when the first one returns.
             self.restart(other);
         }
         match self.random.below(5) {
@@ -117,7 +117,7 @@ impl World {
         let others: Vec<Ix> = (0..NODES).filter(|node| !replicas.contains(node)).collect();
         let new = others[self.random.index(others.len())];
         let at = self.random.index(replicas.len());
-        // With fewer replicas a quorum might be one node, and what it alone has acknowledged would die with it.
+        // With fewer replicas a quorum might be one node, and its death would lose acknowledged writes.
         let kind = if self.scenario.story == Story::Deaths { 4 } else { self.random.below(6) };
         match kind {
             0 if replicas.len() > 1 => drop(replicas.remove(at)),
@@ -125,7 +125,7 @@ impl World {
             3 => *replicas = others,
             _ => replicas[at] = new,
         }
-        // A node that has not heard of the change would take those that are replicas again for replicas still.
+        // A node that has missed the change could not tell a returning replica set from one that never changed.
         let is_same =
             |known: &[Vec<Ix>; 2]| known[row].iter().collect::<BTreeSet<_>>() == ring[row].iter().collect();
         if matches!(self.scenario.story, Story::Moves | Story::Deaths) && self.rings.iter().any(is_same) {
@@ -171,7 +171,7 @@ impl World {
         self.publish(ring, row);
     }
 
-    /// Each node learns of the ring in its own time, and may skip those in between.
+    /// Each node learns of the ring after its own delay, and may skip the rings in between.
     fn publish(&mut self, ring: [Vec<Ix>; 2], row: usize) {
         self.placements.push(place(&self.keys, &ring));
         self.rings.push(ring);

@@ -1,4 +1,4 @@
-//! Holders of a lock, who append to a guarded key. Some are paused, and go on after the next one has claimed it.
+//! Holders of a lock, which append to a guarded key. Some are paused, and resume after the next one has claimed it.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::world::{Happening, Ix, QUIET_AT_US, World};
 use crate::key::Key;
 use crate::proto::{Answer, Claimed, Copies, Failure, Found, Input, Request, Select};
 
-/// Who has, or had, a token.
+/// A current or former holder of the lock.
 pub(super) struct Holder {
     /// The coordinator of its last request.
     at: Ix,
@@ -50,7 +50,7 @@ impl World {
         }
     }
 
-    /// Mostly the latest holder does something, sometimes one that was paused, and sometimes there is a new one.
+    /// Runs a step of a holder: usually the latest, sometimes a paused one, and sometimes a new one.
     pub(super) fn act(&mut self) {
         let count = self.guarded.holders.len();
         let holder = match self.random.below(12) {
@@ -143,7 +143,7 @@ impl World {
         }
     }
 
-    /// Nobody will answer the requests that were in flight at a node.
+    /// The requests in flight at a node get no answer.
     pub(super) fn lose_holders(&mut self, node: Ix) {
         for holder in
             self.guarded.holders.iter_mut().filter(|holder| holder.at == node && holder.doing.is_some())

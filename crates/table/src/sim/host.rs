@@ -10,13 +10,13 @@ use super::holders::HOLDERS;
 use super::world::{Happening, Ix, World, id, ix};
 use crate::proto::{Action, Batch, Input, Limits, Machine, NotStored, Notice, Rules, Stored};
 
-/// What a disk has.
+/// The contents of a disk.
 pub(super) type Disk = BTreeMap<(u16, Bytes), Bytes>;
 
 pub(super) struct Host {
     pub(super) run: u64,
     pub(super) machine: Machine<CallId>,
-    /// What is being stored.
+    /// The batch in flight.
     batch: Option<Batch>,
     /// The next tick that is in flight.
     tick_us: u64,
@@ -31,7 +31,7 @@ impl Host {
 }
 
 impl World {
-    /// Starts a node with what its disk has.
+    /// Starts a node from its disk.
     pub(super) fn boot(&mut self, node: Ix) {
         if self.dead == Some(node) {
             return;
@@ -77,7 +77,7 @@ impl World {
     pub(super) fn kill(&mut self, node: Ix) {
         let Some(host) = self.hosts[node].take() else { return };
         self.trace(|| format!("n{node} is killed"));
-        // Some batches are stored, and nobody hears of it.
+        // Some batches are stored without being acknowledged.
         if let Some(batch) = host.batch.filter(|_| self.random.one_in(2)) {
             write(&mut self.disks[node], batch);
         }
@@ -136,7 +136,7 @@ impl World {
         self.after(takes_us, Happening::Stored { node, run });
     }
 
-    /// A disk has done what it was asked to.
+    /// A disk has completed a commit.
     pub(super) fn stored(&mut self, node: Ix) {
         let is_full = self.full.contains(&node);
         let Some(batch) = self.hosts[node].as_mut().and_then(|host| host.batch.take()) else { return };
@@ -146,7 +146,7 @@ impl World {
         self.input(node, Input::Committed(if is_full { Err(NotStored) } else { Ok(()) }));
     }
 
-    /// The time by the clock of a node: days apart from that of the next one.
+    /// The time by a node's clock. The clocks of different nodes are days apart.
     fn clock(&self, node: Ix) -> Duration {
         let ahead = self.hosts[node].as_ref().map_or(Duration::ZERO, |host| host.ahead);
         Duration::from_secs(86_400 * (1 + node as u64)) + Duration::from_micros(self.now_us) + ahead
@@ -155,7 +155,7 @@ impl World {
 
 /// The longest time that a node is down, or waits for its peers after a start.
 const TOGETHER_US: u64 = 2_000_000;
-/// More than any value is kept.
+/// Longer than any TTL.
 const WRONG_BY: Duration = Duration::from_secs(7_200);
 
 fn write(disk: &mut Disk, batch: Batch) {

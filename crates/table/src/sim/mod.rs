@@ -1,7 +1,7 @@
 //! A seeded simulation of six nodes, their disks and their clients: virtual time, clocks that disagree, links that break, disks
 //! that fail, and an oracle that knows every write.
 //!
-//! One seed derives everything, so a failure is its seed.
+//! The seed determines the whole run, so it reproduces any failure.
 //!
 //! ```
 //! use table::sim::{Scenario, Story};
@@ -28,21 +28,21 @@ use crate::proto::Rule;
 pub use oracle::Violation;
 pub use report::Report;
 
-/// What happens to the nodes while clients read and write. In the end all is quiet, and all replicas have to be equal.
+/// The faults that occur while clients read and write. After they end, all replicas must converge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Story {
-    /// The replicas stay. Links break, messages are lost, disks are full, and nodes are killed and restarted.
+    /// The replica sets are fixed. Links break, messages are lost, disks are full, and nodes are killed and restarted.
     Crashes,
-    /// The same, and nodes lose their disks, get back an earlier state of them, find a byte changed, or start with a wrong
-    /// clock. A node without its disk may take itself for the only replica at first. Only one node is in such trouble at a time:
-    /// a quorum of the replicas keeps its disks.
+    /// The same, and disks are lost, restored to an earlier state or corrupted, or nodes start with a wrong clock. A node without
+    /// its disk may at first consider itself the only replica. Only one node has such a fault at a time, so a quorum of the
+    /// replicas keeps its disks.
     Disks,
-    /// Other nodes become replicas, and each node hears of it in its own time. All nodes run and reach each other.
+    /// The replica sets change, and each node learns of that after its own delay. All nodes are up and connected.
     Moves,
-    /// Other nodes become replicas while links break and nodes are killed. With an odd seed no request may miss a write. With an even one,
-    /// nodes also return to replica sets that they have just left, and some sets have a single node.
+    /// The replica sets change while links break and nodes are killed. With an odd seed no request may miss a write. With an even
+    /// one, nodes also return to replica sets that they have just left, and some sets have a single node.
     Storms,
-    /// Other nodes become replicas, and one node dies and never comes back. It stays a replica, or becomes one.
+    /// The replica sets change, and one node dies permanently. It stays a replica, or becomes one.
     Deaths,
 }
 
@@ -61,17 +61,17 @@ pub struct Scenario {
     is_resizing: bool,
 }
 
-/// Takes what happens in a run, with the virtual time in microseconds.
+/// Receives the events of a run, with the virtual time in microseconds.
 pub type Trace = fn(u64, &str);
 
 impl Scenario {
-    /// The run of a story that this seed makes.
+    /// The run of a story with this seed.
     #[must_use]
     pub fn new(story: Story, seed: u64) -> Self {
         Self { story, seed, without: None, trace: None, is_resizing: false }
     }
 
-    /// Lets no node keep a rule of the protocol.
+    /// Disables a rule of the protocol on all nodes.
     #[must_use]
     pub fn without(mut self, rule: Rule) -> Self {
         self.without = Some(rule);
@@ -97,7 +97,7 @@ impl Scenario {
     ///
     /// # Errors
     ///
-    /// The first [`Violation`] of what a table promises.
+    /// The first [`Violation`] of a table's guarantees.
     pub fn run(self) -> Result<Report, Violation> {
         world::World::new(self).run()
     }

@@ -1,4 +1,4 @@
-//! The sessions between nodes, and what becomes of messages.
+//! The sessions between nodes, and the delivery of messages.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ impl World {
             }
             return;
         }
-        // Messages overtake each other: a machine is not to depend on their order.
+        // Messages are reordered, because a machine must not depend on their order.
         let delay_us =
             40 + self.random.below(300) + if self.random.one_in(30) { self.random.below(300_000) } else { 0 };
         self.after(delay_us, Happening::Arrival { sent, link });
@@ -60,7 +60,7 @@ impl World {
         }
     }
 
-    /// A node notices that it has a session with another, or none.
+    /// A node notices that a session has begun or ended.
     pub(super) fn notice(&mut self, node: Ix, peer: Ix, link: u64, is_up: bool) {
         if self.network.link(node, peer) == (link, is_up) {
             let peer = id(peer);
@@ -68,7 +68,7 @@ impl World {
         }
     }
 
-    /// Gives two nodes a new session, or none. Each notices in its own time.
+    /// Connects or disconnects two nodes. Each notices that after its own delay.
     pub(super) fn relink(&mut self, one: Ix, other: Ix, is_up: bool) {
         let link = self.number();
         self.network.links.insert((one.min(other), one.max(other)), (link, is_up));
@@ -90,5 +90,5 @@ impl World {
     }
 }
 
-/// Of all links together.
+/// The limit for all links together.
 const UNSENT_MAX: usize = 256;

@@ -1,4 +1,4 @@
-//! The checker of plain keys: it records every write, and judges every quorum read.
+//! The checker of plain keys: it records every write, and checks every quorum read.
 //!
 //! It makes three exceptions, all stated in the guide and counted in the [`Report`](super::Report):
 //!
@@ -14,7 +14,7 @@ use crate::key::Key;
 /// A value, by the number of the write that made it.
 pub(super) type ValueId = u32;
 
-/// Something happened that must not, or did not happen that must.
+/// A violation of a safety or liveness property.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("seed {seed}: {what}")]
 pub struct Violation {
@@ -42,9 +42,9 @@ pub(super) struct Write {
 /// The values that a write replaces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Replaces {
-    /// Those that its client had read.
+    /// The values that its client had read.
     Read(BTreeSet<ValueId>),
-    /// Those that its coordinator finds at a quorum.
+    /// The values that its coordinator finds at a quorum.
     Quorum,
     /// The same, for a field that is removed with its row. The request does not name the field.
     WithRow,
@@ -91,7 +91,7 @@ pub(super) struct Oracle {
     pub(super) rebalancing: Rebalancing,
     /// When a replica of each partition last lost its disk, and with it the writes that only this replica had.
     pub(super) lost_disks: BTreeMap<u16, u64>,
-    /// The starts with a wrong clock that their nodes could not detect: by run, when they were.
+    /// The starts with a wrong clock that their nodes could not detect: the time of each, by run.
     pub(super) wrong_clocks: BTreeMap<u64, u64>,
     pub(super) excused: Excused,
     /// The first violation.
@@ -151,7 +151,7 @@ impl Oracle {
         Ok(excused)
     }
 
-    /// A value that was read must not be refused, expired or replaced.
+    /// A value that was read must not be rejected, expired or replaced.
     fn judge_present(
         &self,
         read: &Read<'_>,
@@ -239,7 +239,7 @@ impl Write {
     }
 }
 
-/// The remaining TTL travels with a value, and the delay of each message adds to it.
+/// Messages carry a value's remaining TTL, so the delay of each message adds to it.
 const EXPIRES_WITHIN_US: u64 = 2_000_000;
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ pub(super) struct Origin {
     pub(super) is_rebalancing: bool,
 }
 
-/// What a run has done to the ring.
+/// The ring changes of a run.
 #[derive(Debug, Default)]
 pub(super) struct Rebalancing {
     /// Whether nodes crash or links break while the ring changes.

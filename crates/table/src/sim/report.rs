@@ -1,4 +1,4 @@
-//! What was seen in simulated runs.
+//! Statistics of simulated runs.
 
 use std::fmt;
 use std::ops::AddAssign;
@@ -6,7 +6,7 @@ use std::ops::AddAssign;
 use super::fencing::Fencing;
 use super::oracle::Excused;
 
-/// Counts of one run, or of many added up.
+/// Statistics of one run, or the sum of many.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report {
@@ -16,7 +16,7 @@ pub struct Report {
     pub reads: u64,
     /// Writes that were acknowledged.
     pub acknowledged: u64,
-    /// Writes that failed, and may have been done.
+    /// Writes that failed, and may have taken effect.
     pub unsure: u64,
     /// Requests that failed and changed nothing.
     pub refused: u64,
@@ -36,13 +36,13 @@ pub struct Report {
     pub messages: u64,
     /// Batches that were stored.
     pub batches: u64,
-    /// Changes of replicas.
+    /// Changes of replica sets.
     pub changes: u64,
     /// Nodes that were killed.
     pub kills: u64,
-    /// Disks that were lost, put back to an earlier state, or changed by a byte.
+    /// Disks that were lost, restored to an earlier state, or corrupted.
     pub disks: u64,
-    /// The longest time until all replicas were equal after the last trouble, in microseconds.
+    /// The longest time until all replicas were equal after the last fault, in microseconds.
     pub settled_us: u64,
 }
 

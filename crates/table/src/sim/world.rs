@@ -1,4 +1,4 @@
-//! Time, the network, and what becomes of the nodes.
+//! Virtual time, the network, and the lifecycle of the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,23 +19,23 @@ use crate::proto::{Input, Placement};
 /// A node, by its number.
 pub(super) type Ix = usize;
 
-/// Something that happens at some time.
+/// A scheduled event.
 #[expect(clippy::large_enum_variant, reason = "a simulation has memory enough")]
 pub(super) enum Happening {
     Call,
-    /// A holder of a lock does something.
+    /// A lock holder takes a step.
     Act,
     /// A node learns of a ring.
     News {
         node: Ix,
         version: usize,
     },
-    /// A message arrives, if the session that it was sent by is there still.
+    /// A message arrives, if its session still exists.
     Arrival {
         sent: Sent,
         link: u64,
     },
-    /// A node notices that it has a session with another, or none.
+    /// A node notices that a session has begun or ended.
     Link {
         node: Ix,
         peer: Ix,
@@ -52,13 +52,13 @@ pub(super) enum Happening {
     },
     Trouble,
     Boot(Ix),
-    /// A node that was alone hears of the others.
+    /// A node that was alone discovers the others.
     Company(Ix),
     Heal(Ix, Ix),
     Empty(Ix),
-    /// Nothing bad happens any more.
+    /// The faults end.
     Quiet,
-    /// Whether all replicas are equal by now.
+    /// Checks whether all replicas are equal.
     Look,
 }
 
@@ -80,17 +80,17 @@ pub(super) struct World {
     pub(super) undetected: BTreeMap<u64, (Ix, u64)>,
     /// When each node started last.
     pub(super) booted_us: [u64; NODES],
-    /// Nodes that have lost their disks, and take themselves for the only replicas before they have met another.
+    /// Nodes that have lost their disks, and consider themselves the only replicas until they reach another node.
     pub(super) alone: BTreeSet<Ix>,
-    /// The node that never comes back.
+    /// The node that is permanently dead.
     pub(super) dead: Option<Ix>,
     pub(super) network: Network,
-    /// The replicas of each row, since the beginning.
+    /// The history of each row's replica set.
     pub(super) rings: Vec<[Vec<Ix>; 2]>,
     pub(super) placements: Vec<Placement>,
     /// Counts how often the replicas of each row had changed by then.
     pub(super) eras: Vec<[u64; 2]>,
-    /// Which of them each node knows.
+    /// The index of the ring that each node knows.
     pub(super) known: Vec<usize>,
     pub(super) keys: [Vec<Key>; 2],
     pub(super) calls: Vec<Call>,
@@ -213,7 +213,7 @@ impl World {
             Happening::Company(node) => {
                 if self.alone.remove(&node) {
                     self.input(node, Input::Place(self.placement(self.known[node])));
-                    // It meets one after the other.
+                    // It connects to its peers one by one.
                     for peer in (0..NODES).filter(|peer| *peer != node) {
                         let met_us = self.random.below(400_000);
                         self.after(met_us, Happening::Heal(node, peer));
@@ -258,12 +258,12 @@ impl World {
         self.hosts[node].as_ref().is_some_and(|host| host.run == run)
     }
 
-    /// What a node learns of the replicas of that time.
+    /// The placement of one ring in the history.
     pub(super) fn placement(&self, version: usize) -> Placement {
         self.placements[version].clone().among((0..NODES).map(id))
     }
 
-    /// What a node takes for the replicas when it starts.
+    /// The placement that a node assumes when it starts.
     pub(super) fn first_placement(&self, node: Ix) -> Placement {
         if self.alone.contains(&node) {
             return place(&self.keys, &[vec![node], vec![node]]);
@@ -284,14 +284,14 @@ impl World {
         self.after(10_000, Happening::Look);
     }
 
-    /// The replicas of a row in the end, but for the one that never comes back.
+    /// The final replicas of a row, without the dead node.
     pub(super) fn living_replicas(&self, row: usize) -> Vec<Ix> {
         let replicas = &self.rings.last().expect("there is a ring")[row];
         replicas.iter().copied().filter(|node| self.dead != Some(*node)).collect()
     }
 
-    /// Whether the replicas of each row have the same, and nobody else has anything. A replica that a dead node has not taken is
-    /// kept.
+    /// Checks that the replicas of each row are equal, and that no other node has data. A former replica may remain if it cannot
+    /// hand off to a dead node.
     pub(super) fn look(&mut self) {
         let machines =
             || self.hosts.iter().enumerate().filter_map(|(node, host)| Some((node, &host.as_ref()?.machine)));
@@ -339,14 +339,14 @@ pub(super) fn ix(id: &NodeId) -> Ix {
     id.as_str().parse().expect("nodes are named by their numbers")
 }
 
-/// Few, so that each is often in the middle of something when the next thing happens.
+/// Few nodes, so that an event often interrupts an operation in progress.
 pub(super) const NODES: usize = 6;
-/// The first replicas of each row.
+/// The initial replicas of each row.
 const FIRST_RING: [[Ix; 3]; 2] = [[0, 1, 2], [1, 2, 3]];
-/// From then on nothing bad happens.
+/// The faults end at this time.
 pub(super) const QUIET_AT_US: u64 = 5_000_000;
 const LOOK_EVERY_US: u64 = 50_000;
 /// Three rounds of anti-entropy.
 const SETTLES_WITHIN_US: u64 = 15_000_000;
-/// Nobody waits for long for a node that is dead.
+/// A dead node must not delay convergence for long.
 const DEAD_WITHIN_US: u64 = 8_000_000;

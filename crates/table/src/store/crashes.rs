@@ -1,4 +1,4 @@
-//! A commit that is cut short at any step, by a crash or an error: what is found afterwards was committed.
+//! Interrupts a commit at every step, by a crash or an error. The store must then contain only committed data.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -67,7 +67,7 @@ fn batch(number: u16) -> Batch {
     Batch { dropped: vec![number % 4], entries: entries.chain([removed]).collect() }
 }
 
-/// A disk with these commits, and what is in it.
+/// A disk with these commits, and its contents.
 fn committed(numbers: std::ops::Range<u16>) -> (Disk, Entries) {
     let disk = Disk::new(1);
     let store = open(&disk).expect("a new file");

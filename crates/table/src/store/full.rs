@@ -1,4 +1,4 @@
-//! A store on a volume that runs full.
+//! A store on a volume that fills up.
 
 use std::io::ErrorKind;
 use std::ops::Range;

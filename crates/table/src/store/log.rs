@@ -1,7 +1,7 @@
-//! Batches that are stored one after the other, until they are put where their entries belong.
+//! The write-ahead log: batches are appended in order, until a checkpoint moves their entries into the tree.
 //!
-//! The entries of a batch lie all over the table. To write a page for each of them takes a disk far longer than to write the batch
-//! in one piece.
+//! The entries of a batch are scattered over the table. Writing a page for each takes far longer than writing the batch
+//! sequentially.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,16 +9,16 @@ use redb::{ReadableTable, Table};
 
 use crate::proto::Batch;
 
-/// What has become of the entries of some batches.
+/// The net effect of some batches.
 #[derive(Default)]
 pub(super) struct Logged {
-    /// Partitions whose entries were removed, but for those below.
+    /// Partitions whose entries were removed, except for the entries below.
     pub(super) dropped: BTreeSet<[u8; 2]>,
     /// By the key of the store. Without a value the entry was removed.
     pub(super) entries: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
 }
 
-/// A batch as it is written down.
+/// A batch as it is encoded in the log.
 type Written<'a> = (Vec<u16>, Vec<(u16, &'a [u8], Option<&'a [u8]>)>);
 
 impl Logged {
@@ -45,7 +45,7 @@ impl Logged {
         }
     }
 
-    /// Whether an entry of the table still is what it was before these batches.
+    /// Whether these batches leave an entry of the table unchanged.
     pub(super) fn leaves(&self, key: &[u8]) -> bool {
         let is_dropped = key.first_chunk().is_some_and(|partition| self.dropped.contains(partition));
         !is_dropped && !self.entries.contains_key(key)
@@ -65,7 +65,7 @@ impl Logged {
         steps
     }
 
-    /// Puts the entries where they belong.
+    /// Applies the entries to the tree.
     pub(super) fn apply(self, entries: &mut Table<'_, &[u8], &[u8]>) -> Result<(), redb::Error> {
         for partition in self.dropped {
             match u16::from_be_bytes(partition).checked_add(1).map(u16::to_be_bytes) {
@@ -83,7 +83,7 @@ impl Logged {
     }
 }
 
-/// Writes a batch down.
+/// Encodes a batch for the log.
 pub(super) fn written(batch: &Batch) -> Vec<u8> {
     postcard::to_allocvec(&(&batch.dropped, &batch.entries)).expect("plain data, and a growing buffer")
 }

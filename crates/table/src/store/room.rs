@@ -71,7 +71,7 @@ impl Room {
     }
 }
 
-/// The most that `bytes` of entries take on their way through the log into the tree. redb rounds a page up to a power of two.
+/// The most space that `bytes` of entries need in the log and the tree. redb rounds a page up to a power of two.
 fn needed(bytes: usize) -> u64 {
     4 * bytes as u64 + STEP_BYTES
 }

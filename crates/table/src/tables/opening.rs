@@ -43,7 +43,7 @@ impl Shared {
         let (synced, others) = tokio::join!(self.catalog.sync(), self.ask_others(name, &given));
         synced?;
         match self.catalog.get(name) {
-            // The peer's table is another one than that of this node's file.
+            // The peer's table differs from the one in this node's file.
             None if self.catalog.guard().rejected.contains_key(name) => {}
             None => others?,
             Some(latest) if latest.is_dropped() => {}
@@ -124,6 +124,6 @@ fn check(
 }
 
 const HERE: &str = "on this node";
-/// Nodes that are asked how they opened a table.
+/// How many nodes are asked for their settings of a table.
 const ASKED_MAX: usize = 16;
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);

@@ -376,7 +376,7 @@ async fn a_table_is_opened_as_what_it_is() {
     let error = tables.table::<String>("carts").open().await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "table `carts` on this node has values of type `cart` in 3 copies, not values of type `string` in 3 copies"
+        "table `carts` on this node has values of type `cart` on 3 replicas, not values of type `string` on 3 replicas"
     );
     let in_use = at("one").table::<Cart>("carts").open().await.unwrap_err();
     assert!(matches!(in_use, OpenError::Store(table::StoreError::InUse { .. })), "{in_use}");

@@ -29,7 +29,7 @@ async fn a_table_that_cannot_be_opened_is_named_with_cause_and_cure_until_it_is_
 
     node.table::<u64>("numbers").copies(2).open().await.unwrap_err();
     let found = finding(&node, "cannot-open").await;
-    assert!(found.contains("in 3 copies, not") && found.contains("replication factor"), "{found}");
+    assert!(found.contains("on 3 replicas, not") && found.contains("replication factor"), "{found}");
     assert_eq!(node.health().await.obstacles, [found]);
 
     numbers(&node).await;

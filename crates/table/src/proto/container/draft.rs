@@ -31,7 +31,7 @@ struct Edit {
     changes: usize,
 }
 
-/// A change that leaves no trace in the records of its batch. Watchers need it all the same.
+/// A change that leaves no trace in the records of its batch. Watchers still need it.
 #[derive(Debug)]
 pub(in crate::proto) enum Unrecorded {
     /// The key had these values during the batch.
@@ -74,12 +74,12 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Writes by the replica's next event, in place of what the writer had read. Without a value it only removes that, and
-    /// takes no event.
+    /// Writes a value under the replica's next event, and replaces the values that the writer had read. Without a value it only
+    /// removes those, and uses no event.
     ///
     /// # Errors
     ///
-    /// If the replica has no event left.
+    /// If the replica's event counter is exhausted.
     pub(in crate::proto) fn write(
         &mut self,
         key: &Key,
@@ -99,17 +99,17 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Whether a write with this token may be stored; 0 stands for one without.
+    /// Checks whether a write with this token may be stored. 0 stands for a write without a token.
     ///
     /// # Errors
     ///
-    /// The latest token that was shown for the key, if it is a later one.
+    /// The highest known token of the key, if it is higher.
     pub(in crate::proto) fn admit(&mut self, key: &Key, token: u64) -> Result<(), u64> {
         let holds = self.of.rules.keep(Rule::FencesHold);
         self.siblings(key).admit(token).or_else(|later| if holds { Err(later) } else { Ok(()) })
     }
 
-    /// Refuses earlier tokens from now on.
+    /// Rejects lower tokens from now on.
     ///
     /// # Errors
     ///
@@ -122,7 +122,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Removes the values that have expired. The other replicas do the same in their time, and need no message.
+    /// Removes the values that have expired. Each replica does so by its own clock, without messages.
     pub(in crate::proto) fn expire(&mut self, now_ms: u64) {
         let is_over = |(at_ms, _): &&(u64, Key)| *at_ms <= now_ms;
         for (_, key) in self.of.expiring.iter().take_while(is_over) {
@@ -140,7 +140,7 @@ impl<'a> Draft<'a> {
         self.is_needed = true;
     }
 
-    /// Merges what another replica knows of a key.
+    /// Merges another replica's record of a key.
     pub(in crate::proto) fn merge(&mut self, key: &Key, theirs: Siblings) {
         let dots = theirs.values.iter().map(|sibling| sibling.dot);
         let new: Vec<_> = dots.filter(|dot| self.head.seen.insert(*dot)).collect();
@@ -151,7 +151,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Merges what another replica has of the keys after `after`. `records` are those of the piece, in this node's time.
+    /// Merges another replica's records of the keys after `after`. `records` are those of the piece, in this node's time.
     ///
     /// Returns whether this replica has synced with the other. If `after` is not where the last piece ended, it has to begin
     /// again.
@@ -183,7 +183,7 @@ impl<'a> Draft<'a> {
         self.reading.is_none()
     }
 
-    /// Drops the values that the other replica has seen and has no more.
+    /// Drops the values that the other replica has seen and no longer has.
     fn drop_gone(&mut self, after: Option<&Key>, piece: &Piece) {
         let is_gone = |dot: &Dot<CopyId>| piece.seen.0.contains(dot) && !piece.live.0.contains(dot);
         let until = piece.until.as_ref();

@@ -6,7 +6,7 @@ use super::*;
 #[derive(Default)]
 struct History {
     oracle: Oracle,
-    /// Of the next request.
+    /// The circumstances of the next request.
     origin: Origin,
 }
 
