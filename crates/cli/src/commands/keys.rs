@@ -94,7 +94,7 @@ impl Step {
             }
             Self::Use(name) => {
                 let used = members.run(&UseKey { name: name.to_string() }).await;
-                Ok(done(name, "dial under", &used))
+                Ok(done(name, "dial with", &used))
             }
             Self::Retire { name, force } => retire(options, members, name, force).await,
         }
@@ -137,7 +137,7 @@ async fn retire(options: &Options, members: &AllMembers<'_>, name: KeyName, forc
     if own.cookie.name() == name {
         output::warn(&format!("the members now reject {}: replace it with the new cookie", own.source));
     }
-    Ok(done(name, "refuse", &retired))
+    Ok(done(name, "reject", &retired))
 }
 
 /// The result of a step. Every member needs the step, so a missed member is a failure.
@@ -162,7 +162,7 @@ fn done(name: KeyName, what: &str, answers: &Answers<KeysInfo>) -> Answer {
 
 fn list(answers: &Answers<KeysInfo>) -> Answer {
     let uses = Uses::of(answers);
-    let mut table = Table::new(["key", "accepted by", "dialed under by", "needed by"]);
+    let mut table = Table::new(["key", "accepted by", "primary on", "needed by"]);
     let all = uses.answered.len();
     let of_all = |ids: &BTreeSet<String>| match ids.len() {
         0 => Cell::from("-"),
