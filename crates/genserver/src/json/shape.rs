@@ -75,13 +75,13 @@ impl Known {
     }
 }
 
-/// The type takes no such value.
+/// The type rejects the sample value.
 #[derive(Debug)]
 struct Refused;
 
 impl fmt::Display for Refused {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("no such value is accepted")
+        formatter.write_str("the type rejects this value")
     }
 }
 
