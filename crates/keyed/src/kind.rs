@@ -92,7 +92,8 @@ impl<S: GenServer + Wire> Kind<S> {
     /// Deletes the state of a key that has had no message for this long. By default it is kept for ever.
     ///
     /// The next message starts a new server. Messages of the server's own timers count, too. The timer restarts when the key
-    /// moves to another node. Keys are checked at intervals, so a key may be deleted late, typically by less than 30 s, but never early.
+    /// moves to another node. Keys are checked at intervals, so a key may be deleted late, typically by less than 30 s, but never
+    /// early.
     #[must_use]
     pub fn delete_after(mut self, idle: Duration) -> Self {
         self.delete_after = idle;

@@ -60,7 +60,8 @@
 //! The umbrella crate `clusterluck` does this from its hash ring, as `Cluster::spawn_keyed`.
 //!
 //! Each key has one server while the members agree on which nodes are up. A message is handled at most once. State is in memory:
-//! **a crash loses it, and both sides of a partition run the key.** The guide's page *Guarantees* has the behaviour under each fault.
+//! **a crash loses it, and both sides of a partition run the key.** The guide's page *Guarantees* has the behaviour under each
+//! fault.
 //!
 //! # Behaviour
 //!
@@ -82,7 +83,7 @@
 //! | keys of a node | 1,000,000; messages for further keys fail with `Overloaded` |
 //! | messages that wait for a server to start or to arrive | 1,024 of a kind, and 16 MiB |
 //! | states in transit to a node | 512, besides those with waiting callers; 16 MiB in all |
-//! | a server that moves or is deactivated | has 30 s to drain its mailbox. After that it is killed, and its state is [lost](Event::Lost) |
+//! | a moving or deactivating server | has 30 s to drain its mailbox. Then it is killed, and its state is [lost](Event::Lost) |
 //! | a state | has no limit of its own: a large one moves in parts |
 //!
 //! A node without any kind does not participate. Every member that may own keys must register the same kinds: a node that lacks
