@@ -53,8 +53,8 @@ impl<T: Send + 'static> Table<T> {
     /// # Errors
     ///
     /// [`AdminError`]. It needs more than half of the members, and no reachable member may run an earlier release.
-    /// After [`AdminError::Unconfirmed`] or [`AdminError::Store`] the drop may still take effect, at any later time: stop writing,
-    /// and repeat it. If a node has opened the table again meanwhile, the repeated drop deletes that new table.
+    /// After [`AdminError::Unconfirmed`] or [`AdminError::Store`] the drop may still take effect, at any later time: stop
+    /// writing, and repeat it. If a node has opened the table again meanwhile, the repeated drop deletes that new table.
     ///
     /// # Cancel safety
     ///
@@ -89,7 +89,8 @@ impl<T: Send + 'static> Table<T> {
     ///
     /// # Errors
     ///
-    /// [`AdminError::Exists`] if the table is not dropped, and [`AdminError::NoQuorum`] unless more than half of the members answer.
+    /// [`AdminError::Exists`] if the table is not dropped, and [`AdminError::NoQuorum`] unless more than half of the members
+    /// answer.
     pub async fn recreate(&self) -> Result<(), AdminError> {
         let Raw { catalog, name, settings, .. } = &**self.raw();
         let synced = catalog.sync().await?;
@@ -167,7 +168,7 @@ impl<T: Send + 'static> Table<T> {
         Ok(Resize { copies: copies.into(), unsynced, is_done })
     }
 
-    /// Sets or removes the value of a claimed key without holding its lock. Returns the lowest token that can claim it afterwards.
+    /// Sets or removes the value of a claimed key without holding its lock. Returns the lowest token that can claim it next.
     ///
     /// That is one more than the key's token, so the current holder's next write is rejected, and none is lost unnoticed. The
     /// old value is not decoded. The key stays claimed.

@@ -41,7 +41,8 @@ impl Outbox {
         if Parts::fits(&body) {
             body = match net.try_cast(&to, &server, body) {
                 Ok(()) => return,
-                // One batch of large values fills the queue. The machine does not retry, so a write would have an unknown outcome.
+                // One batch of large values fills the queue. The machine does not retry, so a write would have an unknown
+                // outcome.
                 Err(SendError::Busy { body, .. }) => body,
                 Err(SendError::TooLarge { bytes, max, .. }) => {
                     return tracing::error!(table, node = %to, bytes, max, "a message about a table is too large");

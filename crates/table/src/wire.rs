@@ -115,8 +115,8 @@ pub(crate) struct Opened {
     pub(crate) settings: Settings,
 }
 
-/// The server that lists a node's open tables. If the body is a table's name, the list is empty, and is followed by whether the node
-/// has opened that table or has its file. The first releases ignore the body.
+/// The server that lists a node's open tables. If the body is a table's name, the list is empty, and is followed by whether the
+/// node has opened that table or has its file. The first releases ignore the body.
 pub(crate) fn overview() -> ServerName {
     ServerName::system("tables").expect("a well-formed name")
 }

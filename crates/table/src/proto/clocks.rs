@@ -143,7 +143,8 @@ impl<R> Machine<R> {
         }
     }
 
-    /// Trusts the node's clock if the peers have answered and cannot tell, or if there are none. A node that reaches nobody waits.
+    /// Trusts the node's clock if the peers have answered and cannot verify it, or if there are none. A node that reaches no peer
+    /// waits.
     pub(super) fn end_clock_check(&mut self) {
         if !self.clock.is_checked && self.replicas.values().all(Replica::is_confirmed) {
             let is_alone = |partition: &u16| {

@@ -14,12 +14,12 @@
 //!    │◀──────────────── Done┤                                  │   a quorum has it on disk
 //! ```
 //!
-//! 1. **Writes.** A write takes its coordinator's next event. It is replicated while the coordinator's own commit is in flight. It
-//!    replaces only values that were read while its caller still waited.
+//! 1. **Writes.** A write takes its coordinator's next event. It is replicated while the coordinator's own commit is in flight.
+//!    It replaces only values that were read while its caller still waited.
 //! 2. **Removals** take no event and leave no tombstone: a value that a replica has seen and does not have was removed. A record
 //!    that replaces an event which has not arrived yet remembers that event until it does.
-//! 3. **Anti-entropy.** A replica sends its `seen`. Its peer returns the missing records, its own `seen`, and its live events. The
-//!    replica drops the values that the peer has seen and no longer has.
+//! 3. **Anti-entropy.** A replica sends its `seen`. Its peer returns the missing records, its own `seen`, and its live events.
+//!    The replica drops the values that the peer has seen and no longer has.
 //! 4. **New replicas** do not count until they have synced with every member that answers. They proceed without silent members
 //!    only if they have synced with a quorum of the current or the previous replica set, or if a single member is silent.
 //!    Otherwise they wait until the members return or are removed. A replica that may replace a lost one also waits for the
@@ -31,7 +31,8 @@
 //!    values, so it takes a new id if a peer has a later event, if a peer does not answer within two seconds, or if the replica
 //!    set has changed. If the peers are far ahead, its disk was restored to an older state. A slightly older state is
 //!    indistinguishable from a crash.
-//! 8. **TTLs** count down by each replica's own clock. A restarted node verifies its clock with its peers before it expires anything.
+//! 8. **TTLs** count down by each replica's own clock. A restarted node verifies its clock with its peers before it expires
+//!    anything.
 //!
 //! [`Machine`] owns a node's replicas. `replica` has the states of one, `sources` the rule for a new one, `container` its data,
 //! and `siblings` the values of one key. `requests` is the coordinator, `claims` the fencing, `storing` the group commit,

@@ -147,7 +147,8 @@ impl World {
         self.publish(ring, row);
     }
 
-    /// Adds or removes one replica, under the condition of `Table::set_copies`. That is no rebalancing: no request may miss a write.
+    /// Adds or removes one replica, under the condition of `Table::set_copies`. That is not rebalancing: no request may miss a
+    /// write.
     fn resize(&mut self) {
         let is_synced = |node: Ix| {
             self.known[node] + 1 == self.rings.len()

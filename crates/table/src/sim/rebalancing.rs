@@ -20,8 +20,8 @@ pub(super) struct Rebalancing {
     pub(super) has_faults: bool,
     /// The eras of each partition in which a node was no replica without ever learning of it.
     pub(super) skipped: BTreeSet<(u16, u64)>,
-    /// The eras of each partition that new replicas cannot always order. Such an era brings back a node that has left the set during
-    /// the same rebalancing. Amid faults it may also have one replica, or follow an era with one.
+    /// The eras of each partition that new replicas cannot always order. Such an era brings back a node that has left the set
+    /// during the same rebalancing. Amid faults it may also have one replica, or follow an era with one.
     pub(super) ambiguous: BTreeSet<(u16, u64)>,
 }
 

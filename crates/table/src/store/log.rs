@@ -51,7 +51,8 @@ impl Logged {
         !is_dropped && !self.entries.contains_key(key)
     }
 
-    /// Splits it into steps of at most `entries_max` entries. Removals come first, because they free the space that the others need.
+    /// Splits it into steps of at most `entries_max` entries. Removals come first, because they free the space that the others
+    /// need.
     pub(super) fn into_steps(self, entries_max: usize) -> Vec<Self> {
         let dropped =
             self.dropped.into_iter().map(|partition| Self { dropped: [partition].into(), ..Self::default() });
