@@ -91,7 +91,7 @@ impl Dispatch for Router {
 
     fn call(&self, from: &Arc<Peer>, server: &ServerName, body: Bytes, responder: Responder) {
         if server.is_control() {
-            return self.control.call(body, responder);
+            return self.control.call(&from.node.id, body, responder);
         }
         let Some(layer) = self.receiver(server) else { return responder.refuse(Refusal::NoProc) };
         match self.admit(from) {

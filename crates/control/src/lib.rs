@@ -25,6 +25,7 @@
 
 mod activity;
 mod bench;
+mod caller;
 mod calls;
 mod census;
 mod changes;

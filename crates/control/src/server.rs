@@ -12,13 +12,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use genserver::System;
 use gossip::{Gossip, LeaveError, Operation};
-use netkernel::{Kernel, KeyRing, Net, Refusal, Responder};
+use netkernel::{Kernel, KeyRing, Net, NodeId, Refusal, Responder};
 use serde::Serialize;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+pub use crate::caller::Caller;
 pub use crate::cookies::load_keys;
 pub use crate::large_answers::MESSAGE_BYTES_MAX;
 pub use crate::layer::{BoxFuture, Layer};
@@ -105,14 +106,14 @@ impl Server {
     }
 
     /// Begins to execute a command that has arrived.
-    pub fn call(&self, body: Bytes, responder: Responder) {
+    pub fn call(&self, from: &NodeId, body: Bytes, responder: Responder) {
         if self.0.node.stop.is_cancelled() {
             return responder.refuse(Refusal::Draining);
         }
         let Ok(permit) = Arc::clone(&self.0.running).try_acquire_owned() else {
             return responder.refuse(Refusal::Overloaded);
         };
-        let shared = Arc::clone(&self.0);
+        let (shared, from) = (Arc::clone(&self.0), from.clone());
         self.0.node.tasks.spawn(async move {
             let (request, stop) = (Request::read(&body), &shared.node.stop);
             // Long polls have a separate limit, so that they cannot block other commands.
@@ -128,11 +129,13 @@ impl Server {
                 }
                 _ => permit,
             };
+            let (caller, questions) = Caller::new();
             let response = netkernel::host::select! {
                 () = responder.cancelled() => return,
                 // It may have been partly executed, which the missing reply signals.
                 () = stop.cancelled() => return drop(responder),
-                response = shared.answer(request) => response,
+                response = shared.answer(request, caller) => response,
+                never = questions.answer(&shared.node.kernel, &from, &responder) => never,
             };
             let (response, kept) = fitting(response, &shared.answers);
             let encoded = postcard::to_allocvec(&response);
@@ -182,13 +185,13 @@ impl Server {
 }
 
 impl Shared {
-    async fn answer(&self, request: Result<Request, Failure>) -> Response {
+    async fn answer(&self, request: Result<Request, Failure>, caller: Caller) -> Response {
         let Request { command, arguments, .. } = request?;
         if command == Part::NAME {
             return encoded(&self.answers.part(&read::<Part>(&arguments)?)?);
         }
         match self.commands.0.get(command.as_str()) {
-            Some(handler) => handler(Arc::clone(&self.node), &arguments)?.await,
+            Some(handler) => handler(Arc::clone(&self.node), &arguments, caller)?.await,
             None => Err(Failure::UnknownCommand {
                 command,
                 release: env!("CARGO_PKG_VERSION").to_owned(),
@@ -214,7 +217,7 @@ fn fitting(response: Response, answers: &Answers) -> (Response, Option<u64>) {
 pub struct Commands(BTreeMap<&'static str, Handler>);
 
 type Handler =
-    Box<dyn Fn(Arc<Operated>, &[u8]) -> Result<BoxFuture<'static, Response>, Failure> + Send + Sync>;
+    Box<dyn Fn(Arc<Operated>, &[u8], Caller) -> Result<BoxFuture<'static, Response>, Failure> + Send + Sync>;
 
 /// A command that this crate executes itself.
 pub(crate) trait Run: Command {
@@ -228,15 +231,27 @@ impl Commands {
         F: Future<Output = Result<C::Answer, Failure>> + Send + 'static,
     {
         let layer = Arc::clone(layer);
-        self.insert(move |command, _| run(Arc::clone(&layer), command));
+        self.insert(move |command, _, _| run(Arc::clone(&layer), command));
     }
 
-    fn insert<C: Command, F>(&mut self, run: impl Fn(C, Arc<Operated>) -> F + Send + Sync + 'static)
+    /// Like [`add`](Self::add), for a command that must know whether its caller still waits.
+    pub fn add_with_caller<L: Layer, C: Command, F>(
+        &mut self,
+        layer: &Arc<L>,
+        run: fn(Arc<L>, C, Caller) -> F,
+    ) where
+        F: Future<Output = Result<C::Answer, Failure>> + Send + 'static,
+    {
+        let layer = Arc::clone(layer);
+        self.insert(move |command, _, caller| run(Arc::clone(&layer), command, caller));
+    }
+
+    fn insert<C: Command, F>(&mut self, run: impl Fn(C, Arc<Operated>, Caller) -> F + Send + Sync + 'static)
     where
         F: Future<Output = Result<C::Answer, Failure>> + Send + 'static,
     {
-        let handler: Handler = Box::new(move |node, arguments| {
-            let answer = run(read(arguments)?, node);
+        let handler: Handler = Box::new(move |node, arguments, caller| {
+            let answer = run(read(arguments)?, node, caller);
             Ok(Box::pin(async move { encoded(&answer.await?) }))
         });
         self.0.insert(C::NAME, handler);
@@ -246,16 +261,16 @@ impl Commands {
         let mut commands = Self(BTreeMap::new());
         macro_rules! run {
             ($($command:ident)+) => { $(
-                commands.insert(|command: crate::$command, node| async move { command.run(&node).await });
+                commands.insert(|command: crate::$command, node, _| async move { command.run(&node).await });
             )+ };
         }
         run!(Inspect Nodes Get Has Weight Weights Ping Members Owner Servers Info Metrics Observe Status Ready Risks);
         run!(Join Insert Update Remove Follow Watch Messages Call Cast CallKey Pass Bench Stand ListKeys AddKey UseKey RetireKey);
         run!(Activity);
-        commands.insert(crate::Leave::run);
-        commands.insert(crate::Depart::run);
+        commands.insert(|command, node, _| crate::Leave::run(command, node));
+        commands.insert(|command, node, _| crate::Depart::run(command, node));
         // The layers of optional features replace these.
-        commands.insert(|_: crate::Tables, _| async { Ok(Vec::new()) });
+        commands.insert(|_: crate::Tables, _, _| async { Ok(Vec::new()) });
         commands.lacks::<crate::Shards>("durable");
         commands.lacks::<crate::InspectKey>("durable");
         commands.lacks::<crate::DiscardFailing>("durable");
@@ -276,7 +291,7 @@ impl Commands {
     }
 
     fn lacks<C: Command>(&mut self, feature: &'static str) {
-        self.insert(move |_: C, _| async move {
+        self.insert(move |_: C, _, _| async move {
             Err(Failure::Failed {
                 reason: format!("this node's program is built without the feature `{feature}`"),
             })

@@ -11,7 +11,7 @@ use crate::catalog::{BYTES_MAX, ENTRIES_MAX, Synced, lacks_catalog};
 use crate::definition::Definition;
 use crate::error::{AdminError, TableError};
 use crate::proto::{Answer, Copies, Failure, Request, Select, Stage};
-use crate::raw::Raw;
+use crate::raw::{Client, Raw};
 use crate::settings::Settings;
 use crate::table::{IntoKey, Table};
 use crate::wire::{Call, Progress, encode};
@@ -201,11 +201,12 @@ impl<T: Send + 'static> Table<T> {
             failure: Failure::Fenced { token },
         };
         let read = Request::Read { what: Select::Key(key.clone()), copies: Copies::Majority };
-        let token = match raw.request_stage(read.clone(), Stage::Token, WITHIN).await {
+        let token = match raw.request_with(read.clone(), Stage::Token, None, WITHIN).await {
             Err(TableError::Failed { failure: Failure::Fenced { token }, .. }) => token,
             other => return Err(other.map_or_else(Into::into, |_| AdminError::NotClaimed)),
         };
         let token = token.checked_add(1).ok_or_else(|| fenced(token))?;
+        Client::confirm(self.client.as_ref()).await?;
         // Every claim counts from above 0. So the next holder's writes replace this one, even if it has the same token.
         // A replica that has seen a claim with this token rejects it, because that claim may write the old value back.
         raw.request(Request::Put { key, token, count: 0, value: value.clone() }, WITHIN).await?;

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::error::TableError;
 use crate::key::Key;
-use crate::proto::{Answer, Context, Copies, Entry, Found, Request, Select, Timed};
+use crate::proto::{Answer, Context, Copies, Entry, Found, Request, Select, Stage, Timed};
 use crate::scan::{WITHIN, occupied};
 use crate::table::Table;
 
@@ -77,7 +77,7 @@ impl<T: Send + 'static> Table<T> {
             let replaces = (index > 0).then(Context::default);
             let set =
                 Request::Set { key: key.clone(), value, expires_in, replaces, copies: Copies::Majority };
-            let written = self.raw().request(set, WITHIN).await;
+            let written = self.raw().request_with(set, Stage::Whole, self.client.as_ref(), WITHIN).await;
             written.map_err(
                 |error| if index > 0 { TableError::Partly { rest: Box::new(error) } } else { error },
             )?;

@@ -117,6 +117,9 @@ pub enum TableError {
     /// The table was [dropped](crate::Table::drop_table), and has not been created again with this type.
     #[error("the table was dropped: open or recreate it to use the name again")]
     Dropped,
+    /// The client [on whose behalf](crate::Table::on_behalf_of) the write runs no longer waits, or cannot be reached.
+    #[error("the client has not confirmed that it still waits for the write")]
+    Abandoned,
 }
 
 impl TableError {

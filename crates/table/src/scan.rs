@@ -10,8 +10,8 @@ use tokio::task::JoinSet;
 
 use crate::error::TableError;
 use crate::key::{Key, PARTITIONS};
-use crate::proto::{Answer, Copies, Entry, Request, Select};
-use crate::raw::Raw;
+use crate::proto::{Answer, Copies, Entry, Request, Select, Stage};
+use crate::raw::{Client, Raw};
 use crate::read::Read;
 use crate::table::Table;
 use crate::wire::{Call, Empty};
@@ -26,7 +26,7 @@ pub struct Scan<T> {
 impl<T: Send + 'static> Scan<T> {
     pub(crate) fn new(table: Table<T>) -> Self {
         let read = |what| Request::Read { what, copies: Copies::Majority };
-        Self { pages: Pages::new(Arc::clone(table.raw()), read), table, ready: VecDeque::new() }
+        Self { pages: Pages::new(&table, read), table, ready: VecDeque::new() }
     }
 
     /// The next key with its values; `None` after the last.
@@ -55,6 +55,7 @@ impl<T: Send + 'static> Scan<T> {
 /// One request for each page of each partition that has keys. Several are in flight at once.
 pub(crate) struct Pages {
     raw: Arc<Raw>,
+    client: Option<Client>,
     request: fn(Select) -> Request,
     /// The partitions that have yet to be asked, once it is known which are empty.
     partitions: Option<VecDeque<u16>>,
@@ -62,8 +63,14 @@ pub(crate) struct Pages {
 }
 
 impl Pages {
-    pub(crate) fn new(raw: Arc<Raw>, request: fn(Select) -> Request) -> Self {
-        Self { raw, request, partitions: None, asked: JoinSet::new() }
+    pub(crate) fn new<T: Send + 'static>(table: &Table<T>, request: fn(Select) -> Request) -> Self {
+        Self {
+            raw: Arc::clone(table.raw()),
+            client: table.client.clone(),
+            request,
+            partitions: None,
+            asked: JoinSet::new(),
+        }
     }
 
     /// The outcome of the next page that completes; `None` after the last.
@@ -88,8 +95,10 @@ impl Pages {
 
     fn ask(&mut self, partition: u16, after: Option<Key>) {
         let request = (self.request)(Select::Partition { partition, after });
-        let raw = Arc::clone(&self.raw);
-        self.asked.spawn(async move { (partition, raw.request(request, WITHIN).await) });
+        let (raw, client) = (Arc::clone(&self.raw), self.client.clone());
+        self.asked.spawn(async move {
+            (partition, raw.request_with(request, Stage::Whole, client.as_ref(), WITHIN).await)
+        });
     }
 }
 

@@ -12,8 +12,8 @@ use crate::comparing::{Comparison, compare};
 use crate::error::TableError;
 use crate::key::{Key, KeyError};
 use crate::operation::{Operation, Set};
-use crate::proto::{Answer, Context, Copies, Counts, Entry, Request, Select};
-use crate::raw::Raw;
+use crate::proto::{Answer, Context, Copies, Counts, Entry, Request, Select, Stage};
+use crate::raw::{Client, Raw};
 use crate::read::Read;
 use crate::scan::{Pages, Scan};
 use crate::settings::Settings;
@@ -45,6 +45,7 @@ use crate::watch::Watch;
 pub struct Table<T> {
     raw: Arc<Raw>,
     codec: Arc<Codec<T>>,
+    pub(crate) client: Option<Client>,
 }
 
 /// A row or a field: `"ada"`, `("ada", "email")`, or a [`Key`].
@@ -89,7 +90,21 @@ impl IntoKey for &Key {
 
 impl<T: Send + 'static> Table<T> {
     pub(crate) fn new(raw: Arc<Raw>, codec: Arc<Codec<T>>) -> Self {
-        Self { raw, codec }
+        Self { raw, codec, client: None }
+    }
+
+    /// A handle for the writes of a remote client, such as those of one request to a proxy.
+    ///
+    /// That request may arrive after its client has given up, and must not replace what was written since. So `set`, `remove`,
+    /// `clear`, `load` and `repair_claim` first read what they replace, and then call `waits`. It has to ask the client, and
+    /// return whether that still waits. If not, the write fails with [`TableError::Abandoned`].
+    #[must_use]
+    pub fn on_behalf_of<F>(mut self, waits: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = bool> + Send + 'static,
+    {
+        self.client = Some(Client(Arc::new(move || Box::pin(waits()))));
+        self
     }
 
     /// Reads the value of a key. If it has concurrent values, this returns the first, which need not be the latest.
@@ -148,7 +163,7 @@ impl<T: Send + 'static> Table<T> {
     /// [`TableError`]. Some keys may have been removed. It is safe to retry.
     pub async fn clear(&self) -> Result<(), TableError> {
         let remove = |what| Request::Remove { what, replaces: None, copies: Copies::Majority };
-        let mut pages = Pages::new(Arc::clone(&self.raw), remove);
+        let mut pages = Pages::new(self, remove);
         while let Some(page) = pages.next().await {
             page.map_err(partly)?;
         }
@@ -243,7 +258,8 @@ impl<T: Send + 'static> Table<T> {
     ) -> Result<Vec<Read<T>>, TableError> {
         let (mut read, mut is_begun) = (Vec::new(), false);
         loop {
-            let answer = self.raw.request(request.clone(), within).await;
+            let answer =
+                self.raw.request_with(request.clone(), Stage::Whole, self.client.as_ref(), within).await;
             let next = match answer.map_err(|error| if is_begun { partly(error) } else { error })? {
                 Answer::Found(found) => {
                     for entry in found.entries {
@@ -274,7 +290,7 @@ fn partly(error: TableError) -> TableError {
 
 impl<T> Clone for Table<T> {
     fn clone(&self) -> Self {
-        Self { raw: Arc::clone(&self.raw), codec: Arc::clone(&self.codec) }
+        Self { raw: Arc::clone(&self.raw), codec: Arc::clone(&self.codec), client: self.client.clone() }
     }
 }
 

@@ -164,19 +164,21 @@ impl Layer for TableLayer {
 
     fn register(self: Arc<Self>, commands: &mut Commands) {
         commands.add(&self, |layer, _: control::Tables| async move { Ok(layer.infos()) });
-        commands.add(&self, |layer, asked: control::Table| async move { layer.operator.run(asked).await });
+        commands.add_with_caller(&self, |layer, asked: control::Table, caller| async move {
+            layer.operator.run(asked, caller).await
+        });
         commands.add(&self, |layer, asked: control::DumpTable| async move {
             bulk::dump(&layer.operator.table(&asked.name)?, &asked).await
         });
-        commands.add(&self, |layer, asked: control::LoadTable| async move {
-            bulk::load(&layer.operator.table(&asked.name)?, asked, &layer.uploads).await
+        commands.add_with_caller(&self, |layer, asked: control::LoadTable, caller| async move {
+            bulk::load(&layer.operator.table_for(&asked.name, caller)?, asked, &layer.uploads).await
         });
         commands.add(&self, |layer, part: control::UploadValue| async move { layer.uploads.add(&part) });
-        commands.add(&self, |layer, asked: control::ClearTable| async move {
-            bulk::clear(&layer.operator.table(&asked.name)?).await
+        commands.add_with_caller(&self, |layer, asked: control::ClearTable, caller| async move {
+            bulk::clear(&layer.operator.table_for(&asked.name, caller)?).await
         });
-        commands.add(&self, |layer, asked: control::AlterTable| async move {
-            commands::alter(&layer.operator.table(&asked.name)?, asked.change).await
+        commands.add_with_caller(&self, |layer, asked: control::AlterTable, caller| async move {
+            commands::alter(&layer.operator.table_for(&asked.name, caller)?, asked.change).await
         });
     }
 }

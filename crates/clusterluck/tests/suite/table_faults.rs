@@ -1,9 +1,10 @@
 //! Tables in the simulation of whole clusters: a frozen coordinator, a disk that fails, and changes of members.
 
-use clusterluck::Builder;
+use clusterluck::control::{self, TableKey, TableRecord, TableRequest, TableValue};
 use clusterluck::sim::{self, SECOND, Simulation, World, workload};
 use clusterluck::table::proto::Rule;
 use clusterluck::table::{Table, WatchError};
+use clusterluck::{Builder, Cluster};
 
 async fn shop(builder: Builder) -> sim::Result<Table<u64>> {
     Ok(builder.start().await?.table("stock").open().await?)
@@ -29,6 +30,60 @@ fn writes_that_time_out_at_a_frozen_node_replace_nothing_when_it_resumes() {
         world.run_for(2 * SECOND).await;
         for key in keys() {
             assert_eq!(nodes.on("n4", |stock| async move { stock.read(key).await }).await??.values(), [2]);
+        }
+        Ok(())
+    });
+    simulation.self_check(0).run(0..1);
+}
+
+/// The commands wait in the socket of a paused node, and their cancellations are held back by a partition.
+#[test]
+fn commands_whose_operator_has_given_up_replace_nothing() {
+    async fn give_up(operator: &Cluster, command: &impl control::Command) {
+        let asked = control::ask(operator.kernel(), &"n1".parse().unwrap(), command, SECOND / 5).await;
+        assert!(asked.is_err());
+    }
+
+    let simulation = Simulation::new(|world| async move {
+        let node = |builder: Builder| async { Ok(builder.table::<u64>("stock").start().await?) };
+        let nodes = world.start(4, node).await?;
+        world.run_for(2 * SECOND).await;
+        world.pause("n1");
+        let commands = nodes.on("n4", |operator| async move {
+            let key = |row: &str| TableKey { row: row.into(), field: None };
+            let asked = |request| control::Table { name: "stock".into(), request, wait_ms: 200 };
+            let set = asked(TableRequest::Set { key: key("set"), value: "1".into(), expires_ms: None });
+            let remove = asked(TableRequest::Remove { key: key("remove") });
+            let record = TableRecord::new(key("import"), vec![TableValue::new("1".into(), None)]);
+            let import = control::LoadTable::new("stock", true, false, vec![record]);
+            let clear = control::ClearTable::new("stock");
+            tokio::join!(
+                give_up(&operator, &set),
+                give_up(&operator, &remove),
+                give_up(&operator, &import),
+                give_up(&operator, &clear)
+            );
+        });
+        let cut = async {
+            world.run_for(SECOND / 10).await;
+            world.partition_partly(["n1", "n4"]);
+        };
+        tokio::join!(commands, cut).0?;
+
+        let stock = nodes.on("n2", |node| async move { node.table::<u64>("stock").open().await }).await??;
+        let keys = ["set", "remove", "import", "clear"];
+        for key in keys {
+            let stock = stock.clone();
+            nodes.on("n2", move |_| async move { stock.set(key, 2).timeout(SECOND).await }).await??;
+        }
+        world.resume("n1");
+        world.run_for(SECOND / 10).await;
+        world.heal();
+        world.run_for(2 * SECOND).await;
+        for key in keys {
+            let stock = stock.clone();
+            let read = nodes.on("n2", move |_| async move { stock.read(key).await }).await??;
+            assert_eq!(read.values(), [2], "{key}");
         }
         Ok(())
     });

@@ -336,13 +336,13 @@ impl Replica {
         peers: &Peers,
         patience: Duration,
     ) -> bool {
-        let (waited, set) = (now.saturating_sub(self.since), &self.set);
+        let waited = now.saturating_sub(self.since);
         if matches!(self.state, State::Verifying)
             && (waited >= RESTARTED_WITHIN || self.unsynced().next().is_none())
         {
-            self.state = State::Serving;
+            self.enter(State::Serving);
         }
-        let State::Syncing(sources) = &self.state else { return false };
+        let (State::Syncing(sources), set) = (&self.state, &self.set) else { return false };
         let may_skip = self.container.keeps(Rule::SilentAreLeftOut);
         if !sources.missing.iter().all(|node| may_skip && peers.is_silent(node)) {
             return false;

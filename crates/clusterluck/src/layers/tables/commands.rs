@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use control::server::Caller;
 use control::{
     Failure, Table as Asked, TableAltered, TableAnswer, TableChange, TableCopy, TableEntry, TableKey,
     TableRequest,
@@ -31,10 +32,10 @@ impl Operator {
         self.watched().clear();
     }
 
-    pub(super) async fn run(&self, asked: Asked) -> Result<TableAnswer, Failure> {
+    pub(super) async fn run(&self, asked: Asked, caller: Caller) -> Result<TableAnswer, Failure> {
         let (is_scan, within) =
             (matches!(asked.request, TableRequest::Scan { .. }), Duration::from_millis(asked.wait_ms));
-        let answer = self.answer(asked);
+        let answer = self.answer(asked, caller);
         if !is_scan {
             return answer.await;
         }
@@ -45,9 +46,9 @@ impl Operator {
         })
     }
 
-    async fn answer(&self, asked: Asked) -> Result<TableAnswer, Failure> {
+    async fn answer(&self, asked: Asked, caller: Caller) -> Result<TableAnswer, Failure> {
         let Asked { name, request, wait_ms } = asked;
-        let table = self.table(&name)?;
+        let table = self.table_for(&name, caller)?;
         let within = Duration::from_millis(wait_ms).min(WAIT_MAX);
         match request {
             TableRequest::Get { key } => {
@@ -151,6 +152,14 @@ impl Operator {
 
     pub(super) fn table(&self, name: &str) -> Result<Table<Json>, Failure> {
         self.tables.in_json(name).ok_or_else(|| self.unknown(name))
+    }
+
+    /// A table whose writes replace nothing that was written after the operator gave up.
+    pub(super) fn table_for(&self, name: &str, caller: Caller) -> Result<Table<Json>, Failure> {
+        Ok(self.table(name)?.on_behalf_of(move || {
+            let caller = caller.clone();
+            async move { caller.waits().await }
+        }))
     }
 
     fn unknown(&self, name: &str) -> Failure {
