@@ -38,6 +38,8 @@ pub enum Departure {
     Leave,
     /// They are removed from the ring, and hand nothing over.
     Remove,
+    /// The same, whatever the risks. The answer says what may be lost, also with the members that do not answer.
+    ForcedRemove,
 }
 
 /// A reason why members cannot depart now.
@@ -95,11 +97,35 @@ impl Run for Risks {
 
 /// The risks if these members departed.
 pub(crate) fn risks(census: &Census, ids: &[String], departure: Departure) -> Vec<Risk> {
+    if departure == Departure::ForcedRemove {
+        return losses(census, ids);
+    }
     let without = Without { census, ids: ids.iter().map(String::as_str).collect(), departure };
-    let mut risks: Vec<Risk> = Vec::new();
+    let departing = || census.0.iter().filter(|(id, _)| ids.contains(id));
+    let mut risks: Vec<Risk> = departing().filter_map(|(id, entry)| without.unknown(id, entry)).collect();
+    risks.extend(datasets(departing()).iter().filter_map(|parts| without.risk(parts)));
+    risks
+}
+
+/// The risks of a removal that the departing members report, and those that the others can infer.
+fn losses(census: &Census, ids: &[String]) -> Vec<Risk> {
+    let without =
+        Without { census, ids: ids.iter().map(String::as_str).collect(), departure: Departure::Remove };
+    let mut losses = risks(census, ids, Departure::Remove);
+    losses.retain(|risk| risk.kind != RiskKind::Unknown);
+    for parts in datasets(census.0.iter().filter(|(id, _)| !ids.contains(id))) {
+        let is_reported = losses.iter().any(|risk| risk.subject == parts[0].1.subject);
+        losses.extend(
+            without.all_replicas(parts[0].1).or_else(|| without.quorums(&parts)).filter(|_| !is_reported),
+        );
+    }
+    losses
+}
+
+/// The parts that these members have, for each dataset.
+fn datasets<'a>(members: impl Iterator<Item = (&'a String, &'a Entry)>) -> Vec<Vec<(&'a str, &'a Dataset)>> {
     let mut datasets: Vec<Vec<(&str, &Dataset)>> = Vec::new();
-    for (id, entry) in census.0.iter().filter(|(id, _)| without.ids.contains(id.as_str())) {
-        risks.extend(without.unknown(id, entry));
+    for (id, entry) in members {
         for dataset in entry.status().iter().flat_map(|status| &status.datasets) {
             let is_same =
                 |other: &Dataset| (&other.subject, &other.settings) == (&dataset.subject, &dataset.settings);
@@ -109,8 +135,7 @@ pub(crate) fn risks(census: &Census, ids: &[String], departure: Departure) -> Ve
             }
         }
     }
-    risks.extend(datasets.iter().filter_map(|parts| without.risk(parts)));
-    risks
+    datasets
 }
 
 /// The cluster without some members.
@@ -120,7 +145,7 @@ struct Without<'a> {
     departure: Departure,
 }
 
-/// The parts of one dataset that the departing members have. It is never empty.
+/// The parts of one dataset that some members have. It is never empty.
 type Parts<'a> = [(&'a str, &'a Dataset)];
 
 impl Without<'_> {
@@ -188,12 +213,26 @@ impl Without<'_> {
         is_needed.then(|| risk(RiskKind::Loss, subject, 0, message, advice))
     }
 
+    /// Whether the members that do not answer are enough to have all replicas of some keys. No other member knows of those keys.
+    fn all_replicas(&self, dataset: &Dataset) -> Option<Risk> {
+        let Replication::Ring { replicas: replicas @ 1.. } = dataset.replication else { return None };
+        let is_gone = |entry: &Entry| entry.owns_keys && matches!(entry.reply, Reply::Down | Reply::Silent);
+        let gone: Vec<&str> =
+            self.census.0.iter().filter(|(_, entry)| is_gone(entry)).map(|(id, _)| id.as_str()).collect();
+        let is_lost = gone.len() as u64 >= u64::from(replicas) && gone.iter().any(|id| self.ids.contains(id));
+        let subject = &dataset.subject;
+        let message = format!("{subject} may lose the keys whose replicas were all on {}", gone.join(", "));
+        is_lost
+            .then(|| risk(RiskKind::Loss, subject, 0, message, "start a member again, or restore a backup"))
+    }
+
     /// The replica sets that would be left with too few replicas in sync.
     fn quorums(&self, parts: &Parts<'_>) -> Option<Risk> {
         let dataset = parts[0].1;
         let is_loss = self.departure == Departure::Remove && dataset.replication != Replication::Voters;
         let (mut broken, mut reasons) = (Vec::<&ReplicaSet>::new(), BTreeSet::new());
-        for set in parts.iter().flat_map(|(_, part)| &part.replica_sets) {
+        let is_affected = |set: &&ReplicaSet| set.nodes.iter().any(|id| self.ids.contains(id.as_str()));
+        for set in parts.iter().flat_map(|(_, part)| &part.replica_sets).filter(is_affected) {
             let staying = set.nodes.iter().filter(|id| !self.ids.contains(id.as_str()));
             let (in_sync, others): (Vec<_>, Vec<_>) =
                 staying.map(|id| self.not_counted(id, dataset, set)).partition(Option::is_none);

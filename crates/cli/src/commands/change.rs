@@ -1,15 +1,17 @@
 //! `insert`, `minsert`, `update`, `remove`, `mremove`: changes of the ring.
 
+use std::time::Duration;
+
 use anyhow::{Result, anyhow, bail, ensure};
 use clap::Args;
-use clusterluck::control::{self, NodeInfo};
+use clusterluck::control::{self, Departure, NodeInfo, Risks};
 use clusterluck::hashring::WEIGHT_MAX;
 use clusterluck::netkernel::NodeId;
 
 use crate::args::address;
 use crate::client::Session;
-use crate::output::Answer;
-use crate::render::text::{STRONG, place};
+use crate::output::{self, Answer};
+use crate::render::text::{STRONG, place, printable};
 
 /// The options of a change.
 #[derive(Debug, Clone, Copy, Args)]
@@ -162,9 +164,19 @@ async fn insert(session: &Session, nodes: Vec<NodeInfo>, weight: Option<u32>, ho
 async fn remove(session: &Session, ids: Vec<String>, how: How) -> Result<Answer> {
     let How { force, wait: Wait { wait } } = how;
     let listed = listed(ids.iter().map(String::as_str));
+    // The removal has its own errors, and the first releases cannot answer this.
+    let others = ids.iter().filter(|id| *id != session.node_id()).cloned().collect();
+    let losses =
+        session.ask_within(&Risks { ids: others, departure: Departure::ForcedRemove }, CENSUS_TIME).await;
     session.change(&control::Remove { ids, force, wait_ms: session.wait_ms(wait) }, wait).await?;
+    for loss in losses.iter().flatten() {
+        output::warn(&printable(&loss.message));
+    }
     Ok(Answer::done(format!("removed {listed}{}", spread(wait))))
 }
+
+/// How long a node waits for the status of a silent member.
+const CENSUS_TIME: Duration = Duration::from_secs(3);
 
 /// An address that accompanies a member's id only confirms the member's identity. Members advertise their own
 /// addresses.

@@ -57,7 +57,9 @@ async fn a_table_continues_from_its_last_replica_when_the_dead_members_are_remov
         node.ended().await;
     }
 
-    ash.change(&["mremove", "birch", "cedar", "--force"]).await;
+    let removed = ash.run(&["mremove", "birch", "cedar", "--force"]).await;
+    let warning = "table `people` may lose acknowledged writes of up to 1 key";
+    assert!(removed.success && removed.err.contains(warning), "{removed:?}");
     let new = place.node("dogwood", &joining).await;
     eventually("the new node is ready", async || new.run(&["ping", "--ready"]).await.success).await;
     let keys = new.data(&["table", "people", "scan"]).await;

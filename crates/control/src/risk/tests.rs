@@ -1,4 +1,4 @@
-use super::Departure::{Leave, Remove, Stop};
+use super::Departure::{ForcedRemove, Leave, Remove, Stop};
 use super::*;
 use crate::census::fixtures::{census, has, kind, nothing, old, table, voter};
 use crate::status::ReplicaState::{CatchingUp, Closed, Failed, NoLeader, Serving, Unknown};
@@ -21,6 +21,27 @@ fn one_of_three_replicas_can_depart_and_two_cannot() {
     }
     assert_eq!(messages(&census, "ab", Stop), ["table `t` would lose its quorum for 10 keys"]);
     assert_eq!(messages(&census, "ab", Remove), ["table `t` may lose acknowledged writes of up to 10 keys"]);
+}
+
+#[test]
+fn a_forced_removal_reports_what_dead_members_take_with_them() {
+    let one_dead = census([serving("abc"), serving("abc"), Reply::Down]);
+    assert_eq!(messages(&one_dead, "c", ForcedRemove), [""; 0]);
+
+    let two_dead = census([serving("abc"), Reply::Silent, Reply::Down]);
+    assert_eq!(
+        messages(&two_dead, "bc", ForcedRemove),
+        ["table `t` may lose acknowledged writes of up to 10 keys"]
+    );
+
+    let single = Dataset { replication: Replication::Ring { replicas: 1 }, ..table("a", Serving) };
+    let single = census([has(single), Reply::Down, nothing()]);
+    assert_eq!(messages(&single, "b", Remove), [""; 0]);
+    assert_eq!(
+        messages(&single, "b", ForcedRemove),
+        ["table `t` may lose the keys whose replicas were all on b"]
+    );
+    assert_eq!(messages(&single, "c", ForcedRemove), [""; 0]);
 }
 
 #[test]
