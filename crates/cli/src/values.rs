@@ -11,6 +11,11 @@ pub(crate) fn trimmed(value: &OsStr) -> &OsStr {
     value.to_str().map_or(value, |text| OsStr::new(text.trim_matches(is_around)))
 }
 
+/// A text without its byte order mark.
+pub(crate) fn unmarked(text: &str) -> &str {
+    text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)
+}
+
 /// Parses a trimmed value.
 #[derive(Clone)]
 pub(crate) struct Trimmed<P>(pub(crate) P);

@@ -13,6 +13,7 @@ use crate::args::Options;
 use crate::client::{Session, if_known};
 use crate::output::Answer;
 use crate::render::text::printable;
+use crate::values::unmarked;
 
 #[derive(Debug, Args)]
 pub(crate) struct Call {
@@ -96,6 +97,7 @@ impl Message {
     async fn read(self) -> Result<(Option<Recipient>, JsonMessage, Option<String>)> {
         let piped = self.is_piped();
         let text = if piped { input().await? } else { self.argument };
+        let text = unmarked(&text).to_owned();
         check(&text).map_err(|error| {
             let what = if piped { "standard input" } else { "the message" };
             anyhow!(r#"{what} is not valid JSON: {error}; a string needs its own quotes, in a shell '"Ada"'"#)

@@ -24,7 +24,7 @@ use crate::client::Session;
 use crate::output::{self, Answer, Format};
 use crate::render::table::{Cell, Table as Rows};
 use crate::render::text::{BAD, GOOD, count, printable};
-use crate::values::Trimmed;
+use crate::values::{Trimmed, unmarked};
 
 #[derive(Debug, Args)]
 pub(crate) struct Table {
@@ -248,10 +248,13 @@ impl Table {
 async fn value_to_set(argument: String) -> Result<String> {
     if argument == "-" {
         let text = input().await?;
-        check(&text).map_err(|error| anyhow!("standard input is not JSON: {error}; nothing was changed"))?;
+        let text = unmarked(&text);
+        check(text).map_err(|error| anyhow!("standard input is not JSON: {error}; nothing was changed"))?;
         return Ok(text.trim().to_owned());
     }
-    if let (true, Err(error)) = (argument.trim_start().starts_with(['{', '[', '"']), check(&argument)) {
+    let json = unmarked(&argument);
+    let Err(error) = check(json) else { return Ok(json.to_owned()) };
+    if json.trim_start().starts_with(['{', '[', '"']) {
         output::warn(&format!("the value looks like JSON and is not ({error}): it is stored as a string"));
     }
     Ok(argument)

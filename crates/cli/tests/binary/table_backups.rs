@@ -100,6 +100,41 @@ async fn bad_input_is_rejected_with_its_line_and_changes_nothing() {
 }
 
 #[tokio::test]
+async fn a_backup_follows_a_link_and_replaces_neither_a_socket_nor_a_live_table() {
+    let place = Place::new();
+    let path = |name: &str| place.path().join(name).display().to_string();
+    let ash = place.node("ash", &["--table", "people", "--data-dir", &path("data")]).await;
+    ash.change(&["table", "people", "set", "ada", "countess"]).await;
+
+    let target = file(&place, "target", "old");
+    std::os::unix::fs::symlink(&target, path("link")).unwrap();
+    ash.data(&["table", "people", "backup", &path("link")]).await;
+    assert!(std::fs::read_to_string(target).unwrap().contains("ada"));
+    assert!(std::fs::symlink_metadata(path("link")).unwrap().is_symlink());
+
+    let _socket = std::os::unix::net::UnixListener::bind(path("socket")).unwrap();
+    for (name, cause) in [("socket", "not a regular file"), ("data/tables/people.table", "has locked it")] {
+        let failure = ash.run(&["table", "people", "export", &path(name)]).await.failure();
+        assert!(failure.contains(cause), "{failure}");
+    }
+}
+
+#[tokio::test]
+async fn json_may_begin_with_a_byte_order_mark() {
+    let place = Place::new();
+    let ash = place.node("ash", &["--table", "people"]).await;
+    ash.change(&["table", "people", "set", "argument", "\u{feff}[1]"]).await;
+    assert!(
+        with_input(&place, &ash, &["table", "people", "set", "piped", "-"], "\u{feff}[1]\r\n").await.success
+    );
+    let line = "\u{feff}{\"row\":\"imported\",\"values\":[[1]]}\r\n";
+    assert!(with_input(&place, &ash, &["table", "people", "import", "-"], line).await.success);
+    let values: Vec<Value> =
+        exported(&ash, "people").await.iter().map(|line| line["values"].clone()).collect();
+    assert_eq!(values, vec![json!([[1]]); 3]);
+}
+
+#[tokio::test]
 async fn a_value_comes_from_standard_input_and_broken_json_is_never_taken_silently() {
     let place = Place::new();
     let ash = place.node("ash", &["--table", "people"]).await;

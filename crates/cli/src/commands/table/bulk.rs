@@ -1,9 +1,9 @@
 //! `table backup`, `restore`, `export`, `import` and `clear`. They move one page at a time, so memory does not grow with the table.
 
 use std::collections::BTreeSet;
-use std::fs::File;
+use std::fs::{self, File, TryLockError};
 use std::io::{self, BufReader, BufWriter, Seek, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -23,11 +23,12 @@ pub(super) fn is_dash(path: &Path) -> bool {
 /// Writes a table to a file, which gets its name only when it is complete, synced and verified.
 pub(super) async fn save(session: &Session, table: &str, path: &Path, encoding: Encoding) -> Result<Answer> {
     ensure!(!is_dash(path), "a backup is read back to verify it, so it needs a file");
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let target = replaceable(path).with_context(|| format!("{} was not written", path.display()))?;
+    let directory = target.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let saved = async {
         let temporary = tempfile::Builder::new().prefix(".clusterluck-partial-").tempfile_in(directory)?;
         let keys = dump(session, table, encoding, temporary.as_file()).await?;
-        let path = path.to_owned();
+        let path = target.clone();
         host::blocking(move || {
             temporary.as_file().sync_all()?;
             let mut reader = Reader::new(BufReader::new(temporary.reopen()?), encoding)?;
@@ -44,6 +45,20 @@ pub(super) async fn save(session: &Session, table: &str, path: &Path, encoding: 
         .context("cannot sync the directory of the file")?;
     let text = format!("wrote {} keys to {}", count(keys), printable(&path.to_string_lossy()));
     Ok(Answer::new(json!({"keys": keys}), text))
+}
+
+/// The file that a path names, through any symbolic links. Renaming onto anything else would destroy it.
+fn replaceable(path: &Path) -> Result<PathBuf> {
+    if fs::symlink_metadata(path).is_err() {
+        return Ok(path.to_owned());
+    }
+    ensure!(
+        fs::metadata(path)?.is_file(),
+        "it is not a regular file; without a path, `export` prints its lines"
+    );
+    let is_locked = matches!(File::open(path).map(|file| file.try_lock()), Ok(Err(TryLockError::WouldBlock)));
+    ensure!(!is_locked, "another process has locked it, as a node does with its data");
+    Ok(fs::canonicalize(path)?)
 }
 
 /// Exports a table to standard output.

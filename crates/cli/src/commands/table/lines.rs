@@ -21,6 +21,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::values::unmarked;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Encoding {
     /// An export.
@@ -171,6 +173,8 @@ impl<R: BufRead> Reader<R> {
             ensure!(self.input.fill_buf()?.is_empty(), "data follows the end of the backup");
             return Ok(None);
         }
+        // serde would also take an array of the fields.
+        ensure!(json.trim_start().starts_with('{'), "expected a JSON object");
         let Line { row, field, values, expires_at_ms } = parse(&json)?;
         ensure!(!values.is_empty(), "`values` is empty");
         ensure!(
@@ -199,8 +203,8 @@ impl<R: BufRead> Reader<R> {
             ensure!((bytes as u64) < LINE_BYTES_MAX, "the line is longer than {LINE_BYTES_MAX} bytes");
             match self.encoding {
                 Encoding::Json if bytes == 0 => return Ok(None),
-                Encoding::Json if line.trim().is_empty() => {}
-                Encoding::Json => return Ok(Some(line)),
+                Encoding::Json if unmarked(&line).trim().is_empty() => {}
+                Encoding::Json => return Ok(Some(unmarked(&line).to_owned())),
                 Encoding::Stored => break,
             }
         }
@@ -302,6 +306,7 @@ mod tests {
         for (line, cause) in [
             (r#"{"row":"a","value":1}"#, "unknown field `value`"),
             (r#"{"row":1,"values":[1]}"#, "a name must be a string"),
+            (r#"["a",null,[1]]"#, "expected a JSON object"),
             (r#"{"row":"a","values":[]}"#, "`values` is empty"),
             (r#"{"row":"a","values":[1],"expires_at_ms":[1,2]}"#, "differ in length"),
             (r#"{"row":"a","values":[1"#, "at column 22"),
