@@ -51,10 +51,9 @@ impl Sender {
             if !self.pace.is_open() {
                 return;
             }
-            assert!(
-                self.under_way_bytes() < self.window_bytes().max(MILESTONE_BYTES),
-                "more than the window"
-            );
+            // The window is known from its quarter, which is rounded down.
+            let (under_way, window) = (self.under_way_bytes(), self.window_bytes() + 3);
+            assert!(under_way < window.max(MILESTONE_BYTES), "{under_way} bytes in a window of {window}");
             let bytes = bytes.min(self.pace.piece_bytes()).min(PIECE_BYTES);
             let ping = self.pace.wrote(bytes, self.now);
             if let Some(ping) = ping {
