@@ -78,8 +78,8 @@ pub struct Set<T>(pub(crate) Operation<T, ()>);
 impl<T> Set<T> {
     /// Gives the value a TTL. Each replica counts it down by its own clock, so clocks need not agree.
     ///
-    /// A node that restarts verifies its clock with the other replicas. If they all restart at once, each trusts its own
-    /// clock, and one that was set ahead expires the value early everywhere.
+    /// A node that restarts verifies its clock with the other replicas, to within a minute. If they all restart at once, each
+    /// trusts its own clock. A clock that was set ahead unnoticed expires the value early everywhere.
     pub fn expires_in(mut self, time: Duration) -> Self {
         if let Ok(Request::Set { expires_in, .. }) = &mut self.0.request {
             *expires_in = Some(time);

@@ -34,8 +34,8 @@ pub(super) struct ExpiryClock {
     pub(super) is_checked: bool,
     /// Whether any peer has answered since the start.
     pub(super) is_answered: bool,
-    /// How far the expiry clock of each peer is ahead of this node's clock.
-    peers_ahead_ms: BTreeMap<NodeId, i64>,
+    /// How far the expiry clock of each peer is ahead of this node's clock, and whether the peer has corrected it.
+    peers_ahead_ms: BTreeMap<NodeId, (i64, bool)>,
     /// The latest pull of each peer and partition that waits for the check.
     deferred: BTreeMap<(NodeId, u16), Pulled>,
 }
@@ -88,7 +88,8 @@ impl<R> Machine<R> {
         self.clock.is_checked || values.all(|sibling| sibling.value.expires_ms == 0)
     }
 
-    /// The last entry of each `Compare`. Its `hash` is the sender's expiry time, and `starting` asks for a check.
+    /// The last entry of each `Compare`. Its `hash` is the sender's expiry time, `is_behind` says that it was corrected, and
+    /// `starting` asks for a check.
     pub(super) fn clock_summary(&self) -> Summary {
         Summary {
             partition: CLOCK,
@@ -96,50 +97,57 @@ impl<R> Machine<R> {
             id: CopyId::default(),
             hash: self.now_ms(),
             starting: (!self.clock.is_checked).then_some(self.clock.life),
-            is_behind: false,
+            is_behind: self.clock.ahead_ms != 0,
             lasting: None,
         }
     }
 
-    /// Remembers a peer's clock. If the peer has restarted, it answers how far that clock has jumped instead.
+    /// Remembers a peer's clock. If the peer has restarted, it answers how far that clock has jumped instead, and in
+    /// `is_first` whether it had been corrected.
     pub(super) fn compare_clock(
         &mut self,
         from: &NodeId,
-        theirs_ms: u64,
+        (theirs_ms, is_corrected): (u64, bool),
         starting: Option<Life>,
     ) -> Option<Known> {
         let ahead_ms = i64::try_from(i128::from(theirs_ms) - i128::from(milliseconds(self.now))).ok()?;
         let Some(life) = starting else {
-            self.clock.peers_ahead_ms.insert(from.clone(), ahead_ms);
+            self.clock.peers_ahead_ms.insert(from.clone(), (ahead_ms, is_corrected));
             return None;
         };
-        let longer_ms = ahead_ms.checked_sub(*self.clock.peers_ahead_ms.get(from)?);
+        let (before_ms, was_corrected) = *self.clock.peers_ahead_ms.get(from)?;
+        let longer_ms = ahead_ms.checked_sub(before_ms);
         Some(Known {
             partition: CLOCK,
             id: CopyId::default(),
             life,
             latest: Some(theirs_ms),
-            is_first: false,
+            is_first: was_corrected,
             longer_ms,
         })
     }
 
-    /// A peer has answered. The time that the question spent in transit looks like a jump, so a slow answer is ignored.
+    /// A peer has answered. The question's time in transit hides part of a jump, so the round trip is added, and a slow answer is
+    /// ignored.
     pub(super) fn clock_compared(&mut self, answer: &Known) {
-        let is_fresh =
-            answer.latest.is_some_and(|asked_ms| self.now_ms().abs_diff(asked_ms) < TOLERANCE_MS / 2);
-        if let Some(ahead_ms) = answer.longer_ms.filter(|_| is_fresh && answer.life == self.clock.life) {
-            self.check_clock(ahead_ms);
+        let round_trip_ms = answer.latest.map(|asked_ms| self.now_ms().abs_diff(asked_ms));
+        let round_trip_ms =
+            round_trip_ms.filter(|ms| *ms < TOLERANCE_MS / 2 && answer.life == self.clock.life);
+        if let (Some(ahead_ms), Some(round_trip_ms)) = (answer.longer_ms, round_trip_ms) {
+            self.check_clock(ahead_ms.saturating_add_unsigned(round_trip_ms), answer.is_first);
         }
     }
 
     /// A peer reports how far this node's clock is ahead. The first such answer decides.
-    pub(super) fn check_clock(&mut self, ahead_ms: i64) {
+    ///
+    /// A small difference counts only if the run before `was_corrected`. That run stored its TTLs by an estimate, which no clock matches.
+    pub(super) fn check_clock(&mut self, ahead_ms: i64, was_corrected: bool) {
         let is_checked = std::mem::replace(&mut self.clock.is_checked, true);
-        if !is_checked && ahead_ms.unsigned_abs() > TOLERANCE_MS {
+        let has_jumped = ahead_ms.unsigned_abs() > TOLERANCE_MS;
+        if !is_checked && (has_jumped || was_corrected) {
             self.clock.ahead_ms = ahead_ms;
-            self.next_expiry = self.now;
-            self.actions.push(Action::Notice(Notice::ClockChanged { ahead_ms }));
+            (self.next_expiry, self.next_comparison) = (self.now, self.now);
+            self.actions.extend(has_jumped.then_some(Action::Notice(Notice::ClockChanged { ahead_ms })));
         }
     }
 

@@ -75,7 +75,7 @@ impl<R> Machine<R> {
         let now_ms = self.now_ms();
         for Summary { partition, holding, id, hash, starting, is_behind, lasting } in summaries {
             if partition == CLOCK {
-                seen.extend(self.compare_clock(from, hash, starting));
+                seen.extend(self.compare_clock(from, (hash, is_behind), starting));
                 continue;
             }
             if self.replicas.get(&partition).is_some_and(|replica| replica.container.id() == id) {
@@ -84,7 +84,7 @@ impl<R> Machine<R> {
             }
             // Every summary records a newcomer's id. Otherwise the first one recorded could be that of a replaced disk.
             let is_first =
-                self.replicas.get_mut(&partition).is_some_and(|replica| replica.is_first(from, id));
+                self.replicas.get_mut(&partition).is_some_and(|replica| replica.is_first(from, id, holding));
             if let Some(life) = starting {
                 let latest = self.latest(partition, id);
                 let replica =
@@ -117,10 +117,8 @@ impl<R> Machine<R> {
 
     /// A peer has answered `Compare` for replicas that have just started or are syncing.
     pub(super) fn confirmed(&mut self, from: &NodeId, copies: &[Known]) {
+        copies.iter().filter(|known| known.partition == CLOCK).for_each(|known| self.clock_compared(known));
         for known in copies {
-            if known.partition == CLOCK {
-                self.clock_compared(known);
-            }
             let replica =
                 self.replicas.get_mut(&known.partition).filter(|replica| replica.life == known.life);
             self.clock.is_answered |= replica.is_some();
@@ -133,7 +131,7 @@ impl<R> Machine<R> {
             }
             replica.confirm(from, known);
             if let Some(longer_ms) = known.longer_ms {
-                self.check_clock(longer_ms);
+                self.check_clock(longer_ms, false);
             }
             self.rename_if_doubtful(known.partition);
         }

@@ -16,7 +16,7 @@ use netkernel::NodeId;
 use super::container::Container;
 use super::machine::Peers;
 use super::messages::{Known, Life, Piece};
-use super::placement::{Placement, ReplicaSet};
+use super::placement::{Holding, Placement, ReplicaSet};
 use super::ports::Copies;
 use super::rules::Rule;
 use super::siblings::CopyId;
@@ -286,8 +286,11 @@ impl Replica {
     }
 
     /// Whether a node that has joined the replica set still has its first replica, and so has lost none.
-    pub(super) fn is_first(&mut self, node: &NodeId, id: CopyId) -> bool {
-        self.newcomers.get_mut(node).is_some_and(|first| *first.get_or_insert(id) == id)
+    ///
+    /// A delayed summary from before it joined is of a replica that it was handing off, and may have dropped since.
+    pub(super) fn is_first(&mut self, node: &NodeId, id: CopyId, holding: Holding) -> bool {
+        let is_delayed = holding == self.previous.holding && !self.previous.includes(node);
+        !is_delayed && self.newcomers.get_mut(node).is_some_and(|first| *first.get_or_insert(id) == id)
     }
 
     /// A node has sent the summary of its replica. Returns whether it must be pulled even if it is equal, for its [`Report`].

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use netkernel::MemoryNetwork;
-use table::proto::{Copies, Request, Select};
+use table::proto::{Copies, Input, Message, Request, Select};
 
 use crate::common::nodes;
-use crate::machines::{Nodes, key, set};
+use crate::machines::{Nodes, id, key, set};
 
 const ALL: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -58,6 +58,21 @@ fn a_node_that_joins_one_of_two_replicas_does_not_make_it_a_quorum() {
     nodes.reach("b", false);
     nodes.place(&["a", "c"], &["a", "b", "c"]);
     assert_unavailable(&mut nodes, "a");
+}
+
+#[test]
+fn a_delayed_summary_of_a_former_replica_does_not_make_its_return_look_like_a_lost_disk() {
+    let mut nodes = written_at(&["a", "b", "c"]);
+    nodes.place_among(&ALL, &["a", "b", "d"], &ALL);
+    let (from, to, message) = nodes.intercept(|(from, to, message)| {
+        (from, to) == (&id("c"), &id("d")) && matches!(message, Message::Compare { .. })
+    });
+    nodes.run(5);
+    nodes.crash("e");
+    nodes.place_among(&ALL, &["c", "d", "e"], &ALL);
+    nodes.input(&to, Input::Message { from, message });
+    nodes.run(10);
+    assert_eq!(nodes.values("c", "first"), ["old"]);
 }
 
 #[test]

@@ -268,6 +268,27 @@ fn values_keep_their_time_where_a_clock_was_changed_before_a_start() {
 }
 
 #[test]
+fn a_clock_that_was_corrected_once_is_corrected_again_however_small_the_difference() {
+    const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
+    let mut nodes = Nodes::start(&NAMES);
+    nodes.place(&NAMES, &NAMES);
+    nodes.run(5);
+    let (expires_in, copies) = (Some(Duration::from_secs(60)), Copies::All);
+    let set = Request::Set { key: key("session"), value: "open".into(), expires_in, replaces: None, copies };
+    nodes.ask("birch", set).expect("all are up");
+    for ahead_s in [7_200, 50] {
+        nodes.crash("ash");
+        nodes.node("ash").ahead = Duration::from_secs(ahead_s);
+        nodes.boot("ash");
+        nodes.place(&["ash"], &NAMES);
+        nodes.reach("ash", true);
+        nodes.run(2);
+    }
+    nodes.run(30);
+    assert_eq!(nodes.values("ash", "session"), ["open"]);
+}
+
+#[test]
 fn a_wrong_clock_is_detected_although_the_value_that_expires_last_was_replaced() {
     const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
     let mut nodes = Nodes::start(&NAMES);
