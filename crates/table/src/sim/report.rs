@@ -99,7 +99,7 @@ impl fmt::Display for Report {
             "{claimed_lost} claimed writes lost, {skipped_fields} fields skipped, {expired_early} expired early"
         )?;
         let Self { changes, kills, disks, settled_us, .. } = self;
-        write!(formatter, "{changes} changes of holders, {kills} kills, {disks} disks in trouble; ")?;
+        write!(formatter, "{changes} ring changes, {kills} kills, {disks} disks in trouble; ")?;
         write!(formatter, "copies equal within {settled_us} µs")
     }
 }

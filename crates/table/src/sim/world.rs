@@ -313,7 +313,7 @@ impl World {
             let what =
                 format!("replicas are not equal and readable in the end: equal {is_equal}, ready {is_ready}");
             self.oracle.violated(what);
-        } else if is_equal && is_ready && !self.is_settled {
+        } else if is_equal && is_ready && self.are_answered() && !self.is_settled {
             self.is_settled = true;
             self.report.settled_us = self.now_us - QUIET_AT_US;
             self.read_all();
