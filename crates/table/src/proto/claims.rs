@@ -5,8 +5,13 @@
 //! the next claim finds a quorum that rejects its writes. A replica that has lost its disk has forgotten the tokens, so it
 //! does not count until it has synced.
 //!
+//! A claim is repeated with the same token after an unknown outcome. Its writes must then replace those of all earlier attempts,
+//! even those that only a minority has. So the writes of a token have *rounds*, and a round begins only when a quorum has the one
+//! before. If a quorum's latest round is r, no replica has one after r + 1. A claim writes back in r, r + 1 and r + 2, and its holder
+//! continues in r + 2.
+//!
 //! The source of the tokens, such as a lock, orders them. See Kleppmann, *How to do distributed locking* (2016), and for the two
-//! rounds Lamport, *The Part-Time Parliament* (1998).
+//! phases Lamport, *The Part-Time Parliament* (1998).
 
 use std::collections::BTreeMap;
 
@@ -42,19 +47,38 @@ impl<R> Machine<R> {
         }
         let known = siblings.order();
         let value = siblings.values.into_iter().next().map(|sibling| sibling.value);
-        // The next round number is above every write since the last claim. It does not depend on how many of those this quorum
-        // has, so the delayed write-back of an abandoned attempt stays below the writes that follow its retry.
         let known_count = known.filter(|known| known.token == token).map_or(0, |known| known.count);
-        let count = (known_count / CLAIM_COUNTS + 1).saturating_mul(CLAIM_COUNTS);
-        let is_removed = value.as_ref().is_none_or(|value| !value.is_present(self.now_ms()));
-        let bytes = value.map(|value| value.bytes).filter(|_| !is_removed);
-        let answer = Answer::Claimed(Claimed { value: bytes.clone(), count });
+        let count = (known_count / CLAIM_COUNTS + 2).saturating_mul(CLAIM_COUNTS);
+        let value = value.filter(|value| value.is_present(self.now_ms())).map(|value| value.bytes);
+        let claimed = Claimed { value, count };
         if running.stage != Stage::Whole || !self.rules.keep(Rule::ClaimsWriteBack) {
-            return self.reply(running, Ok(answer));
+            return self.reply(running, Ok(Answer::Claimed(claimed)));
         }
-        let order = Some(Order { token, count, is_removed });
-        let value = Value { bytes: bytes.unwrap_or_default(), expires_ms: 0, order };
-        self.write(running, BTreeMap::from([(key, siblings.context)]), Some(&value), answer);
+        self.write_back(running, key, token, claimed);
+    }
+
+    /// Begins the next write-back of a claim, or answers the claim after its last.
+    pub(super) fn write_back(&mut self, mut running: Running<R>, key: Key, token: u64, claimed: Claimed) {
+        let Some(count) = claimed.write_backs().find(|count| *count > running.written_back) else {
+            return self.reply(running, Ok(Answer::Claimed(claimed)));
+        };
+        // The caller of an abandoned claim may have retried it, and the retry must end in a later round.
+        if (self.is_awaited)(&running.reply) {
+            running.written_back = count;
+            let (read, value) = claimed_write(key, token, count, claimed.value.clone());
+            self.write(running, read, Some(&value), Answer::Claimed(claimed));
+        }
+    }
+}
+
+impl Claimed {
+    /// The counts under which the value is written back. Each must be at a quorum before the next is written.
+    pub(crate) fn write_backs(&self) -> impl Iterator<Item = u64> + use<> {
+        let last = self.count;
+        [2, 1, 0]
+            .map(|rounds| last.saturating_sub(rounds * CLAIM_COUNTS))
+            .into_iter()
+            .filter(|count| *count > 0)
     }
 }
 

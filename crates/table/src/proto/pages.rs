@@ -62,12 +62,20 @@ impl Draft<'_> {
     ///
     /// The page may be sent before the draft is stored, so it omits the draft's events under other keys. If they were lost in a
     /// crash and reused, the receiver would mistake the new values for replaced ones.
-    pub(super) fn fill(&mut self, page: &mut Page) {
+    ///
+    /// Returns whether it may be sent that early. It must not have such an event without its value: the receiver would not report
+    /// the event after a crash.
+    pub(super) fn fill(&mut self, page: &mut Page) -> bool {
         page.clock = self.stored().clock().clone();
+        let (id, mut has_values) = (self.stored().id(), true);
         for (key, record) in &mut page.records {
             let siblings = self.siblings(key).clone();
+            let latest = siblings.context.get(&id);
+            has_values &= latest <= self.stored().latest()
+                || siblings.values.iter().any(|value| value.dot.actor == id && value.dot.counter() == latest);
             *record = self.record(&siblings, self.stored().seen().clock());
         }
+        has_values
     }
 }
 

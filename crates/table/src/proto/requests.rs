@@ -22,8 +22,10 @@ use crate::key::Key;
 #[derive(Debug)]
 pub(super) struct Running<R> {
     request: Request,
-    reply: R,
+    pub(super) reply: R,
     pub(super) stage: Stage,
+    /// The count of a claim's latest write-back.
+    pub(super) written_back: u64,
     replica_set: ReplicaSet,
     /// How many replicas have to take part.
     wanted: usize,
@@ -52,7 +54,18 @@ impl<R> Machine<R> {
         let phase = Phase::Reading { pages: Vec::new(), is_hurried: false };
         let (asked, open, began) = (Vec::new(), Vec::new(), self.now);
         let partition = request.partition();
-        let mut running = Running { request, reply, stage, replica_set, wanted, began, asked, open, phase };
+        let mut running = Running {
+            request,
+            reply,
+            stage,
+            written_back: 0,
+            replica_set,
+            wanted,
+            began,
+            asked,
+            open,
+            phase,
+        };
         let Stage::Remove(found) = &mut running.stage else { return self.begin_request(running) };
         let Found { entries, next } = std::mem::take(found);
         let entries = entries.into_iter().filter(|entry| entry.key.partition() == partition);
@@ -352,19 +365,22 @@ impl<R> Machine<R> {
         let (stored, wanted) = (*stored, running.wanted);
         if stored >= wanted {
             let answer = std::mem::replace(answer, Answer::Done { next: None });
-            self.end(number, Ok(answer));
+            let running = self.requests.remove(&number).expect("it is running");
+            match (&running.request, answer) {
+                (Request::Claim { key, token }, Answer::Claimed(claimed)) => {
+                    let (key, token) = (key.clone(), *token);
+                    self.write_back(running, key, token, claimed);
+                }
+                (_, answer) => self.reply(running, Ok(answer)),
+            }
         } else if running.open.is_empty() {
-            self.end(number, Err(Failure::Unsure { stored, wanted }));
+            self.fail(number, Failure::Unsure { stored, wanted });
         }
     }
 
     pub(super) fn fail(&mut self, number: u64, failure: Failure) {
-        self.end(number, Err(failure));
-    }
-
-    fn end(&mut self, number: u64, outcome: Result<Answer, Failure>) {
         if let Some(running) = self.requests.remove(&number) {
-            self.reply(running, outcome);
+            self.reply(running, Err(failure));
         }
     }
 

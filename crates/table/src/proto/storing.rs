@@ -154,15 +154,15 @@ impl<R> Machine<R> {
         let mut follows = Vec::with_capacity(steps.len());
         follows.extend(steps.into_iter().filter_map(execute));
         for follow in &mut follows {
-            if let Follow::Written { page, .. } = follow {
-                draft.fill(page);
+            if let Follow::Written { page, is_replicated, .. } = follow {
+                *is_replicated = draft.fill(page);
             }
         }
         let changes = draft.finish();
         let is_ahead = self.may_replicate_early(replica, &changes);
         for follow in &mut follows {
             if let Follow::Written { request, is_replicated, .. } = follow {
-                *is_replicated = is_ahead && self.is_shared(*request);
+                *is_replicated &= is_ahead && self.is_shared(*request);
             }
         }
         storing.follows.extend(follows.into_iter().map(|follow| (partition, follow)));

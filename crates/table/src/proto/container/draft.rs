@@ -86,6 +86,8 @@ impl<'a> Draft<'a> {
         read: &Clock,
         value: Option<Value>,
     ) -> Result<(), CounterOverflow> {
+        // A guarded value that is outdated already takes no event either. Peers learn of an event only from its value.
+        let value = value.filter(|value| value.order.is_none() || value.order > self.siblings(key).order());
         let dot = value.is_some().then(|| self.head.seen.next_dot(self.head.id)).transpose()?;
         self.update(key, |siblings| {
             siblings.replace(read);
