@@ -167,6 +167,8 @@ async fn a_node_that_hangs_or_breaks_off_is_said_to() {
     // It has heard of the change when it ends.
     let line = [&line[..], &["remove", "n1"]].concat();
     let ends = async {
+        // The question of what may be lost comes first.
+        drop(in_time(hangs.recv()).await);
         let unanswered = in_time(hangs.recv()).await;
         drop(node);
         unanswered
