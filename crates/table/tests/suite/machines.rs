@@ -47,12 +47,14 @@ impl Nodes {
 
     pub(crate) fn boot(&mut self, name: &str) {
         let seed = u64::try_from(self.now.as_nanos()).expect("a short run") ^ u64::from(name.as_bytes()[0]);
+        // Machines with similar seeds take the same ids.
+        let seed = sim::Random::new(seed).bits();
         let node = self.node(name);
         let mut stored = Stored::default();
         for ((partition, key), value) in &node.disk {
             stored.add(*partition, key, value);
         }
-        node.machine = Some(Machine::new(id(name), seed << 32, stored).expect("no later format"));
+        node.machine = Some(Machine::new(id(name), seed, stored).expect("no later format"));
     }
 
     pub(crate) fn crash(&mut self, name: &str) {
