@@ -35,8 +35,9 @@
 //!    anything.
 //!
 //! [`Machine`] owns a node's replicas. `replica` has the states of one, `sources` the rule for a new one, `container` its data,
-//! and `siblings` the values of one key. `requests` is the coordinator, `claims` the fencing, `storing` the group commit,
-//! `exchange` the anti-entropy, and `clocks` the expiry. The simulator of the feature `sim` shows that each [`Rule`] is needed.
+//! and `siblings` the values of one key. `requests` is the coordinator, `serving` its peers, `claims` the fencing, `storing` the
+//! group commit, `exchange` the anti-entropy, and `clocks` the expiry. The simulator of the feature `sim` shows that each [`Rule`]
+//! is needed.
 
 mod claims;
 mod clocks;
@@ -52,6 +53,7 @@ mod record;
 mod replica;
 mod requests;
 mod rules;
+mod serving;
 mod siblings;
 mod sources;
 mod status;

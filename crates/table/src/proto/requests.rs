@@ -9,9 +9,9 @@ use super::VALUE_BYTES_MAX;
 use super::claims::claimed_write;
 use super::machine::Machine;
 use super::messages::{Message, Page};
-use super::pages::{arrived, found, merged};
-use super::placement::{Holding, ReplicaSet};
-use super::ports::{Action, Answer, Context, Entry, Failure, Found, Notice, Request, Select, Stage};
+use super::pages::{found, merged};
+use super::placement::ReplicaSet;
+use super::ports::{Action, Answer, Context, Entry, Failure, Found, Request, Select, Stage};
 use super::replica::RESTARTED_WITHIN;
 use super::rules::Rule;
 use super::siblings::{Clock, Siblings, Value};
@@ -172,31 +172,6 @@ impl<R> Machine<R> {
         }
     }
 
-    /// A coordinator reads from this replica.
-    pub(super) fn read_for(
-        &mut self,
-        from: NodeId,
-        request: u64,
-        holding: Holding,
-        what: &Select,
-        fence: Option<u64>,
-    ) {
-        if let (Select::Key(key), Some(token)) = (what, fence) {
-            let step = Step::Fence { from, request, holding, key: key.clone(), token };
-            return self.waiting.push((key.partition(), step));
-        }
-        let is_usable = self.agrees(what.partition(), holding) && self.knows_ttls(what.partition());
-        let replica =
-            self.replicas.get(&what.partition()).filter(|replica| is_usable && replica.answers_reads());
-        let message = match replica {
-            Some(replica) => {
-                Message::Found { request, page: replica.container.page(what, self.limits, self.now_ms()) }
-            }
-            None => Message::Refused { request },
-        };
-        self.send(&from, message);
-    }
-
     pub(super) fn found(&mut self, from: &NodeId, number: u64, page: Page) {
         let Some(running) = self.requests.get_mut(&number) else { return };
         if let (true, Phase::Reading { pages, .. }) = (running.answered(from), &mut running.phase) {
@@ -312,24 +287,6 @@ impl<R> Machine<R> {
         for node in others {
             let page = Page { now_ms, ..page.clone() };
             self.send(&node, Message::Store { request: number, holding, page });
-        }
-    }
-
-    /// A coordinator replicates a write to this replica.
-    pub(super) fn store_for(&mut self, from: NodeId, request: u64, holding: Holding, page: Page) {
-        let Page { now_ms, clock, records, .. } = page;
-        let Some(partition) = records.first().map(|(key, _)| key.partition()) else { return };
-        let bytes: usize = records.iter().map(|(_, record)| record.len()).sum();
-        if self.waiting_bytes + bytes > WAITING_BYTES_MAX {
-            return self.send(&from, Message::Refused { request });
-        }
-        match arrived(records, &clock, now_ms, self.now_ms()) {
-            Ok(records) if !self.can_time(&records) => self.send(&from, Message::Refused { request }),
-            Ok(records) if records.iter().all(|(key, _)| key.partition() == partition) => {
-                self.waiting_bytes += bytes;
-                self.waiting.push((partition, Step::Merge { from, request, holding, records }));
-            }
-            _ => self.actions.push(Action::Notice(Notice::Malformed { from })),
         }
     }
 
@@ -460,5 +417,5 @@ const PATIENCE: Duration = Duration::from_millis(30);
 /// The timeout of a request. One that reads before it writes has this time for each phase.
 const WITHIN: Duration = Duration::from_secs(4);
 /// The limit of the writes that wait for the disk.
-const WAITING_BYTES_MAX: usize = 64 << 20;
+pub(super) const WAITING_BYTES_MAX: usize = 64 << 20;
 const REQUESTS_MAX: usize = 65_536;
