@@ -97,7 +97,8 @@ impl<T: Send + 'static> Table<T> {
     ///
     /// That request may arrive after its client has given up, and must not replace what was written since. So `set`, `remove`,
     /// `clear`, `load` and `repair_claim` first read what they replace, and then call `waits`. It has to ask the client, and
-    /// return whether that still waits. If not, the write fails with [`TableError::Abandoned`].
+    /// return whether that still waits. If not, the write fails with [`TableError::Abandoned`], which `clear` reports inside
+    /// [`TableError::Partly`].
     #[must_use]
     pub fn on_behalf_of<F>(mut self, waits: impl Fn() -> F + Send + Sync + 'static) -> Self
     where

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use netkernel::MemoryNetwork;
-use table::Table;
+use table::proto::Timed;
+use table::{AdminError, Key, Table, TableError};
 use tokio::time::{sleep, timeout};
 
 use crate::common::three_and_one;
@@ -60,6 +61,28 @@ async fn a_write_whose_local_coordinator_was_still_reading() {
     write_later(&birch).await;
     others.iter().for_each(|node| network.heal("ash", node));
     assert_later_writes_stand(&birch).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_write_runs_for_a_client_that_has_given_up() {
+    let network = MemoryNetwork::new();
+    let (_nodes, [ash, .., dogwood]) = three_and_one(&network).await;
+    ash.set("ada", "kept".into()).await.unwrap();
+    ash.claim("billing", 1).await.unwrap().set("kept".into()).await.unwrap();
+    // One coordinates its own requests, and the other has no replica.
+    for table in [&ash, &dogwood] {
+        let table = table.clone().on_behalf_of(|| async { false });
+        let value = Timed { value: table.encode(&"late".into()).unwrap(), expires_in: None };
+        assert_eq!(table.set("ada", "late".into()).await, Err(TableError::Abandoned));
+        assert_eq!(table.remove("ada").await, Err(TableError::Abandoned));
+        assert_eq!(table.load(Key::row("ada").unwrap(), vec![value]).await, Err(TableError::Abandoned));
+        assert_eq!(table.clear().await, Err(TableError::Partly { rest: TableError::Abandoned.into() }));
+        let repaired = table.repair_claim("billing", None).await;
+        assert!(matches!(repaired, Err(AdminError::Table(TableError::Abandoned))), "{repaired:?}");
+    }
+    for key in ["ada", "billing"] {
+        assert_eq!(ash.read(key).await.unwrap().values(), ["kept"]);
+    }
 }
 
 #[tokio::test(start_paused = true)]
