@@ -68,6 +68,18 @@ fn a_table_fills_most_of_its_volume_and_removals_make_room_again() {
     write(&store, 0).expect("the space is back");
 }
 
+/// Values just above a power of two waste the most.
+#[test]
+fn a_file_is_at_most_two_and_a_half_times_as_large_as_its_values() {
+    let (disk, value) = (Disk::new(1), "x".repeat(17_000));
+    disk.set_capacity(Some(24 * MIB));
+    let store = open(&disk);
+    let batch = |key| Batch { entries: vec![set(1, &format!("key {key}"), &value)], ..Batch::default() };
+    let keys = (0_usize..).take_while(|key| store.commit(&batch(*key)).is_ok()).count();
+    let (values, used) = ((keys * value.len()) as u64, disk.used_bytes());
+    assert!(used > 22 * MIB && used * 2 <= values * 5, "{values} bytes of values, {used} used");
+}
+
 #[test]
 fn a_full_disk_rejects_values_without_touching_the_file_and_accepts_removals() {
     let (disk, store) = filled(0..50);
