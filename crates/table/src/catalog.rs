@@ -8,7 +8,7 @@ mod guard;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -43,6 +43,8 @@ pub(crate) struct Catalog {
     has_synced: AtomicBool,
     /// The ring. `None` before the node knows it.
     pub(crate) placing: watch::Sender<Option<Arc<dyn Locate>>>,
+    /// The number of members that a ring needs before a table is founded in it.
+    pub(crate) founders: AtomicUsize,
     guard: std::sync::Mutex<Guard>,
     /// The generation and settings of each dropped table that was opened, and is not created yet.
     wanted: std::sync::Mutex<BTreeMap<String, (u64, Settings)>>,
@@ -57,6 +59,7 @@ impl Catalog {
             is_loaded: Arc::default(),
             has_synced: AtomicBool::new(false),
             placing: watch::Sender::default(),
+            founders: AtomicUsize::new(0),
             guard: std::sync::Mutex::default(),
             wanted: std::sync::Mutex::default(),
         })

@@ -43,6 +43,9 @@ impl TableLayer {
     fn tables(&self) -> &Tables {
         self.used.call_once(|| {
             let (tables, Base { gossip, mut search, .. }) = (self.tables.clone(), self.base.clone());
+            // Any two nodes are a majority of three. A single one is held back below, unless its seeds name only itself.
+            let expected = search.borrow().expected_members;
+            tables.found_with(if expected > 3 { expected / 2 + 1 } else { 0 });
             self.base.tasks.spawn(async move {
                 let mut views = gossip.watch();
                 // A node that has met nobody yet may have lost its disk. It would take itself for the only replica, and answer
@@ -194,6 +197,12 @@ fn finding(name: &str, health: &Health) -> Option<Finding> {
             Severity::Fault,
             format!("could not store its last write: {error}"),
             "free space or repair the disk; the next write that succeeds clears this".to_owned(),
+        ),
+        Health::Open { status, .. } if status.members_lacking > 0 => (
+            "too-few-members",
+            Severity::Warning,
+            "is new here, and at most half of the expected members have joined".to_owned(),
+            "start or connect the other members, or restart with fewer seeds and a lower `expect`".to_owned(),
         ),
         Health::Opening => ("opening", Severity::NotReady, "is being opened".to_owned(), "wait".to_owned()),
         Health::Unresponsive => (

@@ -1,5 +1,7 @@
 //! Tables in the simulation of whole clusters: a frozen coordinator, a disk that fails, and changes of members.
 
+use std::sync::Arc;
+
 use clusterluck::control::{self, TableKey, TableRecord, TableRequest, TableValue};
 use clusterluck::sim::{self, SECOND, Simulation, World, workload};
 use clusterluck::table::proto::Rule;
@@ -17,7 +19,7 @@ fn writes_that_time_out_at_a_frozen_node_replace_nothing_when_it_resumes() {
         world.run_for(2 * SECOND).await;
         world.pause("n1");
         let keys = || (0..60).map(|key| format!("k{key}"));
-        let abandon = move |stock: std::sync::Arc<Table<u64>>| async move {
+        let abandon = move |stock: Arc<Table<u64>>| async move {
             let writes = keys().map(|key| tokio::time::timeout(SECOND, stock.set(key, 1).into_future()));
             let outcomes = writes.collect::<tokio::task::JoinSet<_>>().join_all().await;
             outcomes.iter().filter(|outcome| outcome.is_err()).count()
@@ -117,6 +119,57 @@ fn a_write_that_is_acknowledged_after_a_failed_fsync_survives_a_power_loss() {
         Ok(())
     });
     simulation.self_check(0).run(0..4);
+}
+
+#[test]
+fn new_nodes_that_reach_only_each_other_serve_no_empty_table() {
+    let simulation = Simulation::new(|world| async move {
+        let node = |builder: Builder| async { Ok(builder.table::<u64>("stock").start().await?) };
+        let nodes = world.start(3, node).await?;
+        let stock = |node: Arc<Cluster>| async move { node.table::<u64>("stock").open().await.unwrap() };
+        nodes.on("n1", move |node| async move { stock(node).await.set("tea", 1).await }).await??;
+        world.partition(["n1", "n2", "n3"]);
+        let joined = [world.join(), world.join()];
+        world.run_for(10 * SECOND).await;
+        let get = async || {
+            nodes.on(&joined[1], move |node| async move { stock(node).await.get("tea").await }).await
+        };
+        assert!(get().await?.is_err());
+        let health = nodes.on(&joined[1], |node| async move { node.health().await }).await?;
+        assert!(health.findings.iter().any(|finding| finding.code == "too-few-members"), "{health:?}");
+
+        world.heal();
+        world.run_for(10 * SECOND).await;
+        assert_eq!(get().await??, Some(1));
+        Ok(())
+    });
+    simulation.self_check(0).run(0..1);
+}
+
+#[test]
+fn a_table_that_exists_is_served_however_many_members_are_expected() {
+    let simulation = Simulation::new(|world| async move {
+        // From its second second on, each node that starts expects a far larger cluster.
+        let node = |builder: Builder| async {
+            let is_later = World::current().unwrap().elapsed() > SECOND;
+            shop(if is_later { builder.expect(99) } else { builder }).await
+        };
+        let nodes = world.start(2, node).await?;
+        nodes.on("n1", |stock| async move { stock.set("tea", 1).await }).await??;
+        world.run_for(2 * SECOND).await;
+        for name in ["n1", "n2"] {
+            world.crash(name);
+        }
+        for name in ["n1", "n2"] {
+            world.restart(name);
+        }
+        world.join();
+        world.run_for(10 * SECOND).await;
+        world.crash("n1");
+        assert_eq!(nodes.on("n3", |stock| async move { stock.get("tea").await }).await??, Some(1));
+        Ok(())
+    });
+    simulation.self_check(0).run(0..1);
 }
 
 /// Three members are under load. Returns what the checkers report for the first seed that fails without the rule.

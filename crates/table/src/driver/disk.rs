@@ -6,7 +6,7 @@ use netkernel::host;
 use tokio_util::sync::CancellationToken;
 
 use super::event::Pending;
-use super::{Driver, TICK_MAX, placement};
+use super::{Driver, TICK_MAX};
 use crate::health::causes;
 use crate::loading::{Seed, load};
 use crate::proto::{Batch, Input, Machine, NotStored};
@@ -97,8 +97,7 @@ impl Driver {
         // The batch with the unknown outcome may be stored, and was not reported.
         self.watchers.report_missed(&mut self.outbox);
         self.check_sessions();
-        let replica_sets = self.raw.replica_sets.borrow().clone();
-        self.input(Input::Place(placement(&replica_sets)));
+        self.place_machine();
     }
 
     /// Lets the store return unused space, after a start and whenever the table's size has changed.

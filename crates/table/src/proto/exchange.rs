@@ -35,17 +35,19 @@ impl<R> Machine<R> {
                 && with.is_none_or(|with| with == *node)
                 && !self.peers.unreachable.contains(*node)
         };
+        let Some(ring) = &self.placement else { return };
         let mut summaries: BTreeMap<NodeId, Vec<Summary>> = BTreeMap::new();
         for (partition, replica) in
             self.replicas.iter().filter(|(partition, _)| !self.is_being_stored(**partition))
         {
             let (container, mut hash) = (&replica.container, None);
-            for node in replica.set().nodes.iter().filter(is_meant) {
+            for node in replica.audience(ring).filter(is_meant) {
                 summaries.entry(node.clone()).or_default().push(Summary {
                     partition: *partition,
                     holding: replica.set().holding,
                     id: container.id(),
-                    hash: *hash.get_or_insert_with(|| container.hash()),
+                    // Peers pull a replica that differs.
+                    hash: *hash.get_or_insert_with(|| container.hash() ^ u64::from(replica.has_report())),
                     starting: (replica.asks(node) || !self.clock.is_checked).then_some(replica.life),
                     is_behind: container.is_behind(),
                     lasting: (!self.clock.is_checked).then(|| container.ttl_probe(self.now_ms())).flatten(),
@@ -70,10 +72,11 @@ impl<R> Machine<R> {
     }
 
     /// Handles the summaries of a peer.
-    pub(super) fn compared(&mut self, from: &NodeId, summaries: Vec<Summary>) {
+    pub(super) fn compared(&mut self, from: &NodeId, summaries: &[Summary]) {
         let (mut seen, mut taken) = (Vec::new(), Vec::new());
         let now_ms = self.now_ms();
-        for Summary { partition, holding, id, hash, starting, is_behind, lasting } in summaries {
+        for summary in summaries {
+            let &Summary { partition, holding, id, hash, starting, is_behind, ref lasting } = summary;
             if partition == CLOCK {
                 seen.extend(self.compare_clock(from, (hash, is_behind), starting));
                 continue;
@@ -88,9 +91,9 @@ impl<R> Machine<R> {
             if let Some(life) = starting {
                 let latest = self.latest(partition, id);
                 let replica =
-                    self.replicas.get_mut(&partition).filter(|_| self.clock.is_checked).zip(lasting);
+                    self.replicas.get_mut(&partition).filter(|_| self.clock.is_checked).zip(lasting.as_ref());
                 let longer_ms =
-                    replica.and_then(|(replica, value)| replica.container.keeps_longer(&value, now_ms));
+                    replica.and_then(|(replica, value)| replica.container.keeps_longer(value, now_ms));
                 seen.push(Known { partition, id, life, latest, is_first, longer_ms });
             }
             let Some(replica) = self.replicas.get_mut(&partition).filter(|replica| replica.is_in_set())
@@ -98,7 +101,7 @@ impl<R> Machine<R> {
                 continue;
             };
             // A disk that rejects writes completes no pull.
-            let needs_report = replica.note_summary(from, is_behind) && !self.is_refused;
+            let needs_report = replica.note_summary(from, summary) && !self.is_refused;
             if needs_report || replica.container.hash() != hash {
                 replica.pulls.differs.insert(from.clone());
                 self.lacking.insert(partition);
@@ -284,11 +287,11 @@ impl<R> Machine<R> {
         with: &NodeId,
         report: Option<Report>,
     ) -> Option<(u16, Holding)> {
-        let replica = self.replicas.get_mut(&partition)?;
-        replica.mark_synced(with, report);
-        let taken = (!replica.set().includes(with)).then_some((partition, replica.set().holding));
+        self.replicas.get_mut(&partition)?.mark_synced(with, report);
         self.settle(partition);
-        taken
+        // Former replicas stay until their successors have caught up. So one that is missing has been lost.
+        let replica = self.replicas.get(&partition).filter(|replica| !replica.container.is_behind())?;
+        (!replica.set().includes(with)).then_some((partition, replica.set().holding))
     }
 
     /// Checks whether a replica has finished syncing.

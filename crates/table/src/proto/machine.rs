@@ -228,7 +228,7 @@ impl<R> Machine<R> {
             Message::Stored { request } => self.stored(&from, request),
             Message::Refused { request } => self.refused(&from, request),
             Message::Fenced { request, token } => self.fenced_off(&from, request, token),
-            Message::Compare { copies } => self.compared(&from, copies),
+            Message::Compare { copies } => self.compared(&from, &copies),
             Message::Seen { copies } => self.confirmed(&from, &copies),
             Message::Pull { partition, life, seen, after } => {
                 self.pulled(Pulled { from, partition, life, seen, after });
@@ -249,10 +249,14 @@ impl<R> Machine<R> {
         }
         self.peers.absent.clear();
         let earlier = self.placement.replace(placement.clone());
+        // New nodes that reach each other first form a ring of their own. The smaller ring syncs with the larger one.
+        let is_merge = earlier.as_ref().is_some_and(|earlier| {
+            placement.members().difference(earlier.members()).count() > earlier.members().len()
+        });
         for partition in 0..PARTITIONS {
             let before = earlier.as_ref().map(|earlier| earlier.of(partition));
-            if before.is_none_or(|before| before.holding != placement.of(partition).holding) {
-                self.place_replica(partition, before);
+            if is_merge || before.is_none_or(|before| before.holding != placement.of(partition).holding) {
+                self.place_replica(partition, before, is_merge);
             }
         }
         self.next_comparison = self.now;
@@ -260,7 +264,7 @@ impl<R> Machine<R> {
     }
 
     /// Applies the replica set of one partition, and creates an empty replica if this node needs one.
-    pub(super) fn place_replica(&mut self, partition: u16, before: Option<&ReplicaSet>) {
+    pub(super) fn place_replica(&mut self, partition: u16, before: Option<&ReplicaSet>, is_merge: bool) {
         let Some(ring) = self.placement.clone() else { return };
         if ring.of(partition).includes(&self.me) && !self.replicas.contains_key(&partition) {
             let id = self.new_id();
@@ -268,7 +272,7 @@ impl<R> Machine<R> {
             self.replicas.insert(partition, replica);
         }
         let Some(replica) = self.replicas.get_mut(&partition) else { return };
-        replica.place(ring.of(partition), before, &ring, self.now);
+        replica.place(ring.of(partition), before, &ring, is_merge, self.now);
         // After a restart the stored replica set shows whether it has missed a change.
         self.waiting.extend((replica.is_stored && before.is_some()).then_some((partition, Step::Head)));
         if replica.is_in_set() || before.is_some() {

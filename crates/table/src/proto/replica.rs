@@ -15,7 +15,7 @@ use netkernel::NodeId;
 
 use super::container::Container;
 use super::machine::Peers;
-use super::messages::{Known, Life, Piece};
+use super::messages::{Known, Life, Piece, Summary};
 use super::placement::{Holding, Placement, ReplicaSet};
 use super::ports::Copies;
 use super::rules::Rule;
@@ -35,7 +35,8 @@ pub(super) struct Replica {
     pub(super) pulls: Pulls,
     me: NodeId,
     set: ReplicaSet,
-    /// The replica set in which it served reads immediately before the current one. Empty if there is none.
+    /// The replica set in which it served reads immediately before the current one. Only this node, if it has served in a set that
+    /// it no longer knows. Empty if it has never served, or only under the current set and in this run.
     pub(super) previous: ReplicaSet,
     state: State,
     /// Nodes that it has synced with under the current replica set.
@@ -44,6 +45,8 @@ pub(super) struct Replica {
     replicas_max: usize,
     /// Whether it has every write that this node has acknowledged. That is unknown if it may replace a lost replica.
     is_intact: bool,
+    /// Whether a ring change has created it, and not the start of its node.
+    is_newcomer: bool,
     /// Nodes that have joined the replica set since this replica was created, each with the first id that it reported.
     newcomers: BTreeMap<NodeId, Option<CopyId>>,
     /// After a restart: the peers that have yet to report its latest event. It coordinates and reads nothing until then.
@@ -111,6 +114,7 @@ impl Replica {
             state: State::Loaded,
             synced: BTreeSet::new(),
             replicas_max: 0,
+            is_newcomer: false,
             newcomers: BTreeMap::new(),
             unconfirmed: BTreeSet::new(),
             is_doubtful: false,
@@ -156,44 +160,61 @@ impl Replica {
     }
 
     /// Applies a partition's new replica set. `before` is `None` if this run has known no other.
+    ///
+    /// `is_merge` says that this node's ring has met a larger one, whose writes this replica has never seen.
     pub(super) fn place(
         &mut self,
         set: &ReplicaSet,
         before: Option<&ReplicaSet>,
         ring: &Placement,
+        is_merge: bool,
         now: Duration,
     ) {
         let is_first = matches!(self.state, State::Loaded);
         let earlier = before.map_or(self.container.holding(), |before| before.holding);
         // A node that believed itself the only replica may have lost its disk, and reached nobody.
-        let is_lost = earlier != set.holding
-            && earlier == ReplicaSet::new(vec![self.me.clone()]).holding
-            && self.container.keeps(Rule::LostCopiesCount);
-        let has_served = self.answers_reads();
-        self.previous =
-            Some(std::mem::replace(&mut self.set, set.clone())).filter(|_| has_served).unwrap_or_default();
+        let alone = ReplicaSet::new(vec![self.me.clone()]);
+        let was_alone = earlier != set.holding && earlier == alone.holding;
+        let is_lost = (was_alone || is_merge) && self.container.keeps(Rule::LostCopiesCount);
+        let has_served = !self.previous.nodes.is_empty() || (self.is_stored && !self.container.is_behind());
+        let old_set = std::mem::replace(&mut self.set, set.clone());
+        // A node that has joined and left unheard may never have had a replica.
+        let is_unheard = |node: &NodeId| !set.includes(node) && self.newcomers.get(node) == Some(&None);
+        self.previous = match self.state {
+            _ if is_merge || (was_alone && set.nodes.len() > 1) => ReplicaSet::default(),
+            State::Serving if self.is_confirmed() && !old_set.nodes.iter().any(is_unheard) => old_set,
+            // With a single replica this would be taken for a quorum.
+            _ if has_served && set.nodes.len() > 1 => alone,
+            _ => ReplicaSet::default(),
+        };
+        self.is_newcomer |= is_first && before.is_some();
+        self.is_intact |= self.is_newcomer && !set.includes(&self.me);
+        if is_lost {
+            self.is_intact = false;
+            self.container.set_behind(true);
+        }
         self.synced = BTreeSet::from([self.me.clone()]);
         self.pulls.current.iter_mut().for_each(|pull| pull.is_agreed = false);
-        let stays_complete = before.is_some_and(|before| self.leave(before)) && !is_first;
+        let stays_complete = before.is_some_and(|before| self.leave(before, ring)) && !is_first;
         if !set.includes(&self.me) {
             self.is_doubtful |= is_first;
             self.pulls = Pulls::default();
             return self.enter(State::HandingOff { awaited: set.nodes.iter().cloned().collect() });
         }
-        self.is_intact &= !is_lost;
         if is_first && self.is_stored {
             self.restart(ring, now);
         } else if is_first && !self.container.keeps(Rule::NewCopiesCatchUp) {
             self.enter(State::Serving);
-        } else if is_lost || !stays_complete || self.container.is_behind() {
+        } else if !stays_complete || self.container.is_behind() {
             self.sync(before, ring, now);
         }
     }
 
     /// Records who has joined and left the replica set. Returns whether every new quorum intersects every earlier one.
-    fn leave(&mut self, before: &ReplicaSet) -> bool {
+    fn leave(&mut self, before: &ReplicaSet, ring: &Placement) -> bool {
         let set = &self.set;
-        self.newcomers.retain(|node, _| set.includes(node));
+        self.newcomers
+            .retain(|node, id| set.includes(node) || (id.is_some() && ring.members().contains(node)));
         self.newcomers
             .extend(set.nodes.iter().filter(|node| !before.includes(node)).map(|node| (node.clone(), None)));
         self.is_doubtful |= self.unconfirmed.iter().any(|node| !set.includes(node));
@@ -259,6 +280,21 @@ impl Replica {
         );
     }
 
+    /// Whether peers must pull it for its [`Report`], although it is behind.
+    pub(super) fn has_report(&self) -> bool {
+        self.container.is_behind() && !self.previous.nodes.is_empty()
+    }
+
+    /// The nodes that get its summary. Any member may know that it replaces no lost replica.
+    pub(super) fn audience<'a>(&'a self, ring: &'a Placement) -> impl Iterator<Item = &'a NodeId> {
+        let others = ring.members().iter().filter(|node| !self.set.includes(node));
+        let is_suspect = match &self.state {
+            State::Syncing(sources) => !self.is_intact && sources.lacks_a_replica(),
+            _ => !self.is_intact && !self.is_in_set(),
+        };
+        self.set.nodes.iter().chain(is_suspect.then_some(others).into_iter().flatten())
+    }
+
     /// Whether a peer has yet to report its view of this replica.
     pub(super) fn asks(&self, peer: &NodeId) -> bool {
         self.unconfirmed.contains(peer) || !self.is_intact
@@ -294,13 +330,15 @@ impl Replica {
     }
 
     /// A node has sent the summary of its replica. Returns whether it must be pulled even if it is equal, for its [`Report`].
-    pub(super) fn note_summary(&mut self, from: &NodeId, is_behind: bool) -> bool {
+    pub(super) fn note_summary(&mut self, from: &NodeId, summary: &Summary) -> bool {
         let State::Syncing(sources) = &mut self.state else { return false };
+        // A replica asks for its peers' view for as long as it is not intact.
+        sources.intact.extend(summary.starting.is_none().then(|| (from.clone(), summary.id)));
         if !self.synced.contains(from) && self.container.keeps(Rule::FormerHoldersCount) {
             // It may be handing off without being a member.
             sources.missing.insert(from.clone());
         }
-        sources.missing.contains(from) && !is_behind
+        sources.missing.contains(from) && !summary.is_behind
     }
 
     /// The source of the current pull has sent a piece.
@@ -345,7 +383,8 @@ impl Replica {
         {
             self.enter(State::Serving);
         }
-        let (State::Syncing(sources), set) = (&self.state, &self.set) else { return false };
+        let (State::Syncing(sources), set) = (&mut self.state, &self.set) else { return false };
+        sources.intact.extend(self.is_intact.then(|| (self.me.clone(), self.container.id())));
         let may_skip = self.container.keeps(Rule::SilentAreLeftOut);
         if !sources.missing.iter().all(|node| may_skip && peers.is_silent(node)) {
             return false;
@@ -358,7 +397,7 @@ impl Replica {
             let behind = sources.reports.iter().filter(|(_, report)| report.is_behind);
             let new = behind.map(|(node, report)| (node.clone(), Some(report.id)));
             let new = sources.missing.iter().map(|node| (node.clone(), None)).chain(new);
-            self.newcomers.extend(new.filter(|(node, _)| set.includes(node)));
+            self.newcomers.extend(new.filter(|(node, id)| id.is_some() || set.includes(node)));
         }
         self.is_intact = true;
         self.container.set_behind(false);

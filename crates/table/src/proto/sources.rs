@@ -15,6 +15,8 @@ pub(super) struct Sources {
     pub(super) missing: BTreeSet<NodeId>,
     /// Nodes that are known to have been in a set of one or two. One may have the only replica. Two may each go on without the other.
     indispensable: BTreeSet<NodeId>,
+    /// The replicas that have reported that they replace no lost one.
+    pub(super) intact: BTreeMap<NodeId, CopyId>,
     /// The replicas that it has synced with, including itself.
     pub(super) reports: BTreeMap<NodeId, Report>,
 }
@@ -24,7 +26,7 @@ pub(super) struct Sources {
 pub(super) struct Report {
     pub(super) id: CopyId,
     pub(super) is_behind: bool,
-    /// The replica set in which it served reads immediately before the current one. Empty if there is none.
+    /// See [`Replica::previous`](super::replica::Replica::previous).
     pub(super) previous: ReplicaSet,
 }
 
@@ -48,15 +50,28 @@ impl Sources {
             witnesses.filter(|report| report.previous.holding == previous.holding).count()
                 >= previous.quorum().max(set.quorum())
         });
-        // Every quorum has two nodes, unless its replica set has only one.
+        // Every quorum has two nodes, unless its replica set has only one. But the second may have lost its disk.
         let silent: Vec<_> = self.missing.difference(absent).collect();
         let are_no_quorum = match silent[..] {
             [] => true,
-            [node] => set.nodes.len() > 1 && !self.indispensable.contains(node),
+            [node] => set.nodes.len() > 1 && !self.indispensable.contains(node) && !self.lacks_a_replica(),
             _ => false,
         };
         (has_previous_quorum || are_no_quorum)
             && (is_intact || self.are_new(set) || !silent.iter().any(|node| set.includes(node)))
+    }
+
+    /// Whether only one replica that has served was found, and a second may have been lost: a node of its previous set has no
+    /// replica, or some node has one that may replace a lost one.
+    pub(super) fn lacks_a_replica(&self) -> bool {
+        let has_previous = |report: &Report| !report.previous.nodes.is_empty();
+        let mut served = self.reports.values().filter(|report| !report.is_behind || has_previous(report));
+        let (Some(only), None) = (served.next(), served.next()) else { return false };
+        let is_gone = |node: &NodeId| !self.reports.contains_key(node) && !self.missing.contains(node);
+        let is_doubtful =
+            |(node, report): (_, &Report)| report.id != only.id && self.intact.get(node) != Some(&report.id);
+        has_previous(only)
+            && (only.previous.nodes.iter().any(is_gone) || self.reports.iter().any(is_doubtful))
     }
 
     /// Whether a quorum of the set is syncing. Then the set is new, or more disks are lost than it can survive.

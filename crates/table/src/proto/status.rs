@@ -15,6 +15,8 @@ use super::replica::Replica;
 pub struct Status {
     /// Whether the node knows the ring, and all its replicas answer reads.
     pub is_serving: bool,
+    /// How many more members must join before the table is [founded](crate::Tables::found_with). 0 once it is.
+    pub members_lacking: usize,
     /// Keys on this node.
     pub keys: u64,
     /// The size of these keys and their values.

@@ -228,7 +228,7 @@ impl<R> Machine<R> {
             // This node may have become a replica again meanwhile. A piece that it has pulled since omits the dropped records.
             self.pulling.remove(&partition);
             self.waiting.retain(|(of, step)| *of != partition || !matches!(step, Step::Sync { .. }));
-            self.place_replica(partition, None);
+            self.place_replica(partition, None, false);
         }
         for (partition, follow) in storing.follows {
             self.follow(partition, follow, is_stored);

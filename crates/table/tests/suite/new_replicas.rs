@@ -93,6 +93,59 @@ fn a_replica_that_heard_late_of_a_newcomer_does_not_take_its_second_disk_for_the
 }
 
 #[test]
+fn a_newcomer_waits_for_a_silent_replica_if_another_has_lost_its_disk() {
+    for is_lost_first in [true, false] {
+        for next in [["a", "c", "d"], ["b", "c", "d"]] {
+            let mut nodes = written_at(&["a", "b", "c"]);
+            nodes.reach("c", false);
+            nodes.ask("a", set("first", "missed by c")).unwrap();
+            ["a", "b"].iter().for_each(|name| nodes.crash(name));
+            nodes.node("a").disk.clear();
+            nodes.boot("a");
+            ["a", "c"].iter().for_each(|name| nodes.reach(name, true));
+            if is_lost_first {
+                // After a restart `c` has not served yet when the ring changes.
+                nodes.crash("c");
+                nodes.boot("c");
+                nodes.reach("c", true);
+                nodes.input(&id("c"), Input::Unreachable(id("b")));
+                nodes.place_among(&["a", "c"], &["a", "b", "c"], &ALL);
+                nodes.run(1);
+            }
+            nodes.input(&id("a"), Input::Unreachable(id("b")));
+            nodes.place_among(&ALL, &next, &ALL);
+            assert_unavailable(&mut nodes, "d");
+
+            nodes.boot("b");
+            nodes.place_among(&["b"], &next, &ALL);
+            nodes.reach("b", true);
+            nodes.run(10);
+            assert!(nodes.values("d", "first").contains(&"missed by c".into()), "{next:?}");
+        }
+    }
+}
+
+#[test]
+fn new_nodes_with_a_ring_of_their_own_sync_when_they_meet_the_cluster() {
+    let mut nodes = Nodes::start(&ALL);
+    nodes.place(&ALL[..3], &ALL[..3]);
+    nodes.place(&["d", "e"], &["d", "e"]);
+    nodes.run(5);
+    nodes.reach("c", false);
+    nodes.ask("a", set("first", "old")).unwrap();
+    ["a", "b"].iter().for_each(|name| nodes.crash(name));
+    nodes.reach("c", true);
+    nodes.place_among(&ALL, &["c", "d", "e"], &ALL);
+    assert_unavailable(&mut nodes, "d");
+
+    nodes.boot("b");
+    nodes.place_among(&["b"], &["c", "d", "e"], &ALL);
+    nodes.reach("b", true);
+    nodes.run(10);
+    assert_eq!(nodes.values("d", "first"), ["old"]);
+}
+
+#[test]
 fn a_quorum_of_the_previous_replicas_suffices_however_many_members_are_down() {
     let mut nodes = written_at(&["a", "b", "c"]);
     ["c", "e"].iter().for_each(|name| nodes.crash(name));
