@@ -77,7 +77,7 @@ fn row(link: &LinkInfo) -> [Cell; 8] {
 }
 
 fn tables_text(tables: &[TableInfo]) -> Table {
-    let mut rows = Table::new(["table", "type", ">copies", ">keys", ">partitions", ">behind", ">leaving"]);
+    let mut rows = Table::new(["table", "type", ">replicas", ">keys", ">partitions", ">behind", ">leaving"]);
     for table in tables {
         rows.row([
             table.name.as_str().into(),

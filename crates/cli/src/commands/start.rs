@@ -75,7 +75,7 @@ pub(crate) struct Start {
     expect: usize,
 
     /// Open a table of JSON values with this replication factor (default 3), the same on every member; may be repeated
-    #[arg(long = "table", value_name = "NAME[:COPIES]", value_parser = Item(table), env = "CLUSTERLUCK_TABLES", value_delimiter = ',')]
+    #[arg(long = "table", value_name = "NAME[:REPLICAS]", value_parser = Item(table), env = "CLUSTERLUCK_TABLES", value_delimiter = ',')]
     tables: Vec<Option<(String, usize)>>,
 
     /// Open the lock service with these members as voters: one, three or five, the same on every node

@@ -11,6 +11,7 @@ use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::guide::from_runbooks;
 use crate::schemas::assert_valid;
 use crate::support::{Node, Place, eventually, in_time};
 
@@ -98,13 +99,13 @@ async fn writes_survive_a_kill_and_a_freeze_and_an_operator_recovers_from_two_de
     }
     let refused = cedar.run(&["durable", "recover", "--accept-loss"]).await.failure();
     assert!(refused.contains("`ash`"), "{refused}");
-    cedar.change(&["mremove", "ash", "birch", "--force"]).await;
-    let lost = durable(&cedar, &["recover"]).await;
+    cedar.change(&from_runbooks("mremove <id> … --force", &["ash", "birch"])).await;
+    let lost = cedar.data(&from_runbooks("durable recover", &[])).await;
     assert_eq!(
         (&lost["recovered"], &lost["lost"][15]),
         (&json!(false), &json!({"shard": 15, "survivor": "cedar"}))
     );
-    assert_eq!(durable(&cedar, &["recover", "--accept-loss"]).await["recovered"], true);
+    assert_eq!(cedar.data(&from_runbooks("durable recover --accept-loss", &[])).await["recovered"], true);
     for key in 0..30 {
         assert_eq!(in_time(read(&numbers, &key.to_string())).await, Some(key));
     }
@@ -119,7 +120,7 @@ async fn a_backup_restores_into_a_new_node_and_a_damaged_one_does_not() {
     old.set("answer", 42).timeout(PATIENCE).await.unwrap();
     let [file, cut] = ["backup", "cut"].map(|name| place.path().join(name).display().to_string());
     let contents = json!({"keys": 1, "reminders": 0, "messages": 0});
-    assert_eq!(durable(&ash, &["backup", &file]).await, contents);
+    assert_eq!(ash.data(&from_runbooks("durable backup <file>", &[&file])).await, contents);
     assert!(ash.run(&["durable", "backup", &file]).await.failure().starts_with("cannot create"));
     assert!(
         ash.run(&["durable", "recover", "--accept-loss"])
@@ -130,9 +131,9 @@ async fn a_backup_restores_into_a_new_node_and_a_damaged_one_does_not() {
 
     let folder = elsewhere.path().join("ash").display().to_string();
     let restore = async |file: &str| {
-        elsewhere
-            .run(&["durable", "restore", file, "--node", "ash", "--data-dir", &folder, "--shards", "2"])
-            .await
+        let restore =
+            from_runbooks("durable restore <file> --node <id> --data-dir <folder>", &[file, "ash", &folder]);
+        elsewhere.run(&[&restore[..], &["--shards", "2"]].concat()).await
     };
     let whole = std::fs::read(&file).unwrap();
     std::fs::write(&cut, &whole[..whole.len() - 1]).unwrap();

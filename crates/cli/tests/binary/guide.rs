@@ -21,6 +21,35 @@ pub(crate) fn files_in(folder: &str) -> Vec<String> {
     names.filter(|name| !name.ends_with(".png")).map(|name| format!("{folder}/{name}")).collect()
 }
 
+/// The arguments of a command of the runbooks, with values for its placeholders. `…` takes the values that are left over.
+#[track_caller]
+pub(crate) fn from_runbooks<'a>(command: &'a str, values: &[&'a str]) -> Vec<&'a str> {
+    assert!(read(RUNBOOKS).contains(&format!("`clusterluck {command}`")), "no runbook has `{command}`");
+    let left_over = values.len() - command.matches('<').count();
+    let mut values = values.iter().copied();
+    let arguments = command.split(' ').flat_map(|word| match word {
+        "…" => values.by_ref().take(left_over).collect(),
+        _ if word.starts_with('<') => Vec::from_iter(values.next()),
+        _ => vec![word],
+    });
+    arguments.collect()
+}
+
+const RUNBOOKS: &str = "docs/pages/runbooks.md";
+
+#[test]
+fn a_test_types_every_command_of_the_runbooks() {
+    let sources = files_in("crates/cli/tests/binary").into_iter().filter(|file| file.ends_with(".rs"));
+    let sources: String = sources.map(|file| read(&file)).collect();
+    let typed = sources.split("from_runbooks(").filter_map(|call| call.split('"').nth(1));
+    let (typed, page): (BTreeSet<&str>, _) = (typed.collect(), read(RUNBOOKS));
+    let commands: Vec<&str> = page.split('`').filter_map(|code| code.strip_prefix("clusterluck ")).collect();
+    assert!(commands.len() > 15, "only {} commands were found", commands.len());
+    for command in commands {
+        assert!(typed.contains(command), "no test types `clusterluck {command}`");
+    }
+}
+
 /// The arguments given to `clusterluck` on each line after a prompt; lines that end in a backslash go on.
 fn command_lines(text: &str) -> Vec<Vec<String>> {
     let joined = text.replace("\\\n", " ");

@@ -6,6 +6,8 @@ use clusterluck::Cluster;
 use rustix::process::Signal;
 use serde_json::json;
 
+use crate::guide::from_runbooks;
+use crate::runbooks::patiently;
 use crate::schemas::assert_valid;
 use crate::support::{Node, Place, in_time};
 
@@ -68,7 +70,7 @@ async fn an_operator_sees_who_holds_a_lock_frees_it_and_changes_the_voters() {
     }
     for (voters, count) in [("ash,birch,cedar,dogwood,holder", 5), ("cedar", 1), (NAMED, 3)] {
         assert_valid("change", &ash.run(&["locks", "--voters", voters]).await.document());
-        assert_eq!(ash.data(&["locks"]).await["voters"].as_array().unwrap().len(), count);
+        assert_eq!(ash.data(&from_runbooks("locks", &[])).await["voters"].as_array().unwrap().len(), count);
     }
     let alive = ash.run(&["locks", "--recover", "--voters", "ash"]).await.failure();
     assert!(alive.starts_with("a quorum of the voters ash, birch, cedar is alive"), "{alive}");
@@ -88,10 +90,24 @@ async fn an_operator_recovers_the_locks_from_two_dead_voters() {
         node.ended().await;
     }
     ash.change(&["mremove", "birch", "cedar", "--force"]).await;
-    let recovered = ash.run(&["--timeout", "60s", "locks", "--recover", "--voters", "ash"]).await;
+    let recovered = ash.run(&patiently(&from_runbooks("locks --recover --voters <ids>", &["ash"]))).await;
     assert!(recovered.success, "{recovered:?}");
     let after = open(&["ash"]).await.unwrap().write("billing").await.unwrap();
     assert!(!before.is_held() && after.token() > before.token());
+}
+
+/// The runbook for a restore. It also waits for 10 s.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_raises_the_tokens_of_a_new_cluster_above_those_of_restored_data() {
+    let place = Place::new();
+    let (ash, _others, holder) = start(&place, &["birch", "cedar"]).await;
+    let open = || holder.locks(VOTERS).within(Duration::from_secs(60));
+    let stored = open().await.unwrap().write("billing").await.unwrap().token() + 1_000_000;
+    let token = stored.to_string();
+    let raise = from_runbooks("locks --recover --voters <ids> --above <token>", &[NAMED, &token]);
+    let raised = ash.run(&patiently(&raise)).await;
+    assert!(raised.success, "{raised:?}");
+    assert!(open().await.unwrap().write("invoices").await.unwrap().token() > stored);
 }
 
 #[tokio::test]

@@ -25,6 +25,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::guide::from_runbooks;
 use crate::support::{Node, Place, eventually, in_time};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -147,7 +148,7 @@ impl Site<'_> {
             Runbook::RestartWithDisks | Runbook::RestartWithEmptyDisks => {
                 for _ in 0..self.nodes.len() {
                     let id = self.nodes[0].id.clone();
-                    self.nodes[1].data(&["ok-to-stop", &id, "--wait"]).await;
+                    self.nodes[1].data(&from_runbooks("ok-to-stop <id> --wait", &[&id])).await;
                     self.stop(&id, Signal::TERM).await;
                     if runbook == Runbook::RestartWithEmptyDisks {
                         std::fs::remove_dir_all(self.place.path().join(&id)).unwrap();
@@ -160,7 +161,7 @@ impl Site<'_> {
                     self.add(id).await;
                 }
                 for id in ["d", "e", "f"] {
-                    self.nodes[3].change(&["leave"]).await;
+                    self.nodes[3].change(&from_runbooks("leave", &[])).await;
                     self.stop(id, Signal::KILL).await;
                 }
             }
@@ -170,14 +171,18 @@ impl Site<'_> {
                 }
                 let plan = self.place.path().join("plan").display().to_string();
                 self.nodes[3]
-                    .data(&["ring", "plan", "--remove=a", "--remove=b", "--remove=c", "-o", &plan])
+                    .data(&from_runbooks(
+                        "ring plan --remove <id> … -o <file>",
+                        &["a", "--remove", "b", "--remove", "c", &plan],
+                    ))
                     .await;
-                let refused = self.nodes[3].run(&["ring", "commit", &plan]).await.failure();
+                let commit = patiently(&from_runbooks("ring commit <file>", &[&plan]));
+                let refused = self.nodes[3].run(&commit).await.failure();
                 assert!(refused.contains("would lose its quorum of voters"), "{refused}");
                 for (old, new) in [("a", "g"), ("b", "h"), ("c", "i")] {
                     self.move_vote(old, new).await;
                 }
-                let committed = self.nodes[3].run(&["--timeout", "60s", "ring", "commit", &plan]).await;
+                let committed = self.nodes[3].run(&commit).await;
                 assert!(committed.success, "{committed:?}");
                 for id in ["a", "b", "c"] {
                     self.stop(id, Signal::KILL).await;
@@ -189,7 +194,7 @@ impl Site<'_> {
                 self.stop("i", Signal::KILL).await;
                 self.add("j").await;
                 self.move_vote("i", "j").await;
-                self.nodes[0].change(&["remove", "i", "--wait", "--timeout", "60s"]).await;
+                self.nodes[0].change(&patiently(&from_runbooks("remove <dead> --wait", &["i"]))).await;
             }
         }
     }
@@ -211,7 +216,8 @@ impl Site<'_> {
             }
         };
         let node = Node::of(self.place, id, port, child);
-        eventually("the node is ready", async || node.run(&["ping", "--ready"]).await.success).await;
+        let ping = from_runbooks("ping --ready", &[]);
+        eventually("the node is ready", async || node.run(&ping).await.success).await;
         self.nodes.push(node);
     }
 
@@ -224,11 +230,16 @@ impl Site<'_> {
 
     async fn move_vote(&mut self, old: &str, new: &str) {
         let last = self.nodes.last().unwrap();
-        let moved = last.run(&["--timeout", "60s", "locks", "--replace", old, new]).await;
+        let moved = last.run(&patiently(&from_runbooks("locks --replace <old> <new>", &[old, new]))).await;
         assert!(moved.success, "{moved:?}");
         self.voters.retain(|voter| voter != old);
         self.voters.push(new.to_owned());
     }
+}
+
+/// Adds a timeout for a machine that runs other tests at the same time.
+pub(crate) fn patiently<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
+    [arguments, &["--timeout", "60s"]].concat()
 }
 
 /// A node with every layer.

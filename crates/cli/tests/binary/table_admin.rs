@@ -6,6 +6,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
+use crate::guide::from_runbooks;
 use crate::schemas::assert_valid;
 use crate::support::{Place, eventually, in_time};
 
@@ -51,7 +52,8 @@ async fn a_table_continues_from_its_last_replica_when_the_dead_members_are_remov
         eventually("the node is ready", async || node.run(&["ping", "--ready"]).await.success).await;
     }
     ash.change(&["table", "people", "set", "ada", "1815"]).await;
-    eventually("all have it", async || ash.run(&["table", "people", "compare"]).await.success).await;
+    let compare = from_runbooks("table <name> compare", &["people"]);
+    eventually("all have it", async || ash.run(&compare).await.success).await;
     for node in dead {
         node.signal(Signal::KILL);
         node.ended().await;

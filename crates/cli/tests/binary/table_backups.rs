@@ -4,6 +4,7 @@ use std::fs::File;
 
 use serde_json::{Value, json};
 
+use crate::guide::from_runbooks;
 use crate::support::{Node, Place, Run, finished};
 
 fn file(place: &Place, name: &str, content: &str) -> String {
@@ -50,8 +51,14 @@ async fn a_backup_restores_fields_concurrent_values_ttls_and_a_value_that_is_upl
     );
 
     let backup = file(&place, "people.backup", "replaced");
-    assert_eq!(ash.data(&["table", "people", "backup", &backup]).await, json!({"keys": 303}));
-    assert_eq!(ash.data(&["table", "restored", "restore", &backup]).await["keys"], 303);
+    assert_eq!(
+        ash.data(&from_runbooks("table <name> backup <file>", &["people", &backup])).await,
+        json!({"keys": 303})
+    );
+    assert_eq!(
+        ash.data(&from_runbooks("table <name> restore <file>", &["restored", &backup])).await["keys"],
+        303
+    );
     let restored = exported(&ash, "restored").await;
     assert!(restored == exported(&ash, "people").await);
     assert!(restored.contains(
