@@ -163,10 +163,10 @@ fn a_table_that_exists_is_served_however_many_members_are_expected() {
         for name in ["n1", "n2"] {
             world.restart(name);
         }
-        world.join();
+        let joined = world.join();
         world.run_for(10 * SECOND).await;
         world.crash("n1");
-        assert_eq!(nodes.on("n3", |stock| async move { stock.get("tea").await }).await??, Some(1));
+        assert_eq!(nodes.on(&joined, |stock| async move { stock.get("tea").await }).await??, Some(1));
         Ok(())
     });
     simulation.self_check(0).run(0..1);
