@@ -19,7 +19,7 @@ use crate::stopwatch::Stopwatch;
 #[command(no_binary_name = true, name = "cargo xtask bench build")]
 struct Arguments {
     /// What to measure
-    #[arg(value_enum, default_values = ["readme", "tests", "program"])]
+    #[arg(value_enum, default_values = ["readme", "dist", "tests", "program"])]
     parts: Vec<Part>,
     /// Measure another checkout, such as that of a release
     #[arg(long, value_name = "FOLDER")]
@@ -28,9 +28,11 @@ struct Arguments {
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Part {
-    /// The README's first command, and the binary that it builds
+    /// The README's first command
     Readme,
-    /// The binary of the profile `dist`
+    /// The binary of the profile `release`, which `cargo install` builds
+    Release,
+    /// The binary of the profile `dist`, for deployment
     Dist,
     /// `cargo test --workspace`
     Tests,
@@ -62,8 +64,9 @@ impl Bench {
     fn measure(&mut self, part: Part) -> Result<()> {
         fs::create_dir(&self.scratch).with_context(|| format!("creating {}", self.scratch.display()))?;
         let measured = match part {
-            Part::Readme => self.stock_binary("run --release -- demo", "release"),
-            Part::Dist => self.stock_binary("build --profile dist", "dist"),
+            Part::Readme => self.readme(),
+            Part::Release => self.stock_binary("release"),
+            Part::Dist => self.stock_binary("dist"),
             Part::Tests => self.tests(),
             Part::Program => self.program(),
         };
@@ -71,8 +74,16 @@ impl Bench {
         measured.and(removed)
     }
 
-    fn stock_binary(&mut self, words: &str, profile: &str) -> Result<()> {
+    fn readme(&mut self) -> Result<()> {
+        let readme = fs::read_to_string(self.tree.join("README.md")).context("reading README.md")?;
+        let words = first_command(&readme).context("README.md has no `cargo run`")?;
         self.row(&format!("`cargo {words}`"), &self.time(&self.tree, words)?);
+        Ok(())
+    }
+
+    fn stock_binary(&mut self, profile: &str) -> Result<()> {
+        let words = format!("build --profile {profile}");
+        self.row(&format!("`cargo {words}`"), &self.time(&self.tree, &words)?);
         let (binary, cookie) = (self.target().join(profile).join("clusterluck"), self.scratch.join("cookie"));
         self.row("its binary", &megabytes(fs::metadata(&binary)?.len()));
         cargo::run(Command::new(&binary).args(["cookie", "new"]).arg(&cookie))?;
@@ -124,6 +135,12 @@ impl Bench {
     fn row(&mut self, what: &str, measured: &str) {
         self.rows.push(format!("| {what} | {measured} |"));
     }
+}
+
+/// The arguments of the first line that runs `cargo run`, without its prompt and its comment.
+fn first_command(readme: &str) -> Option<&str> {
+    let mut commands = readme.lines().filter_map(|line| line.trim_start_matches("$ ").strip_prefix("cargo "));
+    commands.find(|words| words.starts_with("run "))?.split('#').next().map(str::trim)
 }
 
 /// Starts a node that prints a line when it is ready and ends with its input, and measures it while it is idle.
@@ -209,6 +226,10 @@ mod tests {
         assert_eq!(parse_children_cpu_time(stat).map(minutes).as_deref(), Some("1 min 1 s"));
         assert_eq!(parse_children_cpu_time("7 (a) S 1"), None);
         assert_eq!(resident_bytes("VmHWM:\t 9 kB\nVmRSS:\t    8 kB\n"), Some(8_192));
+        assert_eq!(
+            first_command("`cargo run`\ncargo test\n$ cargo run -- demo  # five\n"),
+            Some("run -- demo")
+        );
         assert_eq!(resident_bytes("State:\tZ (zombie)\n"), None);
     }
 }
