@@ -202,7 +202,7 @@ fn finding(name: &str, health: &Health) -> Option<Finding> {
             "too-few-members",
             Severity::Warning,
             "is new here, and at most half of the expected members have joined".to_owned(),
-            "start or connect the other members, or restart with fewer seeds and a lower `expect`".to_owned(),
+            "start or connect the other members, or restart with a lower `expect`".to_owned(),
         ),
         Health::Opening => ("opening", Severity::NotReady, "is being opened".to_owned(), "wait".to_owned()),
         Health::Unresponsive => (
