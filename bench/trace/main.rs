@@ -1,6 +1,6 @@
 //! The cost of tracing a call, in instructions at both ends, counted by valgrind: `cargo xtask bench trace`.
 
-#[path = "../../bench/src/instructions.rs"]
+#[path = "../src/instructions.rs"]
 #[expect(unreachable_pub, reason = "elsewhere it is a library's")]
 mod instructions;
 

@@ -2,7 +2,7 @@
 
     cargo build --release --package clusterluck --features durable,table --example beside-python
     pip install ./python grpcio nats-py
-    python python/bench/calls.py [nats-server]
+    python bench/python/calls.py [nats-server]
 
 Every server of the comparison is written in Python, and every client is one event loop that has 500 calls under way.
 """
