@@ -208,11 +208,14 @@ fn two_quorums_after_nodes_join_in_a_partition_are_found() {
 fn unreadable_keys_after_three_leaves_are_found() {
     let failure = failure_without(Rule::SilentAreLeftOut, |world| async move {
         let _joined = [world.join(), world.join(), world.join()];
+        let mut leaves = Vec::new();
         for old in ["n1", "n2", "n3"] {
             world.run_for(2 * SECOND).await;
-            world.leave(old).await?;
+            leaves.push(world.leave(old).await);
         }
-        world.settle(2 * SECOND).await
+        // Replicas that wait in vain also hold up the later leaves.
+        world.settle(2 * SECOND).await?;
+        leaves.into_iter().collect()
     });
     assert!(failure.contains("although the cluster has settled"), "{failure}");
 }
