@@ -6,6 +6,9 @@ use super::words::code;
 /// What shows that a file runs on tokio's paused clock or in a simulation, where sleeping takes no time.
 const PAUSED: &[&str] = &["start_paused = true", "time::advance", "time::pause", "world.start("];
 
+/// The one sleep on a real clock: between two attempts of a loop that polls a real process. It decides no result.
+const POLL: &str = "sleep(poll_pause(";
+
 /// Hosts that a test could bind or dial.
 const LOCAL_HOSTS: &[&str] = &["127.0.0.1:", "localhost:", "0.0.0.0:", "[::1]:", "[::]:", "127, 0, 0, 1], "];
 
@@ -15,10 +18,11 @@ pub(super) fn check(repo: &Repo) -> Vec<Breach> {
         let is_paused = PAUSED.iter().any(|sign| file.text.contains(sign));
         for (at, line) in file.text.lines().enumerate() {
             let code = code(line);
-            if code.contains("thread::sleep(") || code.contains("sleep(") && !is_paused {
+            let sleeps = code.contains("thread::sleep(") || code.contains("sleep(") && !is_paused;
+            if sleeps && !code.contains(POLL) {
                 breaches.push(file.breach(
                     at + 1,
-                    "a test that sleeps is slow or flaky: await the fact, or pause the clock",
+                    "a test that sleeps is slow or flaky: await the fact, pause the clock, or poll with `sleep(poll_pause(…))`",
                 ));
             }
             if has_port(code) {
@@ -44,7 +48,7 @@ mod tests {
     use crate::tidy::repo::places;
 
     #[test]
-    fn only_paused_tests_may_sleep_and_none_has_a_port_of_its_own() {
+    fn only_paused_tests_and_polls_may_sleep_and_none_has_a_port_of_its_own() {
         let paused = "#[tokio::test(start_paused = true)]\nasync fn f() { tokio::time::sleep(d).await; }\n";
         let real = "#[tokio::test]\nasync fn f() { tokio::time::sleep(d).await; }\nfn g() { bind(\"127.0.0.1:7022\"); }\n";
         let blocks = format!("{paused}fn g() {{ std::thread::sleep(d); bind(\"127.0.0.1:0\"); }}");
@@ -52,6 +56,7 @@ mod tests {
             ("a/tests/paused.rs", paused),
             ("a/tests/real.rs", real),
             ("a/tests/blocks.rs", &blocks),
+            ("a/tests/polls.rs", "fn f() { while !is_up() { std::thread::sleep(poll_pause(waited)); } }"),
             ("a/src/b.rs", real),
         ];
         let caught = places(&check(&Repo::made_of(&files)));
