@@ -47,11 +47,7 @@ async fn kept_nodes_answer_until_they_are_stopped() {
         let pid = i32::try_from(node["pid"].as_i64().unwrap()).unwrap();
         rustix::process::kill_process(Pid::from_raw(pid).unwrap(), Signal::TERM).unwrap();
     }
-    eventually("they have stopped", async || {
-        place.run(&["--version"]).await;
-        processes_of(&place).is_empty()
-    })
-    .await;
+    eventually("they have stopped", async || processes_of(&place).is_empty()).await;
 }
 
 /// Only Linux tells which process is which node.
@@ -106,19 +102,11 @@ async fn an_interrupt_ends_nodes_that_are_not_ready() {
     let place = Place::new();
     let mut child = place.binary().args(["--json", "demo"]).stderr(Stdio::piped()).spawn().unwrap();
     let starts = |(_, line): &(Pid, String)| line.contains("start ash");
-    eventually("a node starts", async || {
-        tokio::task::yield_now().await;
-        processes_of(&place).iter().any(starts)
-    })
-    .await;
+    eventually("a node starts", async || processes_of(&place).iter().any(starts)).await;
     let pid = i32::try_from(child.id().unwrap()).unwrap();
     rustix::process::kill_process(Pid::from_raw(pid).unwrap(), Signal::INT).unwrap();
     assert_eq!(in_time(child.wait()).await.unwrap().code(), Some(1));
-    eventually("its nodes have ended", async || {
-        place.run(&["--version"]).await;
-        processes_of(&place).is_empty()
-    })
-    .await;
+    eventually("its nodes have ended", async || processes_of(&place).is_empty()).await;
 }
 
 #[tokio::test]
@@ -128,11 +116,7 @@ async fn its_nodes_end_even_if_it_is_killed() {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     while !in_time(lines.next_line()).await.unwrap().expect("the demo goes on").contains("five nodes run") {}
     in_time(child.kill()).await.unwrap();
-    eventually("its nodes have ended", async || {
-        place.run(&["--version"]).await;
-        processes_of(&place).is_empty()
-    })
-    .await;
+    eventually("its nodes have ended", async || processes_of(&place).is_empty()).await;
 }
 
 /// No folder of the demo, and no process that was told of one.

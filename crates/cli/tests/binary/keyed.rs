@@ -62,11 +62,7 @@ async fn a_key_is_called_through_any_member_from_the_shell_and_over_http() {
     let entry = builder("entry").weight(0).meet(owner.address().to_string());
     let entry = entry.start_joined(Duration::from_secs(60)).await.unwrap();
     let carts = entry.keyed::<Cart>("carts");
-    eventually("the entry node knows the owner", async || {
-        tokio::task::yield_now().await;
-        carts.key("ada").owner() == Some(owner.id())
-    })
-    .await;
+    eventually("the entry node knows the owner", async || carts.key("ada").owner() == Some(owner.id())).await;
     let (port, cookie) = (entry.address().port().to_string(), place.cookie().display().to_string());
     let run = async |arguments: &[&str]| {
         place.run(&[&["-p", &port, "--cookie-file", &cookie, "--timeout", "60s"], arguments].concat()).await

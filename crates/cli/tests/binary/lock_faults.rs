@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::proxy::Proxied;
-use crate::support::{Place, in_time};
+use crate::support::{Place, in_time, poll_pause};
 use crate::{disk, mounts};
 
 const VOTERS: [&str; 3] = ["ash", "birch", "cedar"];
@@ -93,6 +93,7 @@ async fn count_up(locks: Locks, counter: Table<Json>, record: Arc<Record>) {
 
 /// The locks as their leader sees them, once there is one and this holds.
 async fn status(locks: &Locks, holds: impl Fn(&Status) -> bool) -> Status {
+    let began = tokio::time::Instant::now();
     in_time(async {
         loop {
             if let Ok(status) = locks.status(None).await
@@ -100,6 +101,7 @@ async fn status(locks: &Locks, holds: impl Fn(&Status) -> bool) -> Status {
             {
                 return status;
             }
+            tokio::time::sleep(poll_pause(began.elapsed())).await;
         }
     })
     .await

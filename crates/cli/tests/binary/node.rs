@@ -217,7 +217,6 @@ async fn a_second_signal_ends_a_node_that_cannot_finish() {
     // One that comes too soon counts as the first.
     eventually("it has ended", async || {
         two.signal(Signal::TERM);
-        place.run(&["--version"]).await;
         two.child.try_wait().unwrap().is_some()
     })
     .await;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::lab::{Lab, address};
 use crate::rolling::call;
-use crate::support::{Node, Place, in_time};
+use crate::support::{Node, Place, in_time, poll_pause};
 
 /// What becomes of the nodes.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -118,6 +118,7 @@ async fn one_ring(lab: &Lab, place: &Place, since: &str) -> Result<(), String> {
             if began.elapsed() > ONE_RING_WITHIN {
                 return Err(format!("{ONE_RING_WITHIN:?} after {since}, n{at} sees {members:?}"));
             }
+            tokio::time::sleep(poll_pause(began.elapsed())).await;
         }
     }
     Ok(())

@@ -115,11 +115,8 @@ async fn an_interrupt_ends_a_node_that_cannot_start() {
     let mut command = place.binary();
     command.args(["--text", "start", "n1", "--listen", "127.0.0.1:0", "--cookie-file"]).arg(place.cookie());
     let node = command.arg("--data-dir").arg(&data).stderr(Stdio::piped()).spawn().unwrap();
-    eventually("the node has created its lock file", async || {
-        place.run(&["--version"]).await;
-        std::fs::read_dir(&data).unwrap().count() > 1
-    })
-    .await;
+    eventually("the node has created its lock file", async || std::fs::read_dir(&data).unwrap().count() > 1)
+        .await;
     let pid = Pid::from_raw(i32::try_from(node.id().unwrap()).unwrap()).unwrap();
     rustix::process::kill_process(pid, Signal::INT).unwrap();
     let output = in_time(node.wait_with_output()).await.unwrap();

@@ -16,6 +16,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::TcpSocket;
 use tokio::process::{Child, ChildStdin, Command};
+use tokio::time::Instant;
 
 use crate::schemas::assert_valid;
 
@@ -302,9 +303,19 @@ pub(crate) fn in_time<T>(waited_for: impl Future<Output = T>) -> impl Future<Out
     }
 }
 
-/// Asks again until it holds. Each question runs a process, which is pause enough.
+/// Polls until it holds.
 pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let asked = async { while !holds().await {} };
+    let began = Instant::now();
+    let asked = async {
+        while !holds().await {
+            tokio::time::sleep(poll_pause(began.elapsed())).await;
+        }
+    };
     let held = tokio::time::timeout(Duration::from_secs(120), asked).await;
     assert!(held.is_ok(), "it did not come true within 120 s that {what}");
+}
+
+/// The pause after a failed poll. Most polls start a process, so it grows with the time waited, and prolongs a wait by at most half.
+pub(crate) fn poll_pause(waited: Duration) -> Duration {
+    (waited / 2).clamp(Duration::from_millis(5), Duration::from_millis(500))
 }
