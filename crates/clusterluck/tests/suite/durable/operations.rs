@@ -1,16 +1,17 @@
 //! Founding, failover, changes of members and broken disks.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use clusterluck::Builder;
 use clusterluck::durable::{Error, Rule, Settings, restore};
 use clusterluck::genserver::Executed;
 use clusterluck::sim::{self, SECOND};
+use clusterluck::{Builder, Client};
 
-use super::notebook::Step::{Sleep, Write};
-use super::notebook::{App, KIND, Notebook, Site, in_a_world, on_nodes};
+use super::notebook::Step::{Sleep, Write, WriteResource};
+use super::notebook::{App, Do, KIND, Notebook, Site, in_a_world, on_nodes, write};
 
 const KEYS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
@@ -39,6 +40,10 @@ async fn until_ready(site: &Site, node: &str) {
     panic!("{node} is not ready: {:?}", site.on(node, |app| async move { app.cluster.health().await }).await);
 }
 
+async fn client(builder: clusterluck::client::Builder) -> sim::Result<Client> {
+    Ok(builder.connect().await?)
+}
+
 /// How long the next call takes after a fault of its leader.
 async fn failover(site: &Site, fault: impl FnOnce(&str)) -> Result<Duration, Error> {
     let (leader, other) = site.leader("n1", "ada").await;
@@ -64,10 +69,37 @@ fn a_leader_that_is_cut_off_is_replaced_within_three_seconds_and_serves_nobody()
         let (leader, _) = site.leader("n1", "ada").await;
         let took = failover(&site, |leader| site.world.partition([leader])).await?;
         assert!(took <= 3 * SECOND, "{took:?}");
-        assert!(matches!(
-            site.call(&leader, "ada", []).await,
-            Err(Error::Unknown { .. } | Error::Unavailable { .. })
-        ));
+        let read =
+            site.on(&leader, |app| async move { app.store.registers::<u64>("numbers").get("a").await });
+        let (call, read) = tokio::join!(site.call(&leader, "ada", []), read);
+        for error in [call.unwrap_err(), read?.unwrap_err()] {
+            assert!(matches!(error, Error::Unknown { .. } | Error::Unavailable { .. }), "{error}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_leader_that_is_paused_in_a_turn_is_replaced_and_commits_nothing_when_it_resumes() {
+    on_nodes(3, |site| async move {
+        let (leader, other) = site.leader("n1", "ada").await;
+        // Its caller is paused too, so the turn has not been cancelled when the leader resumes.
+        let interrupted = site.on(&leader, |app| async move {
+            app.key("ada").call(Do(vec![Sleep(SECOND), WriteResource])).timeout(60 * SECOND).await
+        });
+        let pause = async {
+            site.world.run_for(SECOND / 2).await;
+            site.world.pause(&leader);
+            let written = site.call(&other, "ada", [WriteResource]).await;
+            site.world.resume(&leader);
+            written
+        };
+        let (interrupted, written) = tokio::join!(interrupted, pause);
+        // The resource is the id of the node that runs the handler.
+        let (written, lines) = (written?, interrupted??);
+        assert!(written.len() == 1 && written[0] != leader, "{written:?}");
+        assert!(lines.len() == 2 && lines[0] == written[0], "{lines:?}");
+        assert_eq!(site.lines(&leader, "ada").await, lines);
         Ok(())
     });
 }
@@ -75,16 +107,14 @@ fn a_leader_that_is_cut_off_is_replaced_within_three_seconds_and_serves_nobody()
 #[test]
 fn no_call_fails_or_waits_long_in_a_rolling_restart() {
     on_nodes(3, |site| async move {
-        let clients = site
-            .world
-            .start(1, |builder: clusterluck::client::Builder| async { Ok(builder.connect().await?) })
-            .await?;
-        let world = site.world.clone();
+        let clients = site.world.start(1, client).await?;
+        let (world, calls) = (site.world.clone(), Arc::new(AtomicU64::new(0)));
+        let counted = Arc::clone(&calls);
         clients.each(move |client| {
-            let world = world.clone();
+            let (world, calls) = (world.clone(), Arc::clone(&counted));
             async move {
-                for number in 0_u64.. {
-                    let began = world.elapsed();
+                loop {
+                    let (began, number) = (world.elapsed(), calls.fetch_add(1, Ordering::Relaxed));
                     let written =
                         client.registers::<u64>("numbers").set(&(number % 16).to_string(), number).await;
                     world.always(
@@ -96,9 +126,11 @@ fn no_call_fails_or_waits_long_in_a_rolling_restart() {
             }
         });
         for node in site.world.members() {
+            let before = calls.load(Ordering::Relaxed);
             site.world.shutdown(&node).await;
             site.world.restart(&node);
             until_ready(&site, &node).await;
+            assert!(calls.load(Ordering::Relaxed) > before + 1, "no call ended while {node} restarted");
         }
         Ok(())
     });
@@ -122,8 +154,14 @@ fn every_disk_can_be_lost_in_turn_if_each_node_is_ready_before_the_next() {
 fn one_node_grows_to_three_and_all_of_them_are_replaced() {
     on_nodes(1, |site| async move {
         fill(&site, "n1").await?;
+        let (clients, calls) = (site.world.start(1, client).await?, Arc::new(AtomicU64::new(0)));
+        let counted = Arc::clone(&calls);
+        clients.each(move |client| count_up(client, Arc::clone(&counted)));
+        let count = || calls.load(Ordering::Relaxed);
         for _ in 0..2 {
+            let before = count();
             until_ready(&site, &site.world.join()).await;
+            assert!(count() > before, "no call ended during a join");
         }
         let refused = site
             .on("n1", |app| async move { app.cluster.leave(false).await })
@@ -136,22 +174,43 @@ fn one_node_grows_to_three_and_all_of_them_are_replaced() {
         );
         for old in site.world.members() {
             until_ready(&site, &site.world.join()).await;
+            let before = count();
             site.world.leave(&old).await?;
+            assert!(count() > before, "no call ended while {old} left");
+        }
+        // Each key is read once more.
+        let before = count();
+        while count() <= before + KEYS.len() as u64 {
+            site.world.run_for(SECOND / 10).await;
         }
         assert_filled(&site, "n6").await;
         Ok(())
     });
 }
 
+/// Appends to one key after the other. Every reply has each acknowledged line of its key, once and in order.
+async fn count_up(client: Arc<Client>, calls: Arc<AtomicU64>) {
+    let notes = client.durable::<Notebook>(KIND);
+    for round in 0_u32.. {
+        let expected: Vec<String> = (0..=round).map(|line| line.to_string()).collect();
+        for key in KEYS {
+            let call = notes.key(format!("counted-{key}")).call(write(&round.to_string()));
+            assert_eq!(call.timeout(30 * SECOND).await, Ok(expected.clone()));
+            calls.fetch_add(1, Ordering::Relaxed);
+            tokio::time::sleep(SECOND / 20).await;
+        }
+    }
+}
+
 /// Whether a write is acknowledged while only the founder has the store open.
 fn serves_alone(without: Option<Rule>) -> bool {
-    let served = std::sync::Arc::new(AtomicBool::new(false));
-    let result = std::sync::Arc::clone(&served);
+    let served = Arc::new(AtomicBool::new(false));
+    let result = Arc::clone(&served);
     in_a_world(move |world| {
-        let served = std::sync::Arc::clone(&served);
+        let served = Arc::clone(&served);
         async move {
             let nodes = world.start(3, |builder: Builder| async { Ok(builder.start().await?) }).await?;
-            let write = move |cluster: std::sync::Arc<clusterluck::Cluster>| async move {
+            let write = move |cluster: Arc<clusterluck::Cluster>| async move {
                 let store = cluster
                     .durable()
                     .founder("n1")
@@ -250,8 +309,8 @@ fn a_kind_that_other_nodes_lack_is_a_finding_and_is_served_by_the_node_that_has_
         let findings = site.findings("n2").await;
         assert!(findings.contains("kind-missing: the durable store lacks the kind `extra`"), "{findings}");
         for key in KEYS {
-            let call = move |app: std::sync::Arc<App>| async move {
-                app.store.kind::<Notebook>("extra").key(key).call(super::notebook::write(key)).await
+            let call = move |app: Arc<App>| async move {
+                app.store.kind::<Notebook>("extra").key(key).call(write(key)).await
             };
             assert_eq!(site.on("n2", call).await??, [key]);
         }
@@ -332,10 +391,8 @@ fn a_folder_that_was_restored_from_a_copy_takes_no_part_even_after_all_nodes_wer
     in_a_world(|world| async move {
         const FILES: [&str; 3] =
             ["/data/durable/journal.redb", "/data/durable/journal.wal", "/data/durable/state.redb"];
-        let (copy, starts) = (
-            std::sync::Arc::new(std::sync::Mutex::new(Vec::new())),
-            std::sync::Arc::new(std::sync::Mutex::new(0)),
-        );
+        let (copy, starts) =
+            (Arc::new(std::sync::Mutex::new(Vec::new())), Arc::new(std::sync::Mutex::new(0)));
         let service = move |builder: Builder| {
             // The fourth start is the first restart of n3, and the seventh its second.
             *starts.lock().unwrap() += 1;
