@@ -1,5 +1,10 @@
 //! When a repeating reminder is due.
 
+mod clock_changes;
+mod syntax;
+#[cfg(test)]
+mod tests;
+
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
@@ -9,6 +14,8 @@ use jiff::tz::TimeZone;
 use netkernel::host;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+use self::syntax::Times;
 
 /// When a reminder repeats. Runs that were missed, for example during an outage, are coalesced into one.
 ///
@@ -60,17 +67,51 @@ impl Schedule {
         Self(Repeat::Every { period_ms: milliseconds(period).max(1) })
     }
 
-    /// Repeats by a cron expression in an IANA time zone. The expression has five fields, or six with leading seconds.
+    /// Repeats by a cron expression in an IANA time zone. It takes the lines of crontab, Kubernetes and Quartz.
+    ///
+    /// | syntax | meaning |
+    /// |---|---|
+    /// | `30 2 * * MON-FRI` | minute, hour, day of month, month, weekday |
+    /// | `0 30 2 * * ?`, `0 30 2 * * ? 2030` | a sixth field, the first, is the second. A seventh, the last, is the year |
+    /// | `1,15`, `9-17`, `22-2`, `*/15`, `5/15`, `?` | a list, ranges, steps, and any value |
+    /// | `L`, `LW`, `15W` | the month's last day, its last working day, and the working day nearest to the 15th |
+    /// | `FRI#3`, `FRIL` | the month's third Friday, and its last Friday |
+    /// | `@yearly`, `@monthly`, `@weekly`, `@daily`, `@hourly` | the start of each such period. A week starts on Sunday |
+    /// | `@every 1h30m` | the same as [`Schedule::every`] |
+    /// | `CRON_TZ=Asia/Tokyo 0 3 * * *`, or `TZ=` | overrides `zone` |
+    /// | `0 3 * * * # nightly` | a comment |
+    ///
+    /// Weekdays count as in crontab: 0 and 7 are Sunday, and 1 is Monday. **Quartz counts weekdays from 1 for Sunday.** A line in
+    /// Quartz's form, with seconds and `?` as the day of month, must therefore name its weekdays: `0 0 12 ? * 2` is rejected,
+    /// and the error suggests `MON`.
+    ///
+    /// If both the day of month and the weekday are restricted, either one suffices. As in Kubernetes, and unlike in Debian,
+    /// `*/2` is a restriction. To require both, put `+` before the weekday: `0 0 13 * +FRI`.
+    ///
+    /// # Clock changes
+    ///
+    /// The rule is that of Debian's cron, in every zone:
+    ///
+    /// - A schedule with fixed times, such as `30 2,14 * * *`, loses no run and repeats none. If the clock skips some of its
+    ///   times, it runs once, at the change. If the clock repeats a time, it runs only at the first occurrence.
+    /// - A schedule with a wildcard (`*`, `*/15` or `0/15`) in its minute or hour follows real time. It runs in both occurrences
+    ///   of a repeated hour, and does not make up for a skipped hour.
     ///
     /// # Errors
     ///
-    /// [`ScheduleError`]
+    /// [`ScheduleError`] names the cause and the fix. These are not supported: a command after the fields, `@reboot`,
+    /// random values (`H`, `~`), and days before the month's end (`L-3`).
     pub fn cron(expression: &str, zone: &str) -> Result<Self, ScheduleError> {
+        let line = syntax::parse(expression).map_err(|reason| malformed(expression, reason))?;
+        let zone = line.zone.unwrap_or(zone);
+        let schedule = match line.times {
+            Times::Every(period) => return time_zone(zone).map(|_| Self::every(period)),
+            Times::Cron(expression) => Self(Repeat::Cron { expression, zone: zone.to_owned() }),
+        };
         let now_ms = now_ms();
-        let schedule = Self(Repeat::Cron { expression: expression.to_owned(), zone: zone.to_owned() });
         match schedule.next(now_ms, now_ms)? {
             Some(_) => Ok(schedule),
-            None => Err(malformed(expression, "it matches no future time")),
+            None => Err(malformed(expression, "it matches no future time: check its day, month and year")),
         }
     }
 
@@ -85,15 +126,18 @@ impl Schedule {
             Repeat::Cron { expression, zone } => (expression, zone),
         };
         let cron: Cron = expression.parse().map_err(|error| malformed(expression, error))?;
-        let time_zone = match zone.as_str() {
-            "UTC" => TimeZone::UTC,
-            name => TimeZone::get(name).map_err(|_| ScheduleError::Zone { zone: zone.clone() })?,
-        };
+        let zone = time_zone(zone)?;
         let after =
             i64::try_from(after_ms / 1_000).ok().and_then(|second| Timestamp::from_second(second).ok());
-        let next = after
-            .and_then(|after| cron.find_next_occurrence(&after.to_zoned_datetime(time_zone), false).ok());
-        Ok(next.and_then(|next| u64::try_from(next.timestamp().as_millisecond()).ok()))
+        let next = after.and_then(|after| clock_changes::next_run(&cron, zone, after));
+        Ok(next.and_then(|next| u64::try_from(next.as_millisecond()).ok()))
+    }
+}
+
+fn time_zone(name: &str) -> Result<TimeZone, ScheduleError> {
+    match name {
+        "UTC" => Ok(TimeZone::UTC),
+        _ => TimeZone::get(name).map_err(|_| ScheduleError::Zone { zone: name.to_owned() }),
     }
 }
 
@@ -113,39 +157,4 @@ pub(crate) fn since_1970(time: SystemTime) -> Duration {
 /// The wall clock, rounded down.
 pub(crate) fn now_ms() -> u64 {
     u64::try_from(since_1970(host::time_of_day()).as_millis()).unwrap_or(u64::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn ms(time: &str) -> u64 {
-        time.parse::<Timestamp>().unwrap().as_millisecond().try_into().unwrap()
-    }
-
-    #[test]
-    fn an_interval_keeps_its_phase_and_missed_runs_make_one() {
-        let schedule = Schedule::every(Duration::from_millis(100));
-        assert_eq!(schedule.next(1_000, 1_003), Ok(Some(1_100)));
-        assert_eq!(schedule.next(1_000, 1_750), Ok(Some(1_800)));
-        assert_eq!(schedule.next(1_000, 900), Ok(Some(1_100)), "a clock that went back repeats nothing");
-    }
-
-    #[test]
-    fn a_nightly_run_happens_once_on_the_days_when_clocks_change() {
-        let schedule = Schedule::cron("30 2 * * *", "Europe/Berlin").unwrap();
-        let next = |last: &str| schedule.next(ms(last), ms(last) + 5).unwrap().unwrap();
-        assert_eq!(next("2027-03-27T01:30:00Z"), ms("2027-03-28T01:00:00Z"), "02:30 does not exist");
-        assert_eq!(next("2027-10-31T00:30:00Z"), ms("2027-11-01T01:30:00Z"), "02:30 comes twice");
-    }
-
-    #[test]
-    fn bad_schedules_are_named() {
-        for expression in ["", "* * *", "61 * * * *", "0 0 30 2 *"] {
-            let error = Schedule::cron(expression, "UTC").unwrap_err();
-            assert!(matches!(error, ScheduleError::Expression { .. }), "{error}");
-        }
-        let zone = "Mars/Olympus".to_owned();
-        assert_eq!(Schedule::cron("* * * * *", &zone), Err(ScheduleError::Zone { zone }));
-    }
 }
