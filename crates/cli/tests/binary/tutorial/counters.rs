@@ -29,6 +29,7 @@ async fn service(builder: Builder) -> Result<Cluster, Error> {
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let cluster = service(Builder::from_env()?).await?;
     println!("{} listens at {}", cluster.id(), cluster.address());
     Ok(cluster.run_until_signal().await?)

@@ -23,7 +23,7 @@ fn the_counters_survive_the_loss_of_a_node() {
         "the page has another program"
     );
     let program = format!(
-        "#!/bin/sh\nexec \"{}\" --exact tutorial::the_counters_survive_the_loss_of_a_node --nocapture >>nodes.out 2>&1",
+        "#!/bin/sh\nexec \"{}\" --exact tutorial::the_counters_survive_the_loss_of_a_node --nocapture >>nodes.out",
         std::env::current_exe().unwrap().display()
     );
     let build = format!(
@@ -40,6 +40,7 @@ fn the_counters_survive_the_loss_of_a_node() {
         Block("tutorial", "$ kill -9"),
         Shell("start_node n1 7022; n1=$!"),
         Shell(ready),
+        Shell("until grep -q 'a member is up' n2.log; do sleep 0.05; done"),
         Shell("kill $n1 $n2 $n3; wait"),
     ];
     tokio::runtime::Runtime::new().unwrap().block_on(assert_transcripts("the tutorial", &steps));
