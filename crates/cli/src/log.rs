@@ -30,7 +30,7 @@ pub(crate) fn begin(unless_told: &str) -> Result<()> {
     Ok(())
 }
 
-/// openraft logs 20 lines a second about a down voter. The crate `lock` logs what operators need.
+/// openraft's events would drown the others at `debug`.
 fn filter(wanted: &str) -> Result<Targets> {
     format!("openraft=off,{wanted}").parse().with_context(|| {
         format!("{LOG}=`{wanted}` is not a valid filter: give a level such as `debug`, or `netkernel=trace`")

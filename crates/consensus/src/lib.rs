@@ -37,13 +37,15 @@
 //! - A restarted leader must win a new election.
 //!
 //! The algorithm is Raft with pre-vote, joint consensus and leadership transfer (Ongaro, *Consensus: Bridging Theory and
-//! Practice*, 2014), as implemented by openraft. No type of openraft is public, stored or sent.
+//! Practice*, 2014), as implemented by openraft. No type of openraft is public, stored or sent. It logs at `debug` and
+//! below, with the target `openraft`. [`Outages`] logs unreachable replicas, and the owner logs [`Status::failure`].
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod config;
 mod error;
 mod log;
 mod machine;
+mod outages;
 mod raft;
 mod replica;
 mod status;
@@ -58,6 +60,7 @@ pub use config::Config;
 pub use error::Error;
 pub use log::{Flushed, Log, LogState, LogWrite, MemoryLog};
 pub use machine::{Applied, Snapshot, StateMachine};
+pub use outages::Outages;
 pub use replica::Replica;
 pub use status::{Role, Status};
 pub use transport::{Request, Response, Transport, Unreachable};

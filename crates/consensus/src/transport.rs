@@ -4,7 +4,7 @@ use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::{BoxFuture, Entry, Position, ReplicaId, Snapshot, Vote};
+use crate::{BoxFuture, Entry, Outages, Position, ReplicaId, Snapshot, Vote};
 
 /// Carries messages to the other replicas of one group. It may lose, delay and reorder them.
 ///
@@ -31,6 +31,11 @@ pub trait Transport<D>: Send + Sync + 'static {
         vote: Vote,
         snapshot: Snapshot<D>,
     ) -> BoxFuture<'_, Result<Vote, Unreachable>>;
+
+    /// Logs the nodes that do not answer. A replica calls this once, when it starts.
+    fn outages(&self) -> Outages {
+        Outages::new("a Raft group")
+    }
 }
 
 /// No response came from a replica. It may have received the message. A leader retries with backoff.

@@ -19,6 +19,7 @@ use openraft::{ChangeMembers, LinearizerOption, Precondition, RaftMetrics, ReadP
 use tokio::time::{sleep, timeout};
 
 use super::network::{Network, answer};
+use super::quiet::{Quiet, quiet};
 use super::{AnyData, Command, LogStore, MachineStore, Node, Raft, Types, settings};
 use crate::{
     BoxFuture, Config, Error, Log, Membership, Position, ReplicaId, Request, Response, Role, Snapshot,
@@ -26,7 +27,7 @@ use crate::{
 };
 
 pub(crate) struct Driver {
-    raft: Raft,
+    raft: Quiet<Raft>,
     config: Config,
     machine: Arc<dyn StateMachine<Snapshot = AnyData>>,
     /// Changes with every entry.
@@ -46,16 +47,18 @@ impl Driver {
         machine: Arc<dyn StateMachine<Snapshot = AnyData>>,
         transport: Arc<dyn Transport<AnyData>>,
     ) -> BoxFuture<'static, Result<Self, Error>> {
-        Box::pin(async move {
+        quiet(async move {
             let (in_use, storage_in_use) = watch::channel(());
             let log = LogStore::new(log, in_use.clone());
             let stored =
                 machine.stored().await.map_err(Error::stopped)?.and_then(|stored| stored.applied.position);
             log.reconcile(machine.applied().position.max(stored)).await.map_err(Error::stopped)?;
-            let network = Network { transport, timeout: config.request_timeout };
+            let network =
+                Network { outages: transport.outages(), transport, timeout: config.request_timeout };
             let store = MachineStore::new(machine.clone(), in_use);
             let raft = Raft::new(id.0, Arc::new(settings(&config)), network, log, store)
                 .await
+                .map(Quiet::new)
                 .map_err(Error::stopped)?;
             // openraft publishes its first status before it serves this request.
             raft.is_initialized().await.map_err(Error::stopped)?;
@@ -74,7 +77,7 @@ impl Driver {
 
     pub(crate) fn found(&self, voters: BTreeMap<ReplicaId, NodeId>) -> BoxFuture<'_, Result<(), Error>> {
         let voters: BTreeMap<u64, Node> = voters.into_iter().map(|(id, node)| (id.0, Node(node))).collect();
-        Box::pin(async {
+        quiet(async {
             self.raft.initialize(voters).await.map_err(|error| match error {
                 RaftError::APIError(refusal) => Error::invalid(refusal),
                 RaftError::Fatal(fatal) => Error::stopped(fatal),
@@ -123,7 +126,7 @@ impl Driver {
     }
 
     pub(crate) fn changed<'a>(&'a self, seen: &'a Status) -> BoxFuture<'a, ()> {
-        Box::pin(self.until(|server| {
+        quiet(self.until(|server| {
             role_and_leader(server) != (seen.role, seen.leader)
                 || server.vote.leader_id.term != seen.term
                 || server.membership_config.log_id().map(Position::from_raft) != seen.membership_at
@@ -137,7 +140,7 @@ impl Driver {
         term: Term,
         command: Bytes,
     ) -> BoxFuture<'_, Result<(Position, Bytes), Error>> {
-        Box::pin(self.during(term, async move {
+        quiet(self.during(term, async move {
             for _ in 0..LEASE_ATTEMPTS {
                 let (responder, applied) = ProgressResponder::complete_only();
                 let write = self.raft.write(Command(command.clone())).with_leader(term.into_raft());
@@ -153,7 +156,7 @@ impl Driver {
     }
 
     pub(crate) fn confirm(&self, term: Term) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move {
+        quiet(async move {
             if self.leading() != Some(term) {
                 return Err(self.not_leader());
             }
@@ -181,12 +184,12 @@ impl Driver {
 
     pub(crate) fn campaign(&self) -> BoxFuture<'_, ()> {
         // Triggers fail only on a stopped replica, which `status` reports.
-        Box::pin(async { drop(self.raft.trigger().elect(true).await) })
+        quiet(async { drop(self.raft.trigger().elect(true).await) })
     }
 
     pub(crate) fn suspect_leader(&self) -> BoxFuture<'_, ()> {
         let vote = self.server.borrow().vote;
-        Box::pin(async move {
+        quiet(async move {
             if vote.committed && vote.leader_id.node_id != self.id().0 {
                 // A hand-over ends the lease on each receiver. This one names the leader itself, so nobody campaigns.
                 let hand_over = TransferLeaderRequest::new(vote, vote.leader_id.node_id, None);
@@ -196,25 +199,25 @@ impl Driver {
     }
 
     pub(crate) fn heartbeat(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async { drop(self.raft.trigger().heartbeat().await) })
+        quiet(async { drop(self.raft.trigger().heartbeat().await) })
     }
 
     pub(crate) fn add_learner(&self, id: ReplicaId, node: NodeId) -> BoxFuture<'_, Result<Position, Error>> {
-        Box::pin(self.change(ChangeMembers::AddNodes(BTreeMap::from([(id.0, Node(node))]))))
+        quiet(self.change(ChangeMembers::AddNodes(BTreeMap::from([(id.0, Node(node))]))))
     }
 
     pub(crate) fn remove_learners(&self, ids: BTreeSet<ReplicaId>) -> BoxFuture<'_, Result<(), Error>> {
         let change = ChangeMembers::RemoveNodes(ids.into_iter().map(|id| id.0).collect());
-        Box::pin(async { self.change(change).await.map(drop) })
+        quiet(async { self.change(change).await.map(drop) })
     }
 
     pub(crate) fn set_voters(&self, ids: BTreeSet<ReplicaId>) -> BoxFuture<'_, Result<(), Error>> {
         let change = ChangeMembers::ReplaceAllVoters(ids.into_iter().map(|id| id.0).collect());
-        Box::pin(async { self.change(change).await.map(drop) })
+        quiet(async { self.change(change).await.map(drop) })
     }
 
     pub(crate) fn hand_over(&self, to: ReplicaId) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move {
+        quiet(async move {
             let term = self.leading().ok_or_else(|| self.not_leader())?;
             if to == self.id() || !self.status().membership.is_voter(to) {
                 return Err(Error::Invalid(format!("replica {to} is not another voter")));
@@ -227,11 +230,14 @@ impl Driver {
     }
 
     pub(crate) fn compact(&self, index: u64) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
+        quiet(async move {
             let stored = match self.machine.stored().await {
                 Ok(stored) => stored.and_then(|stored| stored.applied.position),
                 Err(error) => {
-                    return tracing::warn!(%error, "cannot read the stored state, so the log is not compacted");
+                    return tracing::warn!(
+                        error = error.to_string(),
+                        "cannot read the stored state, so the log is not compacted"
+                    );
                 }
             };
             let Some(index) = stored.map(|stored| stored.index.min(index)) else { return };
@@ -250,7 +256,7 @@ impl Driver {
     }
 
     pub(crate) fn handle(&self, request: Request) -> BoxFuture<'_, Result<Response, Error>> {
-        Box::pin(answer(&self.raft, request))
+        quiet(answer(&self.raft, request))
     }
 
     pub(crate) fn install(
@@ -258,7 +264,7 @@ impl Driver {
         vote: Vote,
         snapshot: Snapshot<AnyData>,
     ) -> BoxFuture<'_, Result<Vote, Error>> {
-        Box::pin(async move {
+        quiet(async move {
             let is_from_later_term = snapshot.applied.position.is_some_and(|last| last.term > vote.term);
             if !vote.committed || vote.term.leader == self.id() || is_from_later_term {
                 return Err(Error::invalid("no leader can have sent this snapshot"));
@@ -270,7 +276,7 @@ impl Driver {
     }
 
     pub(crate) fn shutdown(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async {
+        quiet(async {
             // A panic of openraft's task shows in `status`.
             drop(self.raft.shutdown().await);
             // Nothing is ever sent, so this waits for the channel to close.

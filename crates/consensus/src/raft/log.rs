@@ -11,6 +11,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
 use tokio::sync::oneshot;
 
+use super::quiet::quietly;
 use super::{InUse, Types};
 use crate::{Entry, Flushed, Log, LogWrite, Payload, Position, Vote};
 
@@ -168,7 +169,8 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: Send,
     {
         let entries = entries.into_iter().map(Entry::from_raft).collect();
-        self.log.write(LogWrite::Append(entries), Some(Flushed::new(|result| callback.io_completed(result))));
+        let flushed = Flushed::new(|result| quietly(|| callback.io_completed(result)));
+        self.log.write(LogWrite::Append(entries), Some(flushed));
         Ok(())
     }
 

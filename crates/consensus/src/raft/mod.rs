@@ -5,6 +5,7 @@ mod driver;
 mod log;
 mod machine;
 mod network;
+mod quiet;
 mod runtime;
 
 use std::any::Any;

@@ -17,7 +17,7 @@ use openraft::{RaftNetworkFactory, RaftNetworkV2};
 
 use super::{AnyData, Node, Raft, Types};
 use crate::{
-    Applied, BoxFuture, Entry, Error, Position, ReplicaId, Request, Response, Snapshot, Transport,
+    Applied, BoxFuture, Entry, Error, Outages, Position, ReplicaId, Request, Response, Snapshot, Transport,
     Unreachable, Vote,
 };
 
@@ -43,12 +43,17 @@ impl<D: 'static> Transport<AnyData> for AnyTransport<D> {
     ) -> BoxFuture<'_, Result<Vote, Unreachable>> {
         self.0.snapshot(to, node, vote, snapshot.downcast())
     }
+
+    fn outages(&self) -> Outages {
+        self.0.outages()
+    }
 }
 
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport<AnyData>>,
     pub(crate) timeout: Duration,
+    pub(crate) outages: Outages,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -69,10 +74,9 @@ pub(crate) struct Peer {
 impl Peer {
     async fn send(&self, request: Request) -> Result<Response, RPCError<Types>> {
         let response = self.network.transport.request(self.id, &self.node, request);
-        match tokio::time::timeout(self.network.timeout, response).await {
-            Ok(Ok(response)) => Ok(response),
-            Ok(Err(Unreachable)) | Err(_) => Err(unreachable("no response").into()),
-        }
+        let response = tokio::time::timeout(self.network.timeout, response).await.unwrap_or(Err(Unreachable));
+        self.network.outages.record(&self.node, response.is_ok());
+        response.map_err(|Unreachable| unreachable("no response").into())
     }
 
     async fn poll(&self, request: Request) -> Result<VoteResponse<Types>, RPCError<Types>> {

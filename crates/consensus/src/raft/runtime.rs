@@ -7,6 +7,8 @@ use netkernel::host::{self, watch};
 use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
 use openraft::{AsyncRuntime, OptionalSend, OptionalSync, TokioRuntime as Tokio};
 
+use super::quiet::Quiet;
+
 #[derive(Debug)]
 pub(crate) struct Runtime(Tokio);
 
@@ -28,7 +30,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        Tokio::spawn(future)
+        Tokio::spawn(Quiet::new(Box::pin(future)))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

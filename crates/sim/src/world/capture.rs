@@ -84,9 +84,8 @@ fn record(world: &World, info: &PanicHookInfo<'_>) {
 struct Logger(World);
 
 impl Subscriber for Logger {
-    /// Openraft logs some 20 lines a second while a voter is down, and `lock` logs what matters of them.
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event() && *metadata.level() <= Level::INFO && !metadata.target().starts_with("openraft")
+        metadata.is_event() && *metadata.level() <= Level::INFO
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
