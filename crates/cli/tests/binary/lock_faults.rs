@@ -215,7 +215,7 @@ async fn a_voter_whose_disk_is_full_holds_nobody_up() {
         }
     };
     tokio::select! {
-        () = full.says("this node has stopped voting on locks; repair its disk or free space, and restart it") => {}
+        () = full.says("this node has stopped voting on locks; repair its disk or free space, and it resumes") => {}
         () = fills_up => panic!("the other two have to go on"),
     }
     drop(in_time(locks.write("counter").into_future()).await.unwrap());

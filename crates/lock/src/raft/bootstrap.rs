@@ -28,9 +28,7 @@ impl Voter {
 
     /// The answer of a voter that has stopped.
     pub(crate) fn failure(&self) -> Option<Reply> {
-        let failed = || {
-            Reply::Failed(format!("the voter of `{}` has stopped: check its log, and restart it", self.node))
-        };
+        let failed = || Reply::Failed(format!("the voter of `{}` has stopped: check its log", self.node));
         (self.replica.status().role == Role::Stopped).then(failed)
     }
 
@@ -86,7 +84,7 @@ impl Voter {
             if let Err(error) =
                 self.replica.found(others.chain([(self.id, self.node.clone())]).collect()).await
             {
-                tracing::debug!(%error, "no group of voters was founded");
+                tracing::debug!(error = error.to_string(), "no group of voters was founded");
             }
         }
     }

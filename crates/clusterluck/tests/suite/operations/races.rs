@@ -136,7 +136,7 @@ fn a_drain_that_a_full_disk_keeps_from_being_undone_is_undone_after_the_repair()
 }
 
 #[test]
-fn a_voter_whose_disk_fails_is_not_ready_until_it_has_restarted() {
+fn a_voter_whose_disk_fails_is_not_ready_until_it_is_repaired() {
     let test = |world: World| async move {
         const VOTERS: [&str; 3] = ["n1", "n2", "n3"];
         let nodes =
@@ -153,11 +153,15 @@ fn a_voter_whose_disk_fails_is_not_ready_until_it_has_restarted() {
             |node: Arc<Cluster>| async move { (finding(&node, "voter-stopped").await, node.health().await) };
         let (found, health) = nodes.on("n2", stopped).await?;
         assert_eq!(health.obstacles, [found]);
+        world.run_for(20 * SECOND).await;
         world.repair_disk("n2");
-        world.shutdown("n2").await;
-        world.restart("n2");
-        world.run_for(SECOND).await;
-        Ok(nodes.on("n2", |node| async move { ready(&node).await }).await?)
+        world.run_for(15 * SECOND).await;
+        nodes.on("n2", |node| async move { ready(&node).await }).await?;
+        // A grant now needs its vote.
+        world.crash("n3");
+        nodes
+            .on("n1", |node| async move { Ok(node.locks(VOTERS).await?.write("b").await.map(drop)?) })
+            .await?
     };
     Simulation::new(test).self_check(0).run(0..1);
 }

@@ -1,0 +1,90 @@
+//! A node's voter, which is restarted from its file after its disk has failed.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use netkernel::host::{self, Tasks};
+use netkernel::{Net, NodeId};
+use tokio::time::{sleep, timeout};
+
+use super::{Timing, Voter};
+
+/// The current voter of a node, if it has one.
+#[derive(Default)]
+pub(crate) struct Seat {
+    voter: RwLock<Option<Arc<Voter>>>,
+    /// Held during the first start.
+    starting: tokio::sync::Mutex<()>,
+}
+
+/// The arguments of each start of a voter.
+pub(crate) struct Settings {
+    pub(crate) net: Arc<dyn Net>,
+    pub(crate) path: Option<PathBuf>,
+    pub(crate) voters: BTreeSet<NodeId>,
+    pub(crate) timing: Timing,
+    pub(crate) tasks: Tasks,
+}
+
+impl Seat {
+    pub(crate) fn get(&self) -> Option<Arc<Voter>> {
+        self.voter.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The voter, which is started if there is none.
+    pub(crate) async fn start(self: &Arc<Self>, settings: Settings) -> io::Result<Arc<Voter>> {
+        let _one = self.starting.lock().await;
+        if let Some(voter) = self.get() {
+            return Ok(voter);
+        }
+        let (voter, tasks) = self.open(&settings).await?;
+        settings.tasks.clone().spawn(Arc::clone(self).supervise((Arc::clone(&voter), tasks), settings));
+        Ok(voter)
+    }
+
+    /// Starts a voter with tasks of its own, and makes it the current one.
+    async fn open(&self, settings: &Settings) -> io::Result<(Arc<Voter>, Tasks)> {
+        let Settings { net, path, voters, timing, tasks } = settings;
+        let (number, tasks) = (host::try_random()?, tasks.child());
+        let voter =
+            Voter::start(Arc::clone(net), path.as_deref(), number, voters.clone(), *timing, &tasks).await?;
+        *self.voter.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&voter));
+        Ok((voter, tasks))
+    }
+
+    /// After a failure nothing in memory is trusted. The voter begins anew from its file, as after a restart of the process.
+    async fn supervise(self: Arc<Self>, (mut voter, mut tasks): (Arc<Voter>, Tasks), settings: Settings) {
+        let mut why = voter.stopped().await;
+        while !voter.has_resigned() {
+            tracing::error!(
+                why,
+                "this node has stopped voting on locks; repair its disk or free space, and it resumes"
+            );
+            // A full disk lets the voter start, and fails its next write. All that is one outage.
+            let mut pause = PAUSE_MIN;
+            loop {
+                voter.stop().await;
+                sleep(pause).await;
+                pause = (pause * 2).min(PAUSE_MAX);
+                if voter.has_resigned() {
+                    return;
+                }
+                let Ok(started) = self.open(&settings).await else { continue };
+                tasks.stop();
+                (voter, tasks) = started;
+                if timeout(STABLE_AFTER, voter.stopped()).await.is_err() {
+                    break;
+                }
+            }
+            tracing::info!("this node votes on locks again");
+            why = voter.stopped().await;
+        }
+    }
+}
+
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+const STABLE_AFTER: Duration = Duration::from_secs(30);
