@@ -9,6 +9,25 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} does not answer"
+      # A store on a full disk reopens and fails again, so these two also count a node that recovers for moments.
+      - alert: ClusterluckNodeNotReady
+        expr: min_over_time(clusterluck_ready[1m]) == 0
+        for: 3m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} is not ready: `clusterluck ping --ready` says why"
+      - alert: ClusterluckFault
+        expr: max by (job, instance, code, subject) (max_over_time(clusterluck_findings{severity!="warning"}[1m])) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.subject }} on {{ $labels.instance }} has the fault {{ $labels.code }}"
+      - alert: ClusterluckWarning
+        expr: clusterluck_findings{severity="warning"} > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.subject }} on {{ $labels.instance }} has the warning {{ $labels.code }}"
       - alert: ClusterluckLinkDown
         expr: clusterluck_link_up == 0
         for: 1m

@@ -83,6 +83,7 @@ fn deployment(root: &Path) -> Result<Outcome> {
         (python("check-jsonschema"), "--builtin-schema vendor.compose-spec compose.yaml"),
         (python("kubernetes-validate"), "--strict kubernetes.yaml"),
         ("promtool".into(), "check rules alerts.yaml"),
+        ("promtool".into(), "test rules alerts.test.yaml"),
     ];
     if !checks.iter().all(|(program, _)| cargo::succeeds(Command::new(program).arg("--help"))) {
         return Ok(Outcome::Skipped("a validator is missing here (`.ci/run` installs them)"));

@@ -37,13 +37,13 @@ pub fn load_keys(cookie: Cookie, data_dir: Option<&Path>) -> Result<KeyRing, Key
     if ring.start_with(cookie) {
         if is_new {
             tracing::warn!(target: LOG,
-                %key,
+                key = key.to_string(),
                 "this node was given a new cookie, and still accepts those in its data directory: retire them if they have leaked"
             );
         }
     } else {
         tracing::warn!(target: LOG,
-            %key,
+            key = key.to_string(),
             "this node was given a cookie that is retired, and uses the keys in its data directory: configure the current cookie"
         );
     }

@@ -72,7 +72,7 @@ pub(crate) async fn force(node: &Operated) -> Result<(Operation, Vec<Risk>), Lea
     let risks = own_risks(node, Departure::Remove).await;
     let operation = node.gossip.leave(true).await?;
     for risk in &risks {
-        tracing::warn!(target: LOG, "left the ring by force: {}", risk.message);
+        tracing::warn!(target: LOG, risk = risk.message, "left the ring by force");
     }
     Ok((operation, risks))
 }
@@ -264,7 +264,7 @@ impl StoredWeight {
         };
         if weight.is_none() {
             tracing::error!(target: LOG,
-                "the file `{FILE}` in the data directory is damaged; using the default weight"
+                file = FILE, "a file in the data directory is damaged; using the default weight"
             );
         }
         let weight = weight.unwrap_or(hashring::WEIGHT_DEFAULT);
@@ -281,12 +281,12 @@ impl StoredWeight {
         if gossip.view().member(me).is_some_and(|member| member.weight == 0)
             && let Err(error) = gossip.update(me, weight).await
         {
-            tracing::error!(target: LOG, %error, weight, "this node cannot restore its weight");
+            tracing::error!(target: LOG, error = error.to_string(), weight, "this node cannot restore its weight");
             return false;
         }
         match self.on_disk(storage::remove).await {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::error!(target: LOG, %error, "cannot delete the file `{FILE}` in the data directory");
+                tracing::error!(target: LOG, error = error.to_string(), file = FILE, "cannot delete a file in the data directory");
             }
             _ => {}
         }

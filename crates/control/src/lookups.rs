@@ -7,9 +7,8 @@ use hashring::HashRing;
 use netkernel::NodeId;
 
 use crate::failure::Failure;
-use crate::metrics::{self, Metric};
 use crate::node::{Operated, REPLICAS, info, liveness, member};
-use crate::node_requests::{Info, Metrics, NodeReport, Ping, ServerInfo, Servers};
+use crate::node_requests::{Info, NodeReport, Ping, ServerInfo, Servers};
 use crate::ring_requests::{
     Get, Has, Inspect, InspectedMember, Inspection, MemberInfo, Members, NodeInfo, Nodes, Owner, Weight,
     Weights,
@@ -111,12 +110,6 @@ impl Run for Servers {
 impl Run for Info {
     async fn run(self, node: &Operated) -> Result<NodeReport, Failure> {
         Ok(node.report(&node.measured_links().await))
-    }
-}
-
-impl Run for Metrics {
-    async fn run(self, node: &Operated) -> Result<Vec<Metric>, Failure> {
-        Ok(metrics::measure(node))
     }
 }
 

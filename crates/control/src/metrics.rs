@@ -3,8 +3,11 @@
 //! Names follow Prometheus: a prefix, base units, counters without the `_total` that an exporter adds. A histogram is three
 //! counters, whose names end in `_bucket`, `_sum` and `_count`. [`open_metrics`] writes them as one histogram.
 
+pub(crate) mod health;
 mod latency;
 mod text;
+
+use std::sync::Arc;
 
 use genserver::System;
 use gossip::{Gossip, Report, RingMember};
@@ -55,9 +58,16 @@ growing!(Metric, Sample);
 /// Measures a node. It reads counters and takes no lock for longer than that.
 pub(crate) fn measure(node: &Operated) -> Vec<Metric> {
     let mut metrics = measure_without_links(node);
+    metrics.extend(node.last_health.metrics().iter().cloned());
     metrics.extend(of_links(&links(&node.kernel.peers())));
     metrics.extend(latency::metrics(&activity::series(&node.servers)));
     metrics
+}
+
+/// Like `measure`, after a check of the node's health.
+pub(crate) async fn check_and_measure(node: &Arc<Operated>) -> Vec<Metric> {
+    health::check(node).await;
+    measure(node)
 }
 
 /// Like `measure`, without the bulk: histograms and link counters. Of the links, only the failure reasons remain.

@@ -18,6 +18,7 @@ use crate::drain::StoredWeight;
 use crate::failure::Failure;
 use crate::journal::Journal;
 use crate::layer::Layer;
+use crate::metrics::health::LastHealth;
 use crate::node_requests::{LinkInfo, NodeReport};
 use crate::ring_requests::{MemberInfo, NodeInfo};
 use crate::status::{NodeStatus, Remaining};
@@ -39,6 +40,7 @@ pub(crate) struct Operated {
     pub(crate) has_caught_up: AtomicBool,
     /// It then also had every dataset open that other members had.
     pub(crate) has_every_dataset: AtomicBool,
+    pub(crate) last_health: LastHealth,
     /// Held by the running drain.
     pub(crate) draining: tokio::sync::Mutex<()>,
     pub(crate) stored_weight: StoredWeight,

@@ -86,7 +86,7 @@ impl Run for AddKey {
         let cookie: Cookie = self.cookie.parse().map_err(|error| invalid(&error))?;
         let key = cookie.name();
         changed(node, move |ring| ring.add(cookie).map(drop)).await?;
-        tracing::info!(target: LOG, %key, "a key was added");
+        tracing::info!(target: LOG, key = key.to_string(), "a key was added");
         Ok(node.keys.info())
     }
 }
@@ -95,7 +95,7 @@ impl Run for UseKey {
     async fn run(self, node: &Operated) -> Result<KeysInfo, Failure> {
         let key = name(&self.name)?;
         changed(node, move |ring| ring.prefer(key)).await?;
-        tracing::info!(target: LOG, %key, "the primary key has changed");
+        tracing::info!(target: LOG, key = key.to_string(), "the primary key has changed");
         Ok(node.keys.info())
     }
 }
@@ -109,7 +109,7 @@ impl Run for RetireKey {
         }
         is_free?;
         changed(node, move |ring| ring.retire(key)).await?;
-        tracing::info!(target: LOG, %key, "a key was retired");
+        tracing::info!(target: LOG, key = key.to_string(), "a key was retired");
         Ok(node.keys.info())
     }
 }

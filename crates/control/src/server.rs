@@ -29,6 +29,7 @@ use crate::drain::{self, StoredWeight};
 use crate::journal::Journal;
 use crate::large_answers::Answers;
 use crate::long_poll::waits;
+use crate::metrics::health::{self, LastHealth};
 use crate::metrics::{self, Metric};
 use crate::node::Operated;
 use crate::protocol::{Request, Response};
@@ -93,6 +94,7 @@ impl Server {
             stop,
             has_caught_up: AtomicBool::new(false),
             has_every_dataset: AtomicBool::new(false),
+            last_health: LastHealth::new(),
             draining: tokio::sync::Mutex::default(),
             stored_weight,
         };
@@ -159,10 +161,17 @@ impl Server {
         self.0.node.tasks.wait().await;
     }
 
-    /// The node's metrics.
+    /// The node's metrics. Readiness and findings are those of the last check, and this begins the next.
     #[must_use]
     pub fn metrics(&self) -> Vec<Metric> {
+        health::begin_check(&self.0.node);
         metrics::measure(&self.0.node)
+    }
+
+    /// The node's metrics, after a check of its readiness and findings. It takes two seconds at most.
+    #[must_use]
+    pub fn checked_metrics(&self) -> BoxFuture<'_, Vec<Metric>> {
+        Box::pin(metrics::check_and_measure(&self.0.node))
     }
 
     /// The node's readiness and problems. It takes three seconds at most.
@@ -264,9 +273,11 @@ impl Commands {
                 commands.insert(|command: crate::$command, node, _| async move { command.run(&node).await });
             )+ };
         }
-        run!(Inspect Nodes Get Has Weight Weights Ping Members Owner Servers Info Metrics Observe Status Ready Risks);
+        run!(Inspect Nodes Get Has Weight Weights Ping Members Owner Servers Info Observe Status Ready Risks);
         run!(Join Insert Update Remove Follow Watch Messages Call Cast CallKey Pass Bench Stand ListKeys AddKey UseKey RetireKey);
         run!(Activity);
+        commands
+            .insert(|_: crate::Metrics, node, _| async move { Ok(metrics::check_and_measure(&node).await) });
         commands.insert(|command, node, _| crate::Leave::run(command, node));
         commands.insert(|command, node, _| crate::Depart::run(command, node));
         // The layers of optional features replace these.

@@ -229,6 +229,9 @@ impl Start {
             // After a restart, it must have the same role as before.
             builder = builder.rejoin(true);
         }
+        if self.demo_accounts {
+            builder = builder.durable_kind(account::KIND, |_: &str| Account::default());
+        }
         let cluster = builder
             .start()
             .await
@@ -238,25 +241,10 @@ impl Start {
             .await
             .context("cannot start the echo server")?;
         if let Some(founder) = &self.durable {
-            match cluster.durable().founder(founder).open().await {
-                Ok(store) if self.demo_accounts => {
-                    drop(store.spawn(account::KIND, |_: &str| Account::default())?);
-                }
-                Ok(_) => {}
-                Err(error) => output::warn(&format!(
-                    "`{}` continues without the durable store, and is not ready: {error}",
-                    self.id
-                )),
-            }
+            cluster.open_durable_or_retry(founder.as_str()).await.context("--durable")?;
         }
         for (name, copies) in self.tables.iter().flatten() {
-            if let Err(error) = cluster.table::<Json>(name).copies(*copies).open().await {
-                let error = anyhow!(error);
-                output::warn(&format!(
-                    "`{}` continues without the table `{name}`, and is not ready: {error:#}",
-                    self.id
-                ));
-            }
+            cluster.open_table_or_retry::<Json>(name, *copies).await.context("--table")?;
         }
         Ok(cluster)
     }

@@ -218,7 +218,10 @@ async fn every_metric_of_the_alerts_and_the_dashboard_exists_and_clients_add_no_
             "{text}"
         );
     }
-    let exported: BTreeSet<_> = text.lines().filter_map(|line| line.split(['{', ' ']).next()).collect();
+    // A healthy node has no sample of its findings.
+    assert!(text.contains("# TYPE clusterluck_findings gauge"), "{text}");
+    let sampled = text.lines().filter_map(|line| line.split(['{', ' ']).next());
+    let exported: BTreeSet<_> = sampled.chain(["clusterluck_findings"]).collect();
     let deploy = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/deploy");
     for file in ["alerts.yaml", "grafana.json"] {
         let source = std::fs::read_to_string(format!("{deploy}/{file}")).unwrap();

@@ -4,7 +4,7 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::{Node, Place, in_time};
+use crate::support::{Node, Place, eventually, in_time};
 
 /// What the exporter at this address answers.
 pub(crate) async fn answer(address: &str, request: &str) -> String {
@@ -88,4 +88,34 @@ async fn strangers_at_the_exporter_keep_nobody_out() {
     assert!(answer(address, "GET /metrics").await.contains("# EOF"));
     assert!(answer(address, "\u{0} nonsense").await.starts_with("HTTP/1.1 400"));
     node.assert_unharmed().await;
+}
+
+#[tokio::test]
+async fn a_store_that_cannot_be_opened_shows_in_the_metrics_and_is_retried() {
+    let place = Place::new();
+    let data = place.path().join("data");
+    std::fs::create_dir(&data).unwrap();
+    std::fs::write(data.join("durable"), "in the way").unwrap();
+    let store = ["--data-dir", data.to_str().unwrap(), "--durable", "n1", "--demo-accounts"];
+    let node = place.node("n1", &[&store[..], &["--metrics-listen", "127.0.0.1:0"]].concat()).await;
+    let page = async || answer(exporter_of(&node), "GET /metrics").await;
+    let failed = page().await;
+    for line in [
+        "clusterluck_ready 0.0",
+        "clusterluck_durable_up 0.0",
+        r#"clusterluck_findings{code="cannot-open",severity="not_ready",subject="the durable store"} 1.0"#,
+    ] {
+        assert!(failed.contains(line), "no `{line}` in {failed}");
+    }
+    assert!(!failed.contains("clusterluck_durable_shards_unavailable"), "{failed}");
+    assert!(answer(exporter_of(&node), "GET /ready").await.contains("the node retries automatically"));
+
+    std::fs::remove_file(data.join("durable")).unwrap();
+    eventually("the store is open", async || {
+        let page = page().await;
+        page.contains("clusterluck_ready 1.0")
+            && page.contains("clusterluck_durable_up 1.0")
+            && !page.contains("clusterluck_findings{")
+    })
+    .await;
 }

@@ -118,7 +118,7 @@ async fn a_node_says_why_the_system_refuses_a_table() {
 }
 
 #[tokio::test]
-async fn a_node_goes_on_without_a_table_that_it_cannot_open() {
+async fn a_node_goes_on_without_a_table_that_it_cannot_open_and_retries() {
     let place = Place::new();
     let mut ash = node(&place, "ash", None).await;
     ash.change(&["table", "people", "set", "ada", "countess"]).await;
@@ -131,11 +131,18 @@ async fn a_node_goes_on_without_a_table_that_it_cannot_open() {
     std::fs::write(&file, &bytes).unwrap();
 
     let mut ash = node(&place, "ash", None).await;
-    ash.says("continues without the table `people`").await;
+    ash.says("opening has failed; retrying").await;
     ash.assert_unharmed().await;
     let failure = ash.run(&["table", "people", "get", "ada"]).await.failure();
     assert_eq!(failure, "this node has no table `people` open; it has: none");
     assert_eq!(std::fs::read(&file).unwrap(), bytes, "the file is as it was");
+
+    bytes[at] ^= 1;
+    let repaired = file.with_extension("repaired");
+    std::fs::write(&repaired, &bytes).unwrap();
+    std::fs::rename(repaired, file).unwrap();
+    ash.says("opening has succeeded").await;
+    assert!(ash.data(&["table", "people", "get", "ada"]).await.to_string().contains("countess"));
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ mod open;
 mod report;
 mod topology;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ pub(crate) struct DurableLayer {
     inbox: Arc<dyn Dispatch>,
     /// The backup that an operator is reading, and the cursor of its next part.
     backup: Mutex<Option<(u64, Backup)>>,
+    /// Whether the node itself retries an `open` that has failed.
+    is_retried: AtomicBool,
 }
 
 impl DurableLayer {
@@ -43,6 +46,7 @@ impl DurableLayer {
             inbox: service.dispatch(),
             service,
             backup: Mutex::default(),
+            is_retried: AtomicBool::new(false),
         }
     }
 
@@ -61,7 +65,12 @@ impl Layer for DurableLayer {
     fn status<'a>(&'a self, status: &'a mut NodeStatus) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             match self.service.status() {
-                Some(store) => report::open(&store, status),
+                Some(store) => {
+                    // A store that was open once reopens by itself.
+                    let is_retried =
+                        self.service.store().is_some() || self.is_retried.load(Ordering::Relaxed);
+                    report::open(&store, is_retried, status);
+                }
                 None if self.has_closed_files().await => report::closed(status),
                 None => {}
             }

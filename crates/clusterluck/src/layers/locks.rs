@@ -40,6 +40,8 @@ struct Opened {
     /// Why the last attempt to open the locks has failed, if a retry alone will not help.
     error: Option<String>,
     has_succeeded: bool,
+    /// Whether the node itself retries a failed attempt.
+    is_retried: bool,
 }
 
 impl LockLayer {
@@ -95,7 +97,7 @@ impl LockLayer {
     }
 
     async fn report(&self, status: &mut NodeStatus) {
-        let Opened { voters, error, .. } = self.opened().clone();
+        let Opened { voters, error, is_retried, .. } = self.opened().clone();
         if voters.is_empty() {
             return self.report_unopened(status);
         }
@@ -122,14 +124,18 @@ impl LockLayer {
                 "cannot-open",
                 Severity::NotReady,
                 format!("cannot be opened: {error}"),
-                "then restart the node",
+                if is_retried {
+                    "the node retries automatically"
+                } else {
+                    "then open the locks again, or restart the node"
+                },
             );
         } else if has_stopped {
             report(
                 "voter-stopped",
                 Severity::NotReady,
                 "has a voter here that has stopped".to_owned(),
-                RESTART_VOTER,
+                if self.service.has_resigned() { RESIGNED } else { FAILED },
             );
         } else if leader.is_none() {
             report("no-leader", Severity::Fault, "cannot reach a leader".to_owned(), NO_LEADER);
@@ -323,5 +329,6 @@ const NO_LEADER: &str = "start a majority of the voters, and check connectivity 
 const REPLACE_VOTER: &str = "move its vote: `clusterluck locks --replace <voter> <member>`";
 const UNOPENED: &str = "start the node with the locks open, or delete `locks.redb` if it no longer votes";
 const START_VOTER: &str = "check its log and its disk, and restart it with the locks open";
-const RESTART_VOTER: &str = "its log has the cause: free space or repair the disk, and restart the node";
+const FAILED: &str = "its log has the cause: free space or repair the disk; the node retries automatically";
+const RESIGNED: &str = "its log has the cause: restart the node, and it rejoins as a new voter";
 const TOKENS_RESTARTED: &str = "these keys reject every write: raise the tokens with `clusterluck locks --recover --voters <voters> --above <token>`";

@@ -8,6 +8,8 @@ mod groups;
 mod keyed;
 #[cfg(feature = "locks")]
 mod locks;
+#[cfg(any(feature = "durable", feature = "locks", feature = "table"))]
+mod retry;
 #[cfg(feature = "table")]
 mod tables;
 

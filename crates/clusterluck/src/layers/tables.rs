@@ -3,7 +3,8 @@
 mod bulk;
 mod commands;
 
-use std::sync::{Arc, Once};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::time::Duration;
 
 use control::metrics::{Kind, Metric, Sample, count, metric};
@@ -15,11 +16,11 @@ use genserver::{Locate, Located, Wire};
 use gossip::{Status, View};
 use hashring::Placement;
 use netkernel::{Dispatch, NodeId, ServerName};
-use table::{Health, Open, Settings, Tables};
+use table::{Health, Open, OpenError, Settings, Tables};
 
 use self::bulk::Uploads;
 use self::commands::Operator;
-use super::Base;
+use super::{Base, retry};
 use crate::cluster::Cluster;
 
 /// A node's tables. They follow its ring from their first use on, so that a node without any does nothing for them.
@@ -30,6 +31,8 @@ pub(crate) struct TableLayer {
     operator: Operator,
     uploads: Uploads,
     used: Once,
+    /// The tables that the node itself retries to open.
+    retried: Mutex<BTreeSet<String>>,
 }
 
 impl TableLayer {
@@ -37,7 +40,19 @@ impl TableLayer {
         let tables =
             Tables::new(base.servers.clone(), base.data_dir.as_ref().map(|folder| folder.join(FOLDER)));
         let (inbox, operator) = (Arc::new(tables.clone()), Operator::new(tables.clone()));
-        Self { base: base.clone(), tables, inbox, operator, uploads: Uploads::default(), used: Once::new() }
+        Self {
+            base: base.clone(),
+            tables,
+            inbox,
+            operator,
+            uploads: Uploads::default(),
+            used: Once::new(),
+            retried: Mutex::default(),
+        }
+    }
+
+    fn retried(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.retried.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn tables(&self) -> &Tables {
@@ -118,7 +133,7 @@ impl Layer for TableLayer {
             for (name, health) in &health {
                 let settings = open.iter().find(|info| info.name == *name).map(|info| &info.settings);
                 status.datasets.push(self.dataset(name, health, settings));
-                status.findings.extend(finding(name, health));
+                status.findings.extend(finding(name, health, self.retried().contains(name)));
             }
         })
     }
@@ -190,7 +205,7 @@ fn subject(name: &str) -> String {
     format!("table `{name}`")
 }
 
-fn finding(name: &str, health: &Health) -> Option<Finding> {
+fn finding(name: &str, health: &Health, is_retried: bool) -> Option<Finding> {
     let (code, severity, problem, advice) = match health {
         Health::Open { refused: Some(error), .. } => (
             "disk",
@@ -217,8 +232,13 @@ fn finding(name: &str, health: &Health) -> Option<Finding> {
                     "restart the node with the type and the replication factor that the table has".to_owned()
                 }
                 false => format!(
-                    "fix the cause and restart the node. If the other replicas are intact, delete {FOLDER}/{name}.table first, \
-                     and the node syncs from them"
+                    "fix the cause{}. If the file is damaged and the other replicas are intact, delete {FOLDER}/{name}.table, \
+                     and the node syncs from them",
+                    if is_retried {
+                        "; the node retries automatically"
+                    } else {
+                        ", and open it again or restart the node"
+                    }
                 ),
             };
             ("cannot-open", Severity::NotReady, format!("cannot be opened: {error}"), advice)
@@ -271,6 +291,23 @@ impl Cluster {
     /// guarantees.
     pub fn table<T: Wire>(&self, name: &str) -> Open<T> {
         self.layers().tables.tables().table(name)
+    }
+
+    /// Opens a table for `clusterluck start`. Unless the arguments are invalid, a failure is retried in the background.
+    #[doc(hidden)]
+    pub async fn open_table_or_retry<T: Wire>(&self, name: &str, copies: usize) -> Result<(), OpenError> {
+        let (layer, table) = (Arc::clone(&self.layers().tables), name.to_owned());
+        let open = move || layer.tables().table::<T>(&table).copies(copies).open();
+        match open().await {
+            Ok(_) => {}
+            Err(error @ (OpenError::Name { .. } | OpenError::Copies { .. })) => return Err(error),
+            Err(error) => {
+                self.layers().tables.retried().insert(name.to_owned());
+                let subject = subject(name);
+                self.run(async move { drop(retry::until_open(&subject, error, open).await) });
+            }
+        }
+        Ok(())
     }
 }
 

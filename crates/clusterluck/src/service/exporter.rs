@@ -54,7 +54,7 @@ async fn serve(Connection { read, write, .. }: Connection, cluster: Cluster) {
     let mut http = http1::Builder::new();
     let http = http.keep_alive(false).max_buf_size(HEAD_BYTES_MAX);
     if let Err(error) = http.serve_connection(TokioIo::new(tokio::io::join(read, write)), service).await {
-        tracing::debug!(%error, "an HTTP connection failed");
+        tracing::debug!(error = error.to_string(), "an HTTP connection failed");
     }
 }
 
@@ -66,7 +66,7 @@ async fn respond(request: Request<Incoming>, cluster: &Cluster) -> Response<Full
             response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return response;
         }
-        "/metrics" => (StatusCode::OK, OPEN_METRICS, open_metrics(&cluster.metrics())),
+        "/metrics" => (StatusCode::OK, OPEN_METRICS, open_metrics(&cluster.checked_metrics().await)),
         // The node shares this runtime, so an answer proves that it is running. A restart fixes no other fault.
         "/live" => (StatusCode::OK, TEXT, "live\n".to_owned()),
         "/ready" => match cluster.health().await {

@@ -57,7 +57,7 @@ impl Acceptor {
                 Err(error) => {
                     // The process is out of file descriptors, and each attempt fails.
                     if is_warning_due(&mut warned, Instant::now()) {
-                        tracing::warn!(%error, "cannot accept HTTP connections");
+                        tracing::warn!(error = error.to_string(), "cannot accept HTTP connections");
                     }
                     tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }

@@ -2,13 +2,16 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use durable::{Caller, Durable, OpenError, Registers, Settings, Store};
 use genserver::Wire;
 
 use super::DurableLayer;
+use super::report::SUBJECT;
 use crate::client::Client;
 use crate::cluster::Cluster;
+use crate::layers::retry;
 
 /// The durable store of a node, before it is opened. From [`Cluster::durable`].
 #[must_use = "nothing is opened until `open` is awaited"]
@@ -48,7 +51,7 @@ impl OpenDurable {
     ///
     /// # Errors
     ///
-    /// [`OpenError`]
+    /// [`OpenError`]. The node does not retry by itself: call this again, or exit.
     pub async fn open(self) -> Result<Store, OpenError> {
         self.layer.service.open(self.settings).await
     }
@@ -82,6 +85,22 @@ impl Cluster {
         let layer = Arc::clone(&self.layers().durable);
         let settings = Settings::default().founder(!layer.base.search.borrow().has_seeds());
         OpenDurable { layer, settings }
+    }
+
+    /// Opens the store for `clusterluck start`. Unless the arguments are invalid, a failure is retried in the background.
+    #[doc(hidden)]
+    pub async fn open_durable_or_retry(&self, founder: &str) -> Result<(), OpenError> {
+        let OpenDurable { layer, settings } = self.durable().founder(founder);
+        let open = move || OpenDurable { layer: Arc::clone(&layer), settings: settings.clone() }.open();
+        match open().await {
+            Ok(_) => {}
+            Err(error @ (OpenError::NoDataDir | OpenError::Settings { .. })) => return Err(error),
+            Err(error) => {
+                self.layers().durable.is_retried.store(true, Ordering::Relaxed);
+                self.run(async move { drop(retry::until_open(SUBJECT, error, open).await) });
+            }
+        }
+        Ok(())
     }
 }
 

@@ -11,8 +11,14 @@ pub(super) fn has_failed(store: &Status) -> bool {
     store.problems.iter().any(|problem| matches!(problem, Problem::Disk { .. } | Problem::RestoredFolder))
 }
 
-pub(super) fn open(store: &Status, status: &mut NodeStatus) {
-    status.findings.extend(store.problems.iter().filter_map(finding));
+/// `is_retried` is false if a program's `open` has failed, which only that program can repeat.
+pub(super) fn open(store: &Status, is_retried: bool, status: &mut NodeStatus) {
+    for mut finding in store.problems.iter().filter_map(finding) {
+        if !is_retried {
+            NOT_RETRIED.clone_into(&mut finding.advice);
+        }
+        status.findings.push(finding);
+    }
     let numbers = |wanted: fn(&ShardStatus) -> bool| {
         let numbers: Vec<_> =
             store.shards.iter().filter(|shard| wanted(shard)).map(|shard| shard.shard.to_string()).collect();
@@ -131,6 +137,21 @@ pub(super) fn finding(problem: &Problem) -> Option<Finding> {
 }
 
 pub(super) fn metrics(store: &Status, me: &NodeId) -> Vec<Metric> {
+    let is_up = !has_failed(store) && store.store.is_some();
+    let up = gauge(
+        "durable_up",
+        "Whether the node has a founded store, and can use its files",
+        f64::from(u8::from(is_up)),
+    );
+    let mut metrics = vec![up];
+    // A failed store knows nothing of its shards, and zeros would look healthy.
+    metrics.extend(
+        of_shards(store, me).into_iter().filter(|metric| !has_failed(store) || metric.kind == Kind::Counter),
+    );
+    metrics
+}
+
+fn of_shards(store: &Status, me: &NodeId) -> Vec<Metric> {
     let shards = |wanted: &dyn Fn(&ShardStatus) -> bool| {
         number(store.shards.iter().filter(|shard| wanted(shard)).count())
     };
@@ -192,6 +213,7 @@ const NO_LEADER: &str = "start a quorum of their replicas and check connectivity
 const NOT_REPLICATED: &str =
     "a new shard waits for a replica on each member, up to the replication factor: open the store on all";
 const DISK: &str = "free space or repair the disk; the node retries automatically";
+const NOT_RETRIED: &str = "fix the cause, and open the store again or restart the node";
 const RESTORED: &str =
     "stop the node, delete its folder `durable`, and start it: the other replicas rebuild it";
 const NOT_FOUNDED: &str = "the node keeps retrying";

@@ -12,8 +12,9 @@ use netkernel::{NodeId, host};
 use thiserror::Error;
 use tokio::time::Instant;
 
-use super::LockLayer;
+use super::{LockLayer, SUBJECT};
 use crate::cluster::Cluster;
+use crate::layers::retry;
 
 /// A pending session with the voters. Await it to open the session.
 #[must_use = "nothing is opened until it is awaited"]
@@ -104,19 +105,13 @@ impl OpenLocks {
     pub(crate) fn keep(self) -> Result<impl Future<Output = ()> + Send + use<>, LocksError> {
         let (voters, layer, lease, within) = (self.voters?, self.layer, self.lease, self.within);
         layer.expect(&voters);
+        layer.opened().is_retried = true;
         Ok(async move {
-            let (mut pause, mut logged) = (RETRY_MIN, String::new());
-            let _session = loop {
-                match (Self { layer: Arc::clone(&layer), voters: Ok(voters.clone()), lease, within }).await {
-                    Ok(session) => break session,
-                    Err(error) if error.to_string() == logged => {}
-                    Err(error) => {
-                        logged = error.to_string();
-                        tracing::warn!("no locks yet, retrying: {error}");
-                    }
-                }
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(RETRY_MAX);
+            let open =
+                || Self { layer: Arc::clone(&layer), voters: Ok(voters.clone()), lease, within }.open();
+            let _session = match open().await {
+                Ok(session) => session,
+                Err(error) => retry::until_open(SUBJECT, error, open).await,
             };
             std::future::pending::<()>().await;
         })
@@ -176,5 +171,3 @@ impl Cluster {
 const LEASE: Duration = Duration::from_secs(10);
 const WITHIN: Duration = Duration::from_secs(30);
 const JOINED_WITHIN: Duration = Duration::from_secs(5);
-const RETRY_MIN: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(10);

@@ -2,6 +2,7 @@
 
 use clusterluck::Client;
 use clusterluck::keyed::Kind;
+use clusterluck::metrics::open_metrics;
 
 use super::*;
 use crate::common::cookie;
@@ -43,8 +44,41 @@ async fn a_voter_whose_file_is_damaged_is_not_ready() {
     std::fs::write(site.folder.path().join("locks.redb"), [7; 8_192]).unwrap();
     let node = builder(&site.network, "a").data_dir(site.folder.path()).locks(["a"]).start().await.unwrap();
     let found = finding(&node, "cannot-open").await;
-    assert!(found.contains("locks.redb"), "{found}");
+    assert!(found.contains("locks.redb") && found.ends_with("retries automatically"), "{found}");
     assert!(!node.health().await.is_ready());
+    let metrics = open_metrics(&node.checked_metrics().await);
+    assert!(
+        metrics.contains("clusterluck_ready 0.0") && metrics.contains(r#"{code="cannot-open","#),
+        "{metrics}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_program_whose_open_has_failed_is_not_promised_a_retry() {
+    let site = Site::new();
+    std::fs::write(site.folder.path().join("locks.redb"), [7; 8_192]).unwrap();
+    for folder in ["durable", "tables"] {
+        std::fs::write(site.folder.path().join(folder), "in the way").unwrap();
+    }
+    let node = builder(&site.network, "a").data_dir(site.folder.path()).start().await.unwrap();
+    node.locks(["a"]).await.unwrap_err();
+    node.table::<u64>("numbers").open().await.unwrap_err();
+    #[cfg(feature = "durable")]
+    node.durable().open().await.unwrap_err();
+    let mut findings = node.health().await.findings;
+    findings.retain(|finding| finding.code == "cannot-open");
+    assert_eq!(findings.len(), 2 + usize::from(cfg!(feature = "durable")), "{findings:?}");
+    assert!(findings.iter().all(|finding| finding.advice.contains("restart the node")), "{findings:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn metrics_that_do_not_wait_follow_readiness_without_any_finding() {
+    let node = builder(&Site::new().network, "a").start().await.unwrap();
+    let says = async |line| open_metrics(&node.metrics()).contains(line);
+    eventually("it is ready", || says("clusterluck_ready 1.0")).await;
+    node.leave(false).await.unwrap();
+    eventually("it is in no ring", || says("clusterluck_ready 0.0")).await;
+    assert_eq!(node.health().await.findings, []);
 }
 
 #[tokio::test(start_paused = true)]
