@@ -3,6 +3,7 @@
 //! Each rule is one function, from the work tree to its breaches. Its tests show some.
 
 mod crates;
+mod logs;
 mod markdown;
 mod msrv;
 mod pages;
@@ -34,6 +35,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
 
 const RULES: &[fn(&Repo) -> Vec<Breach>] = &[
     crates::check,
+    logs::check,
     msrv::check,
     pages::check,
     public_api::check,

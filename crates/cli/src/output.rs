@@ -185,7 +185,7 @@ pub(crate) fn note(text: &str) {
 
 /// Prints a warning on standard error.
 pub(crate) fn warn(text: &str) {
-    log::say(&format!("{NOTE}warning:{NOTE:#} {text}"));
+    log::say(&format!("{NOTE}warning:{NOTE:#} {}", printable(text)));
 }
 
 /// Prints and flushes one line, for a reader that waits for it. The command continues if the reader is gone.

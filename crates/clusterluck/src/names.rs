@@ -256,7 +256,7 @@ impl Names {
     async fn wake_all(&self) {
         for name in self.0.servers.active_keys(KIND) {
             if let Err(error) = self.0.names.key(&name).call(Find).await {
-                tracing::debug!(name, %error, "a locally registered name is unreachable");
+                tracing::debug!(name, error = error.to_string(), "a locally registered name is unreachable");
             }
         }
     }
@@ -282,7 +282,12 @@ impl Names {
             match self.claim(&name, &pid, until).await {
                 Ok(()) if !is_held() => {
                     let freed = self.0.names.key(&name).call(Free(pid.clone())).await;
-                    tracing::debug!(name, server = %pid, ?freed, "a name was unregistered during re-registration");
+                    tracing::debug!(
+                        name,
+                        server = pid.to_string(),
+                        ?freed,
+                        "a name was unregistered during re-registration"
+                    );
                 }
                 Ok(()) => {}
                 Err(RegisterError::Taken { by }) => {
@@ -291,11 +296,16 @@ impl Names {
                         all_claimed = false;
                         continue;
                     }
-                    tracing::warn!(name, server = %pid, %by, "another server has taken over a name");
+                    tracing::warn!(name, server = pid.to_string(), %by, "another server has taken over a name");
                     self.forget(&name, &pid);
                 }
                 Err(error) => {
-                    tracing::debug!(name, server = %pid, %error, "cannot re-register a name yet");
+                    tracing::debug!(
+                        name,
+                        server = pid.to_string(),
+                        error = error.to_string(),
+                        "cannot re-register a name yet"
+                    );
                     all_claimed = false;
                 }
             }

@@ -31,7 +31,10 @@ pub(crate) async fn rejoin_after_removal(gossip: Gossip) {
                 // Another node inserted it concurrently.
                 Err(JoinError::AlreadyIn { .. }) => {}
                 Err(error) => {
-                    tracing::warn!(%error, "removed while unreachable: this node cannot rejoin yet");
+                    tracing::warn!(
+                        error = error.to_string(),
+                        "removed while unreachable: this node cannot rejoin yet"
+                    );
                     tokio::time::sleep(RETRY_DELAY).await;
                     away_at = Some(Instant::now());
                 }

@@ -4,53 +4,38 @@
 #[expect(dead_code, reason = "this file uses a part of it")]
 mod common;
 
-use std::fmt::{Debug, Write};
+use std::io::{self, Write};
 use std::sync::{Mutex, Once};
 
-use clusterluck::genserver::{Cx, GenServer, HandleCast, Outcome, Routes, Wire};
+use clusterluck::genserver::{Cx, GenServer, HandleCast, Outcome, ReplyTo, Routes, Wire};
 use clusterluck::netkernel::MemoryNetwork;
 use common::{SECOND, agree, builder, node, ring_of};
 use serde::{Deserialize, Serialize};
-use tracing::field::{Field, Visit};
-use tracing::span::{Attributes, Id, Record};
-use tracing::{Event, Level, Metadata, Subscriber};
 
 static LINES: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
+/// Takes one event with each write.
 struct Log;
 
-impl Subscriber for Log {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        let is_ours =
-            ["clusterluck", "genserver", "keyed"].iter().any(|name| metadata.target().starts_with(name));
-        is_ours && *metadata.level() <= Level::INFO
+impl Write for Log {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        LINES.lock().unwrap().push(String::from_utf8_lossy(event).trim_end().to_owned() + " ");
+        Ok(event.len())
     }
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-    fn event(&self, event: &Event<'_>) {
-        let mut line = Line::default();
-        event.record(&mut line);
-        LINES.lock().unwrap().push(line.0);
-    }
-    fn enter(&self, _: &Id) {}
-    fn exit(&self, _: &Id) {}
-}
 
-#[derive(Default)]
-struct Line(String);
-
-impl Visit for Line {
-    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        write!(self.0, "{field}={value:?} ").unwrap();
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
+/// The subscriber of an ordinary service: level `info`, and no filter by target.
 fn listen() {
     static ONCE: Once = Once::new();
-    ONCE.call_once(|| tracing::subscriber::set_global_default(Log).unwrap());
+    ONCE.call_once(|| tracing_subscriber::fmt().with_ansi(false).with_writer(|| Log).init());
+}
+
+fn log() -> Vec<String> {
+    LINES.lock().unwrap().clone()
 }
 
 fn lines(words: &str) -> usize {
@@ -67,14 +52,14 @@ async fn a_member_that_goes_down_and_returns_has_a_line_each() {
     let mut views = nodes[0].gossip().watch();
     views.until(|view| view.members().iter().any(|member| !member.is_up())).await;
     tokio::time::sleep(60 * SECOND).await;
-    assert_eq!(lines("message=a member is down member=n1 "), 1, "{:?}", LINES.lock().unwrap());
+    assert_eq!(lines("a member is down member=n1 "), 1, "{:?}", log());
 
-    let before = lines("message=a member is up member=n1 ");
+    let before = lines("a member is up member=n1 ");
     let returned = node(&network, "n1").await;
     returned.meet(nodes[0].address().to_string()).await.unwrap();
     nodes.push(returned);
     agree(&nodes, 2).await;
-    assert!(lines("message=a member is up member=n1 ") > before, "{:?}", LINES.lock().unwrap());
+    assert!(lines("a member is up member=n1 ") > before, "{:?}", log());
 }
 
 #[tokio::test(start_paused = true)]
@@ -119,8 +104,8 @@ async fn keyed_servers_that_end_with_a_dropped_node_have_one_line_together() {
     }
     drop((kept, dropped));
     tokio::time::sleep(60 * SECOND).await;
-    assert_eq!(lines("the node stops with keyed servers"), 1, "{:?}", LINES.lock().unwrap());
-    assert_eq!(lines("key=kept/"), 0, "{:?}", LINES.lock().unwrap());
+    assert_eq!(lines("the node stops with keyed servers"), 1, "{:?}", log());
+    assert_eq!(lines("key=\"kept/"), 0, "{:?}", log());
 }
 
 /// A server that takes nothing.
@@ -142,14 +127,14 @@ async fn a_message_that_no_keyed_server_takes_has_one_line_with_its_kind_and_key
     let long = "x".repeat(256);
     for (kind, key) in [("panics", "1"), ("deaf", "2"), ("unkept", "3"), ("empty", ""), ("long", &long)] {
         node.keyed::<Kept>(kind).key(key).cast(Kept).await.unwrap_err();
-        assert_eq!(lines(&format!("key={kind}/{key} ")), 1, "{kind}: {:?}", LINES.lock().unwrap());
+        assert_eq!(lines(&format!("key=\"{kind}/{key}\" ")), 1, "{kind}: {:?}", log());
     }
 
     tokio::time::sleep(SECOND).await;
     for _ in 0..1_000 {
         node.keyed::<Kept>("flood").key("").cast(Kept).await.unwrap_err();
     }
-    assert_eq!(lines("key=flood/ "), 10);
+    assert_eq!(lines("key=\"flood/\" "), 10);
 }
 
 /// A server whose handler never returns.
@@ -178,7 +163,7 @@ async fn a_keyed_handler_that_hangs_is_logged_with_its_kind_and_key() {
     let node = node(&MemoryNetwork::new(), "busy").await;
     node.spawn_keyed("carts", |_: &str| Stuck).unwrap().key("ada").cast(Stuck).await.unwrap();
     tokio::time::sleep(10 * SECOND).await;
-    assert!(lines("blocks its server server=carts/ada") > 0, "{:?}", LINES.lock().unwrap());
+    assert!(lines("blocks its server server=\"carts/ada\"") > 0, "{:?}", log());
 }
 
 #[cfg(feature = "locks")]
@@ -191,8 +176,82 @@ async fn a_voter_that_cannot_open_its_file_says_so_once_and_keeps_retrying() {
     let voter = builder(&MemoryNetwork::new(), "blocked").data_dir(folder.path()).locks(["blocked"]);
     let node = voter.start().await.unwrap();
     tokio::time::sleep(60 * SECOND).await;
-    assert_eq!(lines(&file.display().to_string()), 1, "{:?}", LINES.lock().unwrap());
+    assert_eq!(lines(&file.display().to_string()), 1, "{:?}", log());
     std::fs::remove_dir(&file).unwrap();
     tokio::time::sleep(15 * SECOND).await;
     assert!(node.health().await.is_ready());
+}
+
+/// A server that fails with the text that it is sent, or panics with it.
+#[derive(Serialize, Deserialize, clusterluck::Wire)]
+struct Fails;
+
+#[clusterluck::server]
+impl Fails {
+    async fn fail(&mut self, text: String, _reply: ReplyTo<()>) -> Outcome {
+        Outcome::fail(text)
+    }
+
+    async fn panic(&mut self, text: String) -> u8 {
+        panic!("{text}")
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_errors_and_paths_stay_text() {
+    listen();
+    let forged = |what: &str| format!("{what}\nERROR forged\r\u{1b}[2J\u{202e}");
+    let folder = tempfile::tempdir().unwrap();
+    let data_dir = folder.path().join(if cfg!(unix) { forged("path") } else { "path".to_owned() });
+    std::fs::create_dir_all(data_dir.join("locks.redb")).unwrap();
+    let builder = builder(&MemoryNetwork::new(), "forger").data_dir(data_dir);
+    #[cfg(feature = "locks")]
+    let builder = builder.locks(["forger"]);
+    let node = builder.start().await.unwrap();
+    let fails = node.spawn_keyed("fails", |_: &str| Fails).unwrap();
+    fails.key(forged("key")).fail(forged("error")).await.unwrap_err();
+    node.spawn("panics", Fails).await.unwrap().panic(forged("panic")).await.unwrap_err();
+    node.keyed::<Kept>("unknown").key(forged("stray")).cast(Kept).await.unwrap_err();
+    node.keyed::<Kept>(&forged("kind")).key("a").cast(Kept).await.unwrap_err();
+    tokio::time::sleep(10 * SECOND).await;
+
+    let log = log();
+    let raw: Vec<_> = log.iter().filter(|line| line.contains(['\n', '\r', '\u{1b}', '\u{202e}'])).collect();
+    assert_eq!(raw, [""; 0]);
+    let path = cfg!(all(unix, feature = "locks")).then_some("path");
+    for what in ["key", "error", "panic", "stray", "kind"].into_iter().chain(path) {
+        assert!(lines(&forged(what).escape_debug().to_string()) > 0, "no {what} in {log:#?}");
+    }
+}
+
+#[cfg(feature = "locks")]
+#[tokio::test(start_paused = true)]
+async fn an_unreachable_voter_has_one_line_and_openraft_has_none() {
+    use clusterluck::lock::Voters;
+
+    const VOTERS: [&str; 3] = ["ash", "birch", "cedar"];
+    listen();
+    let network = MemoryNetwork::new();
+    let start =
+        |id: &str| builder(&network, id).listen(format!("{id}:7022")).meet("ash:7022").locks(VOTERS).start();
+    let mut nodes = Vec::new();
+    for id in VOTERS {
+        nodes.push(start(id).await.unwrap());
+    }
+    let leader = nodes[0].locks(VOTERS).await.unwrap().status(None).await.unwrap().leader;
+    nodes.sort_by_key(|node| node.id() != leader);
+    let (locks, follower) = (nodes[0].locks(VOTERS).await.unwrap(), nodes.pop().unwrap());
+    let id = follower.id();
+    drop(follower);
+    for _ in 0..30 {
+        locks.write("billing").await.unwrap().release().await.unwrap();
+        tokio::time::sleep(SECOND).await;
+    }
+    nodes[1].locks(VOTERS).await.unwrap().set_voters(&Voters::new([leader.as_str()]).unwrap()).await.unwrap();
+    for node in nodes {
+        node.shutdown(10 * SECOND).await;
+    }
+    assert_eq!(lines("openraft"), 0, "{:#?}", log());
+    let line = format!("a replica does not answer; retrying of=\"the lock service\" node={id} ");
+    assert_eq!(lines(&line), 1, "{:#?}", log());
 }

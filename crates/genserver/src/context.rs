@@ -240,7 +240,11 @@ fn report(server: &Pid, ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended
         && error.is_panic()
     {
-        tracing::error!(%server, %error, "a task of a server panicked");
+        tracing::error!(
+            server = server.to_string(),
+            error = error.to_string(),
+            "a task of a server panicked"
+        );
     }
 }
 

@@ -276,7 +276,7 @@ impl<S: GenServer> Expire for Process<S> {
         {
             let busy = now - since;
             tracing::warn!(
-                server = %self.logged_as(),
+                server = self.logged_as().to_string(),
                 message,
                 busy_ms = busy.as_millis(),
                 "a slow handler blocks its server"

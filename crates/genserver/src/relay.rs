@@ -145,7 +145,7 @@ impl<R> Prepared<R> {
         let reply = outcome.map_err(|error| self.error(node, layer, error))?;
         body::decode(&self.system, &reply).map_err(|error| {
             let (tag, version) = (self.tag, self.version);
-            tracing::warn!(tag, %error, "a reply cannot be decoded");
+            tracing::warn!(tag, error = error.to_string(), "a reply cannot be decoded");
             CallError::Reply { tag: tag.to_owned(), version }
         })
     }

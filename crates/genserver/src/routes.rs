@@ -80,7 +80,7 @@ type CastRoute<S> = fn(&Process<S>, Held) -> Result<(), Rejected>;
 type CastsRoute<S> = fn(&Process<S>, &[Bytes], usize) -> Result<usize, Rejected>;
 
 /// Makes the letter of a call for a [`Stepped`](crate::Stepped) server. The flag asks for the reply in JSON.
-type CallLetter<S> = fn(&Process<S>, Held, Responder, bool) -> Letter<S>;
+type CallLetter<S> = fn(&Process<S>, Held, Option<Arc<Chain>>, Responder, bool) -> Letter<S>;
 
 /// For a call whose reply is encoded, and for one whose reply is to be JSON.
 struct CallRoutes<S: GenServer> {
@@ -240,6 +240,7 @@ where
 fn call_letter<S, Old, New>(
     process: &Process<S>,
     body: Held,
+    chain: Option<Arc<Chain>>,
     responder: Responder,
     is_json: bool,
 ) -> Letter<S>
@@ -252,7 +253,7 @@ where
     let writer = if is_json { Replies::<Old, New>::JSON_WRITER } else { Replies::<Old, New>::WRITER };
     let timer = process.start_call::<Old>(&body, false);
     let remote = Remote { responder, writer, bytes_max: process.system.config().reply_bytes_max, timer };
-    seal::<S, _>(EncodedCall::<Old, New> { body, reply: ReplyTo::there(remote, None), message: PhantomData })
+    seal::<S, _>(EncodedCall::<Old, New> { body, reply: ReplyTo::there(remote, chain), message: PhantomData })
 }
 
 /// How the replies of a `New`'s handler reach those who sent an `Old`.
@@ -335,7 +336,12 @@ where
         let outcome = match decoded {
             Ok(message) => core.server.call(message.into(), self.reply, &mut core.cx).await,
             Err(error) => {
-                tracing::warn!(server = %core.cx.pid(), tag = Old::TAG, %error, "a call cannot be decoded");
+                tracing::warn!(
+                    server = core.cx.pid().to_string(),
+                    tag = Old::TAG,
+                    error = error.to_string(),
+                    "a call cannot be decoded"
+                );
                 self.reply.refuse_undecodable(Old::TAG, Old::VERSION);
                 Outcome::Continue
             }
@@ -372,7 +378,12 @@ where
         let outcome = match decoded {
             Ok(message) => core.server.cast(message.into(), &mut core.cx).await,
             Err(error) => {
-                tracing::warn!(server = %core.cx.pid(), tag = Old::TAG, %error, "a cast cannot be decoded");
+                tracing::warn!(
+                    server = core.cx.pid().to_string(),
+                    tag = Old::TAG,
+                    error = error.to_string(),
+                    "a cast cannot be decoded"
+                );
                 trace::fail_current("decode", "the message cannot be decoded");
                 Outcome::Continue
             }
@@ -401,8 +412,11 @@ where
 
     fn next(&mut self, core: &Core<S>) -> Option<New> {
         let decoded = body::decode_here::<Old>(self.parcel.next()?);
-        let undecodable = |error| tracing::warn!(server = %core.cx.pid(), tag = Old::TAG, %error, "a cast cannot be decoded");
-        decoded.map(Into::into).map_err(undecodable).ok()
+        if let Err(error) = &decoded {
+            let (server, error) = (core.cx.pid().to_string(), error.to_string());
+            tracing::warn!(server, tag = Old::TAG, error, "a cast cannot be decoded");
+        }
+        decoded.map(Into::into).ok()
     }
 
     fn label() -> &'static str {

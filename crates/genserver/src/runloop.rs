@@ -324,9 +324,17 @@ impl<S: GenServer> Drop for Life<S> {
         let exit = self.exit.clone();
         self.refuse_all(&exit);
         if exit.is_failure() {
-            tracing::warn!(server = %self.process.logged_as(), %exit, "a server ended");
+            tracing::warn!(
+                server = self.process.logged_as().to_string(),
+                exit = exit.to_string(),
+                "a server ended"
+            );
         } else {
-            tracing::debug!(server = %self.process.logged_as(), %exit, "a server ended");
+            tracing::debug!(
+                server = self.process.logged_as().to_string(),
+                exit = exit.to_string(),
+                "a server ended"
+            );
         }
         self.ended_by.within(|| self.process.ended(&exit));
         contain(|| self.process.tell_end(exit));
@@ -337,7 +345,7 @@ impl<S: GenServer> Drop for Life<S> {
 pub(crate) fn contain(body: impl FnOnce()) {
     if let Err(payload) = catch_unwind(AssertUnwindSafe(body)) {
         let exit = Exit::panicked(&*payload);
-        tracing::error!(%exit, "a destructor or `on_end` callback of a server panicked");
+        tracing::error!(exit = exit.to_string(), "a destructor or `on_end` callback of a server panicked");
     }
 }
 

@@ -119,7 +119,11 @@ pub(crate) fn inherited() -> Inherited {
 pub(crate) fn waited_in_vain(called: &dyn fmt::Display) {
     let server = CURRENT.with_borrow(|current| current.as_ref().and_then(|scope| scope.here.clone()));
     if let Some(server) = server {
-        tracing::warn!(%server, %called, "a handler's call timed out; check whether the two servers call each other");
+        tracing::warn!(
+            server = server.to_string(),
+            called = called.to_string(),
+            "a handler's call timed out; check whether the two servers call each other"
+        );
     }
 }
 

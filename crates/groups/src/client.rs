@@ -215,7 +215,9 @@ impl<M: Wire> ClientSubscription<M> {
                     return Err(Missed);
                 }
                 Err(ClientError::Unanswered { source: CallError::ShuttingDown, .. }) => return Ok(None),
-                Err(error) => tracing::debug!(group = self.group, %error, "cannot resubscribe yet"),
+                Err(error) => {
+                    tracing::debug!(group = self.group, error = error.to_string(), "cannot resubscribe yet");
+                }
             }
             tokio::time::sleep(RETRY_AFTER).await;
         }

@@ -33,7 +33,7 @@ impl Dispatch for Inbox {
                 shared.deliver(&group, &Broadcast::from_bytes(message))
             }
             Err(error) => {
-                tracing::warn!(peer = %from.node, %error, "a message about groups cannot be read");
+                tracing::warn!(peer = %from.node, error = error.to_string(), "a message about groups cannot be read");
                 return responder.refuse(Refusal::NoProc);
             }
         };

@@ -248,9 +248,12 @@ impl<M> Sending<M> {
         let key = key.map_err(|malformed| {
             let name = malformed.to_string();
             if callers.may_log() {
-                // The key may be user input, so the line is truncated and has no line break.
-                let shown: String = name.escape_debug().take(SHOWN_MAX).collect();
-                tracing::warn!(key = %shown, "invalid kind or key of a keyed server: a key has 1 to 255 bytes");
+                // The key may be user input, so the line is truncated.
+                let shown: String = name.chars().take(SHOWN_MAX).collect();
+                tracing::warn!(
+                    key = shown,
+                    "invalid kind or key of a keyed server: a key has 1 to 255 bytes"
+                );
             }
             CallError::NoProc { node: callers.system.node().clone(), name }
         })?;
@@ -261,7 +264,11 @@ impl<M> Sending<M> {
         if let Err(error @ (CallError::NoProc { .. } | CallError::Unsupported { .. })) = &sent
             && callers.may_log()
         {
-            tracing::warn!(%key, %error, "no keyed server accepts a message: do all members run this kind?");
+            tracing::warn!(
+                key = key.to_string(),
+                error = error.to_string(),
+                "no keyed server accepts a message: do all members run this kind?"
+            );
         }
         sent
     }

@@ -124,7 +124,10 @@ impl Keeper {
             Action::Redirect(message, None) => message.message.refuse(Refusal::Draining),
             Action::Refuse(message) => message.message.refuse(Refusal::Overloaded),
             Action::Unagreed(key) => {
-                tracing::warn!(%key, "a keyed server starts although members disagree on its owner");
+                tracing::warn!(
+                    key = key.to_string(),
+                    "a keyed server starts although members disagree on its owner"
+                );
                 self.shared.report(Event::Unagreed { key });
             }
             Action::Lost(key) => self.shared.report(Event::Lost { key, exit: Exit::Killed }),

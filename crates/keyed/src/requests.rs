@@ -182,7 +182,7 @@ impl Asking {
                 ask.requests.iter().map(|request| Some(nothing(request))).collect()
             }
             Err(error) => {
-                tracing::debug!(to = %self.to, %error, "a member does not answer key requests");
+                tracing::debug!(to = %self.to, error = error.to_string(), "a member does not answer key requests");
                 Vec::new()
             }
         };

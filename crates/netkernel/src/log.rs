@@ -61,7 +61,7 @@ impl PeerLog {
     /// A session was closed because its peer broke the protocol.
     pub(crate) fn violation(&self, peer: &NodeId, violation: &dyn Error) {
         if let Some(more) = self.violations.event() {
-            tracing::warn!(%peer, %violation, more, "session closed: the peer violated the protocol");
+            tracing::warn!(%peer, violation = violation.to_string(), more, "session closed: the peer violated the protocol");
         }
     }
 

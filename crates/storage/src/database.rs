@@ -179,7 +179,11 @@ impl DatabaseFile {
         if file.permissions().is_ok_and(|permissions| permissions.mode & 0o007 != 0)
             && let Err(error) = file.make_private()
         {
-            tracing::warn!(path = %path.display(), %error, "all users can access this file, and its mode cannot be changed");
+            tracing::warn!(
+                path = path.display().to_string(),
+                error = error.to_string(),
+                "all users can access this file, and its mode cannot be changed"
+            );
         }
         // A sync may have failed in an earlier process.
         let locked = Arc::new(Locked {

@@ -47,7 +47,13 @@ impl Outbox {
                 Err(SendError::TooLarge { bytes, max, .. }) => {
                     return tracing::error!(table, node = %to, bytes, max, "a message about a table is too large");
                 }
-                Err(error) => return tracing::debug!(table, %error, "a message about a table is lost"),
+                Err(error) => {
+                    return tracing::debug!(
+                        table,
+                        error = error.to_string(),
+                        "a message about a table is lost"
+                    );
+                }
             };
         }
         self.send_later(Arc::clone(net), to, body, None);
@@ -83,7 +89,9 @@ impl Outbox {
             ) {
                 (Ok(body), Some(responder)) => responder.reply(body),
                 (Ok(body), None) => drop(net.cast(&to, &server, body, LATE_MAX).await),
-                (Err(error), _) => tracing::debug!(table = raw.name, %error, "a large message is lost"),
+                (Err(error), _) => {
+                    tracing::debug!(table = raw.name, error = error.to_string(), "a large message is lost");
+                }
             }
         });
     }

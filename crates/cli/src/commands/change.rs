@@ -11,7 +11,7 @@ use clusterluck::netkernel::NodeId;
 use crate::args::address;
 use crate::client::Session;
 use crate::output::{self, Answer};
-use crate::render::text::{STRONG, place, printable};
+use crate::render::text::{STRONG, place};
 
 /// The options of a change.
 #[derive(Debug, Clone, Copy, Args)]
@@ -170,7 +170,7 @@ async fn remove(session: &Session, ids: Vec<String>, how: How) -> Result<Answer>
         session.ask_within(&Risks { ids: others, departure: Departure::ForcedRemove }, CENSUS_TIME).await;
     session.change(&control::Remove { ids, force, wait_ms: session.wait_ms(wait) }, wait).await?;
     for loss in losses.iter().flatten() {
-        output::warn(&printable(&loss.message));
+        output::warn(&loss.message);
     }
     Ok(Answer::done(format!("removed {listed}{}", spread(wait))))
 }

@@ -108,7 +108,7 @@ async fn accept(listener: TcpListener, to: String, shared: Arc<Shared>) {
                 connections.spawn(async move {
                     // The two ends detect a broken connection themselves.
                     if let Err(error) = shared.carry(stream, &to).await {
-                        tracing::debug!(%error, %to, "a connection ended");
+                        tracing::debug!(error = error.to_string(), %to, "a connection ended");
                     }
                 });
             }

@@ -32,7 +32,7 @@ where
         .serve_connection(TokioIo::new(tokio::io::join(accepted.read, accepted.write)), service)
         .await;
     if let Err(error) = served {
-        tracing::debug!(%error, "an HTTP connection failed");
+        tracing::debug!(error = error.to_string(), "an HTTP connection failed");
     }
 }
 

@@ -94,7 +94,11 @@ pub(crate) fn encode_after<M: Wire>(
 /// Reports a message, or its reply, that the other node would not read as it is.
 fn sound(tag: &str, checked: Result<(), Fault>) -> Result<(), postcard::Error> {
     checked.map_err(|fault| {
-        tracing::error!(tag, %fault, "a message or its reply cannot be sent to another node");
+        tracing::error!(
+            tag,
+            fault = fault.to_string(),
+            "a message or its reply cannot be sent to another node"
+        );
         postcard::Error::SerdeSerCustom
     })
 }

@@ -115,6 +115,6 @@ impl Dispatch for Inbox {
 }
 
 fn malformed(from: &Peer, error: HeaderError) -> Refusal {
-    tracing::warn!(peer = %from.node, %error, "a message cannot be read");
+    tracing::warn!(peer = %from.node, error = error.to_string(), "a message cannot be read");
     refusal::undecodable("", 0)
 }

@@ -154,7 +154,11 @@ impl Supervisor {
                 // While the system shuts down nothing is started, and this server is about to be stopped.
                 Ok(()) | Err(StartError::ShuttingDown) => return Outcome::Continue,
                 Err(error) => {
-                    tracing::warn!(supervisor = %cx.pid(), %error, "a child could not be restarted");
+                    tracing::warn!(
+                        supervisor = cx.pid().to_string(),
+                        error = error.to_string(),
+                        "a child could not be restarted"
+                    );
                 }
             }
         }

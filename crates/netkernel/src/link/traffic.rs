@@ -197,7 +197,7 @@ impl Link {
         self.unlock(state);
         if refused > 0 {
             self.counters.casts_refused_by_peer.add(refused);
-            tracing::debug!(peer = %self.id, server = %grant.server, refused, "the peer rejected casts");
+            tracing::debug!(peer = %self.id, server = grant.server.to_string(), refused, "the peer rejected casts");
         }
     }
 

@@ -136,9 +136,9 @@ impl Refused {
         let node = &self.node;
         if reason == RefusedReason::Closed {
             // What it missed here is known at its end alone.
-            tracing::debug!(%node, %remote, %reason, %error, more, "the peer abandoned a connection during the handshake");
+            tracing::debug!(%node, %remote, reason = reason.to_string(), error = error.to_string(), more, "the peer abandoned a connection during the handshake");
         } else {
-            tracing::info!(%node, %remote, %reason, %error, more, "connection refused");
+            tracing::info!(%node, %remote, reason = reason.to_string(), error = error.to_string(), more, "connection refused");
         }
     }
 }

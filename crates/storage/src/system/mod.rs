@@ -145,7 +145,11 @@ fn lock_outcome(result: Result<(), TryLockError>, path: &Path) -> io::Result<boo
         Ok(()) => Ok(true),
         Err(TryLockError::WouldBlock) => Ok(false),
         Err(TryLockError::Error(error)) if platform::has_no_locks(&error) => {
-            tracing::warn!(path = %path.display(), %error, "this file system has no locks: a second process that uses the file will not be detected");
+            tracing::warn!(
+                path = path.display().to_string(),
+                error = error.to_string(),
+                "this file system has no locks: a second process that uses the file will not be detected"
+            );
             Ok(true)
         }
         Err(TryLockError::Error(error)) => Err(error),

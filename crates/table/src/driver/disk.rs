@@ -48,16 +48,12 @@ impl Driver {
                 self.input(Input::Committed(Ok(())));
             }
             Err(error @ (StoreError::Unsure { .. } | StoreError::Panicked)) => {
-                tracing::error!(table, error = &error as &dyn std::error::Error, "reloading the table");
+                tracing::error!(table, error = causes(&error), "reloading the table");
                 self.restart(stop).await;
             }
             Err(error) => {
                 if self.refused.replace((causes(&error), batch.adds_values())).is_none() {
-                    tracing::error!(
-                        table,
-                        error = &error as &dyn std::error::Error,
-                        "the disk rejects writes"
-                    );
+                    tracing::error!(table, error = causes(&error), "the disk rejects writes");
                 }
                 self.input(Input::Committed(Err(NotStored)));
             }
@@ -84,7 +80,7 @@ impl Driver {
                 Ok(Err(error)) => {
                     tracing::error!(
                         table = self.raw.name,
-                        error = &error as &dyn std::error::Error,
+                        error = causes(&error),
                         "the table cannot be read"
                     );
                 }

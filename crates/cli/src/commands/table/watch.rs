@@ -49,7 +49,7 @@ pub(super) async fn watch(
             Err(error) => error,
         };
         if !std::mem::replace(&mut is_failing, true) {
-            output::warn(&printable(&format!("the watch is interrupted, retrying: {error}")));
+            output::warn(&format!("the watch is interrupted, retrying: {error}"));
         }
         // The lost answer may have had changes. With a new id, the next answer reports the gap.
         id = host::random();
