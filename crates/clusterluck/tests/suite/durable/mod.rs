@@ -5,6 +5,7 @@ mod backups;
 mod bank;
 mod calls;
 mod faults;
+mod golden;
 mod limits;
 mod notebook;
 mod observing;
