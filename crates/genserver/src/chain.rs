@@ -10,10 +10,39 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use netkernel::Incarnation;
+use serde::{Deserialize, Serialize};
 
 use crate::pid::Pid;
 use crate::remote::body::Held;
 use crate::remote::plain;
+
+/// The servers that wait for a call, oldest first. A layer with calls of its own sends them along, so that it detects cycles too.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Callers(Vec<Pid>);
+
+impl Callers {
+    /// The running handler's server, and the servers that wait for it. Empty outside a handler.
+    #[must_use]
+    pub fn current() -> Self {
+        Self(crate::scope::inherited().waiting.map(|waiting| waiting.to_vec()).unwrap_or_default())
+    }
+
+    /// Whether no server waits.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether `server` waits, so that it could never answer the call.
+    #[must_use]
+    pub fn contains(&self, server: &Pid) -> bool {
+        self.0.contains(server)
+    }
+
+    pub(crate) fn chain(&self) -> Option<Arc<Chain>> {
+        (!self.is_empty()).then(|| Arc::new(Chain::new(self.0[..].into())))
+    }
+}
 
 /// The servers that wait for one call.
 pub(crate) struct Chain {

@@ -328,7 +328,7 @@ mod unsealed;
 
 pub use address::{Addr, Call, Cast, LocalAddr, Multicall};
 pub use broadcast::Broadcast;
-pub use chain::Path;
+pub use chain::{Callers, Path};
 pub use config::Config;
 pub use context::Cx;
 pub use error::{CallError, CastError, CastFailure, Stage, StartError};

@@ -13,6 +13,7 @@ use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::chain::Callers;
 use crate::context::Cx;
 use crate::envelope::{Content, Core, Handled, Letter, seal};
 use crate::error::{CallError, Stage, StartError};
@@ -140,6 +141,12 @@ impl<S: GenServer> Stepped<S> {
         self
     }
 
+    /// Its id, as it appears among the [`Callers`] of its own calls.
+    #[must_use]
+    pub fn pid(&self) -> &Pid {
+        &self.process.pid
+    }
+
     /// The state and the context. `None` during a turn, and after one has panicked.
     pub fn parts(&mut self) -> Option<(&S, &mut Cx<S>)> {
         self.core.as_deref_mut().map(|Core { server, cx }| (&*server, cx))
@@ -157,12 +164,27 @@ impl<S: GenServer> Stepped<S> {
     ///
     /// The server has no route for the message, or cannot read its JSON.
     pub fn stage_call(&mut self, message: &Tagged, timeout: Duration) -> Result<SteppedReply, JsonError> {
+        self.stage_call_from(&Callers::default(), message, timeout)
+    }
+
+    /// Like [`stage_call`](Self::stage_call). A call from the handler to one of `callers` is then rejected as a cycle.
+    ///
+    /// # Errors
+    ///
+    /// As for `stage_call`.
+    pub fn stage_call_from(
+        &mut self,
+        callers: &Callers,
+        message: &Tagged,
+        timeout: Duration,
+    ) -> Result<SteppedReply, JsonError> {
         let translated = self.translate(message, false)?;
         let Tagged { tag, version, body } = translated.as_ref().unwrap_or(message);
         let letter = self.process.routes.call_letter(tag, *version).ok_or_else(|| unsupported(message))?;
         let is_json = translated.is_some() && tag != JsonRequest::TAG;
         let call = netkernel::Call::local(timeout, |responder| {
-            self.turn = Turn::Staged(letter(&self.process, Held::of(body, body), responder, is_json));
+            let body = Held::of(body, body);
+            self.turn = Turn::Staged(letter(&self.process, body, callers.chain(), responder, is_json));
         });
         Ok(SteppedReply { call, node: self.process.system.node().clone() })
     }
@@ -243,8 +265,12 @@ impl<S: GenServer> Stepped<S> {
         Poll::Ready(ended)
     }
 
-    /// The message that a [`JsonRequest`] stands for. `None` if it is no such request.
-    fn translate(&self, message: &Tagged, is_cast: bool) -> Result<Option<Tagged>, JsonError> {
+    /// The message that a [`JsonRequest`] stands for, in the server's own type. `None` if it is no such request.
+    ///
+    /// # Errors
+    ///
+    /// The server has no route for the message, or cannot read its JSON.
+    pub fn translate(&self, message: &Tagged, is_cast: bool) -> Result<Option<Tagged>, JsonError> {
         if !message.is::<JsonRequest>() {
             return Ok(None);
         }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::arguments;
+pub(super) use super::canonical::canonical;
 use super::outside::JsonFailure;
 use super::shape::shape_of;
 use crate::message::Wire;

@@ -8,6 +8,8 @@
 #[cfg(feature = "json")]
 mod arguments;
 #[cfg(feature = "json")]
+mod canonical;
+#[cfg(feature = "json")]
 mod codec;
 #[cfg(not(feature = "json"))]
 #[path = "no_codec.rs"]
@@ -146,6 +148,16 @@ fn but(taken: &[String]) -> String {
         "it has no JSON routes".to_owned()
     } else {
         format!("it accepts {}", taken.join(", "))
+    }
+}
+
+impl JsonRequest {
+    /// The text in one form for all spellings of its value: without spaces, with sorted keys, and with uniform escapes and numbers.
+    ///
+    /// `None` if the text is not JSON, is nested too deeply, or without the feature `json`.
+    #[must_use]
+    pub fn canonical_text(&self) -> Option<String> {
+        codec::canonical(&self.text)
     }
 }
 

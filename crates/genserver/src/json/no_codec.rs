@@ -23,4 +23,8 @@ pub(crate) fn written<R: Serialize>(_: &R) -> Result<String, JsonFailure> {
     Err(JsonFailure::Reply { reason: format!("cannot be written: {MISSING}") })
 }
 
+pub(super) fn canonical(_: &str) -> Option<String> {
+    None
+}
+
 const MISSING: &str = "the node's program was built without the feature `json`";
