@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use genserver::{CallError, Exit, GenServer, LocalAddr, Resources, ServerInfo, System, Undecoded, Wire};
+use netkernel::BoxFuture;
 use tokio::sync::oneshot;
 
 use crate::keeper::under_lock;
@@ -43,7 +44,8 @@ use crate::wire::Saved;
 /// ```
 pub struct Kind<S: GenServer> {
     begin: Box<dyn Fn(&str) -> S + Send + Sync>,
-    merge: Option<Box<dyn Fn(S, S) -> S + Send + Sync>>,
+    merge: Option<Merge<S>>,
+    snapshot: Option<Snapshot<S>>,
     /// The decoders of states, by tag and version.
     readers: BTreeMap<(&'static str, u16), Reader<S>>,
     idle: Duration,
@@ -56,6 +58,15 @@ pub struct Kind<S: GenServer> {
 
 type Reader<S> = fn(&System, &[u8]) -> Result<S, CallError>;
 
+enum Merge<S> {
+    Sync(Box<dyn Fn(S, S) -> S + Send + Sync>),
+    Async(Box<dyn Fn(S, S) -> Fetched<S> + Send + Sync>),
+}
+
+type Snapshot<S> = Arc<dyn Fn(&S) -> Fetched<S> + Send + Sync>;
+/// A state that another language provides, or why it cannot.
+type Fetched<S> = BoxFuture<'static, Result<S, String>>;
+
 impl<S: GenServer + Wire> Kind<S> {
     /// A kind whose servers `begin` creates from their key. It runs for every new key, between other keys' messages, so
     /// slow work belongs in [`GenServer::init`].
@@ -64,6 +75,7 @@ impl<S: GenServer + Wire> Kind<S> {
         Self {
             begin: Box::new(begin),
             merge: None,
+            snapshot: None,
             readers: BTreeMap::from([((S::TAG, S::VERSION), read)]),
             idle: IDLE,
             delete_after: Duration::MAX,
@@ -77,7 +89,25 @@ impl<S: GenServer + Wire> Kind<S> {
     /// handled more messages.
     #[must_use]
     pub fn merge(mut self, merge: impl Fn(S, S) -> S + Send + Sync + 'static) -> Self {
-        self.merge = Some(Box::new(merge));
+        self.merge = Some(Merge::Sync(Box::new(merge)));
+        self
+    }
+
+    /// Like [`merge`](Self::merge), for servers in other languages. Only the key's own messages wait for the result. The
+    /// future must end, and must not panic.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn merge_async(mut self, merge: impl Fn(S, S) -> Fetched<S> + Send + Sync + 'static) -> Self {
+        self.merge = Some(Merge::Async(Box::new(merge)));
+        self
+    }
+
+    /// For servers in other languages, whose state is not in `S`. The copy that `snapshot` returns is serialised in place of a
+    /// running server. The future must end, and must not panic.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn snapshot_async(mut self, snapshot: impl Fn(&S) -> Fetched<S> + Send + Sync + 'static) -> Self {
+        self.snapshot = Some(Arc::new(snapshot));
         self
     }
 
@@ -177,7 +207,7 @@ pub(crate) trait AnyKind: Send + Sync {
     -> Result<Arc<dyn AnyServer>, Exit>;
 
     /// Merges two states.
-    fn merge(&self, system: &System, key: &Key, one: State, other: State) -> State;
+    fn merge(&self, system: &System, key: &Key, one: State, other: State) -> Merged;
 
     /// A saved state in JSON, or why it has no such form.
     fn in_json(&self, system: &System, state: &State) -> Json;
@@ -213,32 +243,69 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
                 (server, 0)
             }
         };
-        let saving = system.clone();
+        let (saving, snapshot) = (system.clone(), self.snapshot.clone());
         let spawn = system.spawn_unnamed(server).unlisted().counted_as("keyed", watch.key().kind());
         let spawn = spawn.logged_as(watch.key().clone()).on_end(move |ended| {
-            let state = ended.state.and_then(|server| save(&saving, &server, before + ended.handled));
-            watch.ended(state, ended.handled);
+            let total = before + ended.handled;
+            match (ended.state, snapshot) {
+                (Ok(server), Some(snapshot)) => {
+                    let copy = snapshot(&server);
+                    let state = async move { save(&saving, &copy.await.map_err(failed)?, total) };
+                    watch.ends_after(Box::pin(state), ended.handled);
+                }
+                (state, _) => {
+                    watch.ended(state.and_then(|server| save(&saving, &server, total)), ended.handled);
+                }
+            }
         });
         let spawn = spawn.resources(self.resources.clone());
         let spawn = match self.mailbox {
             Some(messages) => spawn.mailbox(messages),
             None => spawn,
         };
-        Ok(Arc::new(spawn.begin().map_err(failed)?))
+        Ok(Arc::new(Started { addr: spawn.begin().map_err(failed)?, snapshot: self.snapshot.clone() }))
     }
 
-    fn merge(&self, system: &System, key: &Key, one: State, other: State) -> State {
-        let Some(merge) = &self.merge else { return busier(system, one, other) };
-        let merged = || {
-            let (one, other) = (self.read(system, &one)?, self.read(system, &other)?);
-            let state = contain(|| under_lock(|| merge(one.0, other.0)))?;
-            save(system, &state, one.1 + other.1)
-        };
-        merged().unwrap_or_else(|exit| {
-            tracing::error!(%key, %exit, "two states cannot be merged: the one that has handled more messages stays");
-            busier(system, one, other)
-        })
+    fn merge(&self, system: &System, key: &Key, one: State, other: State) -> Merged {
+        let both = || Ok((self.read(system, &one)?, self.read(system, &other)?));
+        match &self.merge {
+            None => Merged::Now(busier(system, one, other)),
+            Some(Merge::Sync(merge)) => {
+                let merged = both().and_then(|(one, other)| {
+                    let state = contain(|| under_lock(|| merge(one.0, other.0)))?;
+                    save(system, &state, one.1 + other.1)
+                });
+                Merged::Now(merged.unwrap_or_else(|exit| unmerged(system, key, &exit, one, other)))
+            }
+            Some(Merge::Async(merge)) => {
+                let merging = both().map(|(one, other)| (merge(one.0, other.0), one.1 + other.1));
+                let (system, key) = (system.clone(), key.clone());
+                Merged::Later(Box::pin(async move {
+                    let merged = async {
+                        let (state, handled) = merging?;
+                        save(&system, &state.await.map_err(failed)?, handled)
+                    };
+                    Ok(merged.await.unwrap_or_else(|exit| unmerged(&system, &key, &exit, one, other)))
+                }))
+            }
+        }
     }
+}
+
+pub(crate) enum Merged {
+    Now(State),
+    Later(PendingState),
+}
+
+pub(crate) type PendingState = BoxFuture<'static, Result<State, Exit>>;
+
+fn unmerged(system: &System, key: &Key, exit: &Exit, one: State, other: State) -> State {
+    tracing::error!(
+        key = key.to_string(),
+        exit = exit.to_string(),
+        "two states cannot be merged: the one that has handled more messages stays"
+    );
+    busier(system, one, other)
 }
 
 /// Of two states, the one whose servers have handled more messages.
@@ -259,7 +326,7 @@ pub(crate) trait AnyServer: Send + Sync {
     /// Lets the server finish its mailbox and end. Its `Watch` gets the state.
     fn reclaim(&self);
     /// Sends its state, after the queued messages.
-    fn in_json(&self, system: System, to: oneshot::Sender<Json>);
+    fn in_json(&self, system: System, to: oneshot::Sender<BoxFuture<'static, Json>>);
 }
 
 pub(crate) type Json = Result<String, String>;
@@ -271,21 +338,32 @@ fn in_json<S: Wire>(system: &System, server: &S) -> Json {
     })
 }
 
-impl<S: GenServer + Wire> AnyServer for LocalAddr<S> {
-    fn in_json(&self, system: System, to: oneshot::Sender<Json>) {
-        self.peek(move |server| drop(to.send(in_json(&system, server))));
+struct Started<S: GenServer> {
+    addr: LocalAddr<S>,
+    snapshot: Option<Snapshot<S>>,
+}
+
+impl<S: GenServer + Wire> AnyServer for Started<S> {
+    fn in_json(&self, system: System, to: oneshot::Sender<BoxFuture<'static, Json>>) {
+        let snapshot = self.snapshot.clone();
+        self.addr.peek(move |server| {
+            drop(to.send(match snapshot.map(|snapshot| snapshot(server)) {
+                Some(copy) => Box::pin(async move { in_json(&system, &copy.await?) }),
+                None => Box::pin(std::future::ready(in_json(&system, server))),
+            }));
+        });
     }
 
     fn deliver(&self, message: Undecoded) -> Result<(), Undecoded> {
-        message.deliver(self)
+        message.deliver(&self.addr)
     }
 
     fn info(&self) -> ServerInfo {
-        self.info()
+        self.addr.info()
     }
 
     fn reclaim(&self) {
-        self.reclaim(RECLAIM_WITHIN);
+        self.addr.reclaim(RECLAIM_WITHIN);
     }
 }
 

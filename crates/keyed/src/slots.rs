@@ -6,12 +6,14 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use genserver::Exit;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::events::Event;
 use crate::keeper::{Input, Keeper, locked};
 use crate::key::Key;
-use crate::kind::{AnyServer, busier};
+use crate::kind::{AnyServer, Merged, PendingState, busier};
 use crate::proto::{State, TICK};
 use crate::shared::{Shared, Waiting};
 
@@ -24,6 +26,9 @@ pub(crate) struct Slots {
     looked: Option<Key>,
     /// Whether it was already logged that servers end because their node stops.
     has_logged_stop: bool,
+    /// The states that stopping keys wait for, at most one for each key.
+    pending: JoinSet<()>,
+    runtime: Handle,
 }
 
 /// Notifies the keeper when a key's server ends.
@@ -40,6 +45,13 @@ impl Watch {
     pub(crate) fn ended(self, state: Result<State, Exit>, handled: u64) {
         if let Some(keeper) = self.keeper.upgrade() {
             locked(&keeper).ended(self.key, state, handled);
+        }
+    }
+
+    /// The server has ended, and its key keeps stopping until its state is there.
+    pub(crate) fn ends_after(self, state: PendingState, handled: u64) {
+        if let Some(keeper) = self.keeper.upgrade() {
+            locked(&keeper).slots.end_after(self.key, state, handled);
         }
     }
 }
@@ -84,7 +96,8 @@ struct Stopping {
 
 impl Slots {
     pub(crate) fn new(shared: Arc<Shared>, keeper: Weak<Mutex<Keeper>>) -> Self {
-        Self { shared, keeper, keys: BTreeMap::new(), looked: None, has_logged_stop: false }
+        let (pending, runtime) = (JoinSet::new(), Handle::current());
+        Self { shared, keeper, keys: BTreeMap::new(), looked: None, has_logged_stop: false, pending, runtime }
     }
 
     /// A key has arrived with its state. Its server starts with the next message.
@@ -141,7 +154,7 @@ impl Slots {
 
     fn cannot_start(&mut self, key: &Key, exit: &Exit, messages: impl IntoIterator<Item = Waiting>) {
         if !self.ends_with_its_node() {
-            tracing::error!(%key, %exit, "a keyed server cannot start");
+            tracing::error!(key = key.to_string(), exit = exit.to_string(), "a keyed server cannot start");
         }
         messages.into_iter().for_each(|message| message.failed(exit));
     }
@@ -174,19 +187,33 @@ impl Slots {
             Some(Slot::Stopping(stopping)) => stopping.others.push(other),
             Some(Slot::Asleep(state, _)) => {
                 let state = std::mem::take(state).into();
-                let merged = self.merged(&key, state, other);
-                self.keys.insert(key, Slot::asleep(&merged));
+                match self.merged(&key, state, other) {
+                    Merged::Now(merged) => drop(self.keys.insert(key, Slot::asleep(&merged))),
+                    Merged::Later(merged) => self.await_merge(key, merged, Stopping::default()),
+                }
             }
             None => self.start(key, &other),
         }
     }
 
-    fn merged(&self, key: &Key, one: State, other: State) -> State {
+    fn merged(&self, key: &Key, one: State, other: State) -> Merged {
         match self.shared.kind(key.kind()) {
-            _ if one.is_empty() => other,
+            _ if one.is_empty() => Merged::Now(other),
             Some(kind) => kind.merge(&self.shared.system, key, one, other),
-            None => busier(&self.shared.system, one, other),
+            None => Merged::Now(busier(&self.shared.system, one, other)),
         }
+    }
+
+    /// Treats the key like one whose server stops, with the merged state as that server's.
+    fn await_merge(&mut self, key: Key, merged: PendingState, then: Stopping) {
+        self.keys.insert(key.clone(), Slot::Stopping(Box::new(then)));
+        self.end_after(key, merged, 0);
+    }
+
+    fn end_after(&mut self, key: Key, state: PendingState, handled: u64) {
+        while self.pending.try_join_next().is_some() {}
+        let watch = Watch { keeper: Weak::clone(&self.keeper), key };
+        self.pending.spawn_on(async move { watch.ended(state.await, handled) }, &self.runtime);
     }
 
     /// Asks a running server to stop.
@@ -225,17 +252,33 @@ impl Slots {
     ) -> Vec<Input> {
         let Stopping { before, waiting, others, is_moving, idle } = stopping;
         let idle = idle.filter(|(before, _)| *before == handled && others.is_empty() && waiting.is_empty());
-        let state = state.unwrap_or_else(|exit| match before.filter(|_| handled == 0 && exit.is_failure()) {
-            Some(before) => {
-                tracing::error!(%key, %exit, "a keyed server cannot start");
-                before
+        let mut state =
+            state.unwrap_or_else(|exit| match before.filter(|_| handled == 0 && exit.is_failure()) {
+                Some(before) => {
+                    tracing::error!(
+                        key = key.to_string(),
+                        exit = exit.to_string(),
+                        "a keyed server cannot start"
+                    );
+                    before
+                }
+                None => {
+                    self.lose(&key, exit);
+                    State::new()
+                }
+            });
+        let mut others = others.into_iter();
+        while let Some(other) = others.next() {
+            match self.merged(&key, state, other) {
+                Merged::Now(merged) => state = merged,
+                Merged::Later(merged) => {
+                    let then =
+                        Stopping { waiting, others: others.collect(), is_moving, ..Stopping::default() };
+                    self.await_merge(key, merged, then);
+                    return Vec::new();
+                }
             }
-            None => {
-                self.lose(&key, exit);
-                State::new()
-            }
-        });
-        let state = others.into_iter().fold(state, |state, other| self.merged(&key, state, other));
+        }
         if is_moving || state.is_empty() {
             return ended(&key, state, waiting);
         }
@@ -277,7 +320,11 @@ impl Slots {
     /// Reports a key whose state is lost, unless its server ended as intended.
     fn lose(&mut self, key: &Key, exit: Exit) {
         if exit.is_failure() && !self.ends_with_its_node() {
-            tracing::error!(%key, %exit, "a keyed server failed, and the key restarts empty");
+            tracing::error!(
+                key = key.to_string(),
+                exit = exit.to_string(),
+                "a keyed server failed, and the key restarts empty"
+            );
             self.shared.report(Event::Lost { key: key.clone(), exit });
         }
     }

@@ -319,6 +319,41 @@ async fn after_a_partition_two_lists_become_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_its_own_key_waits_for_an_asynchronous_snapshot_or_merge() {
+    async fn slowly(list: List) -> Result<List, String> {
+        tokio::time::sleep(SECOND).await;
+        Ok(list)
+    }
+    let kind = || {
+        let kind = Kind::new(|_| List::default()).merge_async(|mut one: List, other| {
+            one.items.extend(other.items);
+            Box::pin(slowly(one))
+        });
+        // A snapshot doubles the items, which shows that it is serialised in place of the server.
+        kind.snapshot_async(|list| {
+            let mut copy = List::default();
+            copy.items.extend(list.items.iter().map(|item| 2 * item));
+            Box::pin(slowly(copy))
+        })
+    };
+    let nodes = nodes_with(["a", "b"], kind).await;
+    let [a, b] = &nodes[..] else { unreachable!() };
+    for (node, item) in [(a, 1), (b, 10)] {
+        place(node, &[node]);
+        node.lists.key("x").cast(Add(item)).await.unwrap();
+    }
+    let mut events = a.servers.events();
+    place(a, &[a, b]);
+    emptied(b).await;
+    assert!(matches!(events.recv().await, Ok(Some(Event::Merged { .. }))));
+    let begun = tokio::time::Instant::now();
+    assert!(a.items("y").await.is_empty());
+    assert!(begun.elapsed() < SECOND / 2);
+    assert_eq!(a.items("x").await, [2, 20]);
+    assert!(begun.elapsed() >= SECOND);
+}
+
+#[tokio::test(start_paused = true)]
 async fn keys_that_move_often_leave_nothing_behind() {
     let nodes = nodes(["a", "b"]).await;
     let [a, b] = &nodes[..] else { unreachable!() };
