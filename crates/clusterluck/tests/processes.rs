@@ -261,6 +261,10 @@ fn both_sides_of_a_partition_serve_a_key_and_one_server_remains() {
     let network = match namespaces::Network::new(3) {
         Ok(network) => network,
         Err(why) => {
+            assert!(
+                std::env::var_os("CI_TEST_ALL").is_none(),
+                "CI_TEST_ALL needs network namespaces ({why})"
+            );
             // Past the test harness, which shows nothing of a test that passes.
             writeln!(std::io::stderr(), "NOT TESTED: a partition needs network namespaces ({why})").unwrap();
             return;

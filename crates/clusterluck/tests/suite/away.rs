@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::common::{Echo, SECOND, Say, ring_of, serve_echo};
+use crate::holders::{Ask, Silent};
 
 /// A call to a node that has died ends this soon after its connection broke.
 const SOON: Duration = Duration::from_millis(50);
@@ -31,9 +32,17 @@ async fn no_call_waits_for_a_node_that_has_died() {
     serve_echo(&nodes).await;
     tokio::time::sleep(SECOND).await;
     let dead = nodes[0].addr::<Echo>(&nodes[2].id(), "echo");
-    // Its connections break, and its port refuses others.
-    drop(nodes.pop());
-    let killed = Instant::now();
+    nodes[2].spawn("silent", Silent).await.unwrap();
+    let in_flight = nodes[0].addr::<Silent>(dead.node(), "silent").call(Ask);
+    let kill = async {
+        tokio::time::sleep(SECOND).await;
+        // Its connections break, and its port refuses others.
+        drop(nodes.pop());
+        Instant::now()
+    };
+    let (in_flight, killed) = tokio::join!(in_flight, kill);
+    assert_eq!(in_flight.unwrap_err().executed(), Executed::Maybe);
+    assert!(killed.elapsed() < SOON, "{:?}", killed.elapsed());
     while killed.elapsed() < 60 * SECOND {
         let begun = Instant::now();
         let error = dead.call(Say("there?".into())).timeout(2 * SECOND).await.unwrap_err();

@@ -15,10 +15,10 @@ use crate::common::{self, Echo, SECOND, Say, builder, cookie, node, ring_of, ser
 const SOON: Duration = Duration::from_millis(50);
 
 /// Takes calls, and answers none.
-struct Silent;
+pub(crate) struct Silent;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct Ask;
+pub(crate) struct Ask;
 
 impl Request for Ask {
     type Reply = ();

@@ -15,6 +15,8 @@ mod dns;
 #[cfg(all(feature = "durable", feature = "sim"))]
 mod durable;
 mod groups;
+#[cfg(all(feature = "locks", feature = "sim", feature = "table"))]
+mod guarantees;
 mod holders;
 mod keyed;
 mod keys;

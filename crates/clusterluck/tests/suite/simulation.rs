@@ -192,7 +192,7 @@ fn found(story: Story, faults: &[Fault], sabotage: fn()) -> String {
 
 #[test]
 fn the_nemesis_finds_that_a_keyed_server_with_its_state_in_a_table_rolls_back() {
-    assert_eq!(found(Story::Sessions, &[Fault::Pause, Fault::Partition], || ()), "not linearizable");
+    assert_eq!(found(Story::Sessions, &[Fault::Pause], || ()), "not linearizable");
 }
 
 #[test]

@@ -21,6 +21,8 @@ async fn a_leader_that_dies_takes_no_lock_with_it() {
     let (holder, other) = ((dead + 1) % 3, (dead + 2) % 3);
     let lock = locks[holder].write("billing").await.unwrap();
     let mut nodes: Vec<Option<Node>> = nodes.into_iter().map(Some).collect();
+    // Nobody hears a farewell, and no connection closes.
+    [holder, other].iter().for_each(|alive| network.mute(VOTERS[dead], VOTERS[*alive]));
     nodes[dead].take().unwrap().stop().await;
     let began = Instant::now();
     let next = locks[other].write("reports").await.unwrap();

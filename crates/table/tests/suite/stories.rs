@@ -48,6 +48,7 @@ fn no_request_misses_a_write_while_the_replication_factor_changes_amid_faults() 
     let report =
         Seeds::new(0..SEEDS).check(|seed| Scenario::new(Story::Crashes, seed).resizing().run()).total();
     assert!(report.changes > SEEDS && report.kills > SEEDS, "{report}");
+    assert_eq!((report.stale, report.survived, report.claimed_lost), (0, 0, 0), "{report}");
 }
 
 const SEEDS: u64 = 100;
