@@ -23,6 +23,11 @@ async fn nodes_with_certificates_are_a_cluster_and_others_are_told_what_they_lac
     make_certificates(&place).await;
     let folder = |name: &str| place.path().join(name).display().to_string();
     let (ash, operator) = (folder("ash"), folder("operator"));
+    for file in ["ca.crt", "tls.crt", "tls.key"].map(|name| place.path().join("ash").join(name)) {
+        let from_windows =
+            format!("\u{feff}{}", std::fs::read_to_string(&file).unwrap().replace('\n', "\r\n"));
+        std::fs::write(file, from_windows).unwrap();
+    }
     let first = place.node("ash", &["--tls", &ash]).await;
     let meet = format!("--meet=127.0.0.1:{}", first.port);
     let birch = place.node("birch", &["--tls", &folder("birch"), &meet]).await;

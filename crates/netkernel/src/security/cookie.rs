@@ -10,7 +10,8 @@ use zeroize::Zeroizing;
 
 use super::KeyName;
 use super::secret::Secret;
-use super::secret_file::{self, BYTE_ORDER_MARK, FileError};
+use super::secret_file::{self, FileError};
+use crate::input::variable::trimmed;
 
 /// The secret all nodes of a cluster share. Its text form is 64 hexadecimal digits.
 ///
@@ -108,7 +109,7 @@ impl FromStr for Cookie {
 
     /// Parses 64 hexadecimal digits, ignoring surrounding whitespace and a byte-order mark.
     fn from_str(text: &str) -> Result<Self, CookieError> {
-        let digits = text.trim_start_matches(BYTE_ORDER_MARK).trim().as_bytes();
+        let digits = trimmed(text).as_bytes();
         if digits.is_empty() {
             return Err(CookieError::Empty);
         }

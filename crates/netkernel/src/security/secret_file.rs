@@ -5,6 +5,8 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
+use crate::input::text;
+
 /// Why such a file is not used.
 pub(super) enum FileError {
     Unreadable(io::Error),
@@ -32,28 +34,8 @@ fn read_unless(path: &Path, is_shared: fn(u32, u32) -> bool) -> Result<Zeroizing
     if is_shared(permissions.owner, permissions.mode) {
         return Err(FileError::Shared(permissions.mode));
     }
-    decoded(&bytes[..len]).ok_or_else(|| {
-        FileError::Unreadable(io::Error::new(io::ErrorKind::InvalidData, "it is not UTF-8 or UTF-16 text"))
-    })
-}
-
-/// The text without its byte-order mark. Editors on Windows write one, and some of them UTF-16 behind it.
-fn decoded(bytes: &[u8]) -> Option<Zeroizing<String>> {
-    let unit: fn([u8; 2]) -> u16 = match bytes {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => {
-            let text = std::str::from_utf8(bytes).ok()?;
-            return Some(Zeroizing::new(text.trim_start_matches(BYTE_ORDER_MARK).to_owned()));
-        }
-    };
-    let (units, rest) = bytes[2..].as_chunks();
-    // Preallocate, because reallocation would leave copies of the secret.
-    let mut text = Zeroizing::new(String::with_capacity(3 * units.len()));
-    for character in char::decode_utf16(units.iter().copied().map(unit)) {
-        text.push(character.ok()?);
-    }
-    rest.is_empty().then_some(text)
+    text::decode_verbatim(&bytes[..len])
+        .map_err(|error| FileError::Unreadable(io::Error::new(io::ErrorKind::InvalidData, error)))
 }
 
 /// Writes a new file that only its owner can read. Half a secret is not left behind.
@@ -73,15 +55,13 @@ fn is_shared(owner: u32, mode: u32) -> bool {
     mode & 0o777 & !allowed != 0
 }
 
-pub(super) const BYTE_ORDER_MARK: char = '\u{feff}';
 /// More than any cookie, passphrase, ring of keys or private key takes.
 pub(super) const FILE_BYTES_MAX: usize = 16 * 1_024;
 
-#[cfg(test)]
+#[cfg(all(test, unix))]
 mod tests {
     use super::*;
 
-    #[cfg(unix)]
     #[test]
     fn the_group_of_a_file_of_roots_may_read_it() {
         for (owner, mode, shared) in [
@@ -97,22 +77,6 @@ mod tests {
             (0, 0o444, true),
         ] {
             assert_eq!(is_shared(owner, mode), shared, "owner {owner}, mode {mode:04o}");
-        }
-    }
-
-    #[test]
-    fn text_is_read_as_windows_editors_write_it() {
-        let units = |text: &str| -> Vec<u16> { text.encode_utf16().collect() };
-        let little = |text: &str| -> Vec<u8> { units(text).into_iter().flat_map(u16::to_le_bytes).collect() };
-        let big = |text: &str| -> Vec<u8> { units(text).into_iter().flat_map(u16::to_be_bytes).collect() };
-        let (text, marked) = ("caf\u{e9} \u{1f511}\r\n", "\u{feff}caf\u{e9} \u{1f511}\r\n");
-        for bytes in [text.into(), marked.into(), little(marked), big(marked)] {
-            assert_eq!(decoded(&bytes).as_deref().map(String::as_str), Some(text), "{bytes:?}");
-        }
-        assert_eq!(decoded(b"").as_deref().map(String::as_str), Some(""));
-        // Latin-1, half a unit, half a pair.
-        for bytes in [&b"caf\xe9"[..], b"\xff\xfea", b"\xff\xfe\x3d\xd8"] {
-            assert_eq!(decoded(bytes), None, "{bytes:?}");
         }
     }
 }

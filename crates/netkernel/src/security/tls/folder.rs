@@ -10,7 +10,6 @@ use std::time::{Duration, SystemTime};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -21,6 +20,7 @@ use rustls::{
 };
 use thiserror::Error;
 
+use super::pem;
 use crate::node::{NodeId, Role};
 use crate::security::secret_file::{self, FileError};
 
@@ -170,11 +170,7 @@ impl Folder {
             Err(error) => Err(error),
         };
         let bytes = bytes.map_err(|source| TlsError::Unreadable { path, source })?;
-        let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
-        match certificates {
-            Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-            _ => Err(self.unusable(file, "it contains no PEM certificate".to_owned())),
-        }
+        pem::certificates(&bytes).map_err(|reason| self.unusable(file, reason))
     }
 
     fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
@@ -185,8 +181,7 @@ impl Folder {
             Err(FileError::NotAFile) => return Err(self.unusable(KEY, "it is not a regular file".to_owned())),
             Err(FileError::Shared(mode)) => return Err(TlsError::Shared { path, mode }),
         };
-        PrivateKeyDer::from_pem_slice(text.as_bytes())
-            .map_err(|_| self.unusable(KEY, "it contains no unencrypted PEM private key".to_owned()))
+        pem::key(text.as_bytes()).map_err(|reason| self.unusable(KEY, reason))
     }
 
     fn unusable(&self, file: &str, reason: String) -> TlsError {

@@ -16,6 +16,7 @@
 //! TLS proves no cookie. Each end sends a proof for each of its own, which the exported keys bind to this connection ([`SessionKeys`]).
 
 mod folder;
+mod pem;
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -127,12 +128,15 @@ impl Loaded {
         match folder.read() {
             Ok(ends) => {
                 if self.is_stale || self.stamp != stamp {
-                    tracing::info!(%folder, "reloaded the changed certificates");
+                    tracing::info!(folder = folder.to_string(), "reloaded the changed certificates");
                 }
                 *self = Self { stamp, ends, is_stale: false };
             }
             Err(error) => {
-                tracing::warn!(%error, "the certificates on disk are unusable; the previous ones stay in use");
+                tracing::warn!(
+                    error = error.to_string(),
+                    "the certificates on disk are unusable; the previous ones stay in use"
+                );
                 (self.stamp, self.is_stale) = (stamp, true);
             }
         }
@@ -222,7 +226,11 @@ impl Security for Tls {
         let left = loaded.ends.expires.as_secs().saturating_sub(UnixTime::now().as_secs());
         if left < 7 * DAY.as_secs() && self.warnings.event().is_some() {
             let hours = left / 3_600;
-            tracing::warn!(folder = %self.folder, hours, "the certificate expires soon, and new sessions will then fail: renew it");
+            tracing::warn!(
+                folder = self.folder.to_string(),
+                hours,
+                "the certificate expires soon, and new sessions will then fail: renew it"
+            );
         }
     }
 }

@@ -1,0 +1,9 @@
+//! Input that people write by hand: text files and environment variables. Every layer reads them through this module.
+//!
+//! It is not a public interface.
+
+pub mod text;
+pub mod variable;
+
+/// Editors on Windows begin a file with it, and a variable may be filled from a file.
+pub const BYTE_ORDER_MARK: char = '\u{feff}';
