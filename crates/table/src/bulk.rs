@@ -7,7 +7,9 @@ use tokio::time::Instant;
 
 use crate::error::TableError;
 use crate::key::Key;
-use crate::proto::{Answer, Context, Copies, Entry, Found, Request, Select, Stage, Timed};
+use crate::proto::{
+    Answer, Context, Copies, Entry, Failure, Found, Request, Select, Stage, Timed, VALUE_BYTES_MAX,
+};
 use crate::scan::{WITHIN, occupied};
 use crate::table::Table;
 
@@ -71,8 +73,13 @@ impl<T: Send + 'static> Table<T> {
     ///
     /// # Errors
     ///
-    /// [`TableError`]. It is safe to retry.
+    /// [`TableError::Unwritable`] if [`check_load`] rejects the values; nothing is written then. After another [`TableError`] it is
+    /// safe to retry.
     pub async fn load(&self, key: Key, values: Vec<Timed>) -> Result<(), TableError> {
+        if values.len() > 1 {
+            let bytes = values.iter().map(|timed| timed.value.len()).sum();
+            check_load(values.len(), bytes).map_err(|reason| TableError::Unwritable { reason })?;
+        }
         for (index, Timed { value, expires_in }) in values.into_iter().enumerate() {
             let replaces = (index > 0).then(Context::default);
             let set =
@@ -104,7 +111,55 @@ impl<T: Send + 'static> Table<T> {
     }
 }
 
+/// Checks that [`Table::load`] accepts this many concurrent values for one key, with this many bytes in total.
+///
+/// Each value is written together with all before it, so the work is quadratic. The limits are 1,024 values, 4 MiB, and 512 MiB for
+/// the product of the two.
+///
+/// # Errors
+///
+/// The text names the limit.
+pub fn check_load(values: usize, bytes: usize) -> Result<(), String> {
+    if bytes > VALUE_BYTES_MAX {
+        return Err(Failure::TooLarge { bytes }.to_string());
+    }
+    match LOAD_VALUES_MAX.min(LOAD_WORK_BYTES_MAX / bytes.max(1)) {
+        limit if values <= limit => Ok(()),
+        LOAD_VALUES_MAX => {
+            Err(format!("the key has {values} concurrent values, and the limit is {LOAD_VALUES_MAX}"))
+        }
+        limit => Err(format!(
+            "the key has {values} concurrent values, and with {bytes} bytes the limit is {limit}"
+        )),
+    }
+}
+
+/// With either limit, loading a key takes a few seconds at most.
+const LOAD_VALUES_MAX: usize = 1_024;
+const LOAD_WORK_BYTES_MAX: usize = 512 << 20;
 /// Small enough that writes do not wait behind a page.
 const PAGE_BYTES: usize = 256 << 10;
 /// A sparse table takes a round trip for every few keys. Its pages end early, so that callers can show progress.
 const PAGE_TIME: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Tables;
+
+    #[tokio::test(start_paused = true)]
+    async fn values_beyond_a_limit_are_rejected_before_the_first_is_written() {
+        let tables = Tables::new(genserver::System::local(), None);
+        let table = tables.table::<String>("t").open().await.unwrap();
+        for (count, bytes) in [(LOAD_VALUES_MAX + 1, 1), (1_000, 600), (2, 3 << 20)] {
+            let timed = Timed { value: table.encode(&"x".repeat(bytes)).unwrap(), expires_in: None };
+            let loaded = table.load(crate::IntoKey::into_key("key").unwrap(), vec![timed; count]).await;
+            assert!(matches!(loaded, Err(TableError::Unwritable { .. })), "{count}: {loaded:?}");
+            assert!(table.dump(None).await.unwrap().entries.is_empty());
+        }
+        assert_eq!(
+            [check_load(LOAD_VALUES_MAX, 512 << 10), check_load(128, VALUE_BYTES_MAX)],
+            [Ok(()), Ok(())]
+        );
+    }
+}

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use control::{DumpTable, Failure, LoadTable, TableLoaded, TablePage, TableRecord, TableValue, UploadValue};
-use table::proto::{self, Entry, Timed, VALUE_BYTES_MAX};
+use table::proto::{self, Entry, Timed};
 use table::{Json, Key, PARTITIONS, Table, TableError};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -95,10 +95,7 @@ fn validate(table: &Table<Json>, record: TableRecord, as_json: bool) -> Result<(
 }
 
 fn check_size(values: &[Timed]) -> Result<(), String> {
-    match values.iter().map(|timed| timed.value.len()).sum() {
-        bytes if bytes > VALUE_BYTES_MAX => Err(proto::Failure::TooLarge { bytes }.to_string()),
-        _ => Ok(()),
-    }
+    table::check_load(values.len(), values.iter().map(|timed| timed.value.len()).sum())
 }
 
 /// Returns whether the table is cleared. A repetition skips the partitions that are empty by then.
