@@ -4,11 +4,12 @@ use std::env;
 use std::ffi::OsString;
 use std::fmt;
 use std::fs;
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 
 use anyhow::{Context, Result, anyhow, bail};
+use clusterluck::netkernel::input::{text, variable};
 use clusterluck::netkernel::{Cookie, CookieError};
 use clusterluck::user_cookie::{self, UserCookieError};
 use tokio::io::AsyncReadExt;
@@ -16,6 +17,7 @@ use zeroize::Zeroizing;
 
 use crate::args::Options;
 use crate::output;
+use crate::output_file::OutputFile;
 
 /// A cookie and its source, so that an authentication error can name the source.
 pub(crate) struct Found {
@@ -70,10 +72,11 @@ pub(crate) async fn read(path: &Path) -> Result<Cookie> {
     if path != Path::new("-") {
         return Cookie::read_file(path).map_err(|error| explained(path, &error));
     }
-    // Reserve the full size, because a growing string leaves copies of itself in memory.
-    let mut text = Zeroizing::new(String::with_capacity(INPUT_BYTES_MAX as usize));
-    let read = tokio::io::stdin().take(INPUT_BYTES_MAX).read_to_string(&mut text).await;
+    // Reserve the full size, because a growing buffer leaves copies of itself in memory.
+    let mut bytes = Zeroizing::new(Vec::with_capacity(INPUT_BYTES_MAX as usize));
+    let read = tokio::io::stdin().take(INPUT_BYTES_MAX).read_to_end(&mut bytes).await;
     read.context("cannot read the cookie on standard input")?;
+    let text = text::decode(&bytes).context("standard input")?;
     text.parse().map_err(|error| anyhow!("standard input: {}", advised(&error)))
 }
 
@@ -96,7 +99,9 @@ pub(crate) fn own_cookie_error(error: &UserCookieError) -> anyhow::Error {
             reason(source)
         ),
         (UserCookieError::Cookie(error), Ok(path)) => explained(&path, error),
-        _ => anyhow!("this user has no home directory: give --cookie-file or set {VARIABLE}"),
+        _ => anyhow!(
+            "this user has no home directory: give --cookie-file or set {VARIABLE}, or set HOME to a full path"
+        ),
     }
 }
 
@@ -110,7 +115,8 @@ pub(crate) fn write_new(path: &Path, passphrase_file: Option<&Path>) -> Result<(
                 format!("cannot derive a cookie from the passphrase in {}", file.display())
             })?;
             // The file is small, or it would have been rejected.
-            if let Some(format) = fs::read(file).ok().and_then(|text| format_of(&Zeroizing::new(text))) {
+            let text = fs::read(file).ok().and_then(|bytes| text::decode(&Zeroizing::new(bytes)).ok());
+            if let Some(format) = text.and_then(|text| format_of(text.as_bytes())) {
                 output::warn(&format!(
                     "{} looks like {format}, and all of its text is used as the passphrase: the cookie is only as secret as that file",
                     file.display()
@@ -120,7 +126,14 @@ pub(crate) fn write_new(path: &Path, passphrase_file: Option<&Path>) -> Result<(
         }
     };
     make_folder_of(path)?;
-    cookie.write_new_file(path).map_err(|error| explained(path, &error))
+    let write = || {
+        let output = OutputFile::new(path)?;
+        writeln!(output.as_file(), "{}", &*cookie.reveal())?;
+        output.finish()
+    };
+    write().map_err(|source| {
+        explained(path, &CookieError::Unwritable { path: path.display().to_string(), source })
+    })
 }
 
 /// The format of a file that is probably not meant as a passphrase.
@@ -147,7 +160,11 @@ fn given(options: &Options) -> Result<Option<Found>> {
     }
     let Some(text) = env::var_os(VARIABLE) else { return Ok(None) };
     let text = OsString::into_string(text).map_err(|_| anyhow!("{VARIABLE}: {}", CookieError::Malformed))?;
-    let cookie = Zeroizing::new(text).parse().map_err(|error| anyhow!("{VARIABLE}: {}", advised(&error)))?;
+    let text = Zeroizing::new(text);
+    let text =
+        variable::value(VARIABLE, text.as_ref()).map_err(|mistake| anyhow!("{VARIABLE}: {mistake}"))?;
+    let cookie =
+        text.unwrap_or_default().parse().map_err(|error| anyhow!("{VARIABLE}: {}", advised(&error)))?;
     Ok(Some(Found { cookie, source: Source::Environment }))
 }
 

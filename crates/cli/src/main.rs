@@ -20,7 +20,7 @@
 //!
 //! - [`args`] is the command tree, and [`values`] parses its values. [`commands`] implements the commands.
 //! - [`client`] is the session with a node, and [`cookie`] loads the secret.
-//! - [`output`] and [`render`] print the answers, and [`log`] writes to standard error.
+//! - [`output`] and [`render`] print the answers, [`output_file`] writes files, and [`log`] writes to standard error.
 //! - [`all_members`] runs a command on all members. [`survey`] collects their reports, [`doctor`] diagnoses them, and [`ui`] is the
 //!   dashboard that shows both.
 //! - [`proxy`] injects network faults. [`demo`] is the demonstration.
@@ -39,6 +39,7 @@ mod doctor;
 mod echo;
 mod log;
 mod output;
+mod output_file;
 mod placement;
 mod proxy;
 mod render;

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, anyhow, bail};
 use clap::{Parser, Subcommand};
 use clusterluck::control::process::Signals;
+use clusterluck::netkernel::input::text;
 use etcetera::BaseStrategy;
 use rustyline::error::ReadlineError;
 use rustyline::history::FileHistory;
@@ -78,7 +79,7 @@ pub(crate) fn run(options: &Options, format: Format, runtime: &Runtime) -> Resul
 /// remaining lines.
 fn piped(options: &Options, format: Format, runtime: &Runtime) -> Result<()> {
     let mut failed = 0_usize;
-    for line in lines(io::stdin().lock()).context("cannot read the commands")? {
+    for line in text::Reader::new(io::stdin().lock()).split(b'\n') {
         let line = String::from_utf8(line.context("cannot read the commands")?);
         let ran =
             line.context("this line is not UTF-8").and_then(|line| one(&line, options, format, runtime));
@@ -98,20 +99,6 @@ fn piped(options: &Options, format: Format, runtime: &Runtime) -> Result<()> {
     }
     // The documents already report the failure, and there must be exactly one for each command.
     if failed > 0 { Err(AlreadyReported.into()) } else { Ok(()) }
-}
-
-/// The lines of the input. Windows editors and shells may write UTF-16, which is read to its end first.
-fn lines(mut input: impl BufRead + 'static) -> io::Result<Box<dyn Iterator<Item = io::Result<Vec<u8>>>>> {
-    if !input.fill_buf()?.starts_with(UTF_16) {
-        return Ok(Box::new(input.split(b'\n')));
-    }
-    let mut bytes = Vec::new();
-    input.read_to_end(&mut bytes)?;
-    let (units, _) = bytes.as_chunks();
-    let units = units.iter().copied().map(u16::from_le_bytes);
-    let text: String = char::decode_utf16(units).map(|letter| letter.unwrap_or('\u{fffd}')).collect();
-    let lines: Vec<_> = text.lines().map(|line| Ok(line.as_bytes().to_vec())).collect();
-    Ok(Box::new(lines.into_iter()))
 }
 
 /// The failure was already printed, so only the exit code remains to be set.
@@ -174,8 +161,6 @@ fn typed(mut options: Options, format: Format, runtime: &Runtime) -> Result<()> 
 }
 
 fn one(line: &str, options: &Options, format: Format, runtime: &Runtime) -> Result<Next> {
-    // Windows adds a byte order mark before the first line, and a carriage return after each.
-    let line = line.trim_start_matches(BYTE_ORDER_MARK).trim_end_matches('\r');
     let Some(words) = shlex::split(line) else { bail!("this line has an unterminated quote") };
     if words.is_empty() {
         return Ok(Next::Line);
@@ -221,22 +206,4 @@ fn history_file() -> Option<PathBuf> {
     let folders = etcetera::choose_base_strategy().ok()?;
     let folder = folders.state_dir().unwrap_or_else(|| folders.data_dir());
     Some(folder.join("clusterluck").join("history"))
-}
-
-const BYTE_ORDER_MARK: char = '\u{feff}';
-/// The same mark in UTF-16, the low byte first.
-const UTF_16: &[u8] = b"\xff\xfe";
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn commands_may_be_written_in_utf_16() {
-        let text = "get caf\u{e9}\r\nget \u{a41}\n";
-        let marked = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
-        let read: Vec<_> = lines(io::Cursor::new(marked)).unwrap().map(Result::unwrap).collect();
-        let read: Vec<_> = read.into_iter().map(|line| String::from_utf8(line).unwrap()).collect();
-        assert_eq!(read, ["\u{feff}get caf\u{e9}", "get \u{a41}"]);
-    }
 }

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use clap::{Arg, Args, Command};
 use clusterluck::control::{self, JsonMessage, Recipient};
 use clusterluck::netkernel::NodeId;
+use clusterluck::netkernel::input::text;
 use serde::de::IgnoredAny;
 use tokio::io::AsyncReadExt;
 
@@ -165,7 +166,7 @@ pub(super) async fn input() -> Result<String> {
         bytes.len() <= INPUT_BYTES_MAX,
         "standard input exceeds the limit of {INPUT_BYTES_MAX} bytes per message: send less data at once"
     );
-    String::from_utf8(bytes).map_err(|_| anyhow!("standard input is not UTF-8"))
+    Ok(text::decode(&bytes).context("standard input is not UTF-8")?.to_string())
 }
 
 /// The size limit of a message between nodes.

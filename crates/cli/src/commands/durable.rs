@@ -1,19 +1,17 @@
 //! `durable`: the shards of the durable store, its keys, backups and recovery.
 
-use std::fs::File;
-use std::io::BufReader;
-use std::path::{Path, PathBuf};
+mod backup;
+
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use clusterluck::control::{self, LostShard, PendingInfo, ShardReplica, StoreInfo, StoredKey};
-use clusterluck::durable::{self, Settings};
-use clusterluck::netkernel::NodeId;
 use serde_json::{Value, json};
-use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
+use self::backup::{Restore, back_up};
 use crate::args::Options;
 use crate::client::Session;
 use crate::output::{Answer, Format, Progress};
@@ -63,24 +61,6 @@ enum Online {
         #[arg(long)]
         accept_loss: bool,
     },
-}
-
-#[derive(Debug, Args)]
-struct Restore {
-    /// The backup
-    file: PathBuf,
-    /// The id of the node that starts with this data directory
-    #[arg(long, value_name = "ID")]
-    node: NodeId,
-    /// Its data directory, which must have no durable store
-    #[arg(long, value_name = "FOLDER")]
-    data_dir: PathBuf,
-    /// The number of shards: a power of two from 1 to 256
-    #[arg(long, default_value_t = 16)]
-    shards: u16,
-    /// The replication factor: 1, 3 or 5
-    #[arg(long, default_value_t = 3)]
-    copies: u8,
 }
 
 impl Durable {
@@ -210,74 +190,6 @@ async fn discard(session: &Session, command: control::DiscardFailing) -> Result<
     Ok(Answer::new(json!({"discarded": discarded}), text))
 }
 
-async fn back_up(session: &Session, path: &Path, format: Format) -> Result<Answer> {
-    let mut options = tokio::fs::OpenOptions::new();
-    #[cfg(unix)]
-    options.mode(0o600);
-    let file = options.write(true).create_new(true).open(path).await;
-    let written =
-        write_backup(session, file.with_context(|| format!("cannot create {}", path.display()))?, format)
-            .await;
-    if written.is_err() {
-        // `restore` would reject it anyway.
-        let _kept = tokio::fs::remove_file(path).await;
-    }
-    let [keys, reminders, messages] =
-        written.with_context(|| format!("no backup was written to {}", path.display()))?;
-    #[cfg(unix)]
-    {
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let synced = async { tokio::fs::File::open(folder).await?.sync_all().await };
-        synced.await.with_context(|| format!("cannot sync {}", folder.display()))?;
-    }
-    Ok(contents("backed up", keys, reminders, messages, ""))
-}
-
-async fn write_backup(session: &Session, mut file: tokio::fs::File, format: Format) -> Result<[u64; 3]> {
-    let (mut cursor, mut progress, mut tenths) = (None, Progress::new(format), 0);
-    loop {
-        let part = session.ask_on_within(None, &control::BackUpStore { cursor }, PATIENCE).await?;
-        file.write_all(&part.bytes).await?;
-        cursor = part.cursor;
-        if cursor.is_none() {
-            file.flush().await?;
-            file.sync_all().await?;
-            return Ok([part.keys, part.reminders, part.messages]);
-        }
-        if part.keys_total >= PROGRESS_FROM && part.keys * 10 / part.keys_total > tenths {
-            tenths = part.keys * 10 / part.keys_total;
-            progress.show(format!("{} of {}", count(part.keys), counted(part.keys_total, "key")));
-        }
-    }
-}
-
-impl Restore {
-    fn run(self, format: Format) -> Result<Answer> {
-        let file = File::open(&self.file).with_context(|| format!("cannot open {}", self.file.display()))?;
-        let (settings, mut progress) =
-            (Settings::default().shards(self.shards).copies(self.copies), Progress::new(format));
-        let show = |so_far: durable::Contents| {
-            if so_far.keys >= PROGRESS_FROM {
-                progress.show(format!("{} so far", counted(so_far.keys, "key")));
-            }
-        };
-        let restored = durable::restore(BufReader::new(file), &self.data_dir, &self.node, &settings, show);
-        let restored = restored.context("nothing was restored")?;
-        let next = format!(
-            " with replication factor {}; start `{}` with this data directory, and the other nodes without a store",
-            self.copies, self.node
-        );
-        Ok(contents("restored", restored.keys, restored.reminders, restored.messages, &next))
-    }
-}
-
-fn contents(done: &str, keys: u64, reminders: u64, messages: u64, next: &str) -> Answer {
-    let [of_keys, of_reminders, of_messages] =
-        [counted(keys, "key"), counted(reminders, "reminder"), counted(messages, "message")];
-    let text = format!("{done} {of_keys}, {of_reminders} and {of_messages}{next}\n");
-    Answer::new(json!({"keys": keys, "reminders": reminders, "messages": messages}), text)
-}
-
 async fn recover(session: &Session, accepts_loss: bool, format: Format) -> Result<Answer> {
     let lost = session.ask_on_within(None, &control::RecoverStore { accepts_loss }, PATIENCE).await?;
     if lost.is_empty() {
@@ -331,5 +243,3 @@ async fn await_replication(session: &Session, lost: &[LostShard], mut progress: 
 const POLL_PAUSE: Duration = Duration::from_millis(200);
 /// The node retries for a while when a shard has no leader, and then reports the reason.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Fewer keys finish too quickly to need a progress line.
-const PROGRESS_FROM: u64 = 50_000;

@@ -248,8 +248,7 @@ impl Table {
 async fn value_to_set(argument: String) -> Result<String> {
     if argument == "-" {
         let text = input().await?;
-        let text = unmarked(&text);
-        check(text).map_err(|error| anyhow!("standard input is not JSON: {error}; nothing was changed"))?;
+        check(&text).map_err(|error| anyhow!("standard input is not JSON: {error}; nothing was changed"))?;
         return Ok(text.trim().to_owned());
     }
     let json = unmarked(&argument);

@@ -13,6 +13,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use clusterluck::control::NodeInfo;
 use clusterluck::control::process::Signals;
+use clusterluck::netkernel::input::text::Decoder;
 use clusterluck::netkernel::{Address, KeyRing, NodeId};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -89,7 +90,7 @@ impl Proxy {
 
     async fn play(&self, options: &Options, format: Format, network: &Network) -> Result<()> {
         let ids: Vec<&str> = self.nodes.iter().map(|(id, _)| id.as_str()).collect();
-        let mut script = Script { input: tokio::io::stdin(), come: Vec::new() };
+        let mut script = Script { input: tokio::io::stdin(), decoder: Decoder::default(), come: Vec::new() };
         let mut failed = false;
         // The nodes depend on the proxy, so a mistyped command must not stop it.
         let mut say = |error| {
@@ -117,6 +118,7 @@ impl Proxy {
 /// Commands that arrive one by one, or in a batch.
 struct Script<I> {
     input: I,
+    decoder: Decoder,
     come: Vec<u8>,
 }
 
@@ -129,8 +131,10 @@ impl<I: AsyncRead + Unpin> Script<I> {
                 break self.come.drain(..=end).collect();
             }
             ensure!(self.come.len() < SCRIPT_BYTES, "a line of the script is too long");
-            self.come.reserve(SCRIPT_BYTES);
-            if self.input.read_buf(&mut self.come).await.context("cannot read the script")? == 0 {
+            let mut piece = Vec::with_capacity(SCRIPT_BYTES);
+            self.input.read_buf(&mut piece).await.context("cannot read the script")?;
+            self.decoder.push(&piece, &mut self.come);
+            if piece.is_empty() {
                 break mem::take(&mut self.come);
             }
         };

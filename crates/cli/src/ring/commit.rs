@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use clusterluck::control::{self, NodeInfo, Recipient};
+use clusterluck::netkernel::input::text;
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -83,8 +84,9 @@ fn read(path: &PathBuf) -> Result<Plan> {
     struct Document {
         data: Plan,
     }
-    let text = std::fs::read(path).with_context(|| format!("cannot read the plan {}", path.display()))?;
-    let document: Document = serde_json::from_slice(&text).with_context(|| {
+    let unreadable = || format!("cannot read the plan {}", path.display());
+    let text = text::decode(&std::fs::read(path).with_context(unreadable)?).with_context(unreadable)?;
+    let document: Document = serde_json::from_str(&text).with_context(|| {
         format!("{} is not a plan: `clusterluck ring plan -o` writes one", path.display())
     })?;
     Ok(document.data)

@@ -1,7 +1,9 @@
 //! The effect of changes on a ring, and the plan file.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
@@ -15,6 +17,7 @@ use super::data::{self, Moves};
 use crate::client::Session;
 use crate::commands::change::weight;
 use crate::output::Answer;
+use crate::output_file::OutputFile;
 use crate::placement;
 use crate::render::table::{Cell, Table};
 use crate::render::text::{BAD, FAINT, printable};
@@ -110,7 +113,7 @@ impl PlanCommand {
         match &self.output_file {
             Some(path) => {
                 let bytes = serde_json::to_vec_pretty(&json!({"ok": true, "data": document}))?;
-                std::fs::write(path, bytes)
+                write(path, &bytes)
                     .with_context(|| format!("cannot write the plan to {}", path.display()))?;
                 let path = shlex::try_quote(path.to_str().unwrap_or_default()).unwrap_or_default();
                 text += &format!("nothing has changed; to apply it: {} ring commit {path}\n", program());
@@ -119,6 +122,22 @@ impl PlanCommand {
         }
         Ok(Answer::new(document, text))
     }
+}
+
+fn write(path: &Path, plan: &[u8]) -> io::Result<()> {
+    let existing = fs::metadata(path).ok();
+    if existing.as_ref().is_some_and(|existing| !existing.is_file()) {
+        // A pipe or a terminal, as with `-o /dev/stdout`.
+        return fs::write(path, plan);
+    }
+    let output = OutputFile::replacing(path)?;
+    output.as_file().write_all(plan)?;
+    // A plan is no secret, and another user may review or commit it.
+    let permissions = existing.map(|existing| existing.permissions());
+    #[cfg(unix)]
+    let permissions = permissions.or(Some(std::os::unix::fs::PermissionsExt::from_mode(0o644)));
+    let _not_supported = permissions.map(|permissions| output.as_file().set_permissions(permissions));
+    output.finish()
 }
 
 /// All members with their weights, including those that are still joining.

@@ -1,19 +1,21 @@
 //! `table backup`, `restore`, `export`, `import` and `clear`. They move one page at a time, so memory does not grow with the table.
 
-use std::collections::BTreeSet;
-use std::fs::{self, File, TryLockError};
+use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Seek, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use clusterluck::control::{ClearTable, Command, DumpTable, LoadTable, TableKey, TableRecord, UploadValue};
 use clusterluck::netkernel::host;
+use clusterluck::table::check_load;
 use serde_json::json;
 
 use super::lines::{Encoding, Reader, Writer};
 use crate::client::Session;
 use crate::output::{Answer, Progress};
+use crate::output_file::OutputFile;
 use crate::render::text::{count, printable};
 
 pub(super) fn is_dash(path: &Path) -> bool {
@@ -23,42 +25,21 @@ pub(super) fn is_dash(path: &Path) -> bool {
 /// Writes a table to a file, which gets its name only when it is complete, synced and verified.
 pub(super) async fn save(session: &Session, table: &str, path: &Path, encoding: Encoding) -> Result<Answer> {
     ensure!(!is_dash(path), "a backup is read back to verify it, so it needs a file");
-    let target = replaceable(path).with_context(|| format!("{} was not written", path.display()))?;
-    let directory = target.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let saved = async {
-        let temporary = tempfile::Builder::new().prefix(".clusterluck-partial-").tempfile_in(directory)?;
-        let keys = dump(session, table, encoding, temporary.as_file()).await?;
-        let path = target.clone();
+        let output = OutputFile::replacing(path)?;
+        let keys = dump(session, table, encoding, output.as_file()).await?;
         host::blocking(move || {
-            temporary.as_file().sync_all()?;
-            let mut reader = Reader::new(BufReader::new(temporary.reopen()?), encoding)?;
+            output.as_file().rewind()?;
+            let mut reader = Reader::new(BufReader::new(output.as_file()), encoding)?;
             while reader.next(0)?.is_some() {}
-            temporary.persist(path)?;
+            output.finish()?;
             anyhow::Ok(keys)
         })
         .await?
     };
     let keys = saved.await.with_context(|| format!("{} was not written", path.display()))?;
-    #[cfg(unix)]
-    File::open(directory)
-        .and_then(|directory| directory.sync_all())
-        .context("cannot sync the directory of the file")?;
     let text = format!("wrote {} keys to {}", count(keys), printable(&path.to_string_lossy()));
     Ok(Answer::new(json!({"keys": keys}), text))
-}
-
-/// The file that a path names, through any symbolic links. Renaming onto anything else would destroy it.
-fn replaceable(path: &Path) -> Result<PathBuf> {
-    if fs::symlink_metadata(path).is_err() {
-        return Ok(path.to_owned());
-    }
-    ensure!(
-        fs::metadata(path)?.is_file(),
-        "it is not a regular file; without a path, `export` prints its lines"
-    );
-    let is_locked = matches!(File::open(path).map(|file| file.try_lock()), Ok(Err(TryLockError::WouldBlock)));
-    ensure!(!is_locked, "another process has locked it, as a node does with its data");
-    Ok(fs::canonicalize(path)?)
 }
 
 /// Exports a table to standard output.
@@ -160,7 +141,11 @@ struct Batch {
     records: Vec<TableRecord>,
     /// The line of each record.
     lines: Vec<u64>,
-    keys: BTreeSet<TableKey>,
+    /// The index of each key's record.
+    keys: BTreeMap<TableKey, usize>,
+    /// How many lines were replaced by a later one for their key.
+    replaced: u64,
+    values: usize,
     bytes: usize,
 }
 
@@ -180,9 +165,7 @@ impl Pass<'_> {
             (Progress::new(self.session.format), if self.is_dry_run { "checking" } else { "writing" });
         while let Some(mut record) = reader.next(now_ms())? {
             record.values.retain(|value| value.expires_ms != Some(0));
-            // The writes of a batch are concurrent, and the last line of a key must win.
-            let Batch { keys, bytes, .. } = &self.batch;
-            if keys.contains(&record.key) || keys.len() >= BATCH_KEYS || *bytes >= BATCH_BYTES {
+            if self.batch.values >= BATCH_VALUES || self.batch.bytes >= BATCH_BYTES {
                 self.flush().await?;
                 let (percent, step) =
                     (file.stream_position()? * 100 / file_bytes.max(1), u64::from(PERCENT_STEP));
@@ -201,6 +184,13 @@ impl Pass<'_> {
         }
         let names = record.key.row.len() + record.key.field.as_ref().map_or(0, Vec::len);
         ensure!(names < BATCH_BYTES, "the key has {names} bytes");
+        // The node checks this too, unless it runs an earlier release. Only the node knows the size of the encoded values.
+        check_load(record.values.len(), 0).map_err(|reason| match self.encoding {
+            Encoding::Json => {
+                anyhow!("{reason}; a list is one value, so put it inside `values`: \"values\":[[1,2,3]]")
+            }
+            Encoding::Stored => anyhow!(reason),
+        })?;
         let bytes = names + record.values.iter().map(|value| value.bytes.len()).sum::<usize>();
         for value in record.values.iter_mut().filter(|_| bytes > BATCH_BYTES) {
             let id = *value.upload.insert(host::random());
@@ -208,15 +198,26 @@ impl Pass<'_> {
                 ask(self.session, &UploadValue::new(id, (index * BATCH_BYTES) as u64, part.to_vec())).await?;
             }
         }
-        self.batch.bytes += bytes;
-        self.batch.keys.insert(record.key.clone());
-        self.batch.lines.push(line);
-        self.batch.records.push(record);
+        let batch = &mut self.batch;
+        batch.bytes += bytes;
+        batch.values += record.values.len();
+        // The writes of a batch are concurrent, and the last line of a key must win. A dry run validates every line.
+        match batch.keys.get(&record.key).filter(|_| !self.is_dry_run) {
+            Some(&index) => {
+                (batch.records[index], batch.lines[index]) = (record, line);
+                batch.replaced += 1;
+            }
+            None => {
+                batch.keys.insert(record.key.clone(), batch.records.len());
+                batch.lines.push(line);
+                batch.records.push(record);
+            }
+        }
         Ok(())
     }
 
     async fn flush(&mut self) -> Result<()> {
-        let Batch { records, lines, .. } = std::mem::take(&mut self.batch);
+        let Batch { records, lines, replaced, .. } = std::mem::take(&mut self.batch);
         let batch = LoadTable::new(self.table, self.encoding == Encoding::Json, self.is_dry_run, records);
         let loaded = ask(self.session, &batch).await?;
         if let Some((index, reason)) = loaded.invalid {
@@ -227,7 +228,7 @@ impl Pass<'_> {
             bail!("line {line}: {reason}");
         }
         self.loaded.claimed += loaded.claimed;
-        self.loaded.keys += (lines.len() as u64).saturating_sub(loaded.claimed);
+        self.loaded.keys += (lines.len() as u64).saturating_sub(loaded.claimed) + replaced;
         Ok(())
     }
 }
@@ -249,7 +250,8 @@ fn now_ms() -> u64 {
     u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }
 
-const BATCH_KEYS: usize = 2_048;
+/// Each value is one write.
+const BATCH_VALUES: usize = 2_048;
 /// A batch ends with the record that reaches this size, and larger records are uploaded in parts. So it fits into a message.
 const BATCH_BYTES: usize = 1 << 20;
 /// The node reports within this time that a partition has no quorum.

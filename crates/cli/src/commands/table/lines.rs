@@ -16,12 +16,11 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clusterluck::control::{TableKey, TableRecord, TableValue};
+use clusterluck::netkernel::input::text;
 use clusterluck::table::Json;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-use crate::values::unmarked;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Encoding {
@@ -132,7 +131,7 @@ impl<W: Write> Writer<W> {
 
 /// Its errors name the line.
 pub(super) struct Reader<R> {
-    input: R,
+    input: text::Reader<R>,
     encoding: Encoding,
     checksum: u64,
     /// The number of the last line that was read.
@@ -142,7 +141,8 @@ pub(super) struct Reader<R> {
 }
 
 impl<R: BufRead> Reader<R> {
-    pub(super) fn new(mut input: R, encoding: Encoding) -> Result<Self> {
+    pub(super) fn new(input: R, encoding: Encoding) -> Result<Self> {
+        let mut input = text::Reader::new(input);
         match (input.fill_buf()?.starts_with(MAGIC), encoding) {
             (true, Encoding::Json) => bail!("line 1: this is a backup, which `restore` reads"),
             (false, Encoding::Stored) => bail!("line 1: this is not a backup; `import` reads JSON Lines"),
@@ -195,19 +195,20 @@ impl<R: BufRead> Reader<R> {
 
     /// The next line without its checksum. An export may have blank lines, and may end anywhere.
     fn json(&mut self) -> Result<Option<String>> {
-        let mut line = String::new();
-        loop {
-            line.clear();
+        let line = loop {
+            let mut line = Vec::new();
             self.line += 1;
-            let bytes = self.input.by_ref().take(LINE_BYTES_MAX).read_line(&mut line)?;
+            let bytes = self.input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
             ensure!((bytes as u64) < LINE_BYTES_MAX, "the line is longer than {LINE_BYTES_MAX} bytes");
+            let line =
+                String::from_utf8(line).map_err(|_| anyhow!("the line is not UTF-8 or UTF-16 text"))?;
             match self.encoding {
                 Encoding::Json if bytes == 0 => return Ok(None),
-                Encoding::Json if unmarked(&line).trim().is_empty() => {}
-                Encoding::Json => return Ok(Some(unmarked(&line).to_owned())),
-                Encoding::Stored => break,
+                Encoding::Json if line.trim().is_empty() => {}
+                Encoding::Json => return Ok(Some(line)),
+                Encoding::Stored => break line,
             }
-        }
+        };
         let line = line.strip_suffix('\n').context("the backup is truncated")?;
         let (json, checksum) = line.rsplit_once('\t').unwrap_or_default();
         self.checksum = xxh3_64_with_seed(json.as_bytes(), self.checksum);
@@ -269,6 +270,17 @@ mod tests {
         for encoding in [Encoding::Json, Encoding::Stored] {
             assert_eq!(read(&written(encoding), encoding, 1_000), Ok(records()));
             assert_eq!(read(&written(encoding), encoding, 9_000).unwrap()[1].values[1].expires_ms, Some(0));
+        }
+    }
+
+    #[test]
+    fn a_file_is_read_after_windows_has_converted_it() {
+        for encoding in [Encoding::Json, Encoding::Stored] {
+            let text =
+                format!("\u{feff}{}", String::from_utf8(written(encoding)).unwrap().replace('\n', "\r\n"));
+            for file in [text.encode_utf16().flat_map(u16::to_le_bytes).collect(), text.into_bytes()] {
+                assert_eq!(read(&file, encoding, 1_000), Ok(records()));
+            }
         }
     }
 
