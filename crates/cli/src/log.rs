@@ -11,18 +11,16 @@ use std::thread;
 use std::time::Duration;
 
 use anstream::{AutoStream, ColorChoice};
-use anyhow::{Context, Result};
-use tracing_subscriber::filter::Targets;
+use anyhow::{Context, Result, ensure};
+use clusterluck::netkernel::input::variable;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::values::trimmed;
-
 /// Starts logging to standard error, filtered by `CLUSTERLUCK_LOG`.
 pub(crate) fn begin(unless_told: &str) -> Result<()> {
-    let wanted = env::var_os(LOG).map(|wanted| trimmed(&wanted).to_string_lossy().into_owned());
-    let wanted = wanted.filter(|wanted| !wanted.is_empty()).unwrap_or_else(|| unless_told.to_owned());
-    let filter = filter(&wanted)?;
+    let wanted = variable::list(LOG, &env::var_os(LOG).unwrap_or_default()).context(LOG)?.join(",");
+    let filter = filter(if wanted.is_empty() { unless_told } else { &wanted })?;
     let colours = AutoStream::choice(&io::stderr()) != ColorChoice::Never;
     let lines = tracing_subscriber::fmt::layer().with_writer(|| Lines).with_ansi(colours);
     // If standard error is closed, the failure cannot be reported.
@@ -32,9 +30,17 @@ pub(crate) fn begin(unless_told: &str) -> Result<()> {
 
 /// openraft's events would drown the others at `debug`.
 fn filter(wanted: &str) -> Result<Targets> {
-    format!("openraft=off,{wanted}").parse().with_context(|| {
+    let invalid = || {
         format!("{LOG}=`{wanted}` is not a valid filter: give a level such as `debug`, or `netkernel=trace`")
-    })
+    };
+    // Any other word would be taken for a target, and `warning` would silence the log.
+    let is_known = |word: &str| {
+        word.contains('=')
+            || word.parse::<LevelFilter>().is_ok()
+            || TARGETS.split(' ').any(|name| word.split("::").next() == Some(name))
+    };
+    ensure!(wanted.split(',').all(is_known), invalid());
+    format!("openraft=off,{wanted}").parse().with_context(invalid)
 }
 
 /// Starts logging for a node. From now on, no write to standard error blocks.
@@ -161,6 +167,8 @@ impl Waiting {
 /// Set when a node starts.
 static QUEUE: OnceLock<Queue> = OnceLock::new();
 const LOG: &str = "CLUSTERLUCK_LOG";
+/// The crates that log.
+const TARGETS: &str = "clusterluck consensus control durable genserver gossip groups keyed lock netkernel openraft shards storage table";
 /// A few thousand lines: enough for a burst, and for a restart of the reader.
 const BYTES_MAX: usize = 1024 * 1024;
 /// A reader that has not taken the last lines by then is not reading at all.

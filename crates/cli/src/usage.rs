@@ -7,10 +7,10 @@ use anyhow::anyhow;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
+use clusterluck::netkernel::input::variable;
 
 use crate::args::{Cli, OUTPUT};
 use crate::output::{Format, print_failure, print_line, without_colours};
-use crate::values::trimmed;
 
 /// The parsed command, or the exit code if help or an error was already printed.
 pub(crate) fn parse() -> Result<Cli, ExitCode> {
@@ -25,8 +25,9 @@ pub(crate) fn parse() -> Result<Cli, ExitCode> {
 /// The command tree. An empty or blank variable counts as unset, because a manifest cannot always omit one.
 fn grammar() -> Command {
     let without_empty = |argument: Arg| {
-        let value = argument.get_env().and_then(env::var_os);
-        let is_empty = value.is_some_and(|value| trimmed(&value).is_empty());
+        let is_empty = argument.get_env().is_some_and(|name| {
+            env::var_os(name).is_some_and(|raw| variable::value(&name.to_string_lossy(), &raw) == Ok(None))
+        });
         if is_empty { argument.env(None::<&str>) } else { argument }
     };
     Cli::command().mut_args(without_empty).mut_subcommands(|command| command.mut_args(without_empty))
@@ -49,13 +50,14 @@ fn ended(error: &clap::Error) -> ExitCode {
             }
         }
         _ => {
-            let variable = env::var(OUTPUT).unwrap_or_default();
-            let format = match (given("--json"), given("--text"), variable.trim()) {
+            let raw = env::var_os(OUTPUT).unwrap_or_default();
+            let wanted = variable::value(OUTPUT, &raw).ok().flatten().unwrap_or_default();
+            let format = match (given("--json"), given("--text"), wanted) {
                 (true, _, _) | (_, false, "json") => Format::Json,
                 (_, true, _) | (_, _, "text") => Format::Text,
                 _ => Format::for_stdout(),
             };
-            drop(print_failure(&anyhow!(with_variable_name(error)), format));
+            drop(print_failure(&anyhow!(explained(error)), format));
             ExitCode::FAILURE
         }
     }
@@ -92,37 +94,13 @@ fn reject_unused_options(matches: &ArgMatches) -> Result<(), clap::Error> {
     Ok(())
 }
 
-/// The error in one line. It names the variable if the invalid value came from one.
-fn with_variable_name(error: &clap::Error) -> String {
-    let wrong = in_one_line(error, "clusterluck --help");
-    let mut cli = Cli::command();
-    cli.build();
-    let variables = cli.get_arguments().chain(cli.get_subcommands().flat_map(Command::get_arguments));
-    let mut variables = variables.filter_map(|argument| {
-        let variable = argument.get_env()?;
-        Some((argument.to_string(), variable.to_string_lossy(), env::var_os(variable)?))
-    });
-    if error.kind() == ErrorKind::InvalidUtf8 {
-        if let Some(word) = env::args_os().find(|word| word.to_str().is_none()) {
-            return format!("`{}` is not UTF-8", word.to_string_lossy());
+/// The error in one line. clap does not say which word is not UTF-8.
+fn explained(error: &clap::Error) -> String {
+    match env::args_os().find(|word| word.to_str().is_none()) {
+        Some(word) if error.kind() == ErrorKind::InvalidUtf8 => {
+            format!("`{}` is not UTF-8", word.to_string_lossy())
         }
-        let other = variables.find(|(_, _, value)| value.to_str().is_none());
-        return other.map_or(wrong, |(_, variable, _)| format!("the variable {variable} is not UTF-8"));
-    }
-    let said = |kind| match error.get(kind) {
-        Some(ContextValue::String(said)) => Some(said.as_str()),
-        _ => None,
-    };
-    let Some(argument) = said(ContextKind::InvalidArg) else { return wrong };
-    let value = said(ContextKind::InvalidValue).unwrap_or_default();
-    let typed = env::args_os().skip(1).any(|word| {
-        let word = word.to_string_lossy();
-        if value.is_empty() { word.is_empty() || word.ends_with('=') } else { word.contains(value) }
-    });
-    let set = variables.find(|(name, _, set)| name == argument && set.to_string_lossy().contains(value));
-    match set {
-        Some((_, variable, _)) if !typed => format!("the variable {variable}: {wrong}"),
-        _ => wrong,
+        _ => in_one_line(error, "clusterluck --help"),
     }
 }
 

@@ -1,22 +1,22 @@
-//! Values as users and templates write them: possibly empty, or surrounded by white space.
+//! The values of options, from the command line or from the environment.
 
 use std::ffi::OsStr;
+use std::fmt::Display;
 
 use clap::builder::{PossibleValue, TypedValueParser};
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
 use clap::{Arg, Command, Error};
+use clusterluck::netkernel::input::{BYTE_ORDER_MARK, variable};
 
-/// A value without its surrounding white space.
-pub(crate) fn trimmed(value: &OsStr) -> &OsStr {
-    let is_around = |letter: char| letter.is_whitespace() || letter == BYTE_ORDER_MARK;
-    value.to_str().map_or(value, |text| OsStr::new(text.trim_matches(is_around)))
-}
+use crate::usage::in_one_line;
 
-/// A text without its byte order mark.
+/// An argument without its byte order mark, as in `"$(cat file)"`.
 pub(crate) fn unmarked(text: &str) -> &str {
     text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)
 }
 
-/// Parses a trimmed value.
+/// Parses a value without the white space around it. A variable's value is read by the rules of [`variable`].
 #[derive(Clone)]
 pub(crate) struct Trimmed<P>(pub(crate) P);
 
@@ -24,7 +24,19 @@ impl<P: TypedValueParser> TypedValueParser for Trimmed<P> {
     type Value = P::Value;
 
     fn parse_ref(&self, command: &Command, of: Option<&Arg>, value: &OsStr) -> Result<P::Value, Error> {
-        self.0.parse_ref(command, of, trimmed(value))
+        self.0.parse_ref(command, of, value.to_str().map_or(value, |text| variable::trimmed(text).as_ref()))
+    }
+
+    fn parse_ref_(
+        &self,
+        command: &Command,
+        of: Option<&Arg>,
+        value: &OsStr,
+        source: ValueSource,
+    ) -> Result<P::Value, Error> {
+        let Some(name) = variable_of(of, source) else { return self.parse_ref(command, of, value) };
+        let value = variable::os_value(name, value).map_err(|mistake| named(name, mistake))?;
+        parse_variable(&self.0, command, of, name, value.unwrap_or_default())
     }
 
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
@@ -32,18 +44,52 @@ impl<P: TypedValueParser> TypedValueParser for Trimmed<P> {
     }
 }
 
-/// Parses an item of a list. An empty item, as after a trailing comma, is ignored.
+/// Parses a list that is separated by commas. An empty item, as after a trailing comma, is ignored.
 #[derive(Clone)]
-pub(crate) struct Item<P>(pub(crate) P);
+pub(crate) struct List<P>(pub(crate) P);
 
-impl<P: TypedValueParser> TypedValueParser for Item<P> {
-    type Value = Option<P::Value>;
+/// The value of a [`List`]. clap would take a plain `Vec` for the repetitions of the option.
+pub(crate) type Items<T> = Vec<T>;
+
+impl<P: TypedValueParser> TypedValueParser for List<P> {
+    type Value = Items<P::Value>;
 
     fn parse_ref(&self, command: &Command, of: Option<&Arg>, value: &OsStr) -> Result<Self::Value, Error> {
-        let value = trimmed(value);
-        if value.is_empty() { Ok(None) } else { self.0.parse_ref(command, of, value).map(Some) }
+        let items = value.to_str().ok_or_else(|| Error::new(ErrorKind::InvalidUtf8))?.split(',');
+        let items = items.map(variable::trimmed).filter(|item| !item.is_empty());
+        items.map(|item| self.0.parse_ref(command, of, item.as_ref())).collect()
+    }
+
+    fn parse_ref_(
+        &self,
+        command: &Command,
+        of: Option<&Arg>,
+        value: &OsStr,
+        source: ValueSource,
+    ) -> Result<Self::Value, Error> {
+        let Some(name) = variable_of(of, source) else { return self.parse_ref(command, of, value) };
+        let items = variable::list(name, value).map_err(|mistake| named(name, mistake))?;
+        items.iter().map(|item| parse_variable(&self.0, command, of, name, item.as_ref())).collect()
     }
 }
 
-/// Windows editors begin files with it, and a variable may be filled from a file.
-const BYTE_ORDER_MARK: char = '\u{feff}';
+/// The name of the variable that a value came from.
+fn variable_of(argument: Option<&Arg>, source: ValueSource) -> Option<&str> {
+    argument.filter(|_| source == ValueSource::EnvVariable)?.get_env()?.to_str()
+}
+
+fn parse_variable<P: TypedValueParser>(
+    parser: &P,
+    command: &Command,
+    of: Option<&Arg>,
+    name: &str,
+    value: &OsStr,
+) -> Result<P::Value, Error> {
+    parser
+        .parse_ref(command, of, value)
+        .map_err(|error| named(name, in_one_line(&error, "clusterluck --help")))
+}
+
+fn named(variable: &str, reason: impl Display) -> Error {
+    Error::raw(ErrorKind::ValueValidation, format!("the variable {variable}: {reason}"))
+}

@@ -17,7 +17,7 @@ use thiserror::Error;
 #[non_exhaustive]
 pub enum UserCookieError {
     /// The user has no home directory.
-    #[error("this user has no home directory for a cookie: configure a cookie")]
+    #[error("this user has no home directory for a cookie: configure a cookie, or set HOME to a full path")]
     NoHome,
     /// It cannot be read or created.
     #[error(transparent)]
@@ -31,7 +31,12 @@ pub enum UserCookieError {
 /// [`UserCookieError::NoHome`]
 pub fn path() -> Result<PathBuf, UserCookieError> {
     let folders = etcetera::choose_base_strategy().map_err(|_| UserCookieError::NoHome)?;
-    Ok(folders.config_dir().join("clusterluck").join("cookie"))
+    let folder = folders.config_dir();
+    // With quotes or a `~` in HOME, every working directory would get its own cookie.
+    if folder.is_relative() && !folders.home_dir().is_dir() {
+        return Err(UserCookieError::NoHome);
+    }
+    Ok(folder.join("clusterluck").join("cookie"))
 }
 
 /// Reads the user's own cookie, and creates it if necessary.

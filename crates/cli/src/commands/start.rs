@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use clap::builder::{EnumValueParser, FalseyValueParser, PathBufValueParser, StringValueParser};
+use clap::builder::{EnumValueParser, PathBufValueParser, StringValueParser};
 use clap::{Args, ValueEnum};
 use clusterluck::control::process::Signals;
 use clusterluck::gossip::liveness::{Detector, Pace, RemoveAfter};
 use clusterluck::gossip::{LeaveError, RingName};
 use clusterluck::lock::Voters;
+use clusterluck::netkernel::input::variable;
 use clusterluck::netkernel::{Address, Cookie, NodeId, Stopped};
 use clusterluck::service::Exporter;
 use clusterluck::table::Json;
@@ -27,7 +28,7 @@ use crate::echo::{self, Echo};
 use crate::output::{self, Format, WRITE_FAILED, print_line};
 use crate::render::text::{FAINT, GOOD, STRONG};
 use crate::usage::program;
-use crate::values::{Item, Trimmed};
+use crate::values::{Items, List, Trimmed};
 
 #[derive(Debug, Args)]
 pub(crate) struct Start {
@@ -62,12 +63,12 @@ pub(crate) struct Start {
     zone: Option<String>,
 
     /// A label that all members see; may be repeated
-    #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = Item(tag), env = "CLUSTERLUCK_TAGS", value_delimiter = ',')]
-    tags: Vec<Option<(String, String)>>,
+    #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = List(tag), env = "CLUSTERLUCK_TAGS")]
+    tags: Vec<Items<(String, String)>>,
 
     /// A seed node, retried until it answers; a DNS name stands for all its addresses; may be repeated
-    #[arg(long = "meet", value_name = "HOST:PORT", value_parser = Item(seed), env = "CLUSTERLUCK_MEET", value_delimiter = ',')]
-    seeds: Vec<Option<Address>>,
+    #[arg(long = "meet", value_name = "HOST:PORT", value_parser = List(seed), env = "CLUSTERLUCK_MEET")]
+    seeds: Vec<Items<Address>>,
 
     /// The expected number of members: DNS names are resolved every few seconds while there are fewer
     #[arg(long, value_name = "MEMBERS", default_value_t = 2, env = "CLUSTERLUCK_EXPECT")]
@@ -75,12 +76,12 @@ pub(crate) struct Start {
     expect: usize,
 
     /// Open a table of JSON values with this replication factor (default 3), the same on every member; may be repeated
-    #[arg(long = "table", value_name = "NAME[:REPLICAS]", value_parser = Item(table), env = "CLUSTERLUCK_TABLES", value_delimiter = ',')]
-    tables: Vec<Option<(String, usize)>>,
+    #[arg(long = "table", value_name = "NAME[:REPLICAS]", value_parser = List(table), env = "CLUSTERLUCK_TABLES")]
+    tables: Vec<Items<(String, usize)>>,
 
     /// Open the lock service with these members as voters: one, three or five, the same on every node
-    #[arg(long, value_name = "ID,ID,ID", value_parser = Item(str::parse::<NodeId>), env = "CLUSTERLUCK_LOCKS", value_delimiter = ',')]
-    locks: Vec<Option<NodeId>>,
+    #[arg(long, value_name = "ID,ID,ID", value_parser = List(str::parse::<NodeId>), env = "CLUSTERLUCK_LOCKS")]
+    locks: Vec<Items<NodeId>>,
 
     /// Open the durable store with this member as its founder: the same id on every node
     #[arg(long, value_name = "FOUNDER", env = "CLUSTERLUCK_DURABLE", requires = "data_dir")]
@@ -93,7 +94,7 @@ pub(crate) struct Start {
     metrics_listen: Option<Address>,
 
     /// Leave the ring permanently when stopped, instead of remaining a down member
-    #[arg(long, env = "CLUSTERLUCK_LEAVE_ON_EXIT", value_parser = Trimmed(FalseyValueParser::new()))]
+    #[arg(long, env = "CLUSTERLUCK_LEAVE_ON_EXIT", value_parser = Trimmed(variable::boolean))]
     leave_on_exit: bool,
 
     /// The failure detector's timing: lan for one network, wan for slow or lossy links, busy for

@@ -14,7 +14,9 @@ mod durable_faults;
 #[path = "../../src/echo.rs"]
 mod echo;
 mod errors;
+mod files;
 mod forming;
+mod golden;
 mod groups;
 mod guide;
 mod keyed;
@@ -53,4 +55,5 @@ mod tls;
 mod transcripts;
 mod tutorial;
 mod ui;
+mod variables;
 mod watch;

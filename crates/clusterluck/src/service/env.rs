@@ -1,13 +1,14 @@
 //! A node's settings from the environment variables of `clusterluck start`.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
 use std::str::FromStr;
 
 use control::process::duration;
 use gossip::RingName;
 use gossip::liveness::{Detector, Pace, RemoveAfter};
+use netkernel::input::variable::{self, Mistake};
 use netkernel::{Address, NodeId};
 use thiserror::Error;
 use zeroize::Zeroizing;
@@ -40,8 +41,8 @@ impl Builder {
     /// | `GRACE`, `LEAVE_ON_EXIT`, `METRICS_LISTEN` | [`grace`](Self::grace), [`leave_on_exit`](Self::leave_on_exit), [`metrics_listen`](Self::metrics_listen) |
     /// | `TLS`, `DURABLE`, `LOCKS`, `TABLES` | `tls`, `durable`, `locks`, and tables of JSON values. Each needs its feature |
     ///
-    /// Lists are separated by commas. Surrounding white space is ignored, and an empty variable counts as unset. An empty
-    /// `COOKIE` is an error.
+    /// Lists are separated by commas. Surrounding white space and quotes are ignored, and an empty variable counts as unset. These
+    /// are errors: an empty `COOKIE`, quotes around an id or a ring's name, a comment, and a `~` or `$NAME` that no shell has expanded.
     ///
     /// # Errors
     ///
@@ -111,8 +112,7 @@ impl Env {
         builder = self.apply(builder, "DATA_DIR", parse::<String>, Builder::data_dir)?;
         builder = self.apply(builder, "GRACE", duration, Builder::grace)?;
         builder = self.apply(builder, "METRICS_LISTEN", address, Builder::metrics_listen)?;
-        let is_on = |text: &str| Ok(!FALSE.contains(&text.to_lowercase().as_str()));
-        self.apply(builder, "LEAVE_ON_EXIT", is_on, Builder::leave_on_exit)
+        self.apply(builder, "LEAVE_ON_EXIT", variable::boolean, Builder::leave_on_exit)
     }
 
     /// A variable of a feature that is not built in is an error: the node would run without TLS, or without its replicas.
@@ -163,18 +163,22 @@ impl Env {
     }
 
     fn list<T>(&self, name: &str, parse: impl Fn(&str) -> Result<T, String>) -> Result<Vec<T>, EnvError> {
-        let items = self.text(name)?.unwrap_or_default().split(',').map(str::trim);
-        let parse = |item| parse(item).map_err(|reason| invalid(name, item, &reason));
-        items.filter(|item| !item.is_empty()).map(parse).collect()
+        let items = self.raw(name)?.map(|raw| variable::list(&format!("{PREFIX}{name}"), raw));
+        let items = items.transpose().map_err(|mistake| error(name, mistake))?.unwrap_or_default();
+        items.iter().map(|item| parse(item).map_err(|reason| invalid(name, item, &reason))).collect()
     }
 
+    /// An empty text if the variable is set to nothing.
     fn text(&self, name: &str) -> Result<Option<&str>, EnvError> {
-        // A variable may be filled from a file that begins with a byte order mark.
-        let is_padding = |letter: char| letter.is_whitespace() || letter == '\u{feff}';
+        let value = |raw| variable::value(&format!("{PREFIX}{name}"), raw).map(Option::unwrap_or_default);
+        self.raw(name)?.map(value).transpose().map_err(|mistake| error(name, mistake))
+    }
+
+    fn raw(&self, name: &str) -> Result<Option<&OsStr>, EnvError> {
         match self.0.get(name) {
             None => Ok(None),
-            Some(None) => Err(error(name, "it is not UTF-8")),
-            Some(Some(text)) => Ok(Some(text.trim_matches(is_padding))),
+            Some(None) => Err(error(name, Mistake::NotText)),
+            Some(Some(text)) => Ok(Some(OsStr::new(text.as_str()))),
         }
     }
 }
@@ -223,5 +227,3 @@ fn table(text: &str) -> Result<(String, usize), String> {
 const PREFIX: &str = "CLUSTERLUCK_";
 /// Where the command line looks for a node.
 const LISTEN: &str = "127.0.0.1:7022";
-/// The words that turn a flag of the command line off.
-const FALSE: [&str; 6] = ["0", "f", "false", "n", "no", "off"];

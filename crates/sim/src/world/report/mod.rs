@@ -6,6 +6,8 @@ use std::fmt::{self, Write};
 use std::path::PathBuf;
 use std::{env, fs};
 
+use netkernel::input::variable;
+
 use super::run::Run;
 use super::timeline::{Entry, EntryId, Kind, Step};
 use crate::Seeds;
@@ -79,9 +81,11 @@ impl Report {
         let mut text = self.text.clone();
         let Some(seed) = self.seed() else { return text };
         line(&mut text, format_args!("\nReplay:   {}", Seeds::replay_command(seed)));
-        let page = match env::var_os(Self::HTML).map(PathBuf::from) {
-            None => format!("add {}=timeline.html to get it as a page", Self::HTML),
-            Some(path) => match fs::write(&path, self.to_html()) {
+        let raw = env::var_os(Self::HTML).unwrap_or_default();
+        let page = match variable::os_value(Self::HTML, &raw).map(|path| path.map(PathBuf::from)) {
+            Err(mistake) => format!("{}: {mistake}", Self::HTML),
+            Ok(None) => format!("add {}=timeline.html to get it as a page", Self::HTML),
+            Ok(Some(path)) => match fs::write(&path, self.to_html()) {
                 Ok(()) => std::path::absolute(&path).unwrap_or(path).display().to_string(),
                 Err(error) => format!("cannot write {}: {error}", path.display()),
             },
