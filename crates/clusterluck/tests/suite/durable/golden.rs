@@ -92,8 +92,8 @@ async fn check(world: World, prepare: fn(), sent_last: &'static [&'static str]) 
     });
     stored.await??;
 
-    // The three other reminders are due by 1 January 2100.
-    world.set_clock_ahead("n1", Duration::from_secs(71 * 365 * 86_400));
+    // The three other reminders are due by 1 January 2070.
+    world.set_clock_ahead("n1", Duration::from_secs(41 * 365 * 86_400));
     world.run_for(10 * SECOND).await;
     let reminded = nodes.on("n1", |node| async move { node.2.key("reminded").lines().await }).await??;
     assert_eq!(reminded, ["failing", "interval", "cron", "once"]);
