@@ -15,43 +15,43 @@ use keyed::Key;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::client::Client;
 use crate::error::Error;
-use crate::router::Router;
 use crate::scan::{Keys, Scan};
 use crate::status::Inspected;
 use crate::wire::{Discard, Operation};
 
 /// A kind of durable servers, with one server for each key. Cloning is cheap.
 pub struct Durable<S> {
-    router: Arc<Router>,
+    client: Arc<Client>,
     kind: Arc<str>,
     server: PhantomData<fn(S)>,
 }
 
 impl<S> Durable<S> {
-    pub(crate) fn new(router: Arc<Router>, kind: &str) -> Self {
-        Self { router, kind: kind.into(), server: PhantomData }
+    pub(crate) fn new(client: Arc<Client>, kind: &str) -> Self {
+        Self { client, kind: kind.into(), server: PhantomData }
     }
 
     /// The server of a key of 1 to 255 bytes. Nothing is sent. Messages to another key fail as [`Error::Invalid`].
     pub fn key(&self, name: impl AsRef<str>) -> DurableAddr<S> {
         let key = Key::new(&self.kind, name.as_ref()).map_err(Error::from);
-        DurableAddr { router: Arc::clone(&self.router), key, server: PhantomData }
+        DurableAddr { client: Arc::clone(&self.client), key, server: PhantomData }
     }
 
     /// The stored keys that begin with `prefix`, in order. They are read in pages, and are not one snapshot.
     pub fn keys(&self, prefix: &str) -> Keys {
-        Keys(Scan::new(Arc::clone(&self.router), &self.kind, prefix, false))
+        Keys(Scan::new(Arc::clone(&self.client), &self.kind, prefix, false))
     }
 
-    pub(crate) fn parts(&self) -> (&Arc<Router>, &str) {
-        (&self.router, &self.kind)
+    pub(crate) fn parts(&self) -> (&Arc<Client>, &str) {
+        (&self.client, &self.kind)
     }
 }
 
 /// The durable server of one key. It can be sent in messages, and kept in a state.
 pub struct DurableAddr<S> {
-    router: Arc<Router>,
+    client: Arc<Client>,
     key: Result<Key, Error>,
     server: PhantomData<fn(S)>,
 }
@@ -97,9 +97,9 @@ impl<S> DurableAddr<S> {
     ///
     /// [`Error::Unavailable`], or [`Error::Invalid`] for a malformed key.
     pub async fn inspect(&self) -> Result<Inspected, Error> {
-        let (key, deadline) = (self.parsed()?, self.router.deadline(None));
-        let store = self.router.store(deadline).await?;
-        self.router.ask(store.id, store.shard_of(&key), &Operation::Inspect(key), deadline).await
+        let (key, deadline) = (self.parsed()?, self.client.deadline(None));
+        let store = self.client.store(deadline).await?;
+        self.client.ask(store.id, store.shard_of(key.as_str()), &Operation::Inspect(key), deadline).await
     }
 
     /// Deletes the key's reminders whose last turn has failed, and its first message if that has failed. **They never take
@@ -122,9 +122,9 @@ impl<S> DurableAddr<S> {
 
     fn prepare<M: Wire, R>(&self, message: M, is_cast: bool, decode: Decode<R>) -> DurableCall<R> {
         let encoded =
-            move |key| Ok((key, Tagged::encode(&self.router.system, &message).map_err(Error::invalid)?));
-        let (router, message) = (Arc::clone(&self.router), self.parsed().and_then(encoded));
-        DurableCall { router, message, is_cast, idempotency_key: None, timeout: None, decode }
+            move |key| Ok((key, Tagged::encode(&self.client.system, &message).map_err(Error::invalid)?));
+        let (client, message) = (Arc::clone(&self.client), self.parsed().and_then(encoded));
+        DurableCall { client, message, is_cast, idempotency_key: None, timeout: None, decode }
     }
 }
 
@@ -139,7 +139,7 @@ type Decode<R> = fn(&System, &Bytes) -> Result<R, Error>;
 /// If the future is dropped, the message may still take effect, once.
 #[must_use = "nothing is sent unless it is awaited"]
 pub struct DurableCall<R> {
-    router: Arc<Router>,
+    client: Arc<Client>,
     message: Result<(Key, Tagged), Error>,
     is_cast: bool,
     idempotency_key: Option<String>,
@@ -167,10 +167,10 @@ impl<R: 'static> IntoFuture for DurableCall<R> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { router, message, is_cast, idempotency_key, timeout, decode } = self;
-        let deadline = router.deadline(timeout);
+        let Self { client, message, is_cast, idempotency_key, timeout, decode } = self;
+        let deadline = client.deadline(timeout);
         Box::pin(async move {
-            decode(&router.system, &router.call(message?, is_cast, idempotency_key, deadline).await?)
+            decode(&client.system, &client.call(message?, is_cast, idempotency_key, deadline).await?)
         })
     }
 }
@@ -184,21 +184,21 @@ impl<S> Serialize for DurableAddr<S> {
 impl<'de, S> Deserialize<'de> for DurableAddr<S> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let key = Ok(Key::deserialize(deserializer)?);
-        let router = Router::in_scope()
+        let client = Client::in_scope()
             .ok_or_else(|| D::Error::custom("only a node or a client can read a `DurableAddr`"))?;
-        Ok(Self { router, key, server: PhantomData })
+        Ok(Self { client, key, server: PhantomData })
     }
 }
 
 impl<S> Clone for Durable<S> {
     fn clone(&self) -> Self {
-        Self { router: Arc::clone(&self.router), kind: Arc::clone(&self.kind), server: PhantomData }
+        Self { client: Arc::clone(&self.client), kind: Arc::clone(&self.kind), server: PhantomData }
     }
 }
 
 impl<S> Clone for DurableAddr<S> {
     fn clone(&self) -> Self {
-        Self { router: Arc::clone(&self.router), key: self.key.clone(), server: PhantomData }
+        Self { client: Arc::clone(&self.client), key: self.key.clone(), server: PhantomData }
     }
 }
 

@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::registers;
 use crate::rows::Scheduled;
 use crate::schedule::{self, Schedule};
-use crate::wire::Letter;
+use crate::wire::Message;
 
 /// The effects that a durable server's handlers can have through their [`Cx`].
 ///
@@ -95,17 +95,17 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
     }
 
     fn send<T: HandleCast<M>, M: Wire>(&mut self, to: &DurableAddr<T>, message: M) {
-        let letter = encode(self, &message).and_then(|message| Ok(Letter { to: to.parsed()?, message }));
-        Effects::of(self).push(letter.map(Effect::Send));
+        let sent = encode(self, &message).and_then(|message| Ok(Message { to: to.parsed()?, message }));
+        Effects::of(self).push(sent.map(Effect::Send));
     }
 
     fn set_register<T: Wire>(&mut self, registers: &str, key: &str, value: &T) {
-        let letter = encode(self, value).and_then(|value| registers::letter(registers, key, Some(value)));
-        Effects::of(self).push(letter.map(Effect::Send));
+        let sent = encode(self, value).and_then(|value| registers::message(registers, key, Some(value)));
+        Effects::of(self).push(sent.map(Effect::Send));
     }
 
     fn remove_register(&mut self, registers: &str, key: &str) {
-        Effects::of(self).push(registers::letter(registers, key, None).map(Effect::Send));
+        Effects::of(self).push(registers::message(registers, key, None).map(Effect::Send));
     }
 
     fn publish<M: Wire + Sync>(&mut self, group: &str, message: M) {
@@ -113,7 +113,11 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
         let publication: Publication = Box::new(move |groups| {
             Box::pin(async move {
                 if let Err(error) = groups.abcast(&group, &message).await {
-                    tracing::warn!(group, %error, "a durable server's message to a group was not sent");
+                    tracing::warn!(
+                        group,
+                        error = error.to_string(),
+                        "a durable server's message to a group was not sent"
+                    );
                 }
             })
         });
@@ -137,7 +141,7 @@ pub(crate) struct Effects {
 pub(crate) enum Effect {
     /// Sets the reminder of a name, or cancels it.
     Remind(String, Option<Scheduled>),
-    Send(Letter),
+    Send(Message),
     Publish(Publication),
 }
 

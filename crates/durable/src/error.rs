@@ -1,7 +1,6 @@
 //! The errors of the durable store, and their effect on the state.
 
 use std::fmt;
-use std::path::PathBuf;
 
 use genserver::{CallError, JsonError};
 use keyed::KeyError;
@@ -124,6 +123,15 @@ impl Error {
     }
 }
 
+impl From<shards::Error> for Error {
+    fn from(error: shards::Error) -> Self {
+        match error {
+            shards::Error::Unavailable { reason } => Self::Unavailable { reason },
+            shards::Error::Unknown { reason } => Self::Unknown { reason },
+        }
+    }
+}
+
 impl From<KeyError> for Error {
     fn from(error: KeyError) -> Self {
         Self::invalid(error)
@@ -143,54 +151,6 @@ pub(crate) fn unanswered(error: CallError) -> Error {
         Executed::Maybe => Error::NoReply,
         Executed::Yes => Error::UnreadableReply,
     }
-}
-
-/// Why the store cannot be opened on this node. Its files are unchanged.
-#[derive(Debug, Error)]
-#[non_exhaustive]
-pub enum OpenError {
-    /// The node has no data directory.
-    #[error("durable servers need a data directory: set `data_dir`")]
-    NoDataDir,
-    /// The node has shut down.
-    #[error("the node has shut down")]
-    Stopped,
-    /// A setting is out of range, or differs from that of the open store.
-    #[error("{reason}")]
-    Settings {
-        /// Which setting, and its range.
-        reason: String,
-    },
-    /// The disk failed, is full, or another process uses the files.
-    #[error("cannot open the durable store: {reason}")]
-    Disk {
-        /// The file and the system's error.
-        reason: String,
-    },
-    /// A file is damaged or missing.
-    #[error("{reason}: delete the folder {} and restart, and the other replicas rebuild it", folder.display())]
-    Damaged {
-        /// The store's folder on this node.
-        folder: PathBuf,
-        /// The file and its fault.
-        reason: String,
-    },
-    /// The folder was copied from another node, or restored for another id. Its votes and replicas are that node's.
-    #[error("{} belongs to the node `{owner}`: start the node under that id, or move the folder away", folder.display())]
-    OtherNode {
-        /// The store's folder on this node.
-        folder: PathBuf,
-        /// The id of the node that it belongs to.
-        owner: String,
-    },
-    /// A newer release wrote the files.
-    #[error("{} has format {format}, which a newer release wrote: upgrade this node", folder.display())]
-    NewerFormat {
-        /// The store's folder on this node.
-        folder: PathBuf,
-        /// The format of the files.
-        format: u32,
-    },
 }
 
 /// Why a kind of durable servers cannot be spawned.

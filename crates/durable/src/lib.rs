@@ -20,25 +20,23 @@
 //! - For programs: [`Store`] spawns a [`Kind`], and a [`Caller`] reaches it through [`Durable`] and [`DurableAddr`]. Handlers use
 //!   [`DurableCx`]. [`Registers`] are a kind that is built in.
 //! - For a node: [`Service`], [`Topology`], [`Status`], [`Backup`] and [`restore`].
-//! - Inside: `router` finds leaders, `lead` runs a shard's servers, `rows` defines its storage, `node` elects and places replicas,
-//!   and `disk` keeps them.
+//! - Inside: `client` sends requests, `leader` runs a shard's servers, and `rows` defines their storage. The crate [`shards`]
+//!   replicates the rows.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod address;
 mod backup;
-mod disk;
+mod client;
 mod effects;
 mod error;
 mod kind;
-mod lead;
+mod leader;
 mod node;
 mod registers;
-mod router;
 mod rows;
 mod scan;
 mod schedule;
 mod service;
-mod settings;
 mod status;
 mod store;
 mod sync;
@@ -48,17 +46,15 @@ mod wire;
 pub use address::{Durable, DurableAddr, DurableCall};
 pub use backup::{Backup, Contents, RestoreError, restore};
 pub use effects::DurableCx;
-pub use error::{Error, OpenError, SpawnError};
+pub use error::{Error, SpawnError};
 pub use kind::Kind;
-pub use node::Recovery;
 pub use registers::{Entries, Read, Registers, Version, Write};
 pub use scan::Keys;
 pub use schedule::{Schedule, ScheduleError};
 pub use service::{Parts, Service};
-pub use settings::{Preferences, Rule, Settings, Topology};
-pub use status::{
-    Counts, Failing, Inspected, Part, Pending, Problem, ReplicaStatus, ShardStatus, Status, StoredState,
+pub use shards::{
+    OpenError, Part, Preferences, Recovery, ReplicaStatus, Rule, Settings, ShardStatus, Topology, server_name,
 };
+pub use status::{Counts, Failing, Inspected, Pending, Problem, Status, StoredState};
 pub use store::{Caller, Store};
 pub use watch::{Change, Watch};
-pub use wire::server_name;

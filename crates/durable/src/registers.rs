@@ -15,13 +15,13 @@ use keyed::Key;
 use serde::{Deserialize, Serialize};
 
 use crate::address::{Durable, DurableAddr, DurableCall};
+use crate::client::Client;
 use crate::effects::Effects;
 use crate::error::Error;
-use crate::router::Router;
 use crate::rows::Expiring;
 use crate::scan::Scan;
 use crate::watch::Watch;
-use crate::wire::{Letter, encode};
+use crate::wire::{Message, encode};
 
 /// Keys with values of one type. Each key is linearizable, and a write is on a quorum of disks when it returns.
 pub struct Registers<T> {
@@ -85,8 +85,8 @@ impl<T: Wire> Read<T> {
 }
 
 impl<T: Wire> Registers<T> {
-    pub(crate) fn new(router: Arc<Router>, name: &str) -> Self {
-        Self { servers: Durable::new(router, &format!("{KIND_PREFIX}{name}")), value: PhantomData }
+    pub(crate) fn new(client: Arc<Client>, name: &str) -> Self {
+        Self { servers: Durable::new(client, &format!("{KIND_PREFIX}{name}")), value: PhantomData }
     }
 
     /// Reads a key. It sees every write that has returned before.
@@ -121,8 +121,8 @@ impl<T: Wire> Registers<T> {
 
     /// The keys that begin with `prefix` and their values, in key order. They are read in pages, and are not one snapshot.
     pub fn scan(&self, prefix: &str) -> Entries<T> {
-        let (router, kind) = self.servers.parts();
-        Entries { scan: Scan::new(Arc::clone(router), kind, prefix, true), value: PhantomData }
+        let (client, kind) = self.servers.parts();
+        Entries { scan: Scan::new(Arc::clone(client), kind, prefix, true), value: PhantomData }
     }
 
     /// Reports every later change of the keys that begin with `prefix`, or that it has missed some.
@@ -131,8 +131,8 @@ impl<T: Wire> Registers<T> {
     ///
     /// [`Error::Unavailable`]
     pub async fn watch(&self, prefix: &str) -> Result<Watch<T>, Error> {
-        let (router, kind) = self.servers.parts();
-        Watch::start(router, format!("{kind}/{prefix}")).await
+        let (client, kind) = self.servers.parts();
+        Watch::start(client, format!("{kind}/{prefix}")).await
     }
 }
 
@@ -209,7 +209,7 @@ impl<T: Wire> Entries<T> {
     /// After [`Error::Unavailable`] the next call continues at the same place, and after [`Error::UnreadableState`] at the next key.
     pub async fn next(&mut self) -> Result<Option<(String, Read<T>)>, Error> {
         let Some((key, row)) = self.scan.next().await? else { return Ok(None) };
-        Ok(Some((key, Read::of_row(&self.scan.router.system, Some(&row))?)))
+        Ok(Some((key, Read::of_row(&self.scan.client.system, Some(&row))?)))
     }
 }
 
@@ -293,10 +293,10 @@ impl HandleCast<Put> for Register {
 }
 
 /// The message by which a turn sets or removes a register.
-pub(crate) fn letter(registers: &str, key: &str, value: Option<Tagged>) -> Result<Letter, Error> {
+pub(crate) fn message(registers: &str, key: &str, value: Option<Tagged>) -> Result<Message, Error> {
     let body = encode(&Put { value, expected: None });
     let message = Tagged { tag: Put::TAG.to_owned(), version: Put::VERSION, body };
-    Ok(Letter { to: Key::new(&format!("{KIND_PREFIX}{registers}"), key)?, message })
+    Ok(Message { to: Key::new(&format!("{KIND_PREFIX}{registers}"), key)?, message })
 }
 
 impl<T> Clone for Registers<T> {

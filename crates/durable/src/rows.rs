@@ -1,21 +1,18 @@
-//! The rows of a shard. A shard is one ordered map of bytes, and an entry of its log is a list of [`Write`]s.
-//!
-//! Only the leader knows what rows mean. So a follower needs neither the user's code nor any of this module.
+//! The rows of durable servers. Only a leader knows what they mean, so a follower needs neither the user's code nor this module.
 //!
 //! | key | value |
 //! |---|---|
-//! | `C` | [`Counters`] |
+//! | `C`, `Y` | those of the [shard itself](shards::rows) |
 //! | `D` due time, key of an `M` row | nothing: the index of reminders and messages by due time |
 //! | `F` key of an `M` row | nothing: the index of reminders and messages that have failed |
 //! | `H` source shard, generation | the highest number of a message that was received from there |
 //! | `I` key, idempotency key | an expiring [`Receipt`] |
 //! | `M` key, 0, name | a [`Scheduled`] reminder |
 //! | `M` key, 1, number | a [`Scheduled`] message |
-//! | `O` target shard, number | a [`Letter`](crate::wire::Letter) that the target has not acknowledged |
+//! | `O` target shard, number | a [`Message`](crate::wire::Message) that the target has not acknowledged |
 //! | `R` slot of a caller | an expiring [`Receipt`] |
 //! | `S` key | the expiring [`Tagged`] state of a server |
 //! | `X` shard time, key of a row | nothing: the index of expiring rows |
-//! | `Y` | nothing: the shard has been fully replicated once |
 //!
 //! Numbers in keys are big-endian. A key that is followed by other fields has a two-byte length prefix.
 
@@ -23,23 +20,12 @@ use bytes::Bytes;
 use genserver::Tagged;
 use keyed::Key;
 use serde::{Deserialize, Serialize};
+use shards::ShardId;
+pub(crate) use shards::rows::{COUNTERS, Counters, Page, Write, after, end_of, size};
 
 use crate::error::Error;
 use crate::schedule::Schedule;
-use crate::wire::{Identity, ShardId};
-
-/// Sets a row, or deletes it.
-pub(crate) type Write = (Bytes, Option<Bytes>);
-
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub(crate) struct Counters {
-    /// *Shard time*: the sum of the monotonic time for which leaders have served. It can only be slow, so nothing expires early.
-    pub(crate) time_ms: u64,
-    /// Above all numbers of messages and versions of registers.
-    pub(crate) next_number: u64,
-    pub(crate) keys: u64,
-    pub(crate) outbox_bytes: u64,
-}
+use crate::wire::Identity;
 
 /// A value that is deleted at a shard time; a state, its kind's `delete_after` later. Any such row can also be read as an `Expiring<()>`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -74,10 +60,8 @@ impl Scheduled {
 }
 
 /// The format of the files. It covers these rows.
-pub(crate) const FORMAT: u32 = 2;
-
-pub(crate) const COUNTERS: Bytes = Bytes::from_static(b"C");
-pub(crate) const REPLICATED: Bytes = Bytes::from_static(b"Y");
+const FORMAT: u32 = 2;
+const _: () = assert!(FORMAT == shards::rows::FORMAT);
 
 pub(crate) fn state(key: &str) -> Bytes {
     [b"S", key.as_bytes()].concat().into()
@@ -169,21 +153,6 @@ pub(crate) fn parse_numbered(row: &[u8]) -> Option<(ShardId, u64)> {
     Some((ShardId::from_be_bytes(*shard), u64::from_be_bytes(number.try_into().ok()?)))
 }
 
-/// The lowest key above `row`.
-pub(crate) fn after(row: &[u8]) -> Bytes {
-    [row, &[0]].concat().into()
-}
-
-/// The lowest key above all keys that begin with `prefix`.
-pub(crate) fn end_of(prefix: &[u8]) -> Bytes {
-    let last = prefix.iter().rposition(|byte| *byte < u8::MAX).expect("every row begins with a letter");
-    [&prefix[..last], &[prefix[last] + 1]].concat().into()
-}
-
-pub(crate) fn size(writes: &[Write]) -> usize {
-    writes.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len)).sum()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -214,6 +183,5 @@ mod tests {
     fn the_rows_of_a_key_do_not_mix_with_those_of_a_longer_key() {
         let (short, long) = (Key::new("a", "b").unwrap(), Key::new("a", "b\0").unwrap());
         assert!(!reminder(&long, "x").starts_with(&scheduled(&short)));
-        assert_eq!(end_of(b"O\x01\xff"), &b"O\x02"[..]);
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::client::Client;
 use crate::error::Error;
-use crate::router::Router;
 use crate::rows;
 use crate::wire::{Operation, Page, ShardId};
 
@@ -48,7 +48,7 @@ impl Keys {
 
 #[derive(Debug)]
 pub(crate) struct Scan {
-    pub(crate) router: Arc<Router>,
+    pub(crate) client: Arc<Client>,
     kind: String,
     prefix: String,
     with_states: bool,
@@ -64,9 +64,9 @@ struct ShardScan {
 }
 
 impl Scan {
-    pub(crate) fn new(router: Arc<Router>, kind: &str, prefix: &str, with_states: bool) -> Self {
+    pub(crate) fn new(client: Arc<Client>, kind: &str, prefix: &str, with_states: bool) -> Self {
         let (kind, prefix) = (kind.to_owned(), format!("{kind}/{prefix}"));
-        Self { router, kind, prefix, with_states, from: Bytes::new(), shards: Vec::new() }
+        Self { client, kind, prefix, with_states, from: Bytes::new(), shards: Vec::new() }
     }
 
     pub(crate) fn after(self, key: &str) -> Self {
@@ -76,7 +76,7 @@ impl Scan {
 
     /// The next key, with its row if states were asked for.
     pub(crate) async fn next(&mut self) -> Result<Option<(String, Bytes)>, Error> {
-        let store = self.router.store(self.router.deadline(None)).await?;
+        let store = self.client.store(self.client.deadline(None)).await?;
         let from = &self.from;
         self.shards.resize_with(store.shards.into(), || ShardScan {
             rows: VecDeque::new(),
@@ -87,7 +87,7 @@ impl Scan {
                 let (prefix, with_states) = (self.prefix.clone(), self.with_states);
                 let operation = Operation::Scan { prefix, from, limit: PAGE_ROWS, with_states };
                 let page: Page =
-                    self.router.ask(store.id, shard, &operation, self.router.deadline(None)).await?;
+                    self.client.ask(store.id, shard, &operation, self.client.deadline(None)).await?;
                 *scan = ShardScan { rows: page.rows.into(), next: page.next };
             }
         }

@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
+use shards::ShardStatus;
 
 /// The store, as one node sees it. Its data about other nodes is up to half a second old.
 #[derive(Debug, Clone, Default)]
@@ -21,52 +22,6 @@ pub struct Status {
     pub problems: Vec<Problem>,
     /// This node's counters since it started.
     pub counts: Counts,
-}
-
-/// One shard.
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct ShardStatus {
-    /// Its number.
-    pub shard: u16,
-    /// The node that leads it now.
-    pub leader: Option<NodeId>,
-    /// The Raft term of the last known leader.
-    pub term: u64,
-    /// Whether the leader accepts calls.
-    pub is_serving: bool,
-    /// Its stored keys.
-    pub keys: u64,
-    /// Its replicas, as last known.
-    pub replicas: Vec<ReplicaStatus>,
-    /// This node's role in it.
-    pub here: Part,
-}
-
-/// One replica of a shard.
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct ReplicaStatus {
-    /// Its node.
-    pub node: NodeId,
-    /// False for a learner, which is still catching up.
-    pub is_voter: bool,
-    /// How many entries it lags behind the leader. `None` if its node does not report it.
-    pub behind: Option<u64>,
-}
-
-/// A node's role in a shard.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Part {
-    /// It has no replica, and is not due to get one.
-    None,
-    /// It is due to be a voter, and is not one yet or lags.
-    CatchingUp,
-    /// It is a voter that is up to date, or whose shard has no leader to compare with.
-    Voter,
-    /// It has a replica that is about to be deleted.
-    Leaving,
 }
 
 /// A problem of the store on a node.
@@ -102,6 +57,23 @@ pub enum Problem {
     },
     /// A reminder or message keeps failing on a shard that this node leads.
     Failing(Failing),
+}
+
+impl Status {
+    pub(crate) fn new(status: shards::Status, counts: Counts) -> Self {
+        let shards::Status { store, copies, shards, pages_copied, problems, .. } = status;
+        let problem = |problem| match problem {
+            shards::Problem::Disk { reason } => Some(Problem::Disk { reason }),
+            shards::Problem::RestoredFolder => Some(Problem::RestoredFolder),
+            shards::Problem::NotFounded { reason } => Some(Problem::NotFounded { reason }),
+            shards::Problem::StoreUnknown { node } => Some(Problem::StoreUnknown { node }),
+            shards::Problem::OtherStore { nodes } => Some(Problem::OtherStore { nodes }),
+            shards::Problem::MissingKind { kind } => Some(Problem::MissingKind { kind }),
+            _ => None,
+        };
+        let problems = problems.into_iter().filter_map(problem).collect();
+        Self { store, copies, shards, pages_copied, problems, counts }
+    }
 }
 
 /// A reminder or message whose last turn has failed.

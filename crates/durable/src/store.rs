@@ -5,20 +5,20 @@ use std::time::Duration;
 
 use genserver::{GenServer, System, Wire};
 use keyed::Owners;
+use shards::{Host, Recovery};
 
 use crate::address::Durable;
 use crate::backup::Backup;
+use crate::client::Client;
 use crate::error::{Error, SpawnError};
 use crate::kind::Kind;
-use crate::node::Recovery;
+use crate::node::Node;
 use crate::registers::Registers;
-use crate::router::Router;
-use crate::service::Shared;
 use crate::wire::{Operation, Page};
 
 /// Calls a cluster's durable store, from a member or from outside. Cloning is cheap.
 #[derive(Debug, Clone)]
-pub struct Caller(pub(crate) Arc<Router>);
+pub struct Caller(pub(crate) Arc<Client>);
 
 impl Caller {
     /// A caller that asks `members` where the leaders are. Keep one for each system.
@@ -28,7 +28,7 @@ impl Caller {
     /// If the system has no network.
     #[must_use]
     pub fn new(system: System, members: Arc<dyn Owners>) -> Self {
-        Self(Router::new(system, members))
+        Self(Client::new(system, members))
     }
 
     /// The servers of a kind that the members have spawned. The server type `S` is not checked.
@@ -76,13 +76,14 @@ impl Caller {
 /// The durable store on a node that keeps replicas. It dereferences to its [`Caller`]. Cloning is cheap.
 #[derive(Clone)]
 pub struct Store {
-    shared: Arc<Shared>,
+    node: Arc<Node>,
+    host: Host,
     caller: Caller,
 }
 
 impl Store {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self { caller: Caller(Arc::clone(&shared.router)), shared }
+    pub(crate) fn new(node: Arc<Node>, host: Host) -> Self {
+        Self { caller: Caller(Arc::clone(&node.client)), node, host }
     }
 
     /// Lets this node run a kind of durable servers. Every node that opens the store must spawn the same kinds.
@@ -95,7 +96,7 @@ impl Store {
         kind: &str,
         how: impl Into<Kind<S>>,
     ) -> Result<Durable<S>, SpawnError> {
-        self.shared.add_kind(kind, Arc::new(how.into()))?;
+        self.node.add_kind(kind, Arc::new(how.into()))?;
         Ok(self.caller.kind(kind))
     }
 
@@ -106,7 +107,7 @@ impl Store {
     ///
     /// [`Error::Unavailable`] if a member does not answer, because it may have a replica.
     pub async fn lost_shards(&self) -> Result<Vec<Recovery>, Error> {
-        self.shared.node()?.recover(true).await
+        Ok(self.host.lost_shards().await?)
     }
 
     /// Recreates each of the [lost shards](Self::lost_shards) from its most advanced replica.
@@ -117,7 +118,7 @@ impl Store {
     ///
     /// As for `lost_shards`. Shards that were recovered before the error stay recovered.
     pub async fn recover_accepting_loss(&self) -> Result<Vec<Recovery>, Error> {
-        self.shared.node()?.recover(false).await
+        Ok(self.host.recover_accepting_loss().await?)
     }
 }
 
@@ -131,6 +132,6 @@ impl std::ops::Deref for Store {
 
 impl std::fmt::Debug for Store {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Store").field("node", &self.shared.me).finish_non_exhaustive()
+        formatter.debug_struct("Store").field("node", self.node.system.node()).finish_non_exhaustive()
     }
 }

@@ -10,15 +10,15 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::client::Client;
 use crate::error::Error;
 use crate::registers::Read;
-use crate::router::Router;
 use crate::rows::{self, Write};
 use crate::wire::{Changes, Cursor, Operation, ShardId};
 
 /// The changes of some registers, from [`Registers::watch`](crate::Registers::watch). Dropping it ends the watch.
 pub struct Watch<T> {
-    router: Arc<Router>,
+    client: Arc<Client>,
     /// `None` stands for a gap. While it is full the polls wait, and the leaders report a gap if that takes too long.
     changes: mpsc::Receiver<Option<Write>>,
     _polls: JoinSet<()>,
@@ -41,16 +41,16 @@ pub enum Change<T> {
 }
 
 impl<T: Wire> Watch<T> {
-    pub(crate) async fn start(router: &Arc<Router>, prefix: String) -> Result<Self, Error> {
-        let store = router.store(router.deadline(None)).await?;
+    pub(crate) async fn start(client: &Arc<Client>, prefix: String) -> Result<Self, Error> {
+        let store = client.store(client.deadline(None)).await?;
         let ((sender, changes), mut polls) = (mpsc::channel(CHANGES_MAX), JoinSet::new());
         for shard in 0..store.shards {
             let operation = Operation::Changes { prefix: prefix.clone(), cursor: None };
             let Changes { cursor, .. } =
-                router.ask(store.id, shard, &operation, router.deadline(None)).await?;
-            polls.spawn(poll(Arc::clone(router), shard, prefix.clone(), cursor, sender.clone()));
+                client.ask(store.id, shard, &operation, client.deadline(None)).await?;
+            polls.spawn(poll(Arc::clone(client), shard, prefix.clone(), cursor, sender.clone()));
         }
-        Ok(Self { router: Arc::clone(router), changes, _polls: polls, value: PhantomData })
+        Ok(Self { client: Arc::clone(client), changes, _polls: polls, value: PhantomData })
     }
 
     /// Waits for the next change. It also waits while a shard has no leader. It is cancel safe.
@@ -63,12 +63,12 @@ impl<T: Wire> Watch<T> {
             self.changes.recv().await.ok_or_else(|| Error::unavailable("the runtime has shut down"))?;
         let Some((row, value)) = change else { return Ok(Change::Missed) };
         let key = rows::parse_state(&row).ok_or(Error::UnreadableReply)?.name().to_owned();
-        Ok(Change::Written { key, read: Read::of_row(&self.router.system, value.as_deref())? })
+        Ok(Change::Written { key, read: Read::of_row(&self.client.system, value.as_deref())? })
     }
 }
 
 async fn poll(
-    router: Arc<Router>,
+    client: Arc<Client>,
     shard: ShardId,
     prefix: String,
     mut cursor: Cursor,
@@ -80,7 +80,7 @@ async fn poll(
             Instant::now() + POLL_WITHIN,
         );
         let asked = async {
-            router.ask::<Changes>(router.store(deadline).await?.id, shard, &operation, deadline).await
+            client.ask::<Changes>(client.store(deadline).await?.id, shard, &operation, deadline).await
         };
         let Ok(changes) = asked.await else {
             tokio::time::sleep(RETRY_PAUSE).await;

@@ -1,7 +1,8 @@
 //! The public API of each release, compared with today's by cargo-semver-checks.
 //!
-//! The tool does not follow a re-export into another crate. The releases have the operator's protocol in the umbrella, which now
-//! re-exports it from `control`. So a release's umbrella is split in two for the comparison, each half with its own exports.
+//! The tool does not follow a re-export into another crate. The first releases have the operator's protocol in the umbrella, which
+//! now re-exports it from `control`. So their umbrella is split in two for the comparison, each half with its own exports. The items
+//! that `durable` now re-exports from `shards` are left out, and only the released programs check them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -41,7 +42,7 @@ pub(crate) fn run(root: &Path) -> Result<Outcome> {
     Ok(Outcome::Passed)
 }
 
-/// A copy of the released sources, in which `control` is a crate of its own.
+/// A copy of the released sources, in which each crate exports only what it still defines today.
 fn split_tree(root: &Path, release: Release) -> Result<PathBuf> {
     let tree = release.folder(root).join("split");
     if tree.exists() {
@@ -49,6 +50,13 @@ fn split_tree(root: &Path, release: Release) -> Result<PathBuf> {
     }
     let (umbrella, control) = (tree.join("crates/clusterluck"), tree.join("crates/control"));
     cargo::run(Command::new("cp").arg("-Rp").arg(release.tree(root)?).arg(&tree))?;
+    if control.exists() {
+        for file in ["error.rs", "node/recovery.rs", "settings.rs", "status.rs", "wire.rs"] {
+            let has_moved = |line: &str| IN_SHARDS.iter().any(|item| line.starts_with(item));
+            edit(&tree.join("crates/durable/src").join(file), |text| hiding(text, has_moved))?;
+        }
+        return Ok(tree);
+    }
     cargo::run(Command::new("cp").arg("-Rp").arg(&umbrella).arg(&control))?;
     edit(&umbrella.join("src/lib.rs"), |text| hiding(text, |line| MOVED.contains(&line)))?;
     edit(&control.join("src/lib.rs"), |text| {
@@ -58,7 +66,7 @@ fn split_tree(root: &Path, release: Release) -> Result<PathBuf> {
     Ok(tree)
 }
 
-/// Hides the chosen exports of a crate's root.
+/// Hides the chosen public items of a file.
 fn hiding(root: &str, is_hidden: impl Fn(&str) -> bool) -> String {
     let prefix =
         |line: &str| if line.starts_with("pub ") && is_hidden(line) { "#[doc(hidden)] " } else { "" };
@@ -92,3 +100,16 @@ fn libraries(tree: &Path) -> Result<Vec<String>> {
 const CONTROL: &str = "pub mod control;";
 /// The exports of a released umbrella that now come from `control`.
 const MOVED: [&str; 3] = [CONTROL, "pub mod metrics;", "pub use events::{Event, Events};"];
+/// The items of 0.1.2's `durable` that now come from `shards`.
+const IN_SHARDS: [&str; 10] = [
+    "pub enum OpenError",
+    "pub enum Part",
+    "pub enum Rule",
+    "pub fn server_name",
+    "pub struct Recovery",
+    "pub struct ReplicaStatus",
+    "pub struct Settings",
+    "pub struct ShardStatus",
+    "pub trait Topology",
+    "pub type Preferences",
+];

@@ -42,15 +42,17 @@ const LAYERS: &[(&str, &[&str])] = &[
         &["clusterluck-storage", "clusterluck-netkernel", "clusterluck-consensus", "clusterluck-sim"],
     ),
     (
+        "clusterluck-shards",
+        &["clusterluck-storage", "clusterluck-netkernel", "clusterluck-consensus", "clusterluck-sim"],
+    ),
+    (
         "clusterluck-durable",
         &[
-            "clusterluck-storage",
             "clusterluck-netkernel",
             "clusterluck-genserver",
-            "clusterluck-consensus",
             "clusterluck-groups",
             "clusterluck-keyed",
-            "clusterluck-sim",
+            "clusterluck-shards",
         ],
     ),
     ("clusterluck-groups", &["clusterluck-netkernel", "clusterluck-genserver"]),

@@ -21,10 +21,10 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub use self::restore::{RestoreError, restore};
+use crate::client::Client;
 use crate::error::Error;
-use crate::router::Router;
 use crate::rows::{self, Counters, Expiring, Receipt, Scheduled};
-use crate::wire::{BackupStep, Letter, Operation, Page, ShardId, StoreInfo, encode};
+use crate::wire::{BackupStep, Message, Operation, Page, ShardId, StoreInfo, encode};
 
 const MAGIC: &[u8] = b"clusterluck durable backup\n";
 const FORMAT: u32 = 1;
@@ -106,14 +106,14 @@ pub struct Backup {
 
 #[derive(Debug, Clone)]
 struct Source {
-    router: Arc<Router>,
+    client: Arc<Client>,
     store: StoreInfo,
     id: u64,
 }
 
 impl Source {
     async fn step<R: DeserializeOwned>(&self, shard: ShardId, step: BackupStep) -> Result<R, Error> {
-        self.router
+        self.client
             .ask(self.store.id, shard, &Operation::Backup(self.id, step), Instant::now() + STEP_WITHIN)
             .await
     }
@@ -130,9 +130,9 @@ impl Source {
 }
 
 impl Backup {
-    pub(crate) async fn begin(router: Arc<Router>) -> Result<Self, Error> {
-        let store = router.store(router.deadline(None)).await?;
-        let source = Source { router, store, id: host::random() };
+    pub(crate) async fn begin(client: Arc<Client>) -> Result<Self, Error> {
+        let store = client.store(client.deadline(None)).await?;
+        let source = Source { client, store, id: host::random() };
         let opened = Self::open(source.clone()).await;
         if opened.is_err() {
             let _expires_anyway = source.step_all(BackupStep::Close).await;
@@ -271,7 +271,7 @@ impl Backup {
                 if self.received.get(&(target, source)).is_some_and(|highest| number <= *highest) {
                     return Ok(None);
                 }
-                let Letter { to, message } = decode(value)?;
+                let Message { to, message } = decode(value)?;
                 Some(Record::Message { key: to, message: Scheduled::once(0, message) })
             }
         };

@@ -5,15 +5,13 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use netkernel::{NodeId, host};
+use netkernel::NodeId;
+use shards::{Broken, NotFounded, OpenError, Restoring, Settings};
 use thiserror::Error;
 
 use super::{Contents, FORMAT, MAGIC, Record};
-use crate::disk::{self, Layer, Restoring};
-use crate::error::OpenError;
 use crate::rows::{self, Counters, Expiring};
-use crate::settings::Settings;
-use crate::wire::{Identity, ShardId, StoreInfo, TURN_BYTES_MAX, encode};
+use crate::wire::{Identity, ShardId, TURN_BYTES_MAX, encode};
 
 /// Why a backup was not restored. No store was created in the data directory.
 #[derive(Debug, Error)]
@@ -64,31 +62,28 @@ pub fn restore(
     settings: &Settings,
     mut progress: impl FnMut(Contents),
 ) -> Result<Contents, RestoreError> {
-    settings.check()?;
-    let folder = disk::folder_in(data_dir);
-    if disk::has_files(&folder) {
-        return Err(RestoreError::Exists { folder });
-    }
+    let mut rebuilt = Rebuilt::default();
     let mut frames = Frames::begin(backup)?;
-    let store = StoreInfo { id: host::random(), shards: settings.shards, copies: settings.copies };
-    let (mut rows, mut failure) = (Rebuilt::new(store), None);
-    let created = Restoring::create(&folder, node, store, |file| {
-        while !rows.is_complete {
+    let founded = shards::found(data_dir, node, settings, |files| {
+        let mut reported = 0;
+        while !rebuilt.is_complete {
             match frames.next() {
-                Ok(records) => records.into_iter().for_each(|record| rows.add(record)),
-                Err(error) => return Ok(failure.replace(error).is_some()),
+                Ok(records) => records.into_iter().try_for_each(|record| rebuilt.add(files, record))?,
+                Err(error) => return Ok(Err(error)),
             }
-            if rows.is_complete || rows.bytes >= COMMIT_BYTES {
-                file.write(&std::mem::take(&mut rows.unwritten))?;
-                rows.bytes = 0;
-                progress(rows.contents);
+            if rebuilt.is_complete || frames.offset >= reported + PROGRESS_BYTES {
+                reported = frames.offset;
+                progress(rebuilt.contents);
             }
         }
-        Ok(true)
+        Ok(Ok(()))
     });
-    failure.map_or(Ok(()), Err)?;
-    created?;
-    Ok(rows.contents)
+    match founded {
+        Ok(()) => Ok(rebuilt.contents),
+        Err(NotFounded::Exists(folder)) => Err(RestoreError::Exists { folder }),
+        Err(NotFounded::Open(error)) => Err(error.into()),
+        Err(NotFounded::Rows(error)) => Err(error),
+    }
 }
 
 /// Reads and verifies frames.
@@ -149,22 +144,15 @@ impl<R: Read> Frames<R> {
 }
 
 /// Turns records into the rows of new shards, whose time begins at 0.
+#[derive(Default)]
 struct Rebuilt {
-    store: StoreInfo,
-    unwritten: BTreeMap<ShardId, Layer>,
-    bytes: usize,
     keys: BTreeMap<ShardId, u64>,
     contents: Contents,
     is_complete: bool,
 }
 
 impl Rebuilt {
-    fn new(store: StoreInfo) -> Self {
-        let (unwritten, keys, contents) = Default::default();
-        Self { store, unwritten, bytes: 0, keys, contents, is_complete: false }
-    }
-
-    fn add(&mut self, record: Record) {
+    fn add(&mut self, files: &mut Restoring<'_>, record: Record) -> Result<(), Broken> {
         self.contents.count(&record);
         let has_failed = matches!(
             &record,
@@ -172,7 +160,7 @@ impl Rebuilt {
         );
         let (key, row, value, index) = match record {
             Record::State { key, life_ms, state } => {
-                *self.keys.entry(self.store.shard_of(&key)).or_default() += 1;
+                *self.keys.entry(files.store().shard_of(key.as_str())).or_default() += 1;
                 let row = rows::state(key.as_str());
                 let index = life_ms.map(|life_ms| rows::expiry(life_ms, &row));
                 (key, row, encode(&Expiring { expires_ms: life_ms, value: state }), index)
@@ -190,29 +178,30 @@ impl Rebuilt {
                 let value = encode(&Expiring { expires_ms: Some(life_ms), value: receipt });
                 (key, row.clone(), value, Some(rows::expiry(life_ms, &row)))
             }
-            Record::End { next_number } => return self.end(next_number),
+            Record::End { next_number } => return self.end(files, next_number),
         };
-        let rows = self.unwritten.entry(self.store.shard_of(&key)).or_default();
-        self.bytes += 2 * row.len() + value.len();
-        rows.extend(index.map(|index| (index, Some(Bytes::new()))));
-        rows.extend(has_failed.then(|| (rows::failing(&row), Some(Bytes::new()))));
-        rows.insert(row, Some(value));
+        let shard = files.store().shard_of(key.as_str());
+        for index in index.into_iter().chain(has_failed.then(|| rows::failing(&row))) {
+            files.insert(shard, index, Bytes::new())?;
+        }
+        files.insert(shard, row, value)
     }
 
-    fn end(&mut self, next_number: u64) {
+    fn end(&mut self, files: &mut Restoring<'_>, next_number: u64) -> Result<(), Broken> {
         // The old store has given out higher versions since. A client that still holds one must not match by chance.
         let next_number = next_number.max(self.contents.messages + 1).saturating_add(1 << 32);
-        for shard in 0..self.store.shards {
+        for shard in 0..files.store().shards {
             let counters = Counters {
                 next_number,
                 keys: self.keys.get(&shard).copied().unwrap_or(0),
                 ..Counters::default()
             };
-            self.unwritten.entry(shard).or_default().insert(rows::COUNTERS, Some(encode(&counters)));
+            files.insert(shard, rows::COUNTERS, encode(&counters))?;
         }
         self.is_complete = true;
+        Ok(())
     }
 }
 
 const FRAME_BYTES_MAX: usize = 8 * TURN_BYTES_MAX;
-const COMMIT_BYTES: usize = 8 << 20;
+const PROGRESS_BYTES: u64 = 8 << 20;

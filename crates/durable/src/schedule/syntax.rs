@@ -111,7 +111,7 @@ fn reject_quartz_numbers(weekdays: &str) -> Result<(), String> {
     let with_names = |sunday: usize| -> Option<String> {
         let mut is_weekday = true;
         let pieces = weekdays.split_inclusive([',', '-', '/', '#', 'L', 'l']).map(|piece| {
-            let digits = piece.trim_end_matches(|letter: char| !letter.is_ascii_digit());
+            let digits = piece.trim_end_matches(|sent: char| !sent.is_ascii_digit());
             let number = digits.parse::<usize>().ok().filter(|_| is_weekday);
             is_weekday = !piece.ends_with(['/', '#']);
             let Some(number) = number else { return Some(piece.to_owned()) };

@@ -1,0 +1,173 @@
+//! The caller's side of a request: its deadline, its statistics, and the id by which a leader recognises its retries.
+
+use std::fmt;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use genserver::{System, Tagged};
+use keyed::{Key, Owners};
+use netkernel::statistics::Subject;
+use netkernel::{Executed, NodeId, host};
+use serde::de::DeserializeOwned;
+use shards::{Failed, Members, Router};
+use tokio::time::Instant;
+
+use crate::error::Error;
+use crate::sync::locked;
+use crate::wire::{Call, Identity, Operation, ShardId, StoreInfo, TURN_BYTES_MAX};
+
+/// What all callers of one process share.
+pub(crate) struct Client {
+    pub(crate) system: System,
+    pub(crate) router: Arc<Router>,
+    operations: Arc<Subject>,
+    /// The slots that no call is using, each with its last number.
+    slots: Mutex<Vec<((u64, u64), u64)>>,
+}
+
+/// The slot of one call. It is free again when the call ends in any way.
+struct Slot<'a> {
+    client: &'a Client,
+    id: (u64, u64),
+    number: u64,
+}
+
+impl Drop for Slot<'_> {
+    fn drop(&mut self) {
+        locked(&self.client.slots).push((self.id, self.number));
+    }
+}
+
+impl Client {
+    /// # Panics
+    ///
+    /// If the system has no network.
+    pub(crate) fn new(system: System, members: Arc<dyn Owners>) -> Arc<Self> {
+        let net = Arc::clone(system.net().expect("durable servers need a system with a network"));
+        let operations = system.statistics().subject("durable_store", "");
+        let router = Arc::new(Router::new(net, AnyOwner(members)));
+        let client = Arc::new(Self { system, router, operations, slots: Mutex::default() });
+        // With a second client on one system, addresses in messages belong to the first.
+        let _second = client.system.set_host(Arc::downgrade(&client));
+        client
+    }
+
+    /// The client of the system that is decoding a message.
+    pub(crate) fn in_scope() -> Option<Arc<Self>> {
+        System::in_scope()?.host::<Weak<Self>>()?.upgrade()
+    }
+
+    /// When a request that begins now ends.
+    pub(crate) fn deadline(&self, timeout: Option<Duration>) -> Instant {
+        Instant::now() + self.system.time_allowed(timeout).min(TIMEOUT_MAX)
+    }
+
+    /// Sends a message to a key, so that it takes effect at most once.
+    pub(crate) async fn call(
+        &self,
+        message: (Key, Tagged),
+        is_cast: bool,
+        idempotency_key: Option<String>,
+        deadline: Instant,
+    ) -> Result<Bytes, Error> {
+        let call = pin!(self.call_once(message, is_cast, idempotency_key, deadline));
+        self.operations.measure(if is_cast { "cast" } else { "call" }, Error::name, call).await
+    }
+
+    async fn call_once(
+        &self,
+        (key, message): (Key, Tagged),
+        is_cast: bool,
+        idempotency_key: Option<String>,
+        deadline: Instant,
+    ) -> Result<Bytes, Error> {
+        if message.body.len() > TURN_BYTES_MAX {
+            return Err(Error::TooLarge { bytes: message.body.len(), max: TURN_BYTES_MAX });
+        }
+        if let Some(bytes) =
+            idempotency_key.as_ref().map(String::len).filter(|bytes| !(1..=255).contains(bytes))
+        {
+            return Err(Error::invalid(format_args!(
+                "an idempotency key of {bytes} bytes: expected 1 to 255"
+            )));
+        }
+        let store = self.store(deadline).await?;
+        let (shard, slot) = (store.shard_of(key.as_str()), self.slot());
+        let operation = |is_retry| {
+            let identity = match &idempotency_key {
+                Some(name) => Identity::Named(name.clone()),
+                None => Identity::Slot { slot: slot.id, number: slot.number, is_retry },
+            };
+            Operation::Call(Call { key: key.clone(), message: message.clone(), is_cast, identity })
+        };
+        self.router.send(store.id, shard, &operation, deadline).await.map_err(|failed| match failed {
+            Failed { error: Error::Unavailable { reason }, is_unknown: true } => Error::Unknown { reason },
+            Failed { error, is_unknown: true } if error.executed() == Executed::No => {
+                Error::Unknown { reason: format!("one attempt got no answer, and the retry failed: {error}") }
+            }
+            Failed { error, .. } => error,
+        })
+    }
+
+    /// Sends an operation that may be executed twice. The outcome of one that fails does not matter.
+    pub(crate) async fn ask<R: DeserializeOwned>(
+        &self,
+        store: u64,
+        shard: ShardId,
+        operation: &Operation,
+        deadline: Instant,
+    ) -> Result<R, Error> {
+        let sent = pin!(async {
+            self.router.send(store, shard, &|_| operation, deadline).await.map_err(|failed| failed.error)
+        });
+        let outcome = match operation {
+            Operation::Scan { .. } => self.operations.measure("scan", Error::name, sent).await,
+            Operation::Deliver { .. } => self.operations.measure("deliver", Error::name, sent).await,
+            // A watch waits for changes, and the rest is an operator's.
+            _ => sent.await,
+        };
+        match outcome {
+            Ok(reply) => postcard::from_bytes(&reply).map_err(|_| Error::UnreadableReply),
+            Err(Error::Unknown { reason }) => Err(Error::Unavailable { reason }),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The store that the cluster has, as soon as a member knows it.
+    pub(crate) async fn store(&self, deadline: Instant) -> Result<StoreInfo, Error> {
+        Ok(self.router.store(deadline).await?)
+    }
+
+    fn slot(&self) -> Slot<'_> {
+        let (id, last) = locked(&self.slots).pop().unwrap_or_else(|| ((host::random(), host::random()), 0));
+        Slot { client: self, id, number: last + 1 }
+    }
+}
+
+/// Every member knows the leaders, so the owners of any name will do.
+struct AnyOwner(Arc<dyn Owners>);
+
+impl Members for AnyOwner {
+    fn member(&self, nth: usize) -> Option<NodeId> {
+        self.0.owner("", nth)
+    }
+
+    fn is_connected(&self, node: &NodeId) -> bool {
+        self.0.is_connected(node)
+    }
+
+    fn reach(&self, node: &NodeId) {
+        self.0.reach(node);
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Client").finish_non_exhaustive()
+    }
+}
+
+/// The longest that a call is retried. Its receipt is kept longer.
+pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(30 * 60);

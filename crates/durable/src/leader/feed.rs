@@ -1,0 +1,108 @@
+//! The recent changes of registers, for watchers. A leader keeps them from its first watcher on.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use netkernel::{Responder, host};
+
+use super::Leader;
+use crate::error::Error;
+use crate::registers;
+use crate::rows::{self, Write};
+use crate::wire::{Changes, Cursor, Reply, TURN_BYTES_MAX};
+
+pub(super) struct Feed {
+    /// Random, so that a cursor of another leader shows as a gap.
+    id: u64,
+    /// The number of the first of `changes`.
+    first: u64,
+    changes: VecDeque<Write>,
+    bytes: usize,
+    /// Each waiting watcher holds a clone.
+    watchers: Arc<()>,
+}
+
+impl Feed {
+    fn new() -> Self {
+        Self { id: host::random(), first: 0, changes: VecDeque::new(), bytes: 0, watchers: Arc::default() }
+    }
+
+    /// Adds a committed change. Changes come in the order of their turns.
+    pub(super) fn record(&mut self, change: &Write) {
+        self.bytes += weight(change);
+        self.changes.push_back(change.clone());
+        while self.bytes > FEED_BYTES_MAX
+            && let Some(oldest) = self.changes.pop_front()
+        {
+            (self.bytes, self.first) = (self.bytes - weight(&oldest), self.first + 1);
+        }
+    }
+
+    fn since(&self, prefix: &[u8], cursor: Option<Cursor>) -> Changes {
+        let end = Cursor { feed: self.id, next: self.first + self.changes.len() as u64 };
+        let is_known =
+            |cursor: &Cursor| cursor.feed == self.id && (self.first..=end.next).contains(&cursor.next);
+        let Some(mut cursor) = cursor.filter(is_known) else {
+            return Changes { cursor: end, has_gap: true, rows: Vec::new() };
+        };
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for change in self.changes.range(usize::try_from(cursor.next - self.first).unwrap_or(0)..) {
+            cursor.next += 1;
+            if change.0.starts_with(prefix) {
+                bytes += weight(change);
+                found.push(change.clone());
+            }
+            if bytes >= TURN_BYTES_MAX {
+                break;
+            }
+        }
+        Changes { cursor, has_gap: false, rows: found }
+    }
+}
+
+/// Whether a write changes a register.
+pub(super) fn is_watchable(row: &Bytes) -> bool {
+    row.strip_prefix(b"S").is_some_and(|key| key.starts_with(registers::KIND_PREFIX.as_bytes()))
+}
+
+fn weight((row, value): &Write) -> usize {
+    CHANGE_BYTES + row.len() + value.as_ref().map_or(0, Bytes::len)
+}
+
+/// Answers when there are changes after the cursor, or after a while.
+pub(super) fn changes(leader: &Arc<Leader>, prefix: &str, cursor: Option<Cursor>, responder: Responder) {
+    let prefix = rows::state(prefix);
+    let mut state = leader.state();
+    let feed = state.feed.get_or_insert_with(Feed::new);
+    let (found, watcher) = (feed.since(&prefix, cursor), Arc::clone(&feed.watchers));
+    if found.has_gap {
+        // Through the gate: a deposed leader's cursor would hide the changes of the new one.
+        return leader.reply(&mut state, responder, Reply::done(&found));
+    }
+    drop(state);
+    if Arc::strong_count(&watcher) > WATCHERS_MAX {
+        return Reply::Failed(Error::Overloaded).send(responder);
+    }
+    let waiting = Arc::clone(leader);
+    leader.spawn(async move {
+        let (mut found, until) = (found, tokio::time::Instant::now() + POLL.min(responder.remaining() / 2));
+        while found.rows.is_empty() && !found.has_gap {
+            let committed = waiting.committed.notified();
+            found = waiting.state().feed.get_or_insert_with(Feed::new).since(&prefix, Some(found.cursor));
+            if found.rows.is_empty() && tokio::time::timeout_at(until, committed).await.is_err() {
+                break;
+            }
+        }
+        Reply::done(&found).send(responder);
+        drop(watcher);
+        Ok(())
+    });
+}
+
+const FEED_BYTES_MAX: usize = 4 << 20;
+/// What a change takes besides its key and value.
+const CHANGE_BYTES: usize = 128;
+const WATCHERS_MAX: usize = 4_096;
+const POLL: Duration = Duration::from_secs(10);

@@ -1,0 +1,112 @@
+//! Receipts, which make the retries of a call take effect once.
+//!
+//! A caller has *slots*, and makes one numbered call at a time in each. A shard keeps the last receipt of each slot, so it needs one
+//! row for each concurrent call, however many calls there are. NFSv4.1 sessions work the same way (RFC 8881, section 2.10.6).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use netkernel::{Executed, Responder};
+use shards::Broken;
+
+use super::State;
+use crate::error::Error;
+use crate::rows::{self, Expiring, Receipt, Write};
+use crate::schedule;
+use crate::wire::{Call, Identity, encode};
+
+/// Where the receipt of a call is kept.
+#[derive(Clone)]
+pub(super) struct RequestId {
+    pub(super) row: Bytes,
+    pub(super) call: u64,
+    pub(super) is_named: bool,
+    /// A first attempt that changes nothing needs no receipt. A retry does, or a delayed first attempt could still take effect.
+    pub(super) needs_receipt: bool,
+}
+
+/// The reply to a call. Without a responder it is only recorded.
+pub(super) struct Answer {
+    pub(super) request: RequestId,
+    pub(super) responder: Option<Responder>,
+    pub(super) reply: Result<Bytes, Error>,
+}
+
+impl RequestId {
+    pub(super) fn of(call: &Call) -> Self {
+        let row = rows::receipt(&call.key, &call.identity);
+        match call.identity {
+            Identity::Slot { number, is_retry, .. } => {
+                Self { row, call: number, is_named: false, needs_receipt: is_retry }
+            }
+            Identity::Named(_) => {
+                let call = xxhash_rust::xxh3::xxh3_64(&encode(&(&call.message, call.is_cast)));
+                Self { row, call, is_named: true, needs_receipt: true }
+            }
+        }
+    }
+
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.row == other.row && self.call == other.call
+    }
+
+    /// The answer to this call, if the receipt in its row forbids a turn.
+    pub(super) fn replay(&self, receipt: Receipt) -> Option<Result<Bytes, Error>> {
+        if receipt.call == self.call {
+            Some(receipt.reply)
+        } else if self.is_named {
+            Some(Err(Error::IdempotencyKeyReused))
+        } else {
+            (receipt.call > self.call).then(|| Err(Error::unavailable("the caller has abandoned this call")))
+        }
+    }
+}
+
+pub(super) fn write_receipt(state: &State, answer: &Answer, writes: &mut Vec<Write>) -> Result<(), Broken> {
+    let Answer { request, reply, .. } = answer;
+    let old = state.gate.get::<Expiring<u64>>(&request.row)?;
+    // The caller has abandoned a slow call, and its slot has a later receipt. That one refuses the retries of both.
+    let is_superseded = !request.is_named && old.as_ref().is_some_and(|old| old.value > request.call);
+    if is_superseded || reply.as_ref().is_err_and(|error| error.executed() == Executed::No) {
+        return Ok(());
+    }
+    let life = if request.is_named { IDEMPOTENCY_KEY_LIFE } else { RECEIPT_LIFE };
+    let expires_ms = state.gate.time_ms() + schedule::milliseconds(life);
+    if old.is_none() {
+        writes.push((rows::expiry(expires_ms, &request.row), Some(Bytes::new())));
+    }
+    let value = Receipt { call: request.call, reply: reply.clone() };
+    writes.push((request.row.clone(), Some(encode(&Expiring { expires_ms: Some(expires_ms), value }))));
+    Ok(())
+}
+
+/// Twice as long as a caller may retry.
+const RECEIPT_LIFE: Duration = crate::client::TIMEOUT_MAX.saturating_mul(2);
+const IDEMPOTENCY_KEY_LIFE: Duration = Duration::from_secs(24 * 3_600);
+
+#[cfg(test)]
+mod tests {
+    use genserver::Tagged;
+    use keyed::Key;
+
+    use super::*;
+
+    fn attempt(number: u64, is_retry: bool) -> RequestId {
+        let message = Tagged { tag: "m".to_owned(), version: 1, body: Bytes::new() };
+        let identity = Identity::Slot { slot: (1, 2), number, is_retry };
+        RequestId::of(&Call { key: Key::new("a", "b").unwrap(), message, is_cast: false, identity })
+    }
+
+    #[test]
+    fn a_receipt_answers_its_call_rejects_earlier_ones_and_admits_later_ones() {
+        let receipt = || Receipt { call: 5, reply: Ok(Bytes::from_static(b"reply")) };
+        assert_eq!(attempt(5, true).replay(receipt()), Some(receipt().reply));
+        assert!(matches!(attempt(4, false).replay(receipt()), Some(Err(Error::Unavailable { .. }))));
+        assert_eq!(attempt(6, false).replay(receipt()), None);
+    }
+
+    #[test]
+    fn only_a_retry_needs_a_receipt_when_it_changes_nothing() {
+        assert_eq!([false, true].map(|is_retry| attempt(1, is_retry).needs_receipt), [false, true]);
+    }
+}

@@ -1,0 +1,133 @@
+//! The state machine of one replica: it applies writes in memory, until a checkpoint takes them to disk.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use consensus::{Applied, BoxFuture, Entry, Payload, Snapshot, StateMachine};
+
+use super::layers::{Layer, Table, View};
+use super::log::ReplicaLog;
+use super::state::Head;
+use super::{Disk, Health};
+use crate::format::ShardId;
+use crate::format::rows::Write;
+use crate::sync::locked;
+
+/// The rows of one replica.
+pub(crate) struct Rows(Mutex<Current>);
+
+struct Current {
+    view: View,
+    applied: Applied,
+    /// What `state.redb` holds.
+    stored: Head,
+}
+
+impl Rows {
+    pub(super) fn new(stored: Head, table: Table, health: Health) -> Self {
+        Self(Mutex::new(Current { view: View::new(table, health), applied: stored.applied.clone(), stored }))
+    }
+
+    /// Reads the applied rows. Nothing is applied meanwhile.
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&View) -> T) -> T {
+        read(&locked(&self.0).view)
+    }
+
+    pub(crate) fn applied_index(&self) -> Option<u64> {
+        locked(&self.0).applied.position.map(|position| position.index)
+    }
+
+    pub(crate) fn stored(&self) -> Head {
+        locked(&self.0).stored.clone()
+    }
+
+    pub(crate) fn has_changes(&self) -> bool {
+        let current = locked(&self.0);
+        current.applied.position != current.stored.applied.position
+    }
+
+    /// Applies writes outside the log, for a replica that has stopped.
+    pub(crate) fn overwrite(&self, writes: Vec<Write>) {
+        locked(&self.0).view.fresh.extend(writes);
+    }
+
+    /// Begins a checkpoint: the head that it will store, and the changes that lead there.
+    pub(super) fn freeze(&self) -> (Head, Arc<Layer>) {
+        let Current { view, applied, stored } = &mut *locked(&self.0);
+        assert!(view.frozen.is_empty(), "checkpoints run one at a time, and none follows a failed one");
+        view.frozen = Arc::new(std::mem::take(&mut view.fresh));
+        (Head { applied: applied.clone(), ..stored.clone() }, Arc::clone(&view.frozen))
+    }
+
+    /// Ends a checkpoint, or moves to a newer read transaction so that redb can reuse the pages of the old one.
+    pub(super) fn thaw(&self, stored: Head, table: Table) {
+        let mut current = locked(&self.0);
+        (current.view.table, current.stored) = (table, stored);
+        let frozen = std::mem::take(&mut current.view.frozen);
+        drop(current);
+        drop(frozen);
+    }
+
+    /// Continues from an installed snapshot.
+    pub(super) fn replace(&self, stored: Head, table: Table) {
+        let mut current = locked(&self.0);
+        let view = View::new(table, current.view.health.clone());
+        *current = Current { view, applied: stored.applied.clone(), stored };
+    }
+}
+
+/// The rows of a snapshot.
+pub(crate) enum Image {
+    /// On the sender: the rows at the last checkpoint.
+    Stored(View),
+    /// On the receiver: the number of the table that they were written to.
+    Staged(u64),
+}
+
+/// A replica's rows, as Raft uses them.
+pub(crate) struct Machine {
+    pub(crate) shard: ShardId,
+    pub(crate) rows: Arc<Rows>,
+    pub(crate) log: Arc<ReplicaLog>,
+    pub(crate) disk: Arc<Disk>,
+}
+
+impl StateMachine for Machine {
+    type Snapshot = Image;
+
+    fn applied(&self) -> Applied {
+        locked(&self.rows.0).applied.clone()
+    }
+
+    fn apply(&self, entry: &Entry) -> Bytes {
+        let mut writes = Vec::new();
+        if let Payload::Command(command) = &entry.payload {
+            // After a failure nothing is stored or acknowledged, so the gap that this leaves is never seen.
+            writes = self.disk.health.decode::<Vec<Write>>(command).unwrap_or_default();
+            self.disk.applied(command.len());
+        }
+        let mut current = locked(&self.rows.0);
+        current.view.fresh.extend(writes);
+        current.applied.advance(entry);
+        Bytes::new()
+    }
+
+    fn stored(&self) -> BoxFuture<'_, io::Result<Option<Snapshot<Image>>>> {
+        let current = locked(&self.rows.0);
+        let data = Image::Stored(View::new(Arc::clone(&current.view.table), self.disk.health.clone()));
+        let applied = current.stored.applied.clone();
+        Box::pin(std::future::ready(Ok(applied.position.map(|_| Snapshot { applied, data }))))
+    }
+
+    fn install(&self, Snapshot { applied, data }: Snapshot<Image>) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let Image::Staged(table) = data else {
+                unreachable!("a replica installs only what it has staged")
+            };
+            self.log.accept(&applied)?;
+            let (disk, shard, rows) = (Arc::clone(&self.disk), self.shard, Arc::clone(&self.rows));
+            Ok(self.disk.health.blocking(move || disk.install(shard, &rows, table, applied)).await?)
+        })
+    }
+}

@@ -1,0 +1,256 @@
+//! The folder `durable` of a node, with one journal and one state for all of its replicas.
+//!
+//! The journal takes each Raft entry before it is acknowledged. `state.redb` takes the changed rows at a checkpoint. A restart
+//! begins with the state and replays the journal. Every write to the state flushes the journal first, so the journal is never the
+//! older of the two.
+//!
+//! The methods of [`Disk`] block, unless they only read memory.
+
+mod health;
+mod journal;
+mod layers;
+mod log;
+mod machine;
+mod open;
+mod restore;
+mod state;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus::Applied;
+use redb::{Database, ReadableDatabase, WriteTransaction};
+use storage::DatabaseFile;
+use tokio::sync::Notify;
+
+pub use self::health::{Broken, Health};
+use self::journal::Journal;
+pub(crate) use self::layers::{Layer, View};
+use self::log::ReplicaLog;
+pub(crate) use self::machine::{Image, Machine, Rows};
+pub(crate) use self::open::{folder_in, has_files};
+pub use self::restore::{NotFounded, Restoring, found};
+use self::state::Meta;
+pub(crate) use self::state::{FoldersSeen, Head};
+use crate::format::{Folder, ShardId, StoreInfo};
+use crate::sync::locked;
+
+pub(crate) struct Disk {
+    /// This lock serialises all writes to `state.redb`.
+    contents: Mutex<Contents>,
+    /// A copy, for readers that must not wait for a commit.
+    identity: Mutex<(Folder, Option<StoreInfo>)>,
+    /// The newest folder that each member has shown. It is stored with each commit.
+    pub(crate) seen: Mutex<FoldersSeen>,
+    database: Database,
+    file: DatabaseFile,
+    pub(crate) journal: Arc<Journal>,
+    pub(crate) health: Health,
+    /// The bytes applied since the last checkpoint.
+    unsaved: AtomicUsize,
+    too_much_unsaved: Notify,
+}
+
+#[derive(Clone)]
+struct Contents {
+    meta: Meta,
+    rows: BTreeMap<ShardId, Arc<Rows>>,
+}
+
+impl Disk {
+    pub(crate) fn folder(&self) -> Folder {
+        locked(&self.identity).0
+    }
+
+    pub(crate) fn store(&self) -> Option<StoreInfo> {
+        locked(&self.identity).1
+    }
+
+    /// Makes this node part of a store, with these replicas. It returns none if the node has a store already.
+    pub(crate) fn join(
+        self: &Arc<Self>,
+        store: StoreInfo,
+        heads: BTreeMap<ShardId, Head>,
+    ) -> Result<Vec<Machine>, Broken> {
+        let mut contents = locked(&self.contents);
+        if contents.meta.store.is_some() {
+            return Ok(Vec::new());
+        }
+        contents.meta.store = Some(store);
+        self.create_all(&mut contents, heads)
+    }
+
+    /// Creates a replica of a shard that this node has none of.
+    pub(crate) fn create(self: &Arc<Self>, shard: ShardId, head: Head) -> Result<Machine, Broken> {
+        let created = self.create_all(&mut locked(&self.contents), BTreeMap::from([(shard, head)]))?;
+        Ok(created.into_iter().next().expect("one head makes one replica"))
+    }
+
+    fn create_all(
+        self: &Arc<Self>,
+        contents: &mut Contents,
+        heads: BTreeMap<ShardId, Head>,
+    ) -> Result<Vec<Machine>, Broken> {
+        for (shard, head) in &heads {
+            assert!(
+                contents.meta.heads.insert(*shard, head.clone()).is_none(),
+                "a node has one replica of a shard"
+            );
+        }
+        self.commit(contents, |write| {
+            heads.values().try_for_each(|head| state::write_rows(write, head.table, []))
+        })?;
+        heads.into_iter().map(|(shard, head)| self.load(contents, shard, head)).collect()
+    }
+
+    fn load(
+        self: &Arc<Self>,
+        contents: &mut Contents,
+        shard: ShardId,
+        head: Head,
+    ) -> Result<Machine, Broken> {
+        let table = self.using(|database| state::read_rows(&database.begin_read()?, head.table))?;
+        let log = Arc::new(ReplicaLog::load(&self.journal, head.id, &head.applied)?);
+        let rows = Arc::new(Rows::new(head, table, self.health.clone()));
+        contents.rows.insert(shard, Arc::clone(&rows));
+        Ok(Machine { shard, rows, log, disk: Arc::clone(self) })
+    }
+
+    /// Deletes a replica that has stopped.
+    pub(crate) fn delete(&self, shard: ShardId) -> Result<(), Broken> {
+        let mut contents = locked(&self.contents);
+        contents.rows.remove(&shard);
+        let Some(head) = contents.meta.heads.remove(&shard) else { return Ok(()) };
+        self.commit(&mut contents, |write| state::delete_rows(write, head.table))?;
+        // Only now: a crash must not leave a replica that has forgotten its vote.
+        self.journal.push(head.id, None, None);
+        Ok(())
+    }
+
+    /// Turns the rows of a replica that has stopped into those of a new replica.
+    pub(crate) fn refound(self: &Arc<Self>, shard: ShardId, head: Head) -> Result<Machine, Broken> {
+        let mut contents = locked(&self.contents);
+        let (old, changes) = contents.rows.remove(&shard).expect("the caller has found the replica").freeze();
+        let head = Head { table: old.table, ..head };
+        contents.meta.heads.insert(shard, head.clone());
+        self.commit(&mut contents, |write| state::write_rows(write, head.table, borrowed(&changes)))?;
+        self.journal.push(old.id, None, None);
+        self.load(&mut contents, shard, head)
+    }
+
+    /// Adds rows to the table of a snapshot that is arriving.
+    pub(crate) fn stage(&self, table: u64, rows: &[(Bytes, Bytes)]) -> Result<(), Broken> {
+        let rows = rows.iter().map(|(key, value)| (&key[..], Some(&value[..])));
+        self.commit(&mut locked(&self.contents), |write| state::write_rows(write, table, rows))
+    }
+
+    /// Deletes a staged table, unless it was installed.
+    pub(crate) fn unstage(&self, table: u64) -> Result<(), Broken> {
+        let mut contents = locked(&self.contents);
+        if contents.meta.heads.values().any(|head| head.table == table) {
+            return Ok(());
+        }
+        self.commit(&mut contents, |write| state::delete_rows(write, table))
+    }
+
+    /// Replaces a replica's rows with a staged table.
+    fn install(&self, shard: ShardId, rows: &Arc<Rows>, table: u64, applied: Applied) -> Result<(), Broken> {
+        let mut contents = locked(&self.contents);
+        if !contents.rows.get(&shard).is_some_and(|current| Arc::ptr_eq(current, rows)) {
+            return Err(Broken);
+        }
+        let staged = self.using(|database| state::read_rows(&database.begin_read()?, table))?;
+        let old = rows.stored();
+        let head = Head { table, applied, ..old };
+        contents.meta.heads.insert(shard, head.clone());
+        contents.rows.remove(&shard);
+        self.commit(&mut contents, |write| state::delete_rows(write, old.table))?;
+        rows.replace(head, staged);
+        contents.rows.insert(shard, Arc::clone(rows));
+        Ok(())
+    }
+
+    /// Stores all that the replicas have applied.
+    pub(crate) fn checkpoint(&self) -> Result<(), Broken> {
+        let mut contents = locked(&self.contents);
+        self.health.check()?;
+        self.unsaved.store(0, Ordering::Relaxed);
+        let changed = contents.rows.iter().filter(|(_, rows)| rows.has_changes());
+        let frozen: Vec<_> = changed.map(|(shard, rows)| (*shard, rows.freeze())).collect();
+        if frozen.is_empty() {
+            return Ok(());
+        }
+        contents.meta.heads.extend(frozen.iter().map(|(shard, (head, _))| (*shard, head.clone())));
+        self.commit(&mut contents, |write| {
+            frozen
+                .iter()
+                .try_for_each(|(_, (head, changes))| state::write_rows(write, head.table, borrowed(changes)))
+        })
+    }
+
+    /// Stores [`seen`](Self::seen) on an idle node. It does not count as a commit, or two nodes would answer each other's for ever.
+    pub(crate) fn store_seen(&self) -> Result<(), Broken> {
+        let _contents = locked(&self.contents);
+        self.health.check()?;
+        self.using(|database| {
+            let write = database.begin_write()?;
+            state::write_seen(&write, &mut locked(&self.seen))?;
+            Ok(write.commit()?)
+        })
+    }
+
+    /// Commits `work` together with the meta data, and moves all readers to the new transaction.
+    fn commit(
+        &self,
+        contents: &mut Contents,
+        work: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>,
+    ) -> Result<(), Broken> {
+        self.journal.flush_to_database()?;
+        let Contents { meta, rows } = contents;
+        meta.folder.commits += 1;
+        self.using(|database| {
+            let write = database.begin_write()?;
+            work(&write)?;
+            state::write_meta(&write, meta)?;
+            state::write_seen(&write, &mut locked(&self.seen))?;
+            write.commit()?;
+            let read = database.begin_read()?;
+            for (shard, rows) in rows {
+                let head = &meta.heads[shard];
+                rows.thaw(head.clone(), state::read_rows(&read, head.table)?);
+            }
+            Ok(())
+        })?;
+        *locked(&self.identity) = (meta.folder, meta.store);
+        Ok(())
+    }
+
+    fn using<T>(&self, work: impl FnOnce(&Database) -> Result<T, redb::Error>) -> Result<T, Broken> {
+        work(&self.database).map_err(|error| self.health.fail(self.file.classify(error)))
+    }
+
+    fn applied(&self, bytes: usize) {
+        if self.unsaved.fetch_add(bytes, Ordering::Relaxed) >= CHECKPOINT_BYTES {
+            self.too_much_unsaved.notify_one();
+        }
+    }
+
+    /// Waits until the next checkpoint is due.
+    pub(crate) async fn checkpoint_due(&self) {
+        let _elapsed = tokio::time::timeout(CHECKPOINT_PERIOD, self.too_much_unsaved.notified()).await;
+    }
+}
+
+fn borrowed(layer: &Layer) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+    layer.iter().map(|(key, value)| (&key[..], value.as_deref()))
+}
+
+/// A restart replays at most this much.
+const CHECKPOINT_PERIOD: Duration = Duration::from_secs(5);
+/// Applied changes stay in memory until a checkpoint, once as entries and once as rows.
+const CHECKPOINT_BYTES: usize = 16 << 20;

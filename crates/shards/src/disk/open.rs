@@ -1,0 +1,167 @@
+//! Opening a node's files.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use netkernel::{NodeId, host};
+use redb::{Database, ReadableDatabase};
+use storage::{DatabaseError, DatabaseFile, WriteAheadLog};
+
+use super::journal::Journal;
+use super::state::{self, CURRENT_FORMAT, Meta};
+use super::{Broken, Contents, Disk, Health, Machine};
+use crate::error::OpenError;
+use crate::format::Folder;
+use crate::sync::locked;
+
+/// The store's folder in a data directory.
+pub(crate) fn folder_in(data_dir: &Path) -> PathBuf {
+    data_dir.join("durable")
+}
+
+pub(crate) fn has_files(folder: &Path) -> bool {
+    storage::exists(&folder.join(STATE))
+}
+
+impl Disk {
+    /// Verifies the files, or creates them, and loads every replica.
+    pub(crate) fn open(folder: &Path, node: &NodeId) -> Result<(Arc<Self>, Vec<Machine>), OpenError> {
+        let health = Health::new();
+        let journal = JournalFile::open(folder)?;
+        let id = journal.id;
+        let empty = Meta { folder: Folder { id, commits: 0 }, store: None, heads: BTreeMap::new() };
+        let opened =
+            DatabaseFile::open(&folder.join(STATE), STATE_CACHE_BYTES, |new| initialize(new, &empty, node));
+        let (file, database) = opened.map_err(|error| unusable(folder, &error))?;
+        let meta = read_meta(folder, node, &file, &database)?;
+        if meta.folder.id != id {
+            return Err(damaged(folder, format!("{JOURNAL} is missing, or does not belong to {STATE}")));
+        }
+        // Only now that the format is known.
+        let journal = journal.replay(folder, &health)?;
+        let disk = Arc::new(Self {
+            identity: Mutex::new((meta.folder, meta.store)),
+            contents: Mutex::new(Contents { meta, rows: BTreeMap::new() }),
+            seen: Mutex::default(),
+            database,
+            file,
+            journal: Arc::new(journal),
+            health,
+            unsaved: 0.into(),
+            too_much_unsaved: tokio::sync::Notify::new(),
+        });
+        let machines = disk.load_all(node).map_err(|Broken| failed(&disk.health))?;
+        Ok((disk, machines))
+    }
+
+    fn load_all(self: &Arc<Self>, node: &NodeId) -> Result<Vec<Machine>, Broken> {
+        let mut contents = locked(&self.contents);
+        let meta = contents.meta.clone();
+        if let Some(seen) = self.using(|database| state::read_seen(&database.begin_read()?))? {
+            *locked(&self.seen) = self.health.decode(&seen)?;
+        }
+        self.journal.retain(&meta.heads.values().map(|head| head.id).collect::<Vec<_>>())?;
+        // This does not count as a commit, or restarts would hide that a folder was restored from a copy.
+        self.using(|database| {
+            let write = database.begin_write()?;
+            state::write_format(&write)?;
+            state::write_owner(&write, node)?;
+            state::delete_orphans(&write, &meta)?;
+            Ok(write.commit()?)
+        })?;
+        meta.heads.into_iter().map(|(shard, head)| self.load(&mut contents, shard, head)).collect()
+    }
+}
+
+/// The journal is created first. So a state file without its journal is damage, and a journal alone is no more than an empty folder.
+pub(super) struct JournalFile {
+    file: DatabaseFile,
+    database: Database,
+    pub(super) id: u64,
+    epoch: u64,
+}
+
+impl JournalFile {
+    /// Its lock protects the whole folder.
+    pub(super) fn open(folder: &Path) -> Result<Self, OpenError> {
+        storage::create_dir_all(folder).map_err(|error| OpenError::Disk { reason: error.to_string() })?;
+        let initialize = |database: &Database| Journal::initialize(database, host::random());
+        let opened = DatabaseFile::open(&folder.join(JOURNAL), JOURNAL_CACHE_BYTES, initialize);
+        let (file, database) = opened.map_err(|error| unusable(folder, &error))?;
+        let (id, epoch) =
+            Journal::identify(&database).map_err(|error| unusable(folder, &file.classify(error)))?;
+        let id = id.ok_or_else(|| damaged(folder, format!("{JOURNAL} has no id")))?;
+        Ok(Self { file, database, id, epoch })
+    }
+
+    fn replay(self, folder: &Path, health: &Health) -> Result<Journal, OpenError> {
+        let (Self { file, database, id, epoch }, path) = (self, folder.join(LOG));
+        if !storage::exists(&path) {
+            if epoch > 0 {
+                return Err(damaged(folder, format!("{LOG} is missing")));
+            }
+            WriteAheadLog::create(&path, id, LOG_BYTES).map_err(|error| unusable(folder, &error.into()))?;
+        }
+        let (log, records) =
+            WriteAheadLog::open(&path, id, epoch).map_err(|error| unusable(folder, &error))?;
+        let journal = Journal::new(file, database, log, health.clone());
+        journal.replay(&records).map_err(|Broken| failed(health))?;
+        Ok(journal)
+    }
+}
+
+pub(super) fn initialize(database: &Database, meta: &Meta, node: &NodeId) -> Result<(), redb::Error> {
+    let write = database.begin_write()?;
+    state::write_format(&write)?;
+    state::write_owner(&write, node)?;
+    state::write_meta(&write, meta)?;
+    meta.heads.values().try_for_each(|head| state::write_rows(&write, head.table, []))?;
+    Ok(write.commit()?)
+}
+
+fn read_meta(
+    folder: &Path,
+    node: &NodeId,
+    file: &DatabaseFile,
+    database: &Database,
+) -> Result<Meta, OpenError> {
+    let unreadable = |error: redb::Error| unusable(folder, &file.classify(error));
+    let read = database.begin_read().map_err(|error| unreadable(error.into()))?;
+    if let Some(format) =
+        state::read_format(&read).map_err(unreadable)?.filter(|format| *format > CURRENT_FORMAT)
+    {
+        return Err(OpenError::NewerFormat { folder: folder.to_owned(), format });
+    }
+    if let Some(owner) = state::read_owner(&read).map_err(unreadable)?.filter(|owner| owner != node.as_str())
+    {
+        return Err(OpenError::OtherNode { folder: folder.to_owned(), owner });
+    }
+    let meta = state::read_meta(&read).map_err(unreadable)?;
+    postcard::from_bytes(&meta).map_err(|error| damaged(folder, format!("{STATE} is damaged ({error})")))
+}
+
+pub(super) fn unusable(folder: &Path, error: &DatabaseError) -> OpenError {
+    match error {
+        DatabaseError::Io(_) | DatabaseError::InUse { .. } => OpenError::Disk { reason: error.to_string() },
+        DatabaseError::Damaged { .. } | DatabaseError::Foreign { .. } => damaged(folder, error.to_string()),
+    }
+}
+
+fn damaged(folder: &Path, reason: String) -> OpenError {
+    OpenError::Damaged { folder: folder.to_owned(), reason }
+}
+
+fn failed(health: &Health) -> OpenError {
+    OpenError::Disk { reason: health.cause() }
+}
+
+const JOURNAL: &str = "journal.redb";
+const LOG: &str = "journal.wal";
+pub(super) const STATE: &str = "state.redb";
+/// Room for 256 flushes. More would lengthen the pause in which the database takes them.
+const LOG_BYTES: usize = 1 << 20;
+/// Only the last pages of each log are read again.
+const JOURNAL_CACHE_BYTES: usize = 2 << 20;
+/// The inner pages of some million keys. The system's page cache has the rest.
+pub(super) const STATE_CACHE_BYTES: usize = 16 << 20;

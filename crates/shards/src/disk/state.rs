@@ -1,0 +1,184 @@
+//! The format of `state.redb`: one table of rows for each replica, and the heads that name those tables.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use consensus::{Applied, Membership, Position, ReplicaId, Term};
+use netkernel::{NodeId, host};
+use redb::{ReadTransaction, ReadableTable, TableDefinition, TableError, TableHandle, WriteTransaction};
+use serde::{Deserialize, Serialize};
+
+use super::layers::Table;
+use crate::format::{Folder, ShardId, StoreInfo, encode};
+
+const FORMAT: TableDefinition<'_, (), u32> = TableDefinition::new("format");
+const META: TableDefinition<'_, (), &[u8]> = TableDefinition::new("meta");
+const SEEN: TableDefinition<'_, (), &[u8]> = TableDefinition::new("seen");
+const OWNER: TableDefinition<'_, (), &str> = TableDefinition::new("owner");
+const ROWS_PREFIX: &str = "rows ";
+/// How many folders of one member are remembered. They travel in every heartbeat.
+const FOLDERS_MAX: usize = 4;
+
+/// The format that this release writes. It covers all files of the folder. Format 1 has no
+/// `journal.wal`, and is upgraded when it is opened.
+pub(super) const CURRENT_FORMAT: u32 = 2;
+const _: () = assert!(CURRENT_FORMAT == crate::format::rows::FORMAT);
+
+/// All that the file holds besides rows.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Meta {
+    pub(super) folder: Folder,
+    pub(super) store: Option<StoreInfo>,
+    pub(super) heads: BTreeMap<ShardId, Head>,
+}
+
+/// The newest state of each member's last few folders. A member that later shows an older one was restored from a copy.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct FoldersSeen {
+    /// The latest last.
+    folders: Vec<(NodeId, Folder)>,
+    /// Since it was stored.
+    #[serde(skip)]
+    pub(crate) has_changed: bool,
+}
+
+impl FoldersSeen {
+    pub(crate) fn record(&mut self, node: &NodeId, folder: Folder) {
+        match self.folders.iter_mut().find(|(_, known)| known.id == folder.id) {
+            Some((_, known)) if known.commits >= folder.commits => return,
+            Some((_, known)) => *known = folder,
+            None => {
+                // A node is often started on an empty folder before somebody puts a copy of the old one back.
+                let earlier: Vec<_> =
+                    (0..self.folders.len()).filter(|at| self.folders[*at].0 == *node).collect();
+                if earlier.len() >= FOLDERS_MAX {
+                    self.folders.remove(earlier[0]);
+                }
+                self.folders.push((node.clone(), folder));
+            }
+        }
+        self.has_changed = true;
+    }
+
+    pub(crate) fn retain(&mut self, members: &[NodeId]) {
+        self.folders.retain(|(node, _)| members.contains(node));
+    }
+
+    pub(crate) fn folders(&self) -> Vec<Folder> {
+        self.folders.iter().map(|(_, folder)| *folder).collect()
+    }
+}
+
+/// The identity of a replica, and how far its table has come.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Head {
+    /// Random, and never used again: a node that has lost its disk must not vote as its former self.
+    pub(crate) id: ReplicaId,
+    /// Rises when the shard is recovered by force.
+    pub(crate) generation: u64,
+    pub(crate) applied: Applied,
+    pub(super) table: u64,
+}
+
+impl Head {
+    /// A replica that waits for a leader's snapshot.
+    pub(crate) fn empty(generation: u64) -> Self {
+        Self { id: ReplicaId(host::random()), generation, applied: Applied::default(), table: host::random() }
+    }
+
+    /// The first replica of a new Raft group, and its only voter.
+    pub(crate) fn founding(generation: u64, node: &NodeId) -> Self {
+        let head = Self::empty(generation);
+        let position = Some(Position { term: Term { number: 0, leader: head.id }, index: 0 });
+        let nodes = BTreeMap::from([(head.id, node.clone())]);
+        let membership = Membership { voters: vec![BTreeSet::from([head.id])], nodes };
+        Self { applied: Applied { position, membership, membership_at: position }, ..head }
+    }
+}
+
+pub(super) fn read_format(read: &ReadTransaction) -> Result<Option<u32>, redb::Error> {
+    Ok(read.open_table(FORMAT)?.get(())?.map(|format| format.value()))
+}
+
+pub(super) fn read_meta(read: &ReadTransaction) -> Result<Vec<u8>, redb::Error> {
+    Ok(read.open_table(META)?.get(())?.map(|meta| meta.value().to_vec()).unwrap_or_default())
+}
+
+pub(super) fn read_seen(read: &ReadTransaction) -> Result<Option<Vec<u8>>, redb::Error> {
+    match read.open_table(SEEN) {
+        Err(TableError::TableDoesNotExist(_)) => Ok(None),
+        table => Ok(table?.get(())?.map(|seen| seen.value().to_vec())),
+    }
+}
+
+/// The id of the node whose replicas these are.
+pub(super) fn read_owner(read: &ReadTransaction) -> Result<Option<String>, redb::Error> {
+    match read.open_table(OWNER) {
+        Err(TableError::TableDoesNotExist(_)) => Ok(None),
+        table => Ok(table?.get(())?.map(|owner| owner.value().to_owned())),
+    }
+}
+
+pub(super) fn write_owner(write: &WriteTransaction, owner: &NodeId) -> Result<(), redb::Error> {
+    write.open_table(OWNER)?.insert((), owner.as_str())?;
+    Ok(())
+}
+
+pub(super) fn write_seen(write: &WriteTransaction, seen: &mut FoldersSeen) -> Result<(), redb::Error> {
+    seen.has_changed = false;
+    write.open_table(SEEN)?.insert((), &encode(seen)[..])?;
+    Ok(())
+}
+
+pub(super) fn write_format(write: &WriteTransaction) -> Result<(), redb::Error> {
+    write.open_table(FORMAT)?.insert((), CURRENT_FORMAT)?;
+    Ok(())
+}
+
+pub(super) fn write_meta(write: &WriteTransaction, meta: &Meta) -> Result<(), redb::Error> {
+    write.open_table(META)?.insert((), &encode(meta)[..])?;
+    Ok(())
+}
+
+pub(super) fn read_rows(read: &ReadTransaction, table: u64) -> Result<Table, redb::Error> {
+    Ok(Arc::new(read.open_table(definition(&name(table)))?))
+}
+
+/// Creates the table if it does not exist.
+pub(super) fn write_rows<'a>(
+    write: &WriteTransaction,
+    table: u64,
+    rows: impl IntoIterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+) -> Result<(), redb::Error> {
+    let mut table = write.open_table(definition(&name(table)))?;
+    for (key, value) in rows {
+        match value {
+            Some(value) => table.insert(key, value)?,
+            None => table.remove(key)?,
+        };
+    }
+    Ok(())
+}
+
+pub(super) fn delete_rows(write: &WriteTransaction, table: u64) -> Result<(), redb::Error> {
+    write.delete_table(definition(&name(table)))?;
+    Ok(())
+}
+
+/// Deletes the tables of snapshots that were never installed.
+pub(super) fn delete_orphans(write: &WriteTransaction, meta: &Meta) -> Result<(), redb::Error> {
+    let used: BTreeSet<String> = meta.heads.values().map(|head| name(head.table)).collect();
+    let names: Vec<String> = write.list_tables()?.map(|table| table.name().to_owned()).collect();
+    for name in names.iter().filter(|name| name.starts_with(ROWS_PREFIX) && !used.contains(*name)) {
+        write.delete_table(definition(name))?;
+    }
+    Ok(())
+}
+
+fn name(table: u64) -> String {
+    format!("{ROWS_PREFIX}{table:016x}")
+}
+
+fn definition(name: &str) -> TableDefinition<'_, &'static [u8], &'static [u8]> {
+    TableDefinition::new(name)
+}

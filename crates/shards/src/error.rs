@@ -1,0 +1,78 @@
+//! Why a request fails, and why a store cannot be opened.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+/// Why a request has no answer from its shard. An application's own error begins with the same two variants, so this list is closed.
+#[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
+pub enum Error {
+    /// No leader accepted the request. It did not take effect.
+    #[error("not executed: {reason}")]
+    Unavailable {
+        /// Why the last attempt failed.
+        reason: String,
+    },
+    /// An attempt got no answer, so the request may still take effect.
+    #[error("the outcome is unknown: {reason}")]
+    Unknown {
+        /// Why the last attempt failed.
+        reason: String,
+    },
+}
+
+impl Error {
+    pub(crate) fn unavailable(reason: impl fmt::Display) -> Self {
+        Self::Unavailable { reason: reason.to_string() }
+    }
+}
+
+/// Why the store cannot be opened on this node. Its files are unchanged.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum OpenError {
+    /// The node has no data directory.
+    #[error("durable servers need a data directory: set `data_dir`")]
+    NoDataDir,
+    /// The node has shut down.
+    #[error("the node has shut down")]
+    Stopped,
+    /// A setting is out of range, or differs from that of the open store.
+    #[error("{reason}")]
+    Settings {
+        /// Which setting, and its range.
+        reason: String,
+    },
+    /// The disk failed, is full, or another process uses the files.
+    #[error("cannot open the durable store: {reason}")]
+    Disk {
+        /// The file and the system's error.
+        reason: String,
+    },
+    /// A file is damaged or missing.
+    #[error("{reason}: delete the folder {} and restart, and the other replicas rebuild it", folder.display())]
+    Damaged {
+        /// The store's folder on this node.
+        folder: PathBuf,
+        /// The file and its fault.
+        reason: String,
+    },
+    /// The folder was copied from another node, or restored for another id. Its votes and replicas are that node's.
+    #[error("{} belongs to the node `{owner}`: start the node under that id, or move the folder away", folder.display())]
+    OtherNode {
+        /// The store's folder on this node.
+        folder: PathBuf,
+        /// The id of the node that it belongs to.
+        owner: String,
+    },
+    /// A newer release wrote the files.
+    #[error("{} has format {format}, which a newer release wrote: upgrade this node", folder.display())]
+    NewerFormat {
+        /// The store's folder on this node.
+        folder: PathBuf,
+        /// The format of the files.
+        format: u32,
+    },
+}

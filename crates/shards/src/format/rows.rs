@@ -1,0 +1,79 @@
+//! The rows of a shard. A shard is one ordered map of bytes, and an entry of its log is a list of [`Write`]s.
+//!
+//! The shard owns two rows. The application owns all others, whose keys begin with an ASCII letter too.
+//!
+//! | key | value |
+//! |---|---|
+//! | `C` | [`Counters`] |
+//! | `Y` | nothing: the shard has been fully replicated once |
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Sets a row, or deletes it.
+pub type Write = (Bytes, Option<Bytes>);
+
+/// Rows in the order of their keys.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Page {
+    /// Keys and values.
+    pub rows: Vec<(Bytes, Bytes)>,
+    /// Where to continue. A page may be empty and still have a successor.
+    pub next: Option<Bytes>,
+}
+
+/// What every entry of a shard's log updates.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Counters {
+    /// *Shard time*: the sum of the monotonic time for which leaders have served. It can only be slow, so nothing expires early.
+    pub time_ms: u64,
+    /// Above all numbers that the [`Gate`](crate::Gate) has given out.
+    pub next_number: u64,
+    /// The application's keys. It keeps this total, and the status shows it.
+    pub keys: u64,
+    /// What the application has yet to send to other shards. It keeps this total too.
+    pub outbox_bytes: u64,
+}
+
+/// The key of the [`Counters`].
+pub const COUNTERS: Bytes = Bytes::from_static(b"C");
+pub(crate) const REPLICATED: Bytes = Bytes::from_static(b"Y");
+
+/// The lowest key above `row`.
+#[must_use]
+pub fn after(row: &[u8]) -> Bytes {
+    [row, &[0]].concat().into()
+}
+
+/// The lowest key above all keys that begin with `prefix`.
+///
+/// # Panics
+///
+/// If the prefix does not begin with a letter, as every row does.
+#[must_use]
+pub fn end_of(prefix: &[u8]) -> Bytes {
+    let last = prefix.iter().rposition(|byte| *byte < u8::MAX).expect("every row begins with a letter");
+    [&prefix[..last], &[prefix[last] + 1]].concat().into()
+}
+
+/// The bytes of all keys and values.
+#[must_use]
+pub fn size(writes: &[Write]) -> usize {
+    writes.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len)).sum()
+}
+
+/// The most that writes which commit together should take. A page holds as much beyond its last row.
+pub const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// The format of a node's files. It covers these rows, and those of the application.
+pub const FORMAT: u32 = 2;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_prefix_carries_over_its_last_bytes() {
+        assert_eq!(end_of(b"O\x01\xff"), &b"O\x02"[..]);
+    }
+}

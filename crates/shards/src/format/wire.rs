@@ -1,0 +1,165 @@
+//! The messages of the system server `$durable`. Later releases may append variants, which this one rejects.
+//!
+//! A reader ignores the bytes that follow a message. A later release can add a *trailer* there.
+
+use std::fmt;
+
+use bytes::Bytes;
+use consensus::{Applied, Membership, Position, ReplicaId, Vote};
+use netkernel::{NodeId, Responder, ServerName};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::{Folder, ShardId, StoreInfo, encode};
+use crate::error::Error;
+
+/// The name of this layer on every node.
+#[must_use]
+pub fn server_name() -> ServerName {
+    ServerName::system("durable").expect("a well-formed name")
+}
+
+/// The body of a call. The comments name what [`Reply::Done`] holds.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Request {
+    /// For the leader of a shard. The application's operation follows.
+    Lead { store: u64, shard: ShardId },
+    /// A [`Map`].
+    Map,
+    /// A [`Greeting`].
+    Hello(Heartbeat),
+    /// For the replica of a shard on this node. Only members send it.
+    Replica { store: u64, shard: ShardId, request: ReplicaRequest },
+}
+
+/// The answer to one attempt of a request. The variants of `E` begin with those of [`Error`].
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Reply<E> {
+    /// The encoded result.
+    Done(Bytes),
+    /// A retry would fail too.
+    Failed(E),
+    /// This attempt was not executed. Another may succeed, here or at the leader.
+    Retry {
+        /// The newest leader that the node knows.
+        leader: Option<Leader>,
+        /// The error, if no later attempt succeeds.
+        cause: E,
+    },
+}
+
+/// Who leads a shard. The greater of two is the newer.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Leader {
+    pub(crate) generation: u64,
+    pub(crate) term: consensus::Term,
+    pub(crate) node: NodeId,
+}
+
+/// The leaders that a node knows, by shard.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Map {
+    pub(crate) store: StoreInfo,
+    pub(crate) leaders: Vec<Option<Leader>>,
+}
+
+/// What each node casts to each other twice a second. It replaces Raft's heartbeats for all shards.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Heartbeat {
+    pub(crate) store: Option<StoreInfo>,
+    pub(crate) is_stopping: bool,
+    pub(crate) kinds: Vec<String>,
+    pub(crate) replicas: Vec<Hosted>,
+    pub(crate) claims: Vec<Claim>,
+    pub(crate) folder: Folder,
+    /// The folders of the other nodes, as the sender has last seen them.
+    pub(crate) folders_seen: Vec<Folder>,
+    /// The pages of snapshots that the sender has stored since it opened its files.
+    pub(crate) pages_staged: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Greeting {
+    Open(Heartbeat),
+    Closed { has_files: bool },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Hosted {
+    pub(crate) shard: ShardId,
+    pub(crate) id: ReplicaId,
+    pub(crate) applied: Option<u64>,
+}
+
+/// The sender leads a shard.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Claim {
+    pub(crate) shard: ShardId,
+    pub(crate) leader: Leader,
+    /// The newest committed membership, and its index.
+    pub(crate) membership: Membership,
+    pub(crate) membership_index: u64,
+    pub(crate) applied: u64,
+    pub(crate) keys: u64,
+    pub(crate) is_serving: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ReplicaRequest {
+    /// A `consensus::Response`.
+    Raft { to: ReplicaId, request: consensus::Request },
+    /// The id of a replica, which is created if there is none. Memberships up to `since` do not delete it.
+    Host { generation: u64, since: u64 },
+    /// Nothing. The rows are page number `page` of a snapshot.
+    Stage { to: ReplicaId, transfer: u64, page: u64, rows: Vec<(Bytes, Bytes)> },
+    /// The receiver's `Vote`.
+    Install { to: ReplicaId, transfer: u64, pages: u64, vote: Vote, applied: Applied },
+    /// An `Option` of a [`Survivor`].
+    Describe,
+    /// Nothing. Founds the shard again from this replica, or empty.
+    Refound { from: Option<ReplicaId>, generation: u64 },
+}
+
+/// A replica, as recovery sees it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Survivor {
+    pub(crate) id: ReplicaId,
+    pub(crate) generation: u64,
+    pub(crate) last: Option<Position>,
+    pub(crate) membership: Membership,
+}
+
+impl<E: From<Error> + Serialize> Reply<E> {
+    /// A result.
+    pub fn done(value: &impl Serialize) -> Self {
+        Self::Done(encode(value))
+    }
+
+    /// Asks the caller to retry.
+    pub fn retry(reason: impl fmt::Display) -> Self {
+        Self::Retry { leader: None, cause: Error::unavailable(reason).into() }
+    }
+
+    /// Sends it now. A reply that rests on a shard's rows must pass the [`Gate`](crate::Gate) first.
+    pub fn send(&self, responder: Responder) {
+        responder.reply(encode(self));
+    }
+}
+
+/// A reply of the store itself.
+pub(crate) type Answer = Reply<Error>;
+
+impl Answer {
+    /// What the encoded reply to a single attempt holds.
+    pub(crate) fn decode<R: DeserializeOwned>(reply: &[u8]) -> Result<R, Error> {
+        let unreadable = |_| Error::unavailable("an answer cannot be read");
+        match postcard::from_bytes(reply).map_err(unreadable)? {
+            Self::Done(done) => postcard::from_bytes(&done).map_err(unreadable),
+            Self::Failed(cause) | Self::Retry { cause, .. } => Err(cause),
+        }
+    }
+}
+
+/// Under which number `wire.lock` keeps the shape of these.
+#[expect(dead_code, reason = "read by `cargo xtask wire` from the sources")]
+const PROTOCOL: u16 = 1;

@@ -1,0 +1,209 @@
+//! The output gate: a leader's writes that are not committed yet, and what waits for them.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use crate::disk::{Broken, Health, Layer, Rows};
+use crate::format::encode;
+use crate::format::rows::{self, BATCH_BYTES_MAX, Counters, Page, Write};
+
+/// A leader's writes that are not committed yet, and the *releases* `R` that wait for them, such as replies.
+///
+/// The leader reads through the gate, so it works on while its last writes are on their way to the disks. Batches commit in order,
+/// one at a time. A release therefore never leaves before a write that it has seen.
+///
+/// Every read fails with [`Broken`] if the node's files have failed.
+pub struct Gate<R> {
+    rows: Arc<Rows>,
+    health: Health,
+    /// The writes of all batches, the newest on top.
+    uncommitted: Layer,
+    /// The first may be in flight. Writes join the last.
+    batches: VecDeque<Batch<R>>,
+    /// The application changes its totals here, and they commit with the next writes that it submits.
+    pub counters: Counters,
+    numbers: Arc<AtomicU64>,
+    /// The shard time when this leader began, and that moment.
+    began: (u64, Instant),
+}
+
+/// What waits at a [`Gate`].
+pub trait Release {
+    /// Its memory besides its own size. It counts towards a batch, so that reads also fill the gate.
+    fn bytes(&self) -> usize;
+}
+
+/// A batch in flight, for [`Leadership::replicate`](crate::Leadership::replicate).
+#[derive(Debug)]
+#[must_use = "the gate waits for it"]
+pub struct Entry(pub(super) Option<Bytes>);
+
+/// One entry of the log. Without writes it only confirms the leader.
+struct Batch<R> {
+    writes: Layer,
+    bytes: usize,
+    /// As they are after these writes.
+    counters: Counters,
+    releases: Vec<R>,
+    is_in_flight: bool,
+}
+
+impl<R: Release> Gate<R> {
+    pub(crate) fn new(rows: Arc<Rows>, health: Health, generation: u64) -> Result<Self, Broken> {
+        let stored = rows.read(|view| view.get(&rows::COUNTERS))?;
+        let counters: Counters = stored.map(|stored| health.decode(&stored)).transpose()?.unwrap_or_default();
+        // A generation holds the time of its recovery. So no number is given out again, even if no replica has survived.
+        let next_number = counters.next_number.max(1 + (generation >> 6));
+        Ok(Self {
+            rows,
+            health,
+            uncommitted: Layer::new(),
+            batches: VecDeque::new(),
+            counters,
+            numbers: Arc::new(AtomicU64::new(next_number)),
+            began: (counters.time_ms, Instant::now()),
+        })
+    }
+
+    /// The value of a row.
+    pub fn get<T: DeserializeOwned>(&self, row: &[u8]) -> Result<Option<T>, Broken> {
+        self.bytes(row)?.map(|value| self.health.decode(&value)).transpose()
+    }
+
+    /// The encoded value of a row.
+    pub fn bytes(&self, row: &[u8]) -> Result<Option<Bytes>, Broken> {
+        match self.uncommitted.get(row) {
+            Some(value) => Ok(value.clone()),
+            None => self.rows.read(|view| view.get(row)),
+        }
+    }
+
+    /// The first rows of `from..until`, at most `limit`.
+    pub fn scan(&self, from: &[u8], until: &[u8], limit: usize) -> Result<Page, Broken> {
+        self.rows.read(|view| view.scan(&self.uncommitted, from, until, limit))
+    }
+
+    /// The first row of `from..until`.
+    pub fn first(&self, from: Bytes, until: &[u8]) -> Result<Option<(Bytes, Bytes)>, Broken> {
+        let (mut next, mut limit) = (Some(from), 1);
+        while let Some(from) = next {
+            let page = self.scan(&from, until, limit)?;
+            if let Some(first) = page.rows.into_iter().next() {
+                return Ok(Some(first));
+            }
+            // Deleted rows stay in the layers until a checkpoint.
+            (next, limit) = (page.next, (limit * 4).min(1_024));
+        }
+        Ok(None)
+    }
+
+    /// The [shard time](Counters::time_ms).
+    #[must_use]
+    pub fn time_ms(&self) -> u64 {
+        self.began.0.saturating_add(u64::try_from(self.began.1.elapsed().as_millis()).unwrap_or(u64::MAX))
+    }
+
+    /// The counter behind [`next_number`](Self::next_number), for code that has no access to the gate.
+    #[must_use]
+    pub fn numbers(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.numbers)
+    }
+
+    /// A number that no earlier write has. It rises in the order of the log, if its write is the next to be submitted.
+    #[must_use]
+    pub fn next_number(&self) -> u64 {
+        self.numbers.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Queues writes that commit together, and what is released after them.
+    pub fn submit(&mut self, writes: Vec<Write>, releases: impl IntoIterator<Item = R>) {
+        let (bytes, counters) = (rows::size(&writes), self.counters);
+        let has_room = |batch: &Batch<R>| !batch.is_in_flight && batch.bytes + bytes <= BATCH_BYTES_MAX;
+        if !self.batches.back().is_some_and(has_room) {
+            let (writes, releases) = (Layer::new(), Vec::new());
+            self.batches.push_back(Batch { writes, bytes: 0, counters, releases, is_in_flight: false });
+        }
+        let batch = self.batches.back_mut().expect("one was just added");
+        batch.counters = counters;
+        batch.bytes += bytes;
+        for release in releases {
+            batch.bytes += RELEASE_BYTES + release.bytes();
+            batch.releases.push(release);
+        }
+        for (row, value) in writes {
+            assert!(row != rows::COUNTERS && row != rows::REPLICATED, "only the shard writes its own rows");
+            self.uncommitted.insert(row.clone(), value.clone());
+            batch.writes.insert(row, value);
+        }
+    }
+
+    /// Stores the shard time, which otherwise only an entry with writes does.
+    pub fn save_time(&mut self) {
+        self.submit(Vec::new(), []);
+        // `dispatch` fills it in.
+        self.batches.back_mut().expect("one was just added").writes.insert(rows::COUNTERS, None);
+    }
+
+    /// Whether the leader should wait before it submits more.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.batches.len() >= BATCHES_MAX
+    }
+
+    /// Puts the next batch in flight.
+    ///
+    /// # Panics
+    ///
+    /// If one is in flight already.
+    pub fn dispatch(&mut self) -> Option<Entry> {
+        let (time_ms, next_number) = (self.time_ms(), self.numbers.load(Ordering::Relaxed));
+        let batch = self.batches.front_mut()?;
+        assert!(!std::mem::replace(&mut batch.is_in_flight, true), "one batch is in flight at a time");
+        if batch.writes.is_empty() {
+            return Some(Entry(None));
+        }
+        assert!(time_ms >= batch.counters.time_ms, "shard time never goes back");
+        assert!(next_number >= batch.counters.next_number, "no number is given out twice");
+        let counters = Counters { time_ms, next_number, ..batch.counters };
+        batch.writes.insert(rows::COUNTERS, Some(encode(&counters)));
+        Some(Entry(Some(encode(&batch.writes.iter().collect::<Vec<_>>()))))
+    }
+
+    /// The batch in flight is applied. Returns what has waited for it.
+    ///
+    /// # Panics
+    ///
+    /// If none is in flight.
+    pub fn committed(&mut self) -> Vec<R> {
+        let batch =
+            self.batches.pop_front().filter(|batch| batch.is_in_flight).expect("a batch is in flight");
+        for row in batch.writes.keys() {
+            if self.batches.iter().all(|later| !later.writes.contains_key(row)) {
+                self.uncommitted.remove(row);
+            }
+        }
+        assert!(!self.batches.is_empty() || self.uncommitted.is_empty(), "every write is in a batch");
+        batch.releases
+    }
+
+    /// The leader has ended. Returns what waits. Its writes may still commit, under the next leader.
+    pub fn abandon(&mut self) -> Vec<R> {
+        self.batches.iter_mut().flat_map(|batch| std::mem::take(&mut batch.releases)).collect()
+    }
+}
+
+impl<R> fmt::Debug for Gate<R> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Gate").field("batches", &self.batches.len()).finish_non_exhaustive()
+    }
+}
+
+/// With a batch of about 1 MiB, this bounds the memory of a leader whose disks or followers are slow.
+const BATCHES_MAX: usize = 4;
+const RELEASE_BYTES: usize = 128;

@@ -1,0 +1,135 @@
+//! The leader's side of a shard, and the traits through which an application runs on it.
+
+mod gate;
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consensus::{Replica, Term};
+use netkernel::host::Tasks;
+use netkernel::{BoxFuture, Responder, Role};
+
+pub use self::gate::{Entry, Gate, Release};
+use crate::disk::{Broken, Health, Layer, Machine, Rows, View};
+use crate::format::rows::Page;
+use crate::format::{ShardId, StoreInfo};
+use crate::settings::{Rule, Rules};
+
+/// What runs on the leaders of a store's shards.
+pub trait Application: Send + Sync + 'static {
+    /// The kinds of keys that this node can serve. Leadership prefers replicas that have every kind that any member has.
+    fn kinds(&self) -> Vec<String>;
+
+    /// Begins to serve a shard. Its rows hold all that earlier leaders have committed, and none of their entries can still commit.
+    ///
+    /// # Errors
+    ///
+    /// The node's files have failed.
+    fn lead(&self, leadership: Leadership) -> Result<Arc<dyn Serving>, Broken>;
+}
+
+/// The application on one shard, for one [`Leadership`].
+pub trait Serving: Send + Sync {
+    /// Commits the batches of its [`Gate`], and returns when one fails.
+    fn commit(self: Arc<Self>) -> BoxFuture<'static, ()>;
+
+    /// Takes an operation that a [`Router`](crate::Router) has sent. It must not block.
+    fn handle(self: Arc<Self>, from: Role, operation: &[u8], responder: Responder);
+
+    /// Drops all that it has in memory, because that may rest on writes that never commit.
+    fn end(&self);
+}
+
+/// The right to write to a shard. It lasts until the Raft term ends or an entry fails.
+pub struct Leadership {
+    /// The shard's store.
+    pub store: StoreInfo,
+    /// The shard.
+    pub shard: ShardId,
+    /// Rises when the shard is recovered by force, which may lose its last writes.
+    pub generation: u64,
+    /// The health of this node's files.
+    pub health: Health,
+    /// For the application's tasks. They also stop with the replica.
+    pub tasks: Tasks,
+    pub(crate) rows: Arc<Rows>,
+    pub(crate) replica: Arc<Replica<Machine>>,
+    pub(crate) term: Term,
+    pub(crate) rules: Rules,
+}
+
+/// The committed rows of a shard at one moment. The database cannot reuse their pages until it is dropped.
+#[derive(Clone)]
+pub struct Snapshot(Arc<View>);
+
+impl Leadership {
+    /// Opens the gate that all reads and writes of this leadership go through. Call it once.
+    ///
+    /// # Errors
+    ///
+    /// The node's files have failed.
+    pub fn gate<R: Release>(&self) -> Result<Gate<R>, Broken> {
+        Gate::new(Arc::clone(&self.rows), self.health.clone(), self.generation)
+    }
+
+    /// Commits and applies a batch. One without writes only has a quorum confirm this leader. After `false` the batch may still
+    /// commit, and the leadership is over.
+    pub async fn replicate(&self, Entry(entry): Entry) -> bool {
+        let result = match entry {
+            Some(entry) => self.replica.propose(self.term, entry).await.map(drop),
+            None if self.keeps(Rule::ConfirmReads) => self.replica.confirm(self.term).await,
+            None => Ok(()),
+        };
+        if let Err(error) = &result {
+            tracing::debug!(shard = self.shard, error = error.to_string(), "a durable shard's entry failed");
+        }
+        result.is_ok() && self.health.check().is_ok()
+    }
+
+    /// Like [`Gate::scan`], without the writes that are not committed.
+    ///
+    /// # Errors
+    ///
+    /// The node's files have failed.
+    pub fn scan_committed(&self, from: &[u8], until: &[u8], limit: usize) -> Result<Page, Broken> {
+        self.rows.read(|view| view.scan(&Layer::new(), from, until, limit))
+    }
+
+    /// The rows that are committed now.
+    #[must_use]
+    pub fn snapshot(&self) -> Snapshot {
+        Snapshot(Arc::new(self.rows.read(View::clone)))
+    }
+
+    /// Whether a safety rule is in force. Outside a simulation all are.
+    #[must_use]
+    pub fn keeps(&self, rule: Rule) -> bool {
+        self.rules.keep(rule)
+    }
+}
+
+impl Snapshot {
+    /// The first rows of `from..until`, at most `limit`. It reads away from the runtime's workers.
+    ///
+    /// # Errors
+    ///
+    /// The node's files have failed.
+    pub async fn scan(&self, from: Bytes, until: Bytes, limit: usize) -> Result<Page, Broken> {
+        let view = Arc::clone(&self.0);
+        self.0.health.blocking(move || view.scan(&Layer::new(), &from, &until, limit)).await
+    }
+}
+
+impl fmt::Debug for Leadership {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { shard, term, .. } = self;
+        formatter.debug_struct("Leadership").field("shard", shard).field("term", term).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Snapshot {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Snapshot").finish_non_exhaustive()
+    }
+}

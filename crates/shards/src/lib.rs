@@ -1,0 +1,50 @@
+//! A replicated, sharded, ordered map of bytes, whose application runs on the leader of each shard.
+//!
+//! Keys hash to shards, and each shard is a Raft group. The members place, move and rebuild the replicas by themselves. Durable
+//! servers in `clusterluck` are an [`Application`] of this crate, and most programs use it only through them.
+//!
+//! ```text
+//!   Router ──▶ leader of the shard                                     followers
+//!   retries    ┌─────────────┐ writes ┌──────┐ one entry at a time    ┌─────────┐
+//!              │ Application │───────▶│ Gate │───────────────────────▶│ journal │
+//!              └─────────────┘        └──┬───┘                        └─────────┘
+//!   reply ◀──────────────────────────────┘ after the commit
+//! ```
+//!
+//! The log carries rows and never operations. So followers run none of the application's code, and that code need not be
+//! deterministic. There are no writes across shards.
+//!
+//! # Module map
+//!
+//! Each module uses only those below it.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `host` | [`Host`]: opens a node's files, reopens them after a failure, and receives messages |
+//! | `replica` | elections, heartbeats, placement, snapshots and recovery |
+//! | `leader` | [`Application`], [`Leadership`] and the output [`Gate`] |
+//! | `router` | [`Router`]: finds leaders, and retries |
+//! | `disk` | the journal and checkpoints, and [`found`] for a restore |
+//! | `format` | [`rows`], and the messages between nodes |
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
+mod disk;
+mod error;
+mod format;
+mod host;
+mod leader;
+mod replica;
+mod router;
+mod settings;
+mod status;
+mod sync;
+
+pub use disk::{Broken, Health, NotFounded, Restoring, found};
+pub use error::{Error, OpenError};
+pub use format::{Leader, Reply, ShardId, StoreInfo, encode, rows, server_name};
+pub use host::Host;
+pub use leader::{Application, Entry, Gate, Leadership, Release, Serving, Snapshot};
+pub use replica::Recovery;
+pub use router::{Failed, Members, Router};
+pub use settings::{Preferences, Rule, Settings, Topology};
+pub use status::{Part, Problem, ReplicaStatus, ShardStatus, Status};

@@ -1,0 +1,237 @@
+//! The one message that a node sends to each other, and what follows from it: founding, elections and deleted replicas.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use netkernel::{CallError, NodeId, PeerEvent, Refusal};
+
+use super::Node;
+use super::peers::{ROUND, SILENCE, Standing};
+use super::placement::{Layout, Present};
+use crate::disk::{Broken, Head};
+use crate::format::{Answer, Claim, Greeting, Heartbeat, Hosted, Request, ShardId, encode};
+use crate::sync::locked;
+
+/// Sends this node's heartbeat to the members twice a second, and after each change.
+pub(super) async fn run(node: Arc<Node>) {
+    loop {
+        let members = node.context.topology.members();
+        if node.disk.store().is_none() && node.found_or_join().await.is_err() {
+            return;
+        }
+        if let Some(store) = node.disk.store() {
+            node.context.router.belong_to(store.id);
+        }
+        node.announce(&members);
+        node.update_layout(&members);
+        if tokio::time::timeout(ROUND, node.news.notified()).await.is_ok() {
+            // The news of several shards travels together.
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    }
+}
+
+/// A closed session reveals a dead leader long before its silence does.
+pub(super) async fn follow_sessions(node: Arc<Node>) {
+    let mut events = node.context.net.events();
+    loop {
+        match events.recv().await {
+            Ok(Some(PeerEvent::Down { peer, .. })) => {
+                locked(&node.peers).forget(&peer.node.id);
+                for shard in node.shards() {
+                    let leader = locked(&node.peers).leader(shard.number);
+                    if leader.is_some_and(|leader| leader.node == peer.node.id) {
+                        shard.lose_leader().await;
+                    }
+                }
+            }
+            Ok(Some(PeerEvent::Up { peer })) if peer.role == netkernel::Role::Node => node.news.notify_one(),
+            Ok(Some(_)) | Err(_) => {}
+            Ok(None) => return,
+        }
+    }
+}
+
+impl Node {
+    pub(super) fn heartbeat(&self) -> Heartbeat {
+        let shards = self.shards();
+        Heartbeat {
+            store: self.disk.store(),
+            is_stopping: self.is_stopping.load(Ordering::Relaxed),
+            kinds: self.context.application.kinds(),
+            replicas: shards.iter().map(|shard| shard.hosted()).collect(),
+            claims: shards.iter().filter_map(|shard| shard.claim(&self.context.me)).collect(),
+            folder: self.disk.folder(),
+            folders_seen: locked(&self.disk.seen).folders(),
+            pages_staged: self.pages_staged.load(Ordering::Relaxed),
+        }
+    }
+
+    fn announce(self: &Arc<Self>, members: &[NodeId]) {
+        locked(&self.disk.seen).retain(members);
+        let heartbeat = self.heartbeat();
+        let (body, mut peers, mut open) = (encode(&heartbeat), locked(&self.peers), Vec::new());
+        peers.retain(members);
+        heartbeat.claims.iter().for_each(|claim| peers.claimed(claim.clone()));
+        for member in members.iter().filter(|member| **member != self.context.me) {
+            if matches!(peers.standing(member), Some(Standing::Open(_))) {
+                open.push(member);
+            } else if peers.greeting.insert(member.clone()) {
+                self.tasks.spawn(Arc::clone(self).greet(member.clone(), heartbeat.clone()));
+            }
+        }
+        drop(peers);
+        for member in open {
+            // The next round repeats it.
+            let _lost = self.context.net.try_cast_ahead(member, &self.layer, body.clone());
+        }
+    }
+
+    /// Asks a member that is not known to have the store open. A cast would be refused there, and count as a dropped message.
+    async fn greet(self: Arc<Self>, member: NodeId, heartbeat: Heartbeat) {
+        let reply =
+            self.context.net.call(&member, &self.layer, encode(&Request::Hello(heartbeat)), SILENCE).await;
+        let greeting = match reply {
+            Ok(reply) => Answer::decode(&reply).ok(),
+            Err(CallError::Refused(Refusal::NoProc)) => Some(Greeting::Closed { has_files: false }),
+            Err(_) => None,
+        };
+        match greeting {
+            Some(Greeting::Open(heartbeat)) => self.hear(&member, heartbeat),
+            Some(Greeting::Closed { has_files }) => {
+                let mut peers = locked(&self.peers);
+                if !matches!(peers.standing(&member), Some(Standing::Open(_))) {
+                    peers.heard(&member, Standing::Closed { has_files });
+                }
+            }
+            None => {}
+        }
+        locked(&self.peers).greeting.remove(&member);
+    }
+
+    pub(crate) fn hear(self: &Arc<Self>, from: &NodeId, mut heartbeat: Heartbeat) {
+        let folder = self.disk.folder();
+        if heartbeat.folders_seen.iter().any(|seen| seen.id == folder.id && seen.commits > folder.commits) {
+            // It has forgotten votes and entries that it has acknowledged.
+            self.is_restored.store(true, Ordering::Relaxed);
+            self.disk.health.fail("the folder was restored from a copy");
+            return;
+        }
+        locked(&self.disk.seen).record(from, heartbeat.folder);
+        let (claims, store) = (std::mem::take(&mut heartbeat.claims), self.disk.store());
+        let is_same_store = store.is_some() && heartbeat.store == store;
+        if is_same_store {
+            for shard in self.shards() {
+                let hosted = heartbeat.replicas.iter().find(|hosted| hosted.shard == shard.number);
+                hosted.into_iter().for_each(|hosted| shard.hear_follower(hosted));
+            }
+        }
+        let mut peers = locked(&self.peers);
+        let is_news = match peers.standing(from) {
+            Some(Standing::Open(known)) => {
+                let ids = |heartbeat: &Heartbeat| {
+                    heartbeat.replicas.iter().map(|hosted| hosted.id).collect::<Vec<_>>()
+                };
+                (known.store, known.is_stopping, ids(known))
+                    != (heartbeat.store, heartbeat.is_stopping, ids(&heartbeat))
+            }
+            _ => true,
+        };
+        peers.heard(from, Standing::Open(heartbeat));
+        drop(peers);
+        if is_news {
+            self.news.notify_one();
+        }
+        let is_valid = |claim: &Claim| is_same_store && store.is_some_and(|store| claim.shard < store.shards);
+        for claim in claims.into_iter().filter(is_valid) {
+            if let Some(shard) = self.shard(claim.shard) {
+                shard.hear_leader(&claim);
+                if shard.close_if_obsolete(&claim) {
+                    self.spawn(Arc::clone(self).delete_closed(shard));
+                }
+            }
+            locked(&self.peers).claimed(claim);
+        }
+    }
+
+    /// Joins the store that another member has, or founds one.
+    async fn found_or_join(self: &Arc<Self>) -> Result<(), Broken> {
+        let existing = locked(&self.peers).open().find_map(|(_, heartbeat)| heartbeat.store);
+        let (store, heads) = match existing.filter(|store| store.is_valid()) {
+            Some(store) => (store, BTreeMap::new()),
+            None if self.founding_obstacle().is_none() => {
+                let store = self.settings.new_store();
+                tracing::info!(shards = store.shards, copies = store.copies, "founding the durable store");
+                (
+                    store,
+                    (0..store.shards)
+                        .map(|shard: ShardId| (shard, Head::founding(0, &self.context.me)))
+                        .collect(),
+                )
+            }
+            None => return Ok(()),
+        };
+        let (_hosting, disk) = (self.hosting.lock().await, Arc::clone(&self.disk));
+        for machine in self.disk.health.blocking(move || disk.join(store, heads)).await? {
+            self.start_replica(machine).await?;
+        }
+        Ok(())
+    }
+
+    /// Why this node may not found the store now. A founder that has lost its disk must find the old store, not found a second.
+    fn founding_obstacle(&self) -> Option<String> {
+        if !self.settings.is_founder {
+            return Some("start the founder, or name one with `founder`".to_owned());
+        }
+        if !self.context.topology.has_met_seeds() {
+            return Some(
+                "the founder waits until every address to `meet` has answered, and one of them must be another node's"
+                    .to_owned(),
+            );
+        }
+        if !self.context.topology.members().contains(&self.context.me) {
+            return Some("the founder is in no ring".to_owned());
+        }
+        Some(format!("the founder waits until `{}` has answered that it has no store", self.possible_host()?))
+    }
+
+    /// A member that has not answered that it has no store.
+    pub(super) fn possible_host(&self) -> Option<NodeId> {
+        let (members, peers) = (self.context.topology.members(), locked(&self.peers));
+        members.into_iter().find(|member| match peers.standing(member) {
+            Some(Standing::Open(heartbeat)) => heartbeat.store.is_some(),
+            Some(Standing::Closed { has_files }) => *has_files,
+            None => *member != self.context.me,
+        })
+    }
+
+    pub(super) fn founding_waits_for(&self) -> String {
+        self.founding_obstacle().unwrap_or_else(|| "it is being founded".to_owned())
+    }
+
+    pub(super) fn update_layout(&self, members: &[NodeId]) {
+        let Some(store) = self.disk.store() else { return };
+        let own_kinds: Vec<String> = self.context.application.kinds();
+        let own_replicas: Vec<Hosted> = self.shards().iter().map(|shard| shard.hosted()).collect();
+        let (preferences, peers) = (self.context.topology.preferences(store.shards), locked(&self.peers));
+        let others: Vec<_> =
+            peers.open().filter(|(node, peer)| peer.store == Some(store) && members.contains(node)).collect();
+        let kinds: BTreeSet<_> = others.iter().flat_map(|(_, peer)| &peer.kinds).chain(&own_kinds).collect();
+        let present = |is_stopping, own: &[String], replicas: &[Hosted]| Present {
+            is_stopping,
+            lacks_kind: own.len() < kinds.len(),
+            replicas: replicas.iter().map(|hosted| (hosted.shard, hosted.id)).collect(),
+        };
+        let own = present(self.is_stopping.load(Ordering::Relaxed), &own_kinds, &own_replicas);
+        let mut layout = Layout { preferences, present: BTreeMap::from([(self.context.me.clone(), own)]) };
+        for (node, peer) in &others {
+            layout.present.insert((*node).clone(), present(peer.is_stopping, &peer.kinds, &peer.replicas));
+        }
+        drop(peers);
+        if **self.layout.borrow() != layout {
+            self.layout.send_replace(Arc::new(layout));
+        }
+    }
+}

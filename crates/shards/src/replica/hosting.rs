@@ -1,0 +1,194 @@
+//! Creating and deleting replicas, and the requests that leaders send to them.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus::{Config, Replica, ReplicaId, Snapshot, Vote};
+use netkernel::{NodeId, Responder, host};
+
+use super::Node;
+use super::shard::Shard;
+use super::transport::Link;
+use crate::disk::{Broken, Head, Image, Machine};
+use crate::format::{Answer, ReplicaRequest, ShardId};
+use crate::sync::locked;
+
+/// A snapshot that is being written to a table of its own.
+pub(super) struct Staging {
+    transfer: u64,
+    table: u64,
+    pages: u64,
+}
+
+impl Node {
+    pub(super) async fn start_replica(self: &Arc<Self>, machine: Machine) -> Result<Arc<Shard>, Broken> {
+        let store = self.disk.store().expect("a node joins a store before it has a replica");
+        let (id, machine) = (machine.rows.stored().id, Arc::new(machine));
+        let link = Arc::new(Link::new(Arc::clone(&self.context.net), store.id, machine.shard));
+        let config = Config::default().lease(LEASE).request_timeout(REQUEST_WITHIN);
+        let replica = Replica::start(id, config, machine.log.clone(), Arc::clone(&machine), link).await;
+        let shard =
+            Shard::start(self, store, replica.map_err(|error| self.disk.health.fail(error))?, machine);
+        locked(&self.shards).insert(shard.number, Arc::clone(&shard));
+        self.news.notify_one();
+        Ok(shard)
+    }
+
+    pub(super) fn replicate(
+        self: &Arc<Self>,
+        from: &NodeId,
+        shard: ShardId,
+        request: ReplicaRequest,
+        responder: Responder,
+    ) {
+        // Its heartbeat would have shown that this node's folder is a restored copy.
+        if *from != self.context.me && !locked(&self.peers).knows(from) {
+            return Answer::retry("the nodes have not completed their handshake yet").send(responder);
+        }
+        let node = Arc::clone(self);
+        self.spawn(async move {
+            let reply = node.answer(shard, request).await?;
+            reply.unwrap_or_else(|| Answer::retry("no such replica")).send(responder);
+            Ok(())
+        });
+    }
+
+    async fn answer(
+        self: &Arc<Self>,
+        number: ShardId,
+        request: ReplicaRequest,
+    ) -> Result<Option<Answer>, Broken> {
+        // A message never creates a replica, and reaches only the one that it names.
+        let named = |to: ReplicaId| self.shard(number).filter(|shard| shard.replica.id() == to);
+        Ok(match request {
+            ReplicaRequest::Raft { to, request } => match named(to) {
+                Some(shard) => {
+                    shard.replica.handle(request).await.ok().map(|response| Answer::done(&response))
+                }
+                None => None,
+            },
+            ReplicaRequest::Host { generation, since } => {
+                Box::pin(self.host(number, generation, since)).await?.map(|id| Answer::done(&id))
+            }
+            ReplicaRequest::Stage { to, transfer, page, rows } => match named(to) {
+                Some(shard) => self.stage(&shard, (transfer, page), rows).await?.then(|| Answer::done(&())),
+                None => None,
+            },
+            ReplicaRequest::Install { to, transfer, pages, vote, applied } => match named(to) {
+                Some(shard) => {
+                    let installed = Box::pin(self.install(&shard, (transfer, pages), vote, applied)).await?;
+                    installed.map(|vote| Answer::done(&vote))
+                }
+                None => None,
+            },
+            ReplicaRequest::Describe => Some(Answer::done(&self.survivor(number))),
+            ReplicaRequest::Refound { from, generation } => {
+                Box::pin(self.refound(number, from, generation)).await?.then(|| Answer::done(&()))
+            }
+        })
+    }
+
+    /// The id of this node's replica of a shard, which is created if there is none. `None` if the asker's generation is over.
+    async fn host(
+        self: &Arc<Self>,
+        number: ShardId,
+        generation: u64,
+        since: u64,
+    ) -> Result<Option<ReplicaId>, Broken> {
+        let _hosting = self.hosting.lock().await;
+        let shard = match self.shard(number) {
+            Some(shard) if shard.generation > generation => return Ok(None),
+            Some(shard) if shard.generation == generation && !shard.machine.log.is_closed() => shard,
+            obsolete => {
+                if let Some(shard) = obsolete {
+                    self.delete(&shard).await?;
+                }
+                let (disk, head) = (Arc::clone(&self.disk), Head::empty(generation));
+                self.start_replica(self.disk.health.blocking(move || disk.create(number, head)).await?)
+                    .await?
+            }
+        };
+        shard.since.fetch_max(since, Ordering::Relaxed);
+        Ok(Some(shard.replica.id()))
+    }
+
+    pub(super) async fn delete_closed(self: Arc<Self>, shard: Arc<Shard>) -> Result<(), Broken> {
+        let _hosting = self.hosting.lock().await;
+        match self.shard(shard.number).is_some_and(|current| Arc::ptr_eq(&current, &shard)) {
+            true => self.delete(&shard).await,
+            false => Ok(()),
+        }
+    }
+
+    /// The caller holds `hosting`.
+    async fn delete(&self, shard: &Shard) -> Result<(), Broken> {
+        self.retire(shard).await?;
+        let (disk, number) = (Arc::clone(&self.disk), shard.number);
+        self.disk.health.blocking(move || disk.delete(number)).await?;
+        self.news.notify_one();
+        Ok(())
+    }
+
+    /// Stops a replica for good, and leaves its rows on disk. The caller holds `hosting`.
+    pub(super) async fn retire(&self, shard: &Shard) -> Result<(), Broken> {
+        shard.stop().await;
+        locked(&self.shards).remove(&shard.number);
+        let staged = shard.staging.lock().await.take();
+        self.unstage(staged).await
+    }
+
+    /// Stores one page of a snapshot. False if it does not continue the pages before.
+    async fn stage(
+        &self,
+        shard: &Shard,
+        (transfer, page): (u64, u64),
+        rows: Vec<(Bytes, Bytes)>,
+    ) -> Result<bool, Broken> {
+        let mut staging = shard.staging.lock().await;
+        if page == 0 && !shard.machine.log.is_closed() {
+            self.unstage(staging.replace(Staging { transfer, table: host::random(), pages: 0 })).await?;
+        }
+        let Some(staging) =
+            staging.as_mut().filter(|staging| (staging.transfer, staging.pages) == (transfer, page))
+        else {
+            return Ok(false);
+        };
+        let (disk, table) = (Arc::clone(&self.disk), staging.table);
+        self.disk.health.blocking(move || disk.stage(table, &rows)).await?;
+        staging.pages += 1;
+        self.pages_staged.fetch_add(1, Ordering::Relaxed);
+        Ok(true)
+    }
+
+    async fn install(
+        &self,
+        shard: &Shard,
+        (transfer, pages): (u64, u64),
+        vote: Vote,
+        applied: consensus::Applied,
+    ) -> Result<Option<Vote>, Broken> {
+        let mut staging = shard.staging.lock().await;
+        let Some(staged) = staging.take_if(|staging| (staging.transfer, staging.pages) == (transfer, pages))
+        else {
+            return Ok(None);
+        };
+        let vote =
+            shard.replica.install(vote, Snapshot { applied, data: Image::Staged(staged.table) }).await.ok();
+        // A replica that was stopped meanwhile may still be installing it. Then the next start deletes it.
+        self.unstage(vote.and(Some(staged))).await?;
+        Ok(vote)
+    }
+
+    async fn unstage(&self, staged: Option<Staging>) -> Result<(), Broken> {
+        let (Some(Staging { table, .. }), disk) = (staged, Arc::clone(&self.disk)) else { return Ok(()) };
+        self.disk.health.blocking(move || disk.unstage(table)).await
+    }
+}
+
+/// How long a voter refuses other candidates after it has heard from its leader. It must exceed a round trip, and be shorter
+/// than the silence after which followers campaign.
+const LEASE: Duration = Duration::from_secs(1);
+/// Time for the largest entry to cross a slow link and reach a slow disk.
+pub(super) const REQUEST_WITHIN: Duration = Duration::from_secs(5);

@@ -1,0 +1,223 @@
+//! The open store on one node: its replicas, and its view of the other nodes.
+
+mod heartbeat;
+mod hosting;
+mod peers;
+mod placement;
+mod recovery;
+mod report;
+mod shard;
+mod transport;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use netkernel::host::Tasks;
+use netkernel::host::watch;
+use netkernel::{Net, NodeId, Peer, Responder, Role, ServerName};
+use serde::de::DeserializeOwned;
+use tokio::sync::Notify;
+
+use self::peers::Peers;
+use self::placement::Layout;
+pub use self::recovery::Recovery;
+use self::shard::Shard;
+use crate::disk::{Broken, Disk, Machine};
+use crate::error::Error;
+use crate::format::{Answer, Greeting, Map, Request, ShardId, encode, server_name};
+use crate::leader::Application;
+use crate::router::{self, Router};
+use crate::settings::{Settings, Topology};
+use crate::status::Problem;
+use crate::sync::locked;
+
+/// What a node has besides its files.
+pub(crate) struct Context {
+    pub(crate) me: NodeId,
+    pub(crate) net: Arc<dyn Net>,
+    pub(crate) router: Arc<Router>,
+    pub(crate) topology: Arc<dyn Topology>,
+    pub(crate) application: Arc<dyn Application>,
+}
+
+pub(crate) struct Node {
+    context: Context,
+    settings: Settings,
+    disk: Arc<Disk>,
+    layer: ServerName,
+    tasks: Tasks,
+    shards: Mutex<BTreeMap<ShardId, Arc<Shard>>>,
+    /// Held while a replica is created or deleted.
+    hosting: tokio::sync::Mutex<()>,
+    peers: Mutex<Peers>,
+    /// What leaders place their replicas by.
+    layout: watch::Sender<Arc<Layout>>,
+    /// Something has changed that the other nodes should hear at once.
+    news: Notify,
+    is_stopping: AtomicBool,
+    is_restored: AtomicBool,
+    pages_staged: AtomicU64,
+}
+
+impl Node {
+    pub(crate) async fn start(
+        context: Context,
+        settings: Settings,
+        disk: Arc<Disk>,
+        machines: Vec<Machine>,
+    ) -> Arc<Self> {
+        let node = Arc::new(Self {
+            context,
+            settings,
+            disk,
+            layer: server_name(),
+            tasks: Tasks::on_current_runtime(),
+            shards: Mutex::default(),
+            hosting: tokio::sync::Mutex::new(()),
+            peers: Mutex::default(),
+            layout: watch::Sender::new(Arc::default()),
+            news: Notify::new(),
+            is_stopping: AtomicBool::new(false),
+            is_restored: AtomicBool::new(false),
+            pages_staged: AtomicU64::new(0),
+        });
+        // A start that is cancelled must leave no replica running, and no file locked.
+        let unfinished = node.tasks.guard();
+        node.tasks.spawn(Arc::clone(&node.disk.journal).run());
+        for machine in machines {
+            // The supervisor finds the failure.
+            let _broken = node.start_replica(machine).await;
+        }
+        node.spawn(Arc::clone(&node).checkpoint());
+        node.tasks.spawn(heartbeat::run(Arc::clone(&node)));
+        node.tasks.spawn(heartbeat::follow_sessions(Arc::clone(&node)));
+        unfinished.disarm();
+        node
+    }
+
+    /// Waits until this node can no longer use its files.
+    pub(crate) async fn failure(&self) -> Problem {
+        self.disk.health.failed().await;
+        match self.is_restored.load(Ordering::Relaxed) {
+            true => Problem::RestoredFolder,
+            false => Problem::Disk { reason: self.disk.health.cause() },
+        }
+    }
+
+    /// Returns when this node leads no shard that another voter could lead.
+    pub(crate) async fn hand_over(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+        self.news.notify_one();
+        while self.shards().iter().any(|shard| shard.awaits_successor(&self.layout.borrow())) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    /// Ends the tasks without a last checkpoint.
+    pub(crate) fn abort(&self) {
+        self.tasks.stop();
+    }
+
+    pub(crate) async fn stop(self: Arc<Self>) {
+        self.tasks.end().await;
+        let shards = std::mem::take(&mut *locked(&self.shards));
+        for shard in shards.into_values() {
+            shard.stop().await;
+        }
+        // The checkpoint only shortens the next start. Closing a database writes to it, so that blocks too.
+        let health = self.disk.health.clone();
+        let _broken = health.blocking(move || self.disk.checkpoint()).await;
+    }
+
+    /// `rest` is what follows the request in its message.
+    pub(crate) fn handle(self: &Arc<Self>, peer: &Peer, request: Request, rest: &[u8], responder: Responder) {
+        let (own, from) = (self.disk.store(), &peer.node.id);
+        match request {
+            Request::Hello(heartbeat) => {
+                self.hear(from, heartbeat);
+                Answer::done(&Greeting::Open(self.heartbeat())).send(responder);
+            }
+            Request::Map => match own {
+                Some(store) => {
+                    Answer::done(&Map { store, leaders: locked(&self.peers).leaders(store.shards) })
+                }
+                None => Answer::retry(format_args!(
+                    "the durable store is not founded: {}",
+                    self.founding_waits_for()
+                )),
+            }
+            .send(responder),
+            Request::Lead { store, shard } | Request::Replica { store, shard, .. }
+                if own.is_none_or(|own| own.id != store || shard >= own.shards) =>
+            {
+                Answer::retry(format_args!("`{}` is not part of this durable store", self.context.me))
+                    .send(responder);
+            }
+            Request::Lead { shard, .. } => self.lead(shard, peer.role, rest, responder),
+            Request::Replica { shard, request, .. } => self.replicate(from, shard, request, responder),
+        }
+    }
+
+    fn lead(&self, number: ShardId, from: Role, operation: &[u8], responder: Responder) {
+        let shard = self.shard(number);
+        if let Some(serving) = shard.as_ref().and_then(|shard| shard.serving()) {
+            return serving.handle(from, operation, responder);
+        }
+        let me = &self.context.me;
+        let cause = match shard.and_then(|shard| shard.awaited_voters()) {
+            Some(voters) => Error::unavailable(format_args!(
+                "shard {number} accepts calls once it has {voters} replicas: open the durable store on every member"
+            )),
+            None => Error::unavailable(format_args!(
+                "`{me}` does not lead shard {number}, and no leader has answered"
+            )),
+        };
+        Answer::Retry { leader: locked(&self.peers).leader(number), cause }.send(responder);
+    }
+
+    async fn checkpoint(self: Arc<Self>) -> Result<(), Broken> {
+        loop {
+            self.disk.checkpoint_due().await;
+            let shards = self.shards();
+            if shards.iter().any(|shard| shard.machine.rows.has_changes()) {
+                let disk = Arc::clone(&self.disk);
+                self.disk.health.blocking(move || disk.checkpoint()).await?;
+                let budget = self.settings.journal_bytes / shards.len() as u64;
+                for shard in shards {
+                    shard.compact(budget).await;
+                }
+            } else if locked(&self.disk.seen).has_changed {
+                let disk = Arc::clone(&self.disk);
+                self.disk.health.blocking(move || disk.store_seen()).await?;
+            }
+        }
+    }
+
+    /// Sends one request to a node, which may be this one.
+    async fn ask<R: DeserializeOwned>(
+        &self,
+        to: &NodeId,
+        request: &Request,
+        within: Duration,
+    ) -> Result<R, Error> {
+        let reply = self.context.net.call(to, &self.layer, encode(request), within).await;
+        Answer::decode(&reply.map_err(|error| router::unreachable(to, &error))?)
+    }
+
+    fn shard(&self, shard: ShardId) -> Option<Arc<Shard>> {
+        locked(&self.shards).get(&shard).cloned()
+    }
+
+    fn shards(&self) -> Vec<Arc<Shard>> {
+        locked(&self.shards).values().cloned().collect()
+    }
+
+    /// A task that finds the disk broken just ends: the supervisor stops the node.
+    fn spawn(&self, task: impl Future<Output = Result<(), Broken>> + Send + 'static) {
+        self.tasks.spawn(async move {
+            let _broken = task.await;
+        });
+    }
+}

@@ -1,0 +1,94 @@
+//! What a node has heard from the others. All of it is a hint: it decides progress, and never safety.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use netkernel::NodeId;
+use tokio::time::Instant;
+
+use crate::format::{Claim, Heartbeat, Hosted, Leader, ShardId};
+
+#[derive(Default)]
+pub(super) struct Peers {
+    peers: BTreeMap<NodeId, Peer>,
+    /// The newest claim of each shard, this node's own included, and when it was last heard.
+    claims: BTreeMap<ShardId, (Claim, Instant)>,
+    /// The members that a greeting is on its way to.
+    pub(super) greeting: BTreeSet<NodeId>,
+}
+
+struct Peer {
+    standing: Standing,
+    heard: Instant,
+}
+
+pub(super) enum Standing {
+    /// It has opened the store, this one or another. Its claims are kept apart.
+    Open(Heartbeat),
+    Closed {
+        has_files: bool,
+    },
+}
+
+impl Peers {
+    pub(super) fn heard(&mut self, node: &NodeId, standing: Standing) {
+        self.peers.insert(node.clone(), Peer { standing, heard: Instant::now() });
+    }
+
+    /// Its session has ended, so what it said may be void.
+    pub(super) fn forget(&mut self, node: &NodeId) {
+        self.peers.remove(node);
+    }
+
+    pub(super) fn retain(&mut self, members: &[NodeId]) {
+        self.peers.retain(|node, _| members.contains(node));
+    }
+
+    /// What a node has said recently.
+    pub(super) fn standing(&self, node: &NodeId) -> Option<&Standing> {
+        self.peers.get(node).filter(|peer| peer.heard.elapsed() < SILENCE).map(|peer| &peer.standing)
+    }
+
+    /// Whether a node has said anything in its current session.
+    pub(super) fn knows(&self, node: &NodeId) -> bool {
+        self.peers.contains_key(node)
+    }
+
+    /// The nodes that have the store open, and were heard recently.
+    pub(super) fn open(&self) -> impl Iterator<Item = (&NodeId, &Heartbeat)> {
+        self.peers.keys().filter_map(|node| match self.standing(node)? {
+            Standing::Open(heartbeat) => Some((node, heartbeat)),
+            Standing::Closed { .. } => None,
+        })
+    }
+
+    pub(super) fn hosted(&self, node: &NodeId, shard: ShardId) -> Option<Hosted> {
+        let Standing::Open(heartbeat) = self.standing(node)? else { return None };
+        heartbeat.replicas.iter().find(|hosted| hosted.shard == shard).copied()
+    }
+
+    /// Keeps a claim unless a newer leader is known.
+    pub(super) fn claimed(&mut self, claim: Claim) {
+        if self.claims.get(&claim.shard).is_none_or(|(known, _)| known.leader <= claim.leader) {
+            self.claims.insert(claim.shard, (claim, Instant::now()));
+        }
+    }
+
+    /// The last claim of a shard, and whether its leader still makes it.
+    pub(super) fn claim(&self, shard: ShardId) -> Option<(&Claim, bool)> {
+        self.claims.get(&shard).map(|(claim, heard)| (claim, heard.elapsed() < SILENCE))
+    }
+
+    pub(super) fn leader(&self, shard: ShardId) -> Option<Leader> {
+        self.claims.get(&shard).map(|(claim, _)| claim.leader.clone())
+    }
+
+    pub(super) fn leaders(&self, shards: u16) -> Vec<Option<Leader>> {
+        (0..shards).map(|shard| self.leader(shard)).collect()
+    }
+}
+
+/// How often a node tells the others of itself.
+pub(super) const ROUND: Duration = Duration::from_millis(500);
+/// After three rounds without a word, a node counts as absent, and its shards elect new leaders.
+pub(super) const SILENCE: Duration = ROUND.saturating_mul(3);

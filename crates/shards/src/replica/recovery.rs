@@ -1,0 +1,134 @@
+//! Founding a shard again after the quorum of its voters is lost for good.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use consensus::{Log, Payload, ReplicaId};
+use netkernel::{NodeId, host};
+
+use super::Node;
+use super::peers::Standing;
+use crate::disk::{Broken, Head};
+use crate::error::Error;
+use crate::format::rows::{self, Counters, Write};
+use crate::format::{ReplicaRequest, Request, ShardId, Survivor, encode};
+use crate::sync::locked;
+
+/// A shard that has permanently lost its quorum.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Recovery {
+    /// Its number.
+    pub shard: u16,
+    /// The node with the most advanced replica. `None` if no replica is left, so that all keys of the shard are lost.
+    pub survivor: Option<NodeId>,
+}
+
+impl Node {
+    pub(crate) async fn recover(&self, is_dry_run: bool) -> Result<Vec<Recovery>, Error> {
+        let store =
+            self.disk.store().ok_or_else(|| Error::unavailable("this node knows no durable store"))?;
+        let (hosts, mut recoveries) = (self.hosts()?, Vec::new());
+        for shard in 0..store.shards {
+            let ask = |request| Request::Replica { store: store.id, shard, request };
+            let mut survivors = BTreeMap::new();
+            for host in &hosts {
+                let survivor: Option<Survivor> =
+                    self.ask(host, &ask(ReplicaRequest::Describe), WITHIN).await?;
+                survivors.extend(survivor.map(|survivor| (host, survivor)));
+            }
+            let best = survivors
+                .iter()
+                .max_by_key(|(_, survivor)| (survivor.last.is_some(), survivor.generation, survivor.last));
+            if best.is_some_and(|(_, best)| has_quorum(best, &survivors)) {
+                continue;
+            }
+            if !is_dry_run {
+                // The clock keeps generations apart even if no replica is left to remember the last one.
+                let now = host::time_of_day().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+                let now_ms = u64::try_from(now.as_millis()).unwrap_or(0);
+                let known = survivors.values().map(|survivor| survivor.generation).max().unwrap_or(0);
+                let generation = known.max(now_ms << 16) + 1 + host::random() % (1 << 16);
+                let (node, from) =
+                    best.map_or((&self.context.me, None), |(node, best)| (*node, Some(best.id)));
+                self.ask::<()>(node, &ask(ReplicaRequest::Refound { from, generation }), WITHIN).await?;
+            }
+            let survivor = best.filter(|(_, best)| best.last.is_some()).map(|(node, _)| (*node).clone());
+            recoveries.push(Recovery { shard, survivor });
+        }
+        Ok(recoveries)
+    }
+
+    /// The members that may have replicas. Recovery must hear all of them, because a silent one may hold the newest writes.
+    fn hosts(&self) -> Result<Vec<NodeId>, Error> {
+        let (members, peers, mut hosts) = (self.context.topology.members(), locked(&self.peers), Vec::new());
+        for member in members {
+            match peers.standing(&member) {
+                _ if member == self.context.me => hosts.push(member),
+                Some(Standing::Open(heartbeat)) if heartbeat.store == self.disk.store() => hosts.push(member),
+                Some(Standing::Open(_) | Standing::Closed { has_files: false }) => {}
+                Some(Standing::Closed { has_files: true }) | None => {
+                    return Err(Error::unavailable(format_args!(
+                        "`{member}` may have replicas and does not answer: start it with the store open, or remove it if it is gone"
+                    )));
+                }
+            }
+        }
+        Ok(hosts)
+    }
+
+    pub(super) fn survivor(&self, number: ShardId) -> Option<Survivor> {
+        let shard = self.shard(number)?;
+        let (last, membership) = (shard.machine.log.state().last, shard.replica.status().membership);
+        Some(Survivor { id: shard.replica.id(), generation: shard.generation, last, membership })
+    }
+
+    /// Makes this node the only voter of a new generation. False if its replica is not the one that recovery has seen.
+    pub(super) async fn refound(
+        self: &Arc<Self>,
+        number: ShardId,
+        from: Option<ReplicaId>,
+        generation: u64,
+    ) -> Result<bool, Broken> {
+        let _hosting = self.hosting.lock().await;
+        let (shard, health, disk) = (self.shard(number), &self.disk.health, Arc::clone(&self.disk));
+        if shard.as_ref().map(|shard| shard.replica.id()) != from {
+            return Ok(false);
+        }
+        tracing::warn!(shard = number, "recovering a durable shard by force; its last writes may be lost");
+        let head = Head::founding(generation, &self.context.me);
+        let Some(shard) = shard else {
+            self.start_replica(health.blocking(move || disk.create(number, head)).await?).await?;
+            return Ok(true);
+        };
+        self.retire(&shard).await?;
+        // Also the entries that it did not know to be committed: the lost voters may have acknowledged them.
+        let (rows, applied) = (&shard.machine.rows, shard.machine.rows.applied_index());
+        for entry in
+            shard.machine.log.recent().into_iter().filter(|entry| Some(entry.position.index) > applied)
+        {
+            if let Payload::Command(command) = entry.payload {
+                rows.overwrite(health.decode::<Vec<Write>>(&command)?);
+            }
+        }
+        let counters = rows.read(|view| view.get(&rows::COUNTERS))?;
+        let counters: Counters =
+            counters.map(|counters| health.decode(&counters)).transpose()?.unwrap_or_default();
+        // The numbers of lost writes are not given out again.
+        let counters = Counters { next_number: counters.next_number + (1 << 32), ..counters };
+        rows.overwrite(vec![(rows::COUNTERS, Some(encode(&counters))), (rows::REPLICATED, None)]);
+        self.start_replica(health.blocking(move || disk.refound(number, head)).await?).await?;
+        Ok(true)
+    }
+}
+
+/// Whether the survivors can elect a leader by the membership of the most advanced one.
+fn has_quorum(best: &Survivor, survivors: &BTreeMap<&NodeId, Survivor>) -> bool {
+    let survives = |id: &&ReplicaId| survivors.values().any(|survivor| survivor.id == **id);
+    let voters = &best.membership.voters;
+    best.last.is_some()
+        && voters.iter().all(|voters| voters.iter().filter(survives).count() > voters.len() / 2)
+}
+
+const WITHIN: Duration = Duration::from_secs(10);

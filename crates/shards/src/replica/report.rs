@@ -1,0 +1,101 @@
+//! The store as one node sees it, for readiness and operators.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+use super::Node;
+use super::peers::Peers;
+use super::placement::{Layout, Placement};
+use super::shard::Shard;
+use crate::format::{ShardId, StoreInfo};
+use crate::status::{Part, Problem, ReplicaStatus, ShardStatus, Status};
+use crate::sync::locked;
+
+impl Node {
+    pub(crate) fn status(&self) -> Status {
+        let Some(store) = self.disk.store() else {
+            let problem = match self.possible_host() {
+                Some(node) => Problem::StoreUnknown { node },
+                None => Problem::NotFounded { reason: self.founding_waits_for() },
+            };
+            return Status { problems: vec![problem], ..Status::default() };
+        };
+        let mut status = Status { store: Some(store.id), copies: store.copies, ..Status::default() };
+        // A node that has just joined the store must not seem to have nothing to wait for.
+        self.update_layout(&self.context.topology.members());
+        let (layout, kinds) = (self.layout.borrow().clone(), self.context.application.kinds());
+        let local: Vec<_> = (0..store.shards).map(|number| (number, self.shard(number))).collect();
+        let peers = locked(&self.peers);
+        let shard = |(number, local): &(ShardId, Option<_>)| {
+            self.shard_status((store, *number), local.as_deref(), &peers, &layout)
+        };
+        status.shards = local.iter().map(shard).collect();
+        let (same, other): (Vec<_>, Vec<_>) =
+            peers.open().partition(|(_, peer)| peer.store.is_none_or(|other| other == store));
+        let own_pages = self.pages_staged.load(Ordering::Relaxed);
+        status.pages_copied =
+            same.iter().map(|(_, peer)| peer.pages_staged).fold(own_pages, u64::wrapping_add);
+        if !other.is_empty() {
+            status.problems.push(Problem::OtherStore {
+                nodes: other.into_iter().map(|(node, _)| node.clone()).collect(),
+            });
+        }
+        let missing: BTreeSet<_> =
+            same.iter().flat_map(|(_, peer)| &peer.kinds).filter(|kind| !kinds.contains(kind)).collect();
+        status.problems.extend(missing.into_iter().map(|kind| Problem::MissingKind { kind: kind.clone() }));
+        status
+    }
+
+    fn shard_status(
+        &self,
+        (store, shard): (StoreInfo, ShardId),
+        local: Option<&Shard>,
+        peers: &Peers,
+        layout: &Layout,
+    ) -> ShardStatus {
+        let (me, last) = (&self.context.me, peers.claim(shard));
+        let current = last.filter(|(_, is_current)| *is_current).map(|(claim, _)| claim);
+        let own = local.map(|local| local.replica.status().membership).filter(|own| !own.nodes.is_empty());
+        let known = current
+            .map(|claim| &claim.membership)
+            .or(own.as_ref())
+            .or(last.map(|(claim, _)| &claim.membership));
+        let membership = &known.cloned().unwrap_or_default();
+        let hosted = |node| if node == me { local.map(Shard::hosted) } else { peers.hosted(node, shard) };
+        let replicas: Vec<_> = (membership.nodes.iter())
+            .map(|(id, node)| {
+                let applied =
+                    hosted(node).filter(|hosted| hosted.id == *id).and_then(|hosted| hosted.applied);
+                let behind =
+                    current.zip(applied).map(|(claim, applied)| claim.applied.saturating_sub(applied));
+                ReplicaStatus { node: node.clone(), is_voter: membership.is_voter(*id), behind }
+            })
+            .collect();
+        let is_voter = local.is_some_and(|local| membership.is_voter(local.replica.id()));
+        let lags = replicas
+            .iter()
+            .any(|replica| replica.node == *me && replica.behind.is_none_or(|behind| behind > BEHIND_MAX));
+        let is_wanted = Placement { layout, shard, copies: store.copies.into(), membership }
+            .wanted()
+            .any(|node| node == me);
+        let here = match (is_voter, is_wanted) {
+            (true, _) if current.is_some() && (lags || membership.is_joint()) => Part::CatchingUp,
+            (true, _) => Part::Voter,
+            (false, true) => Part::CatchingUp,
+            (false, false) if own.is_some() => Part::Leaving,
+            (false, false) => Part::None,
+        };
+        ShardStatus {
+            shard,
+            leader: current.map(|claim| claim.leader.node.clone()),
+            term: last.map_or(0, |(claim, _)| claim.leader.term.number),
+            is_serving: current.is_some_and(|claim| claim.is_serving),
+            keys: last.map_or(0, |(claim, _)| claim.keys),
+            replicas,
+            here,
+        }
+    }
+}
+
+/// A follower applies an entry a moment after its leader.
+const BEHIND_MAX: u64 = 64;

@@ -1,0 +1,266 @@
+//! Finds the leader of a shard, and retries a request until it has an answer or its deadline has passed.
+
+use std::fmt;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use netkernel::{CallError, Executed, Net, NodeId, ServerName, host};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, timeout_at};
+
+use crate::error::Error;
+use crate::format::{Answer, Leader, Map, Reply, Request, ShardId, StoreInfo, encode, server_name};
+use crate::sync::locked;
+
+/// The members that a [`Router`] asks for the leaders.
+pub trait Members: Send + Sync + 'static {
+    /// The member to ask in attempt number `nth`.
+    fn member(&self, nth: usize) -> Option<NodeId>;
+
+    /// Whether this process has a session with a member.
+    fn is_connected(&self, node: &NodeId) -> bool;
+
+    /// Starts to connect to a member, if this process connects on demand.
+    fn reach(&self, node: &NodeId);
+}
+
+/// Sends operations to the leaders of shards, from a member or from outside. All callers of one process share it.
+pub struct Router {
+    net: Arc<dyn Net>,
+    members: Box<dyn Members>,
+    layer: ServerName,
+    /// Only hints. A node that does not lead says so.
+    map: Mutex<Option<Map>>,
+    /// The store that this node is part of. Its callers never follow a member of another.
+    own: OnceLock<u64>,
+    refresh: tokio::sync::Mutex<Refresh>,
+}
+
+/// An operation that has failed.
+#[derive(Debug)]
+pub struct Failed<E> {
+    /// The error of its last attempt.
+    pub error: E,
+    /// Whether any attempt got no answer, and so may have been executed.
+    pub is_unknown: bool,
+}
+
+#[derive(Default)]
+struct Refresh {
+    last: Option<Instant>,
+    /// Which member is asked next.
+    nth: usize,
+    /// Why the last one has failed.
+    error: Option<Error>,
+}
+
+/// How one attempt has ended.
+enum Attempt<E> {
+    Final(Result<Bytes, E>),
+    NotExecuted(E),
+    Unknown(String),
+}
+
+impl Router {
+    /// A router that knows no store yet.
+    pub fn new(net: Arc<dyn Net>, members: impl Members) -> Self {
+        let (map, own, refresh) = Default::default();
+        Self { net, members: Box::new(members), layer: server_name(), map, own, refresh }
+    }
+
+    pub(crate) fn belong_to(&self, store: u64) {
+        let mut map = locked(&self.map);
+        map.take_if(|map| map.store.id != store);
+        self.own.get_or_init(|| store);
+    }
+
+    /// The store that the cluster has, as soon as a member knows it.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] if none does by the deadline.
+    pub async fn store(&self, deadline: Instant) -> Result<StoreInfo, Error> {
+        loop {
+            if let Some(map) = &*locked(&self.map) {
+                return Ok(map.store);
+            }
+            let error = self.refresh(MAP_AGE_AFTER_FAILURE, deadline).await;
+            if locked(&self.map).is_none() && !pause(PAUSE_MAX, deadline).await {
+                return Err(error.unwrap_or_else(|| Error::unavailable("no member has answered")));
+            }
+        }
+    }
+
+    /// Sends an operation to the leader of a shard, and retries it until it has an answer. The argument of `operation` is whether
+    /// an earlier attempt may have been executed.
+    ///
+    /// # Errors
+    ///
+    /// The leader has rejected the operation, or the deadline has passed.
+    pub async fn send<O: Serialize, E: From<Error> + DeserializeOwned>(
+        &self,
+        store: u64,
+        shard: ShardId,
+        operation: &(dyn Fn(bool) -> O + Sync),
+        deadline: Instant,
+    ) -> Result<Bytes, Failed<E>> {
+        let (mut is_unknown, mut wait) = (false, PAUSE_MIN);
+        let error = loop {
+            let asked = self.leader(store, shard);
+            let attempt = match &asked {
+                Some(leader) => {
+                    let request = encode(&(Request::Lead { store, shard }, operation(is_unknown)));
+                    self.attempt((store, shard), leader, request, deadline).await
+                }
+                None => Attempt::NotExecuted(
+                    Error::unavailable(format_args!("shard {shard} has no known leader")).into(),
+                ),
+            };
+            let error = match attempt {
+                Attempt::Final(Ok(reply)) => return Ok(reply),
+                Attempt::Final(Err(error)) => break error,
+                Attempt::NotExecuted(error) => error,
+                Attempt::Unknown(reason) => {
+                    is_unknown = true;
+                    Error::Unknown { reason }.into()
+                }
+            };
+            if self.leader(store, shard) == asked {
+                self.refresh(MAP_AGE_AFTER_FAILURE, deadline).await;
+            }
+            if !pause(if self.leader(store, shard) == asked { wait } else { Duration::ZERO }, deadline).await
+            {
+                break error;
+            }
+            wait = (wait * 2).min(PAUSE_MAX);
+        };
+        Err(Failed { error, is_unknown })
+    }
+
+    /// Waits for a leader's answer, or until another leader is known: one that is cut off never answers.
+    async fn attempt<E: From<Error> + DeserializeOwned>(
+        &self,
+        (store, shard): (u64, ShardId),
+        leader: &Leader,
+        request: Bytes,
+        deadline: Instant,
+    ) -> Attempt<E> {
+        let (node, left) = (&leader.node, deadline.saturating_duration_since(Instant::now()));
+        self.members.reach(node);
+        let call = pin!(self.net.call(node, &self.layer, request, left));
+        let replaced = async {
+            let mut wait = MAP_AGE_WHILE_WAITING;
+            while self.leader(store, shard).as_ref() == Some(leader) {
+                tokio::time::sleep(wait).await;
+                // Boxed, because few calls come this far, and every call carries the room for it.
+                Box::pin(self.refresh(MAP_AGE_WHILE_WAITING, deadline)).await;
+                wait = (wait + wait / 8).min(Duration::from_secs(1));
+            }
+        };
+        let reply = host::select! {
+            biased;
+            reply = call => reply,
+            () = replaced => return Attempt::Unknown(format!("`{node}` was replaced as leader before it answered")),
+        };
+        match reply.map(|reply| postcard::from_bytes(&reply)) {
+            Ok(Ok(Reply::Done(reply))) => Attempt::Final(Ok(reply)),
+            Ok(Ok(Reply::Failed(error))) => Attempt::Final(Err(error)),
+            Ok(Ok(Reply::Retry { leader, cause })) => {
+                self.learn(store, shard, leader);
+                Attempt::NotExecuted(cause)
+            }
+            Ok(Err(_)) => Attempt::Unknown(format!("the answer of `{node}` cannot be read")),
+            Err(error) if error.executed() == Executed::No => {
+                Attempt::NotExecuted(unreachable(node, &error).into())
+            }
+            Err(error) => Attempt::Unknown(format!("`{node}`, the leader of shard {shard}: {error}")),
+        }
+    }
+
+    fn leader(&self, store: u64, shard: ShardId) -> Option<Leader> {
+        let map = locked(&self.map);
+        map.as_ref().filter(|map| map.store.id == store)?.leaders.get(usize::from(shard))?.clone()
+    }
+
+    fn learn(&self, store: u64, shard: ShardId, leader: Option<Leader>) {
+        let mut map = locked(&self.map);
+        let map = map.as_mut().filter(|map| map.store.id == store);
+        if let Some(known) = map.and_then(|map| map.leaders.get_mut(usize::from(shard))) {
+            *known = leader.max(known.take());
+        }
+    }
+
+    /// Asks the next member for its map, unless one was asked within `age`. Returns why the last one has failed.
+    async fn refresh(&self, age: Duration, deadline: Instant) -> Option<Error> {
+        let mut refresh = timeout_at(deadline, self.refresh.lock()).await.ok()?;
+        if refresh.last.is_none_or(|last| last.elapsed() >= age) {
+            let members = (refresh.nth..refresh.nth + CANDIDATES).filter_map(|nth| self.members.member(nth));
+            let node = members
+                .inspect(|node| self.members.reach(node))
+                .min_by_key(|node| !self.members.is_connected(node));
+            refresh.nth += 1;
+            refresh.error = match node {
+                Some(node) => self.fetch_map(&node, deadline).await.err(),
+                None => Some(Error::unavailable("no member is known")),
+            };
+            refresh.last = Some(Instant::now());
+        }
+        refresh.error.clone()
+    }
+
+    async fn fetch_map(&self, node: &NodeId, deadline: Instant) -> Result<(), Error> {
+        let within = deadline.saturating_duration_since(Instant::now()).min(MAP_WITHIN);
+        let reply = self.net.call(node, &self.layer, encode(&Request::Map), within).await;
+        let new: Map = Answer::decode(&reply.map_err(|error| unreachable(node, &error))?)?;
+        let mut map = locked(&self.map);
+        if self.own.get().is_some_and(|own| *own != new.store.id) {
+            return Err(Error::unavailable(format_args!("`{node}` has a different durable store")));
+        }
+        match &mut *map {
+            Some(map) if map.store == new.store => {
+                map.leaders
+                    .iter_mut()
+                    .zip(new.leaders)
+                    .for_each(|(known, new)| *known = new.max(known.take()));
+            }
+            _ => *map = Some(new),
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn unreachable(node: &NodeId, error: &CallError) -> Error {
+    match error {
+        CallError::Refused(netkernel::Refusal::NoProc) => {
+            Error::unavailable(format_args!("`{node}` was built without durable servers"))
+        }
+        error => Error::unavailable(format_args!("`{node}`: {error}")),
+    }
+}
+
+/// Sleeps, unless the deadline would pass meanwhile. Returns whether there is time for another attempt.
+async fn pause(wait: Duration, deadline: Instant) -> bool {
+    let has_time = Instant::now() + wait < deadline;
+    if has_time && !wait.is_zero() {
+        tokio::time::sleep(wait).await;
+    }
+    has_time
+}
+
+impl fmt::Debug for Router {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Router").finish_non_exhaustive()
+    }
+}
+
+const PAUSE_MIN: Duration = Duration::from_millis(4);
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+const MAP_AGE_AFTER_FAILURE: Duration = Duration::from_millis(10);
+const MAP_AGE_WHILE_WAITING: Duration = Duration::from_millis(100);
+/// Longer than a round trip between continents.
+const MAP_WITHIN: Duration = Duration::from_millis(600);
+/// How many members are considered, so that one without a session is passed over.
+const CANDIDATES: usize = 3;

@@ -1,0 +1,159 @@
+//! The store's settings, and its view of the cluster.
+
+use std::sync::Arc;
+
+use netkernel::NodeId;
+
+use crate::error::OpenError;
+use crate::format::StoreInfo;
+
+/// The members of the cluster, as this node sees them. A wrong answer costs needless moves, and never safety.
+pub trait Topology: Send + Sync + 'static {
+    /// All members, including this node and those that are down.
+    fn members(&self) -> Vec<NodeId>;
+
+    /// For each shard, the members that may keep a replica, most preferred first. It is called twice a second.
+    fn preferences(&self, shards: u16) -> Preferences;
+
+    /// Whether every seed of this node has answered, so that `members` hides no existing store.
+    fn has_met_seeds(&self) -> bool;
+}
+
+/// For each shard, the members that may keep a replica, most preferred first.
+pub type Preferences = Arc<Vec<Vec<NodeId>>>;
+
+/// How a node opens the store. The shards and the replication factor count only when the store is founded.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    pub(crate) is_founder: bool,
+    pub(crate) shards: u16,
+    pub(crate) copies: u8,
+    /// Whether the program has set `shards` or `copies`.
+    is_chosen: bool,
+    pub(crate) journal_bytes: u64,
+    pub(crate) rules: Rules,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            is_founder: false,
+            shards: 16,
+            copies: 3,
+            is_chosen: false,
+            journal_bytes: JOURNAL_BYTES,
+            rules: Rules::default(),
+        }
+    }
+}
+
+impl Settings {
+    /// Whether this node founds the store if no member has one. Exactly one node of a cluster is the founder.
+    #[must_use]
+    pub fn founder(mut self, is_founder: bool) -> Self {
+        self.is_founder = is_founder;
+        self
+    }
+
+    /// The number of shards: a power of two from 1 to 256. Default 16. Choose 64 for a cluster that will outgrow eight nodes.
+    #[must_use]
+    pub fn shards(mut self, shards: u16) -> Self {
+        (self.shards, self.is_chosen) = (shards, true);
+        self
+    }
+
+    /// The replication factor: 1, 3 or 5. Default 3.
+    #[must_use]
+    pub fn copies(mut self, copies: u8) -> Self {
+        (self.copies, self.is_chosen) = (copies, true);
+        self
+    }
+
+    /// How much of the Raft log this node keeps for replicas that lag. They get a snapshot beyond that. Default 256 MiB.
+    #[must_use]
+    pub fn journal_bytes(mut self, bytes: u64) -> Self {
+        self.journal_bytes = bytes;
+        self
+    }
+
+    /// Disables one safety rule, so that a test can show that its checker notices.
+    #[cfg(feature = "sim")]
+    #[must_use]
+    pub fn without(mut self, rule: impl Into<Option<Rule>>) -> Self {
+        self.rules = Rules::without(rule);
+        self
+    }
+
+    /// The identity of a new store with these settings.
+    pub(crate) fn new_store(&self) -> StoreInfo {
+        StoreInfo { id: netkernel::host::random(), shards: self.shards, copies: self.copies }
+    }
+
+    /// A second `open` must not seem to have changed what the first has set.
+    pub(crate) fn check_against(&self, first: &Self) -> Result<(), OpenError> {
+        let Self { shards, copies, .. } = *first;
+        if !self.is_chosen || (self.shards, self.copies) == (shards, copies) {
+            return Ok(());
+        }
+        let reason = format!(
+            "the durable store is already open with {shards} shards and {copies} replicas: set them where it is first opened or declared"
+        );
+        Err(OpenError::Settings { reason })
+    }
+
+    pub(crate) fn check(&self) -> Result<(), OpenError> {
+        let Self { shards, copies, .. } = *self;
+        let reason = if !shards.is_power_of_two() || shards > 256 {
+            format!("a durable store cannot have {shards} shards: expected a power of two from 1 to 256")
+        } else if ![1, 3, 5].contains(&copies) {
+            format!("a durable store cannot have {copies} replicas: expected 1, 3 or 5")
+        } else {
+            return Ok(());
+        };
+        Err(OpenError::Settings { reason })
+    }
+}
+
+impl StoreInfo {
+    pub(crate) fn is_valid(self) -> bool {
+        Settings::default().shards(self.shards).copies(self.copies).check().is_ok()
+    }
+}
+
+/// A safety rule of the store. Each has a simulation test that fails without it. Those of Raft are in the crate `consensus`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Rule {
+    /// A reply leaves only after its turn is committed.
+    ReplyAfterCommit,
+    /// A turn that changed nothing replies only after a quorum has confirmed the leader.
+    ConfirmReads,
+    /// An entry that fails ends all servers of its shard, because their states rest on it.
+    FailedEntryEndsServers,
+    /// A new leader starts servers only after an entry of its own is applied.
+    BarrierEntry,
+    /// A receipt commits with its turn, and answers the retries of that call.
+    Receipts,
+    /// A shard drops the messages of another shard that it has already stored.
+    DeliverOnce,
+    /// A shard serves only after it has had a replica on each member, up to the replication factor.
+    ReplicateFirst,
+}
+
+#[cfg(feature = "sim")]
+pub(crate) type Rules = sim::Rules<Rule>;
+
+/// The rules in force: all of them.
+#[cfg(not(feature = "sim"))]
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Rules {}
+
+#[cfg(not(feature = "sim"))]
+impl Rules {
+    pub(crate) const fn keep(self, _rule: Rule) -> bool {
+        true
+    }
+}
+
+/// Minutes of writes at full speed. A start verifies the whole journal, so more would slow every restart.
+const JOURNAL_BYTES: u64 = 256 << 20;

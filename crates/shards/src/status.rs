@@ -1,0 +1,98 @@
+//! The store as one node sees it, for readiness and operators.
+
+use netkernel::NodeId;
+
+/// The store, as one node sees it. Its data about other nodes is up to half a second old.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Status {
+    /// The store's id. `None` while this node knows no store.
+    pub store: Option<u64>,
+    /// The replication factor.
+    pub copies: u8,
+    /// All shards, in order.
+    pub shards: Vec<ShardStatus>,
+    /// The pages of snapshots that the running members have received. It changes while a replica is being filled.
+    pub pages_copied: u64,
+    /// The store's problems.
+    pub problems: Vec<Problem>,
+}
+
+/// One shard.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ShardStatus {
+    /// Its number.
+    pub shard: u16,
+    /// The node that leads it now.
+    pub leader: Option<NodeId>,
+    /// The Raft term of the last known leader.
+    pub term: u64,
+    /// Whether the leader accepts calls.
+    pub is_serving: bool,
+    /// Its stored keys.
+    pub keys: u64,
+    /// Its replicas, as last known.
+    pub replicas: Vec<ReplicaStatus>,
+    /// This node's role in it.
+    pub here: Part,
+}
+
+/// One replica of a shard.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ReplicaStatus {
+    /// Its node.
+    pub node: NodeId,
+    /// False for a learner, which is still catching up.
+    pub is_voter: bool,
+    /// How many entries it lags behind the leader. `None` if its node does not report it.
+    pub behind: Option<u64>,
+}
+
+/// A node's role in a shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Part {
+    /// It has no replica, and is not due to get one.
+    None,
+    /// It is due to be a voter, and is not one yet or lags.
+    CatchingUp,
+    /// It is a voter that is up to date, or whose shard has no leader to compare with.
+    Voter,
+    /// It has a replica that is about to be deleted.
+    Leaving,
+}
+
+/// A problem of the store on a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Problem {
+    /// The files cannot be used. The node keeps trying to reopen them.
+    Disk {
+        /// The cause.
+        reason: String,
+    },
+    /// The folder was rolled back: other nodes remember a later state. The node does not participate until the folder is deleted.
+    RestoredFolder,
+    /// No member that this node has heard from has a store.
+    NotFounded {
+        /// The reason for the delay.
+        reason: String,
+    },
+    /// This node has no store, and a member that may have one does not answer. This node may have lost its replicas.
+    StoreUnknown {
+        /// That member.
+        node: NodeId,
+    },
+    /// These nodes belong to another store. Two stores never merge.
+    OtherStore {
+        /// The nodes.
+        nodes: Vec<NodeId>,
+    },
+    /// Other nodes have a [kind](crate::Application::kinds) that this one lacks.
+    MissingKind {
+        /// The kind.
+        kind: String,
+    },
+}
