@@ -132,7 +132,7 @@ fn a_handler_that_blocks_its_thread_is_warned_of_and_shown() {
     // By now nobody looks: whoever is to look has to be told by the very thread that is blocked next.
     let (release, released) = mpsc::sync_channel(0);
     runtime.block_on(blocker.cast(Block(released))).unwrap();
-    wait_for_line(&["server=blocker@", "Block\""]);
+    wait_for_line(&["server=blocker@", "Block "]);
     assert!(blocker.info().handling.unwrap().message.ends_with("Block"));
     drop(release);
     runtime.block_on(blocker.idle());

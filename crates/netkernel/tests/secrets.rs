@@ -273,7 +273,7 @@ async fn a_dial_that_fails_is_told_with_its_causes_once() {
     settle().await;
     let log = Everything::heard();
     let lines: Vec<&str> = log.lines().filter(|line| line.contains("message=cannot connect")).collect();
-    let told = |what: &str| lines.iter().filter(|line| line.ends_with(&format!(" error={what} "))).count();
+    let told = |what: &str| lines.iter().filter(|line| line.ends_with(&format!(" error={what:?} "))).count();
     let refused = format!("handshake with {} failed: authentication failed: the cookies differ", b.address());
     assert_eq!(told(&refused), 1, "{lines:?}");
     assert_eq!(told("cannot reach c:1: connection refused"), 1, "{lines:?}");
