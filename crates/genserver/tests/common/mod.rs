@@ -2,8 +2,8 @@
 #![expect(clippy::unwrap_used, reason = "test support fails by panicking")]
 
 pub(crate) mod clerk;
+mod latency;
 pub(crate) mod network;
-mod turmoil_transport;
 
 use std::time::Duration;
 

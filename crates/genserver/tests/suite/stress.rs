@@ -141,7 +141,6 @@ async fn calls_of_every_ending(a: &TestNode, b: &TestNode, each: u64) {
 fn a_hundred_thousand_calls_of_every_ending_between_nodes_leave_nothing() {
     on_each_network(|network| async move {
         let (a, b) = network.pair().await;
-        // What turmoil adds is latency, and it is slow.
         let rounds = if matches!(network, Network::Memory(_)) { 145 } else { 10 };
         for _ in 0..rounds {
             calls_of_every_ending(&a, &b, 100).await;

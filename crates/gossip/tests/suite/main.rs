@@ -25,5 +25,4 @@ mod rules;
 mod saturation;
 mod simulation;
 mod store;
-mod turmoil_cluster;
 mod wire;

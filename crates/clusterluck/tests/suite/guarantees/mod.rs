@@ -1,4 +1,4 @@
-//! Rows of the guide's page "Guarantees" that need a power loss or a pause of whole nodes. Each test injects its fault by hand.
+//! The promises of the guide's page "Guarantees", on whole nodes in the simulation. Each test injects its fault by hand.
 
 mod calls;
 mod locks;
