@@ -160,7 +160,8 @@ impl Nodes {
 
     pub(crate) fn values(&mut self, at: &str, field: &str) -> Vec<Bytes> {
         let read = Request::Read { what: Select::Key(key(field)), copies: Copies::Majority };
-        let Ok(Answer::Found(found)) = self.ask(at, read) else { unreachable!("a majority is there") };
+        let answer = self.ask(at, read);
+        let Ok(Answer::Found(found)) = answer else { unreachable!("a quorum is there: {answer:?}") };
         found.entries[0].values.iter().map(|timed| timed.value.clone()).collect()
     }
 }

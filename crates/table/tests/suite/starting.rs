@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use table::Key;
 use table::proto::{Answer, Copies, Failure, Input, Message, Notice, Request, Select};
 
 use crate::machines::{Nodes, id, key, set};
@@ -151,6 +152,61 @@ fn a_removal_that_is_repeated_reaches_a_quorum() {
         nodes.reach("ash", true);
         nodes.input(&id("ash"), Input::Unreachable(id("birch")));
         assert_eq!(nodes.values("ash", "first"), [""; 0]);
+    }
+}
+
+#[test]
+fn the_other_keys_of_an_unfinished_removal_are_gone_within_five_seconds() {
+    const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
+    let row = Select::Row { from: Key::row("row").expect("a key"), is_next: false };
+    for what in [row, Select::Partition { partition: key("first").partition(), after: None }] {
+        let mut nodes = Nodes::start(&NAMES);
+        nodes.place(&NAMES, &NAMES);
+        nodes.run(5);
+        nodes.ask("ash", set("first", "old")).expect("all are there");
+        let remove = |copies| Request::Remove { what: what.clone(), replaces: None, copies };
+        for copies in [Copies::One, Copies::Majority] {
+            nodes.answer = None;
+            nodes.input(&id("birch"), Input::Request(remove(copies), ()));
+            while nodes.store() || nodes.deliver() {
+                // The first attempt reaches no other replica.
+                nodes.mail.retain(|_| copies != Copies::One);
+            }
+            assert!(matches!(nodes.answer, Some(Ok(_))), "{:?}", nodes.answer);
+        }
+        nodes.run(5);
+        nodes.crash("birch");
+        assert_eq!(nodes.values("ash", "first"), [""; 0]);
+    }
+}
+
+#[test]
+fn nothing_removed_or_replaced_returns_with_a_node_that_was_down_for_years() {
+    const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
+    let mut nodes = Nodes::start(&NAMES);
+    nodes.place(&NAMES, &NAMES);
+    nodes.run(5);
+    for field in ["first", "second"] {
+        nodes.ask("cedar", set(field, "old")).expect("all are there");
+    }
+    nodes.crash("cedar");
+    for field in ["first", "second"] {
+        let remove =
+            Request::Remove { what: Select::Key(key(field)), replaces: None, copies: Copies::Majority };
+        nodes.ask("ash", remove).expect("a quorum is there");
+    }
+    nodes.ask("ash", set("second", "new")).expect("a quorum is there");
+    for _ in 0..10 {
+        nodes.now += Duration::from_secs(365 * 24 * 3_600);
+        nodes.run(10);
+    }
+    nodes.boot("cedar");
+    nodes.place(&["cedar"], &NAMES);
+    nodes.reach("cedar", true);
+    nodes.run(5);
+    for name in ["cedar", "ash"] {
+        assert_eq!(nodes.values(name, "first"), [""; 0]);
+        assert_eq!(nodes.values(name, "second"), ["new"]);
     }
 }
 
