@@ -66,7 +66,9 @@ fn main() -> Result<ExitCode> {
     } else if arguments.table {
         use table::{proto::Rule, sim::Scenario, sim::Story};
         let rule = arguments.rule(&Rule::ALL)?;
+        let resizing = |story, seed| run!(Scenario::new(story, seed).resizing(), arguments, rule);
         arguments.stories(&Story::ALL, |story, seed| run!(Scenario::new(story, seed), arguments, rule))?
+            + arguments.variant("resizing", &[Story::Crashes], resizing)?
     } else if arguments.locks {
         use lock::{proto::Rule, sim::Scenario};
         let rule = arguments.rule(&Rule::ALL)?;
@@ -74,8 +76,10 @@ fn main() -> Result<ExitCode> {
     } else {
         use gossip::{proto::Rule, sim::Scenario, sim::Story};
         let (rule, nodes) = (arguments.rule(&Rule::ALL)?, arguments.nodes);
-        arguments
-            .stories(&Story::ALL, |story, seed| run!(Scenario::new(story, nodes, seed), arguments, rule))?
+        let scenario = |story, seed| Scenario::new(story, nodes, seed);
+        let rejoining = |story, seed| run!(scenario(story, seed).with_rejoining(), arguments, rule);
+        arguments.stories(&Story::ALL, |story, seed| run!(scenario(story, seed), arguments, rule))?
+            + arguments.variant("rejoining", &[Story::Storm, Story::LongStorm], rejoining)?
     };
     println!("{failed} failed");
     Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -97,6 +101,18 @@ impl Arguments {
             None => all.to_vec(),
         };
         stories.into_iter().map(|story| self.story(&format!("{story:?}"), |seed| run(story, seed))).sum()
+    }
+
+    /// Runs the selected ones of these stories again in a variant, and returns the number of failed runs.
+    fn variant<S: Copy + Debug + Sync, T: Default + AddAssign + Display + Send, E: Display>(
+        &self,
+        variant: &str,
+        stories: &[S],
+        run: impl Fn(S, u64) -> Result<T, E> + Sync,
+    ) -> Result<usize> {
+        let is_selected = |story: &&S| self.story.as_ref().is_none_or(|name| named(&[**story], name).is_ok());
+        let selected = stories.iter().filter(is_selected);
+        selected.map(|story| self.story(&format!("{story:?}, {variant}"), |seed| run(*story, seed))).sum()
     }
 
     /// Runs all seeds of one story, and returns the number of failed runs.

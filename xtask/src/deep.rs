@@ -24,6 +24,8 @@ enum Kind {
     Keyed,
     /// The simulator of tables, seed after seed
     Tables,
+    /// The simulator of locks, seed after seed
+    Locks,
     /// Whole clusters in the simulation, under all faults
     World,
     /// Locks in the simulation, under faults and changes of their voters
@@ -40,7 +42,7 @@ enum Kind {
     Upgrade,
     /// Elections among lock voters of the latest release and of today's build
     MixedVoters,
-    /// The guide's runbooks on real processes, with their limit of 5 s for an unreadable key
+    /// The guide's runbooks on real processes, with their limit of 5 s for an unreadable key, and a rolling restart of 20 nodes
     Runbooks,
 }
 
@@ -56,7 +58,7 @@ pub(crate) struct Arguments {
     /// Of miri's packages, or of the fuzz targets, those whose name has this in it
     #[arg(long, default_value = "")]
     only: String,
-    /// Of `sim`, `keyed`, `tables`, `world`, `voters` and `durable`: so many seeds and no more; fewer within the time are a failure
+    /// Of `sim`, `keyed`, `tables`, `locks`, `world`, `voters` and `durable`: so many seeds and no more; fewer within the time are a failure
     #[arg(long)]
     seeds: Option<NonZeroU64>,
     /// Of `upgrade` and `mixed-voters`: a folder with the released `clusterluck`, `traffic` or both; a missing program is built
@@ -77,6 +79,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         Kind::Sim => sim::run(root, "--gossip", limit, seed, seeds)?,
         Kind::Keyed => sim::run(root, "--keyed", limit, seed, seeds)?,
         Kind::Tables => sim::run(root, "--table", limit, seed, seeds)?,
+        Kind::Locks => sim::run(root, "--locks", limit, seed, seeds)?,
         Kind::World => world::run(root, "everything", limit, seed, seeds)?,
         Kind::Voters => world::run(root, "voters", limit, seed, seeds)?,
         Kind::Durable => world::run(root, "durable", limit, seed, seeds)?,

@@ -44,10 +44,12 @@ async fn all_alive(nodes: &[Node<'_>]) {
 
 #[tokio::test]
 async fn a_rolling_restart_under_load_moves_no_key_and_loses_no_call() {
+    // `cargo xtask deep runbooks` restarts more.
+    let count: usize = std::env::var("TEST_ROLLING_NODES").map_or(6, |count| count.parse().unwrap());
     let place = Place::new();
     let data = |at: usize| place.path().join(format!("data{at}")).display().to_string();
     let mut nodes: Vec<Node<'_>> = Vec::new();
-    for at in 0..NODES {
+    for at in 0..count {
         let mut more = vec!["--data-dir".to_owned(), data(at)];
         if let Some(last) = nodes.last() {
             more.extend(["--meet".to_owned(), format!("127.0.0.1:{}", last.port)]);
@@ -62,7 +64,7 @@ async fn a_rolling_restart_under_load_moves_no_key_and_loses_no_call() {
         builder = builder.seed(format!("127.0.0.1:{}", node.port));
     }
     let client = in_time(builder.connect()).await.unwrap();
-    in_time(client.until(|ring| ring.len() == NODES)).await.unwrap();
+    in_time(client.until(|ring| ring.len() == count)).await.unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let (caller, stopped) = (client.clone(), Arc::clone(&stop));
     let mut load = JoinSet::new();
@@ -78,7 +80,7 @@ async fn a_rolling_restart_under_load_moves_no_key_and_loses_no_call() {
         answers
     });
 
-    for at in 0..NODES {
+    for at in 0..count {
         let node = nodes.remove(at);
         let listen = format!("127.0.0.1:{}", node.port);
         node.signal(Signal::TERM);
@@ -102,6 +104,5 @@ async fn a_rolling_restart_under_load_moves_no_key_and_loses_no_call() {
     client.shutdown(ATTEMPT).await;
 }
 
-const NODES: usize = 20;
 /// How long one node may take to answer before the next is asked.
 const ATTEMPT: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! Seeded simulations: the fast subset. `cargo xtask sim` runs as many more as there is time for.
+//! Seeded simulations: the fast subset. `cargo xtask deep sim` runs as many more as there is time for.
 
 use std::ops::Range;
 
@@ -13,18 +13,18 @@ fn run(story: Story, nodes: usize, seeds: Range<u64>) -> Report {
 
 #[test]
 fn two_concurrent_inserts_both_survive() {
-    let report = run(Story::ConcurrentInserts, 4, 0..1_000);
-    assert_eq!((report.runs, report.conflicts, report.divergences), (1_000, 0, 0));
+    let report = run(Story::ConcurrentInserts, 4, 0..100);
+    assert_eq!((report.runs, report.conflicts, report.divergences), (100, 0, 0));
 }
 
 #[test]
 fn chained_meets_of_ten_nodes_end_in_one_ring() {
-    assert_eq!(run(Story::ChainedMeets, 10, 0..60).divergences, 0);
+    assert_eq!(run(Story::ChainedMeets, 10, 0..12).divergences, 0);
 }
 
 #[test]
 fn simultaneous_meets_of_ten_nodes_end_in_one_ring() {
-    assert_eq!(run(Story::SimultaneousMeets, 10, 0..60).divergences, 0);
+    assert_eq!(run(Story::SimultaneousMeets, 10, 0..12).divergences, 0);
 }
 
 #[test]
@@ -37,17 +37,18 @@ fn five_nodes_agree_within_a_second() {
 
 #[test]
 fn inserts_on_both_sides_of_a_partition_survive() {
-    run(Story::Partition, 4, 0..60);
+    let report = run(Story::Partition, 4, 0..12);
+    assert_eq!(report.faults.runs_with(Fault::Partition), report.runs);
 }
 
 #[test]
 fn two_rings_of_one_name_become_one_whatever_their_histories() {
-    run(Story::TwoRings, 6, 0..150);
+    run(Story::TwoRings, 6, 0..20);
 }
 
 #[test]
 fn nothing_is_lost_or_resurrected_in_a_storm() {
-    let report = run(Story::Storm, 6, 0..1_000);
+    let report = run(Story::Storm, 6, 0..80);
     for fault in Fault::ALL.into_iter().filter(|fault| *fault != Fault::ReturnAfterCollection) {
         assert!(report.faults.runs_with(fault) * 20 >= report.runs, "{fault:?} is too rare: {report}");
     }
@@ -64,7 +65,7 @@ fn storms_of_messages_end() {
 #[test]
 fn nodes_that_rejoin_whenever_they_start_lose_nothing() {
     for story in [Story::Storm, Story::LongStorm] {
-        for seed in 0..60 {
+        for seed in 0..8 {
             if let Err(violation) = Scenario::new(story, 6, seed).with_rejoining().run() {
                 panic!("{story:?}: {violation}");
             }
@@ -74,7 +75,7 @@ fn nodes_that_rejoin_whenever_they_start_lose_nothing() {
 
 #[test]
 fn nothing_comes_back_when_the_tombstones_are_gone() {
-    let report = run(Story::LongStorm, 6, 0..300);
+    let report = run(Story::LongStorm, 6, 0..40);
     for fault in Fault::ALL {
         assert!(report.faults.runs_with(fault) * 20 >= report.runs, "{fault:?} is too rare: {report}");
     }

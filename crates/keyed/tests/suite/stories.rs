@@ -1,4 +1,4 @@
-//! Seeded simulations: the fast subset. `cargo xtask sim --keyed` runs as many more as there is time for.
+//! Seeded simulations: the fast subset. `cargo xtask deep keyed` runs as many more as there is time for.
 
 use keyed::sim::{Report, Scenario, Story};
 use sim::Seeds;
@@ -30,4 +30,4 @@ fn keys_that_ran_on_both_sides_of_a_partition_are_merged() {
     assert!(report.doubles > 0 && report.merges > 0, "{report}");
 }
 
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 25;

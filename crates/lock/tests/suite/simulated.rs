@@ -34,4 +34,5 @@ fn without_a_rule_a_promise_is_broken() {
     }
 }
 
-const SEEDS: u64 = 300;
+/// `cargo xtask deep locks` runs as many more as there is time for.
+const SEEDS: u64 = 30;

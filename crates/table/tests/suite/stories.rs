@@ -1,4 +1,4 @@
-//! Seeded simulations: the fast subset. `cargo xtask sim --table` runs as many more as there is time for.
+//! Seeded simulations: the fast subset. `cargo xtask deep tables` runs as many more as there is time for.
 
 use sim::Seeds;
 use table::sim::{Report, Scenario, Story};
@@ -51,4 +51,4 @@ fn no_request_misses_a_write_while_the_replication_factor_changes_amid_faults() 
     assert_eq!((report.stale, report.survived, report.claimed_lost), (0, 0, 0), "{report}");
 }
 
-const SEEDS: u64 = 100;
+const SEEDS: u64 = 12;

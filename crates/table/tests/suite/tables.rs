@@ -333,7 +333,7 @@ async fn of_too_many_operations_at_once_some_are_not_begun() {
     // The others have not opened the table, so each attempt takes all of its time.
     let mut writes = tokio::task::JoinSet::new();
     for number in 0..5_000 {
-        writes.spawn(ash.set(format!("user:{number}"), "here".into()).into_future());
+        writes.spawn(ash.set(format!("user:{number}"), "here".into()).timeout(SECOND / 10).into_future());
     }
     let outcomes = writes.join_all().await;
     assert!(outcomes.contains(&Err(TableError::Busy)));

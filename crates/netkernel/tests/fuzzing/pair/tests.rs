@@ -7,9 +7,10 @@ use super::end::RULE;
 use super::network::{Firewall, Random};
 use super::{World, history};
 
+/// `cargo xtask deep fuzz --only netkernel_pair` runs many more.
 #[test]
 fn random_histories_hold() {
-    for seed in 0..3_000 {
+    for seed in 0..300 {
         let mut random = Random(seed);
         let events = random.next() % 16;
         let data: Vec<u8> = (0..=3 * events).map(|_| random.next().to_le_bytes()[0]).collect();
