@@ -13,6 +13,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, Sleep};
 
 use crate::error::{CallError, Refusal, Stage};
+use crate::net::BoxFuture;
 use crate::node::NodeId;
 use crate::stream::ByteStream;
 
@@ -38,7 +39,13 @@ pub struct Call {
 
 enum State {
     Ended(Option<CallError>),
-    Waiting { reply: oneshot::Receiver<Outcome>, deadline: Pin<Box<Sleep>>, abandon: Option<Abandon> },
+    Waiting {
+        reply: oneshot::Receiver<Outcome>,
+        deadline: Pin<Box<Sleep>>,
+        abandon: Option<Abandon>,
+    },
+    /// The mutex is never locked. It keeps a call `Sync`.
+    Wrapped(Mutex<BoxFuture<'static, Result<Bytes, CallError>>>),
 }
 
 /// Cancels a call: dequeues it, notifies the peer, and reports how far it got.
@@ -71,7 +78,12 @@ impl Call {
         Self::here(timeout, false, serve)
     }
 
-    /// The same, for a call that may open a stream.
+    /// Wraps a future, for a [`Net`](crate::Net) that is built on another. The future must end by the call's deadline.
+    pub fn from_future(outcome: impl Future<Output = Result<Bytes, CallError>> + Send + 'static) -> Self {
+        Self { state: State::Wrapped(Mutex::new(Box::pin(outcome))) }
+    }
+
+    /// A local call that may open a stream.
     pub(crate) fn here(timeout: Duration, takes_stream: bool, serve: impl FnOnce(Responder)) -> Self {
         Self::start(timeout, |slot, deadline| {
             let inbound = Inbound::local(slot, deadline, takes_stream);
@@ -104,6 +116,10 @@ impl Call {
     fn poll_outcome(&mut self, context: &mut Context<'_>) -> Poll<Outcome> {
         let outcome = match &mut self.state {
             State::Ended(error) => Err(error.take().expect("a call is not polled after it ended")),
+            State::Wrapped(outcome) => {
+                let outcome = outcome.get_mut().unwrap_or_else(PoisonError::into_inner);
+                std::task::ready!(outcome.as_mut().poll(context)).map(Reply::from)
+            }
             State::Waiting { reply, deadline, abandon } => {
                 if let Poll::Ready(outcome) = Pin::new(reply).poll(context) {
                     abandon.take();

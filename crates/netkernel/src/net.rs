@@ -168,6 +168,12 @@ pub trait Net: Send + Sync + fmt::Debug + 'static {
     /// Returns the connected and wanted peers, sorted by id.
     fn peers(&self) -> Vec<PeerStatus>;
 
+    /// Whether calls reach this node through another, whatever [`peers`](Net::peers) says of its session. The default is `false`.
+    fn is_relayed(&self, id: &NodeId) -> bool {
+        let _ = id;
+        false
+    }
+
     /// Subscribes to future session events. The stream ends when the kernel shuts down.
     fn events(&self) -> PeerEvents;
 }
@@ -269,7 +275,7 @@ impl Accepted {
 
     /// Records that the next cast was permanently rejected.
     pub fn refuse(&mut self, server: &ServerName, refusal: &Refusal) {
-        tracing::debug!(%server, %refusal, "cast rejected");
+        tracing::debug!(server = server.to_string(), refusal = refusal.to_string(), "cast rejected");
         self.messages += 1;
         self.refused += 1;
     }

@@ -7,6 +7,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 use super::streams::Place;
 use crate::call::{CallId, Outcome, ReplySlot};
 use crate::error::{CallError, Stage};
+use crate::node::ServerName;
 
 /// Calls by their ids. Each is taken out once, by whatever ends it: a reply, its caller, or the session.
 pub(super) struct PendingCalls {
@@ -16,12 +17,20 @@ pub(super) struct PendingCalls {
 
 struct Pending {
     slot: ReplySlot,
+    /// The server, if it is a system server. Calls to the others need not pay for the reference count.
+    system: Option<ServerName>,
     /// For the stream that the reply may open.
     place: Option<Place>,
     /// A PONG ends it, and no reply.
     is_ping: bool,
     /// A byte of the request was given to the session.
     is_sent: bool,
+}
+
+impl Pending {
+    fn stage(&self) -> Stage {
+        if self.is_sent { Stage::Sent } else { Stage::Queued }
+    }
 }
 
 /// A completed call. Its outcome is sent to the caller after the link's lock is released.
@@ -41,17 +50,24 @@ impl PendingCalls {
     }
 
     /// Registers a call, with a slot if it requests a stream. Returns `false` if there are too many.
-    pub(super) fn insert(&mut self, id: CallId, slot: ReplySlot, place: Option<Place>) -> bool {
+    pub(super) fn insert(
+        &mut self,
+        id: CallId,
+        server: &ServerName,
+        slot: ReplySlot,
+        place: Option<Place>,
+    ) -> bool {
         let has_room = self.calls.len() < self.max;
         if has_room {
-            self.calls.insert(id, Pending { slot, place, is_ping: false, is_sent: false });
+            let system = server.is_system().then(|| server.clone());
+            self.calls.insert(id, Pending { slot, system, place, is_ping: false, is_sent: false });
         }
         has_room
     }
 
     /// Registers a PING, regardless of the call limit.
     pub(super) fn insert_ping(&mut self, id: CallId, slot: ReplySlot) {
-        self.calls.insert(id, Pending { slot, place: None, is_ping: true, is_sent: true });
+        self.calls.insert(id, Pending { slot, system: None, place: None, is_ping: true, is_sent: true });
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -90,8 +106,7 @@ impl PendingCalls {
 
     /// Cancels a call.
     pub(super) fn remove(&mut self, id: CallId) -> Option<Stage> {
-        let pending = self.calls.remove(&id)?;
-        Some(if pending.is_sent { Stage::Sent } else { Stage::Queued })
+        Some(self.calls.remove(&id)?.stage())
     }
 
     /// Ends the calls that were sent, or those that were not.
@@ -104,6 +119,15 @@ impl PendingCalls {
     pub(super) fn sent(&self) -> Vec<CallId> {
         let sent = self.calls.iter().filter(|(_, call)| call.is_sent && !call.is_ping);
         sent.map(|(id, _)| *id).collect()
+    }
+
+    /// The calls to these system servers, oldest first.
+    pub(super) fn to(&self, servers: &[ServerName]) -> Vec<(CallId, Stage)> {
+        let is_named = |call: &Pending| call.system.as_ref().is_some_and(|server| servers.contains(server));
+        let named = self.calls.iter().filter(|(_, call)| is_named(call));
+        let mut calls: Vec<_> = named.map(|(id, call)| (*id, call.stage())).collect();
+        calls.sort_unstable_by_key(|(id, _)| *id);
+        calls
     }
 
     pub(super) fn len(&self) -> usize {

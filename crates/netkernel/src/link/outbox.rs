@@ -141,7 +141,7 @@ impl Outbox {
             self.admits_offline(body.len())
         };
         let has_place = !takes_stream || place.is_some();
-        if !(admitted && has_place && self.calls.insert(id, slot, place)) {
+        if !(admitted && has_place && self.calls.insert(id, server, slot, place)) {
             return Err(CallError::Busy { node: self.peer.clone() });
         }
         self.push(Subject::Call { id, server: server.clone(), deadline, takes_stream }, body);
@@ -265,6 +265,26 @@ impl Outbox {
         for id in self.calls.sent() {
             failed.extend(self.calls.end(id, false, Err(CallError::LinkDown)));
             self.control(Control::Cancel(id.0));
+        }
+        failed
+    }
+
+    /// Fails and cancels the calls to some system servers that have come no further than `up_to`.
+    pub(super) fn fail_calls_to(&mut self, servers: &[ServerName], up_to: Stage) -> Vec<Ended> {
+        let mut failed = Vec::new();
+        for (id, stage) in self.calls.to(servers) {
+            let error = match (stage, up_to) {
+                (Stage::Sent, Stage::Queued) => continue,
+                (Stage::Sent, Stage::Sent) => {
+                    self.control(Control::Cancel(id.0));
+                    CallError::LinkDown
+                }
+                (Stage::Queued, _) => {
+                    self.holds_abandoned = true;
+                    CallError::NotConnected { node: self.peer.clone() }
+                }
+            };
+            failed.extend(self.calls.end(id, false, Err(error)));
         }
         failed
     }

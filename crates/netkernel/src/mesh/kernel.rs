@@ -11,8 +11,9 @@ use super::refused::RefusedReason;
 use super::registry::Shared;
 use super::{acceptor, dialer, watch};
 use crate::config::Config;
+use crate::error::Stage;
 use crate::net::Dispatch;
-use crate::node::{Address, Node, NodeId};
+use crate::node::{Address, Node, NodeId, ServerName};
 use crate::security::KeyRing;
 
 /// A handle to a node's end of the mesh. Clones share the same kernel. Dropping the last one without a
@@ -165,6 +166,21 @@ impl Kernel {
         if let Some(link) = self.shared.link(id) {
             link.fail_calls();
         }
+    }
+
+    /// Fails the calls to some [system servers](ServerName::system) of a node, so that their callers can take another route. Queued
+    /// calls fail with [`NotConnected`](crate::CallError::NotConnected). If `up_to` is [`Stage::Sent`], sent calls fail too, with
+    /// [`LinkDown`](crate::CallError::LinkDown). The session and later calls are unaffected.
+    pub fn fail_calls_to(&self, id: &NodeId, servers: &[ServerName], up_to: Stage) {
+        if let Some(link) = self.shared.link(id) {
+            link.fail_calls_to(servers, up_to);
+        }
+    }
+
+    /// For how long the session with a node has received nothing. `None` without a session, or if no call waits for the node.
+    #[must_use]
+    pub fn unanswered_for(&self, id: &NodeId) -> Option<Duration> {
+        self.shared.link(id)?.unanswered_for()
     }
 
     /// Stops accepting and dialing, flushes the queues, closes every session gracefully and waits for all tasks. Anything that
