@@ -20,6 +20,7 @@ const USAGE: &str = "\
 --seeds N         how many to run; a single one is shrunk and reported in full (100)
 --only A,B        only these kinds of faults, or `none`
 --without A,B     all kinds but these
+--each-once       one fault of each kind in 12 s, as in the test suite; after --only and --without
 --disable RULE    break one rule of tables, to see that the checkers notice
 --twice           run each seed twice, and compare
 --html FILE       write the timeline of a single failing seed as a page";
@@ -39,6 +40,7 @@ fn main() -> ExitCode {
 fn run(mut arguments: impl Iterator<Item = String>) -> Result<bool, Error> {
     let (mut first, mut count, mut faults, mut repeated, mut html) = (1_u64, 100, Faults::all(), 0, None);
     let (mut story, mut disabled) = ("everything".to_owned(), None);
+    let (mut storm, mut recovery) = (30 * SECOND, 20 * SECOND);
     while let Some(flag) = arguments.next() {
         let mut value = || arguments.next().ok_or_else(|| format!("{flag} needs a value"));
         match flag.as_str() {
@@ -47,13 +49,13 @@ fn run(mut arguments: impl Iterator<Item = String>) -> Result<bool, Error> {
             "--seeds" => count = value()?.parse()?,
             "--only" => faults = Faults::only(kinds(&value()?)?),
             "--without" => faults = faults.without(kinds(&value()?)?),
+            "--each-once" => (faults, storm, recovery) = (faults.each_once(), 12 * SECOND, 10 * SECOND),
             "--disable" => disabled = Some(named(&Rule::ALL, &value()?)?),
             "--twice" => repeated = u64::MAX,
             "--html" => html = Some(value()?),
             _ => return Err(format!("unknown argument `{flag}`").into()),
         }
     }
-    let (storm, recovery) = (30 * SECOND, 20 * SECOND);
     let simulation = match story.as_str() {
         "durable" => bank::simulation(faults, storm, recovery, None),
         name => named(&[Story::Everything, Story::Table, Story::Sessions, Story::Voters], name)?
@@ -79,7 +81,7 @@ fn run(mut arguments: impl Iterator<Item = String>) -> Result<bool, Error> {
 }
 
 fn kinds(list: &str) -> Result<Vec<Fault>, String> {
-    list.split(',').filter(|name| *name != "none").map(|name| named(&Fault::ALL, name)).collect()
+    list.split(',').filter(|name| *name != "none").map(|name| named(Fault::KINDS, name)).collect()
 }
 
 fn named<T: Debug + Copy>(choices: &[T], name: &str) -> Result<T, String> {

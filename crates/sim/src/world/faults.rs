@@ -46,6 +46,28 @@ impl World {
         self.with(name, State::resume);
     }
 
+    /// Makes half of the handlers on the machine hang at [`may_hang`](Self::may_hang), until they are
+    /// [released](Self::release_handlers).
+    #[track_caller]
+    pub fn hang_handlers(&self, name: &str) {
+        self.with(name, State::hang_handlers);
+    }
+
+    /// Lets the hanging handlers of a machine continue.
+    #[track_caller]
+    pub fn release_handlers(&self, name: &str) {
+        self.with(name, State::release_handlers);
+    }
+
+    /// Marks a place where a handler waits for something outside the cluster, such as a database. It returns at once, unless the
+    /// handlers of the caller's machine [hang](Self::hang_handlers).
+    pub async fn may_hang(&self) {
+        let Some(machine) = self.state().begin_hanging() else { return };
+        while self.state().machines[machine].is(Condition::Hanging) {
+            tokio::time::sleep(HANG_POLL_INTERVAL).await;
+        }
+    }
+
     #[track_caller]
     pub(super) fn with<T>(&self, name: &str, act: impl FnOnce(&mut State, usize) -> T) -> T {
         let mut state = self.state();
@@ -72,6 +94,13 @@ impl World {
     #[track_caller]
     pub fn partition_partly(&self, names: impl IntoIterator<Item: AsRef<str>>) {
         self.cut(Shape::Partial, names);
+    }
+
+    /// Resets the connections between two machines, and refuses new ones until the network [heals](Self::heal). Each still
+    /// reaches all other machines. [`partition_partly`](Self::partition_partly) makes a link fall silent instead.
+    #[track_caller]
+    pub fn close_link(&self, one: &str, other: &str) {
+        self.cut(Shape::Refusing, [one, other]);
     }
 
     /// Ends all partitions. What they held back arrives, on connections that are still open.
@@ -177,6 +206,23 @@ impl State {
         self.repair(machine, Condition::Paused, "resumes");
     }
 
+    pub(super) fn hang_handlers(&mut self, machine: usize) {
+        self.begin(machine, Condition::Hanging, "its handlers hang");
+    }
+
+    pub(super) fn release_handlers(&mut self, machine: usize) {
+        self.repair(machine, Condition::Hanging, "its handlers continue");
+    }
+
+    /// The machine of the running handler, if that is to hang.
+    fn begin_hanging(&mut self) -> Option<usize> {
+        let index = self.live_process()?.machine;
+        let machine = &mut self.machines[index];
+        let hangs = machine.is(Condition::Hanging) && machine.random.one_in(2);
+        machine.hung_handlers += u64::from(hangs);
+        hangs.then_some(index)
+    }
+
     pub(super) fn reset_connections(&mut self, machine: usize) {
         let entry = self.record(machine, Kind::Fault, "its connections are reset");
         self.timeline.close(entry, self.now_ms);
@@ -233,6 +279,7 @@ impl State {
         self.heal_all();
         for machine in self.in_service() {
             self.resume(machine);
+            self.release_handlers(machine);
             self.set_clock_offset(machine, 0);
             self.set_drift(machine, 0);
             self.repair_disk(machine);
@@ -251,5 +298,6 @@ fn offset_ms(by: Duration) -> i64 {
     ms(by.min(OFFSET_MAX)) as i64
 }
 
+const HANG_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Some fifty years, which keeps every clock after 1970.
 const OFFSET_MAX: Duration = Duration::from_secs(50 * 365 * 24 * 3_600);

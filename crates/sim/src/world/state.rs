@@ -66,6 +66,8 @@ pub(super) struct MachineState {
     pub(super) is_departing: bool,
     /// Whether it has left the ring. A restart would make it join again.
     pub(super) has_left: bool,
+    /// How many of its handlers have begun to hang.
+    pub(super) hung_handlers: u64,
     pub(super) clock: Clock,
     pub(super) disk: Disk,
     pub(super) mount: Mount,
@@ -99,6 +101,7 @@ pub(super) enum Condition {
     Drifting,
     DiskFull,
     BadSync,
+    Hanging,
 }
 
 /// What the world holds of the present process of a machine.
@@ -139,6 +142,8 @@ pub(super) enum Shape {
     OneWay,
     /// Nothing passes among the named machines.
     Partial,
+    /// Connections among the named machines are reset, and new ones are refused.
+    Refusing,
 }
 
 /// Why a run failed.
@@ -260,6 +265,7 @@ impl State {
             was_paused: false,
             is_departing: false,
             has_left: false,
+            hung_handlers: 0,
             clock: Clock::default(),
             mount: disk.mount(),
             disk,
@@ -363,6 +369,7 @@ impl State {
             Shape::Whole => format!("partition: {names} cut off"),
             Shape::OneWay => format!("one-way partition: nothing from {names} reaches the others"),
             Shape::Partial => format!("partial partition: {names} cannot reach each other"),
+            Shape::Refusing => format!("closed link: {names} refuse each other's connections"),
         };
         let entry = self.record(TEST, Kind::Fault, text);
         self.cuts.insert(entry, cut);
@@ -386,15 +393,18 @@ impl State {
     }
 
     fn update_blocked(&mut self) {
-        let mut blocked = BTreeSet::new();
+        let (mut blocked, mut refused) = (BTreeSet::new(), BTreeSet::new());
         for (from, sender) in self.machines.iter().enumerate() {
             for (to, receiver) in self.machines.iter().enumerate().filter(|(to, _)| *to != from) {
-                let is_cut = self.cuts.values().any(|cut| cut.blocks(&sender.name, &receiver.name));
-                if is_cut || receiver.is(Condition::Unpowered) {
+                for cut in self.cuts.values().filter(|cut| cut.blocks(&sender.name, &receiver.name)) {
+                    if cut.shape == Shape::Refusing { &mut refused } else { &mut blocked }.insert((from, to));
+                }
+                if receiver.is(Condition::Unpowered) {
                     blocked.insert((from, to));
                 }
             }
         }
+        self.network.refuse(refused);
         self.network.block(self.now_ms, blocked);
     }
 }
@@ -420,7 +430,7 @@ impl Cut {
         match self.shape {
             Shape::Whole => from != to,
             Shape::OneWay => from && !to,
-            Shape::Partial => from && to,
+            Shape::Partial | Shape::Refusing => from && to,
         }
     }
 }

@@ -67,6 +67,8 @@ impl World {
             Fault::Partition => Shape::Whole,
             Fault::OneWayPartition => Shape::OneWay,
             Fault::PartialPartition => Shape::Partial,
+            Fault::LinkCut if fault.seed.is_multiple_of(2) => Shape::Partial,
+            Fault::LinkCut => Shape::Refusing,
             _ => {
                 let (mut tasks, mut random) = (JoinSet::new(), Random::new(fault.seed));
                 for name in fault.names.clone() {
@@ -95,6 +97,7 @@ impl World {
             return false;
         };
         let process = self.state().process(machine);
+        let hung_before = self.state().machines[machine].hung_handlers;
         let has_begun = match kind {
             Fault::Leave | Fault::Remove => return self.depart(name, machine, kind).await,
             Fault::Shutdown if self.state().machines[machine].is_up() => {
@@ -110,7 +113,11 @@ impl World {
         let mut state = self.state();
         let has_crashed = !state.is_alive(process);
         state.end_fault(machine, kind);
-        kind != Fault::CrashDuringWrite || has_crashed
+        match kind {
+            Fault::CrashDuringWrite => has_crashed,
+            Fault::HungHandler => state.machines[machine].hung_handlers > hung_before,
+            _ => true,
+        }
     }
 
     async fn depart(&self, name: &str, machine: usize, kind: Fault) -> bool {
@@ -165,6 +172,8 @@ impl State {
             }
             Fault::Reset => self.reset_connections(machine),
             Fault::ClockJump => self.set_clock_offset(machine, signed(CLOCK_JUMP_MS_MAX)),
+            Fault::ClockLeap => self.set_clock_offset(machine, leap_ms(random)),
+            Fault::HungHandler => self.hang_handlers(machine),
             Fault::ClockDrift => self.set_drift(machine, signed(DRIFT_PPM_MAX)),
             Fault::FullDisk => self.fill_disk(machine),
             Fault::FailedSync => self.break_syncs(machine, SyncMode::Failing),
@@ -181,7 +190,8 @@ impl State {
         match kind {
             Fault::Pause => self.resume(machine),
             Fault::Reset => {}
-            Fault::ClockJump => self.set_clock_offset(machine, 0),
+            Fault::ClockJump | Fault::ClockLeap => self.set_clock_offset(machine, 0),
+            Fault::HungHandler => self.release_handlers(machine),
             Fault::ClockDrift => self.set_drift(machine, 0),
             // A lock voter stops at the first write that fails, and its log asks for a restart.
             Fault::FullDisk | Fault::FailedSync => {
@@ -195,9 +205,18 @@ impl State {
     }
 }
 
+/// The error of a wall clock. Each order of magnitude is as likely as the others.
+fn leap_ms(random: &mut Random) -> i64 {
+    let most_ms = CLOCK_LEAPS_MS_MAX[random.index(CLOCK_LEAPS_MS_MAX.len())];
+    let leap_ms = (most_ms - random.below(most_ms * 9 / 10)).cast_signed();
+    if random.one_in(2) { leap_ms } else { -leap_ms }
+}
+
 /// The default number of a table's replicas.
 const MEMBERS_MIN: usize = 3;
 /// A few commits.
 const DISK_STEPS_MAX: u64 = 30;
 const CLOCK_JUMP_MS_MAX: u64 = 60_000;
+/// Twenty seconds, an hour, a week and a year.
+const CLOCK_LEAPS_MS_MAX: [u64; 4] = [20_000, 3_600_000, 7 * 86_400_000, 365 * 86_400_000];
 const DRIFT_PPM_MAX: u64 = 4_500;

@@ -43,6 +43,12 @@ pub enum Fault {
     Leave,
     /// A member dies for good, and is removed.
     Remove,
+    /// The link between two members is cut. It falls silent, or closes and refuses new connections.
+    LinkCut,
+    /// Wall clocks leap ahead or back by seconds, hours, days or up to a year, and return.
+    ClockLeap,
+    /// Handlers hang at [`World::may_hang`](crate::World::may_hang).
+    HungHandler,
 }
 
 /// The kinds of faults that a nemesis may inject.
@@ -51,17 +57,18 @@ pub enum Fault {
 pub struct Faults {
     kinds: BTreeSet<Fault>,
     pub(super) kept: BTreeSet<String>,
+    is_each_once: bool,
 }
 
 impl Faults {
     /// Every kind.
     pub fn all() -> Self {
-        Self::only(Fault::ALL)
+        Self::only(Fault::KINDS.iter().copied())
     }
 
     /// Only these kinds.
     pub fn only(kinds: impl IntoIterator<Item = Fault>) -> Self {
-        Self { kinds: kinds.into_iter().collect(), kept: BTreeSet::new() }
+        Self { kinds: kinds.into_iter().collect(), kept: BTreeSet::new(), is_each_once: false }
     }
 
     /// Leaves these kinds out.
@@ -75,10 +82,42 @@ impl Faults {
         self.kept.extend(names.into_iter().map(Into::into));
         self
     }
+
+    /// Plans each kind once, in random order and at even intervals, instead of many faults of a few kinds. A few seeds then meet
+    /// every kind. [`Summary::faults`](crate::Summary::faults) counts the faults that had an effect.
+    pub fn each_once(mut self) -> Self {
+        self.is_each_once = true;
+        self
+    }
 }
 
 impl Fault {
     /// Every kind.
+    pub const KINDS: &[Self] = &[
+        Self::Crash,
+        Self::CrashDuringWrite,
+        Self::Kill,
+        Self::Shutdown,
+        Self::Pause,
+        Self::Partition,
+        Self::OneWayPartition,
+        Self::PartialPartition,
+        Self::Reset,
+        Self::ClockJump,
+        Self::ClockDrift,
+        Self::FullDisk,
+        Self::FailedSync,
+        Self::LostDisk,
+        Self::Join,
+        Self::Leave,
+        Self::Remove,
+        Self::LinkCut,
+        Self::ClockLeap,
+        Self::HungHandler,
+    ];
+
+    /// The kinds of release 0.1.2.
+    #[deprecated(note = "its length is fixed, so it lacks the later kinds: use `Fault::KINDS`")]
     pub const ALL: [Self; 17] = [
         Self::Crash,
         Self::CrashDuringWrite,
@@ -101,6 +140,10 @@ impl Fault {
 
     /// The kinds that change who is a member.
     pub const MEMBERSHIP: [Self; 3] = [Self::Join, Self::Leave, Self::Remove];
+
+    fn destroys_disk(self) -> bool {
+        matches!(self, Self::LostDisk | Self::Remove)
+    }
 }
 
 /// One fault of a plan.
@@ -123,42 +166,95 @@ pub(super) struct Cast<N> {
     pub(super) members_min: usize,
 }
 
-/// The faults between two moments. Each plan leaves some kinds out, so that the others go deeper (swarm testing).
+/// The faults between two moments.
 pub(super) fn plan(
-    mut random: Random,
+    random: Random,
     faults: &Faults,
-    mut cast: Cast<impl Iterator<Item = String>>,
-    (mut at_ms, end_ms): (u64, u64),
+    cast: Cast<impl Iterator<Item = String>>,
+    span_ms: (u64, u64),
 ) -> Vec<Planned> {
+    let mut planner = Planner { random, faults, founders: cast.members.clone(), cast, planned: Vec::new() };
     let allowed: Vec<Fault> = faults.kinds.iter().copied().collect();
-    let count = 1 + random.index(allowed.len().min(KINDS_MAX));
-    let mut kinds = random.sample(allowed, count);
-    let (gap_ms_max, members_max) = (1_000 << random.below(4), cast.members.len() + JOINS_MAX);
-    let (founders, mut planned) = (cast.members.clone(), Vec::new());
-    loop {
-        at_ms += 1 + random.below(gap_ms_max);
-        let Some(&kind) = random.pick(&kinds).filter(|_| at_ms < end_ms) else { return planned };
-        let names = match kind {
-            Fault::Join => cast.join(&mut random, members_max),
-            Fault::Leave => cast.depart(&mut random, |name| !faults.kept.contains(name)),
+    if faults.is_each_once {
+        planner.each_once(allowed, span_ms);
+        return planner.planned;
+    }
+    // The later kinds are planned last, on top of the others, so that a seed keeps the faults that it had without them.
+    let (first, later): (Vec<_>, Vec<_>) = allowed.into_iter().partition(|kind| *kind < Fault::LinkCut);
+    let needs_later = first.is_empty();
+    planner.swarm(first, span_ms);
+    if needs_later || planner.random.one_in(2) {
+        planner.cast.members.clone_from(&planner.founders);
+        planner.swarm(later, span_ms);
+    }
+    planner.planned.sort_by_key(|fault| fault.at_ms);
+    planner.planned
+}
+
+struct Planner<'a, N> {
+    random: Random,
+    faults: &'a Faults,
+    /// The members before the first fault.
+    founders: Vec<String>,
+    cast: Cast<N>,
+    planned: Vec<Planned>,
+}
+
+impl<N: Iterator<Item = String>> Planner<'_, N> {
+    /// Leaves some kinds out, so that the others go deeper (swarm testing).
+    fn swarm(&mut self, allowed: Vec<Fault>, (mut at_ms, end_ms): (u64, u64)) {
+        let count = 1 + self.random.index(allowed.len().min(KINDS_MAX));
+        let mut kinds = self.random.sample(allowed, count);
+        let gap_ms_max = 1_000 << self.random.below(4);
+        loop {
+            at_ms += 1 + self.random.below(gap_ms_max);
+            let Some(&kind) = self.random.pick(&kinds).filter(|_| at_ms < end_ms) else { return };
+            let names = self.victims(kind);
+            if names.is_empty() {
+                continue;
+            }
+            // Three replicas survive the loss of one disk. Nothing says when they could survive the next.
+            if kind.destroys_disk() {
+                kinds.retain(|kind| !kind.destroys_disk());
+            }
+            let for_ms_max = DURATIONS_MS_MAX[self.random.index(DURATIONS_MS_MAX.len())];
+            let for_ms = self.random.below(for_ms_max).min(end_ms - at_ms);
+            self.planned.push(Planned { at_ms, for_ms, kind, names, seed: self.random.bits() });
+        }
+    }
+
+    /// Each fault overlaps the next one or two.
+    fn each_once(&mut self, allowed: Vec<Fault>, (mut at_ms, end_ms): (u64, u64)) {
+        let count = allowed.len();
+        let gap_ms = (end_ms - at_ms) / (count as u64 + 2);
+        for kind in self.random.sample(allowed, count) {
+            at_ms += gap_ms;
+            if kind.destroys_disk() && self.planned.iter().any(|fault| fault.kind.destroys_disk()) {
+                continue;
+            }
+            let (names, for_ms) =
+                (self.victims(kind), (gap_ms + self.random.below(2 * gap_ms)).min(end_ms - at_ms));
+            if !names.is_empty() {
+                self.planned.push(Planned { at_ms, for_ms, kind, names, seed: self.random.bits() });
+            }
+        }
+    }
+
+    fn victims(&mut self, kind: Fault) -> Vec<String> {
+        let Self { random, faults, founders, cast, .. } = self;
+        let has_pair = usize::from(cast.members.len() > 1);
+        match kind {
+            Fault::Join => cast.join(random, founders.len() + JOINS_MAX),
+            Fault::Leave => cast.depart(random, |name| !faults.kept.contains(name)),
             // The others might hear of a newcomer only after its death.
             Fault::Remove => {
-                cast.depart(&mut random, |name| !faults.kept.contains(name) && founders.contains(name))
+                cast.depart(random, |name| !faults.kept.contains(name) && founders.contains(name))
             }
             // The only member's disk has the only replica.
-            Fault::LostDisk => random.sample(cast.members.clone(), usize::from(cast.members.len() > 1)),
-            _ => cast.victims(&mut random, kind),
-        };
-        if names.is_empty() {
-            continue;
+            Fault::LostDisk => random.sample(cast.members.clone(), has_pair),
+            Fault::LinkCut => random.sample(cast.members.clone(), 2 * has_pair),
+            _ => cast.victims(random, kind),
         }
-        // Three replicas survive the loss of one disk. Nothing says when they could survive the next.
-        if matches!(kind, Fault::LostDisk | Fault::Remove) {
-            kinds.retain(|kind| !matches!(kind, Fault::LostDisk | Fault::Remove));
-        }
-        let for_ms_max = DURATIONS_MS_MAX[random.index(DURATIONS_MS_MAX.len())];
-        let for_ms = random.below(for_ms_max).min(end_ms - at_ms);
-        planned.push(Planned { at_ms, for_ms, kind, names, seed: random.bits() });
     }
 }
 
@@ -228,9 +324,33 @@ mod tests {
     fn every_allowed_kind_is_planned_and_ends_in_time() {
         let faults: Vec<Planned> = plans(&Faults::all().without([Fault::Kill])).flatten().collect();
         let kinds: BTreeSet<Fault> = faults.iter().map(|fault| fault.kind).collect();
-        assert!(kinds.len() == Fault::ALL.len() - 1 && !kinds.contains(&Fault::Kill));
+        assert!(kinds.len() == Fault::KINDS.len() - 1 && !kinds.contains(&Fault::Kill));
         assert!(faults.iter().all(|fault| fault.at_ms > 1_000 && fault.at_ms + fault.for_ms <= 31_000));
         assert!(plans(&Faults::only([])).all(|plan| plan.is_empty()));
+    }
+
+    #[test]
+    fn later_kinds_leave_the_faults_of_a_seed_in_place() {
+        let later = [Fault::LinkCut, Fault::ClockLeap, Fault::HungHandler];
+        for (mut with, without) in plans(&Faults::all()).zip(plans(&Faults::all().without(later))) {
+            with.retain(|fault| !later.contains(&fault.kind));
+            assert_eq!(with, without);
+        }
+    }
+
+    #[test]
+    fn each_kind_is_planned_once_unless_it_would_destroy_a_second_disk_or_leave_too_few_members() {
+        for plan in plans(&Faults::all().each_once()) {
+            for kind in Fault::KINDS {
+                let count = plan.iter().filter(|fault| fault.kind == *kind).count();
+                assert!(
+                    count == 1 || (count == 0 && (kind.destroys_disk() || *kind == Fault::Leave)),
+                    "{kind:?}"
+                );
+            }
+            assert_eq!(plan.iter().filter(|fault| fault.kind.destroys_disk()).count(), 1);
+            assert!(plan.iter().all(|fault| fault.at_ms + fault.for_ms <= 31_000));
+        }
     }
 
     #[test]

@@ -23,6 +23,8 @@ pub(super) struct Network {
     arrivals: Vec<BTreeSet<(u64, SocketId)>>,
     /// The directions (from, to) in which nothing passes.
     blocked: BTreeSet<(usize, usize)>,
+    /// The directions in which no connection can be made.
+    refused: BTreeSet<(usize, usize)>,
     /// The sockets whose first segment was due in a blocked direction.
     held: BTreeSet<SocketId>,
     /// Each direction has its own delays, so that traffic on one does not shift the others.
@@ -85,8 +87,8 @@ impl SocketId {
 /// What the scheduler and the faults do to the network.
 impl Network {
     pub(super) fn new(seed: u64) -> Self {
-        let (sockets, listeners, arrivals, blocked, held, delays) = Default::default();
-        Self { seed, sockets, listeners, arrivals, blocked, held, delays }
+        let (sockets, listeners, arrivals, blocked, refused, held, delays) = Default::default();
+        Self { seed, sockets, listeners, arrivals, blocked, refused, held, delays }
     }
 
     pub(super) fn add_machine(&mut self) {
@@ -127,11 +129,25 @@ impl Network {
 
     /// Resets both ends of all connections of a machine.
     pub(super) fn reset(&mut self, machine: usize) {
-        for id in self.sockets_of(machine) {
-            for end in [id, id.peer()] {
-                self.discard(end, 0);
-                self.sockets[end.0].reset();
+        self.sockets_of(machine).into_iter().for_each(|id| self.reset_connection(id));
+    }
+
+    /// Sets the directions in which connections are refused, and resets the connections of the new ones.
+    pub(super) fn refuse(&mut self, refused: BTreeSet<(usize, usize)>) {
+        for direction in &refused - &self.refused {
+            for id in self.sockets_of(direction.0) {
+                if self.direction(id) == direction {
+                    self.reset_connection(id);
+                }
             }
+        }
+        self.refused = refused;
+    }
+
+    fn reset_connection(&mut self, id: SocketId) {
+        for end in [id, id.peer()] {
+            self.discard(end, 0);
+            self.sockets[end.0].reset();
         }
     }
 
@@ -196,10 +212,12 @@ impl Network {
     }
 
     fn receive(&mut self, now_ms: u64, id: SocketId, segment: Segment) {
+        let is_allowed = !self.refused.contains(&self.direction(id));
         let socket = &mut self.sockets[id.0];
         match (segment, socket.phase) {
             (Segment::Connect { port }, Phase::Unborn) => {
-                let Some(backlog) = self.listeners.get_mut(&(socket.machine, port)) else {
+                let Some(backlog) = self.listeners.get_mut(&(socket.machine, port)).filter(|_| is_allowed)
+                else {
                     socket.phase = Phase::Closed;
                     return self.send(now_ms, id, Segment::Reset);
                 };

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::idle;
-use crate::{Machine, Result, SECOND, World, run};
+use crate::{Fault, Faults, Machine, Result, SECOND, Simulation, World, run};
 
 /// Writes to a peer and to the disk when it is dropped.
 struct LastWords(Box<dyn AsyncWrite + Send + Unpin>, Arc<AtomicU64>);
@@ -163,3 +163,57 @@ fn a_program_that_fails_at_a_restart_is_restarted_with_its_load() {
 
 /// A few turns.
 const TOLERANCE: Duration = Duration::from_millis(30);
+
+#[test]
+fn some_handlers_of_one_machine_hang_until_they_are_released() {
+    run(0..2, |world| async move {
+        let nodes = idle(&world, 2).await?;
+        let hung = |name| {
+            nodes.on(name, |_| async {
+                let (world, mut hung) = (World::current().unwrap(), 0);
+                for _ in 0..20 {
+                    hung += u32::from(timeout(SECOND, world.may_hang()).await.is_err());
+                }
+                hung
+            })
+        };
+        world.hang_handlers("c1");
+        assert!((1..20).contains(&hung("c1").await?));
+        assert_eq!(hung("c2").await?, 0);
+        world.release_handlers("c1");
+        assert_eq!(hung("c1").await?, 0);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_wall_clock_leaps_by_seconds_or_months_in_both_directions_and_returns() {
+    let simulation = Simulation::new(|world| async move {
+        let nodes = idle(&world, 1).await?;
+        nodes.each(|_| async {
+            let (world, mut before) = (World::current().unwrap(), host::time_of_day());
+            loop {
+                sleep(SECOND / 10).await;
+                let now = host::time_of_day();
+                let leap = now.duration_since(before).unwrap_or_else(|back| back.duration());
+                world.sometimes(leap > SECOND && leap < 60 * SECOND, "seconds");
+                world.sometimes(leap > 30 * 86_400 * SECOND, "months");
+                before = now;
+            }
+        });
+        let clock = || nodes.on("c1", |_| async { host::time_of_day() });
+        let (began, mut seen) = (clock().await?, Vec::new());
+        let sample = async {
+            for _ in 0..100 {
+                world.run_for(SECOND / 5).await;
+                seen.extend(clock().await);
+            }
+        };
+        tokio::join!(world.nemesis(Faults::only([Fault::ClockLeap]), 20 * SECOND), sample);
+        world.sometimes(seen.iter().any(|time| *time < began), "behind");
+        world.sometimes(seen.iter().any(|time| *time > began + 60 * SECOND), "ahead");
+        assert!(clock().await?.duration_since(began)? < 30 * SECOND);
+        Ok(())
+    });
+    simulation.self_check(0).run(0..8);
+}

@@ -74,6 +74,25 @@ fn one_way_and_partial_partitions_block_only_their_directions() {
 }
 
 #[test]
+fn a_closed_link_resets_its_connections_and_refuses_new_ones_until_it_heals() {
+    run(0..2, |world| async move {
+        let (nodes, mut near, _far) = connected(&world).await?;
+        let transport = |name| nodes.on(name, |machine| async move { machine.transport() });
+        let (c1, address) = (transport("c1").await?, Address::new("c2", 81)?);
+        let _listener = transport("c2").await?.bind(&address).await?;
+        world.close_link("c1", "c2");
+        assert_eq!(next(&mut near).await, Err(ErrorKind::ConnectionReset));
+        assert_eq!(
+            c1.connect(&address).await.err().map(|error| error.kind()),
+            Some(ErrorKind::ConnectionRefused)
+        );
+        world.heal();
+        c1.connect(&address).await?;
+        Ok(())
+    });
+}
+
+#[test]
 fn a_peer_sees_a_kill_at_once_and_a_crash_only_after_the_restart() {
     run(0..4, |world| async move {
         let (_nodes, mut near, _far) = connected(&world).await?;
