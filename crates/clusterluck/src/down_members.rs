@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use gossip::Gossip;
 use gossip::liveness::Liveness;
-use netkernel::{Incarnation, Kernel, Lagged, NodeId, PeerEvent, PeerEvents};
+use netkernel::{Incarnation, Kernel, Lagged, Net, NodeId, PeerEvent, PeerEvents};
 use tokio::time::Instant;
 
+use crate::relay::Members;
 use crate::{Event, Events};
 
 /// The members that this node's calls treat as down.
@@ -40,20 +41,6 @@ impl DownMembers {
         view.member(id).is_some_and(|member| {
             member.liveness == Liveness::Down || self.refusing().get(id) == Some(&member.incarnation)
         })
-    }
-
-    /// Whether only this node's link to a member is broken. A dead member becomes suspect before this returns true.
-    pub(crate) fn is_cut_off(&self, kernel: &Kernel, id: &NodeId) -> bool {
-        if !self.has_unlinked.load(Ordering::Relaxed) {
-            return false;
-        }
-        // A session that recovers from a silence accepts calls again without any event.
-        let is_connected = kernel.is_connected(id);
-        let since =
-            self.with_unlinked(
-                |unlinked| if is_connected { unlinked.remove(id) } else { unlinked.get(id).copied() },
-            );
-        !is_connected && since.is_some_and(|since| since.elapsed() >= CUT_OFF_AFTER) && self.is_alive(id)
     }
 
     fn is_alive(&self, id: &NodeId) -> bool {
@@ -128,6 +115,31 @@ impl DownMembers {
 
     fn refusing(&self) -> MutexGuard<'_, BTreeMap<NodeId, Incarnation>> {
         self.refusing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Members for DownMembers {
+    fn relays(&self, kernel: &Kernel, to: &NodeId) -> Vec<NodeId> {
+        let (view, local) = (self.gossip.view(), kernel.local().id);
+        if view.member(to).is_none_or(|member| member.liveness == Liveness::Down) {
+            return Vec::new();
+        }
+        let others = view.members().iter().map(|member| &member.id).filter(|id| ![to, &local].contains(id));
+        others.filter(|id| kernel.is_connected(id)).cloned().collect()
+    }
+
+    /// Whether only this node's link to a member is broken. A dead member becomes suspect before this returns true.
+    fn is_cut_off(&self, kernel: &Kernel, id: &NodeId) -> bool {
+        if !self.has_unlinked.load(Ordering::Relaxed) {
+            return false;
+        }
+        // A session that recovers from a silence accepts calls again without any event.
+        let is_connected = kernel.is_connected(id);
+        let since =
+            self.with_unlinked(
+                |unlinked| if is_connected { unlinked.remove(id) } else { unlinked.get(id).copied() },
+            );
+        !is_connected && since.is_some_and(|since| since.elapsed() >= CUT_OFF_AFTER) && self.is_alive(id)
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use genserver::{Addr, CallError, GenServer, HandleCast, LocalAddr, Pid, System};
 use keyed::{Key, KeyError, Keyed, Kind, Servers, SpawnError};
-use netkernel::{PeerEvent, Role};
+use netkernel::{NodeId, PeerEvent, Role};
 use thiserror::Error;
 use tokio::time::Instant;
 
@@ -187,7 +187,14 @@ impl Names {
         }
         // From now on it is claimed again after each change of the members.
         self.held().insert(name.to_owned(), held);
-        let claimed = self.claim(name, &pid, Instant::now() + CLAIM_WAIT).await;
+        let mut claimed = self.claim(name, &pid, Instant::now() + CLAIM_WAIT).await;
+        if claimed.is_ok()
+            && let Some(node) = self.relayed_owner(name)
+        {
+            // The owner cannot monitor the server without a session, so it would free the name in silence.
+            let _freed_anyway = self.0.names.key(name).call(Free(pid.clone())).await;
+            claimed = Err(CallError::NotConnected { node }.into());
+        }
         if claimed.is_err() {
             self.forget(name, &pid);
         }
@@ -318,6 +325,12 @@ impl Names {
         if held.get(name).is_some_and(|held| held.pid == *pid) {
             held.remove(name);
         }
+    }
+
+    /// The owner of a name, if this node reaches it only through another member.
+    fn relayed_owner(&self, name: &str) -> Option<NodeId> {
+        let net = self.0.system.net()?;
+        self.0.names.key(name).owner().filter(|owner| net.is_relayed(owner))
     }
 
     fn forget_ended(&self) {

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::down_members::DownMembers;
 use crate::newcomers::Newcomers;
+use crate::relay::Relay;
 
 /// Dispatches a node's incoming messages to its layers.
 pub(crate) struct Router {
@@ -23,6 +24,7 @@ pub(crate) struct Router {
     pub(crate) control: Server,
     pub(crate) newcomers: Newcomers,
     pub(crate) away: Arc<DownMembers>,
+    pub(crate) relay: Arc<Relay>,
 }
 
 /// Whether a peer may send messages to servers.
@@ -40,6 +42,11 @@ impl Router {
             true => self.layers.iter().find_map(|layer| layer.dispatch(server)),
             false => Some(Arc::clone(&self.servers)),
         }
+    }
+
+    /// To any other sender this node looks like one that cannot relay.
+    fn is_for_relay(&self, from: &Peer, server: &ServerName) -> bool {
+        self.relay.serves(server) && matches!(self.admit(from), Admission::Admitted)
     }
 
     /// Gossip frames always pass: gossip judges their header. Everything else is for members of the same ring, for clients,
@@ -62,6 +69,9 @@ impl Dispatch for Router {
     fn cast(&self, from: &Arc<Peer>, server: &ServerName, body: Bytes) -> Result<(), Refusal> {
         if *server == gossip::server_name() {
             return self.gossip.deliver(from, body);
+        }
+        if self.is_for_relay(from, server) {
+            return self.relay.serve_cast(self, from, &body);
         }
         let layer = self.receiver(server).ok_or(Refusal::NoProc)?;
         match self.admit(from) {
@@ -92,6 +102,9 @@ impl Dispatch for Router {
     fn call(&self, from: &Arc<Peer>, server: &ServerName, body: Bytes, responder: Responder) {
         if server.is_control() {
             return self.control.call(&from.node.id, body, responder);
+        }
+        if self.is_for_relay(from, server) {
+            return self.relay.serve_call(self, from, &body, responder);
         }
         let Some(layer) = self.receiver(server) else { return responder.refuse(Refusal::NoProc) };
         match self.admit(from) {

@@ -16,6 +16,7 @@ use tokio_util::task::TaskTracker;
 use crate::down_members::DownMembers;
 use crate::layers::{Base, Layers};
 use crate::names::Names;
+use crate::relay::Relay;
 use crate::seeds::{Search, Wanted};
 
 /// The state that a node's handles share. Dropping it with the last handle stops the node. The layers reference each
@@ -45,15 +46,16 @@ impl Running {
     pub(crate) async fn new(parts: Parts) -> (Self, Search, Arc<DownMembers>) {
         let Parts { kernel, keys, gossip, wanted, data_dir, pace } = parts;
         let net: Arc<dyn Net> = Arc::new(kernel.clone());
+        let away = Arc::new(DownMembers::new(gossip.clone()));
+        let relay = Relay::new(kernel.clone(), away.clone());
         let servers =
-            System::new(Arc::clone(&net), genserver::Config::default().reply_bytes_max(MESSAGE_BYTES_MAX));
+            System::new(relay.clone(), genserver::Config::default().reply_bytes_max(MESSAGE_BYTES_MAX));
         let (tasks, stop, lookup) =
             (TaskTracker::new(), CancellationToken::new(), Arc::clone(&wanted.lookup));
         let (searching, search) = Search::new(net, gossip.clone(), wanted);
         let groups = Groups::new(servers.clone());
-        let base = Base { kernel, gossip, servers, groups, tasks, search, lookup, data_dir, pace };
+        let base = Base { kernel, relay, gossip, servers, groups, tasks, search, lookup, data_dir, pace };
         let layers = Layers::new(&base);
-        let away = Arc::new(DownMembers::new(base.gossip.clone()));
         layers.keyed.fail_calls_across_cuts(Arc::clone(&away));
         let Base { kernel, gossip, servers, data_dir, .. } = base.clone();
         let operated = control::server::Parts {
@@ -89,6 +91,8 @@ impl Running {
         self.base.tasks.close();
         let ended = async { tokio::join!(self.base.tasks.wait(), self.control.stopped()) };
         let commands = tokio::time::timeout(left(), ended).await.is_ok();
+        // Before the kernel, which would wait for the calls that other nodes make through this one.
+        self.base.relay.stop().await;
         match self.base.kernel.shutdown(left()).await {
             Stopped::Drained if is_drained && gossip && commands => Stopped::Drained,
             _ => Stopped::Forced,
@@ -100,9 +104,10 @@ impl Drop for Running {
     fn drop(&mut self) {
         self.stop.cancel();
         self.control.stop();
-        let (Base { kernel, gossip, servers, .. }, layers) = (self.base.clone(), self.layers.all());
+        let (Base { kernel, relay, gossip, servers, .. }, layers) = (self.base.clone(), self.layers.all());
         let ending = async move {
             kernel.shutdown(Duration::ZERO).await;
+            relay.stop().await;
             // No caller is left to receive the timeout.
             let _hurried = gossip.shutdown(Duration::ZERO).await;
             servers.shutdown(Duration::ZERO).await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use netkernel::statistics::Subject;
-use netkernel::{CallError, Net, NodeId, Role, ServerName, host};
+use netkernel::{CallError, Net, NodeId, PeerStatus, Role, ServerName, host};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -285,9 +285,11 @@ impl Route {
     }
 }
 
-/// This node, and the nodes that it has a session with.
+/// This node, and the nodes that it reaches by a session or through a relay.
 pub(crate) fn connected_nodes(net: &dyn Net) -> BTreeSet<NodeId> {
-    let peers = net.peers().into_iter().filter(|peer| peer.connected && peer.role == Some(Role::Node));
+    let is_reached =
+        |peer: &PeerStatus| (peer.connected && peer.role == Some(Role::Node)) || net.is_relayed(&peer.id);
+    let peers = net.peers().into_iter().filter(is_reached);
     peers.map(|peer| peer.id).chain([net.local().id]).collect()
 }
 

@@ -11,6 +11,7 @@ use netkernel::host::watch;
 use netkernel::{Address, Kernel, Net, NodeId};
 
 use crate::control::Followed;
+use crate::relay::{CANDIDATES, Members};
 
 /// A ring as one of its members sees it.
 #[derive(Debug, Clone)]
@@ -115,6 +116,18 @@ impl Owners for Links {
 
     fn is_connected(&self, node: &NodeId) -> bool {
         self.kernel.is_connected(node)
+    }
+}
+
+/// A client does not know which members are up. It asks a few, and prefers those that it has sessions with.
+impl Members for Links {
+    fn relays(&self, _kernel: &Kernel, to: &NodeId) -> Vec<NodeId> {
+        let others = self.candidates(to.as_str()).into_iter().filter(|member| member != to);
+        others.take(CANDIDATES).inspect(|member| self.keep_session(member)).collect()
+    }
+
+    fn is_cut_off(&self, _kernel: &Kernel, _id: &NodeId) -> bool {
+        false
     }
 }
 

@@ -22,6 +22,7 @@ use super::Base;
 use crate::cluster::Cluster;
 use crate::down_members::DownMembers;
 use crate::names;
+use crate::relay::Members as _;
 
 /// A node's keyed servers and names. They follow its ring from their first use on, so that a node without any does nothing for them.
 pub(crate) struct KeyedLayer {
@@ -45,8 +46,8 @@ impl KeyedLayer {
     }
 
     pub(crate) fn fail_calls_across_cuts(&self, away: Arc<DownMembers>) {
-        let kernel = self.base.kernel.clone();
-        self.servers.set_cut_off(move |node| away.is_cut_off(&kernel, node));
+        let Base { kernel, relay, .. } = self.base.clone();
+        self.servers.set_cut_off(move |node| away.is_cut_off(&kernel, node) && relay.has_no_route(node));
     }
 
     /// For kinds that exist before the node has joined. A node that is alone in its ring owns every key, and would start a key

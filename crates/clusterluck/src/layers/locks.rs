@@ -46,12 +46,9 @@ struct Opened {
 
 impl LockLayer {
     pub(super) fn new(base: &Base) -> Self {
-        let service = Service::with_deadlines(
-            Arc::new(base.kernel.clone()),
-            base.data_dir.clone(),
-            genserver::remaining,
-        )
-        .patience(base.pace.patience());
+        let service =
+            Service::with_deadlines(base.relay.clone(), base.data_dir.clone(), genserver::remaining)
+                .patience(base.pace.patience());
         base.servers.statistics().insert(service.operations());
         let (gossip, me) = (base.gossip.clone(), base.servers.node().clone());
         Self {

@@ -27,12 +27,15 @@ pub use self::durable::OpenDurable;
 #[cfg(feature = "locks")]
 pub use self::locks::{LocksError, OpenLocks};
 use crate::dns::Lookup;
+use crate::relay::Relay;
 use crate::seeds::Progress;
 
 /// The parts of a node that layers are built on.
 #[derive(Clone)]
 pub(crate) struct Base {
     pub(crate) kernel: Kernel,
+    /// The network of the layers.
+    pub(crate) relay: Arc<Relay>,
     pub(crate) gossip: Gossip,
     pub(crate) servers: System,
     pub(crate) groups: ::groups::Groups,
