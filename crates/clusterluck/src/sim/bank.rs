@@ -1,65 +1,71 @@
-//! Random load on durable servers, with exact checks: a bank whose accounts count, pay each other and set reminders.
+//! Random load on durable servers, with exact checks: a bank whose accounts count, pay each other, set reminders, fail and close.
 
+mod account;
 mod recording;
+mod registers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use durable::{Durable, DurableAddr, DurableCx};
-use genserver::{Cx, Executed, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Request, Routes, Wire};
-use serde::{Deserialize, Serialize};
+use durable::Durable;
+use genserver::Executed;
 
+pub use self::account::Account;
+use self::account::{Books, Order};
 pub use self::recording::Recording;
+pub use self::registers::registers;
 use super::history::Model;
 use super::{Random, Result, SECOND, World};
-
-/// A durable server for [`load`] and [`audit`]: `store.spawn("accounts", Account::new)`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Account {
-    /// How many orders it has executed.
-    orders: u64,
-    cents: i64,
-    /// By the other account: how many payments went there, and how many came from there.
-    paid: BTreeMap<String, u64>,
-    received: BTreeMap<String, u64>,
-    /// The orders whose reminders have not fired.
-    reminders: BTreeSet<u64>,
-    /// The first broken promise. It is part of the state, so it counts only if its turn commits.
-    violation: Option<String>,
-}
-
-impl Account {
-    /// An empty account.
-    #[must_use]
-    pub fn new(_key: &str) -> Self {
-        Self::default()
-    }
-
-    fn require(&mut self, holds: bool, violation: impl FnOnce() -> String) -> Outcome {
-        if !holds {
-            self.violation.get_or_insert_with(violation);
-        }
-        Outcome::Continue
-    }
-}
 
 /// Reads accounts and gives them orders, five times a second. The orders of an account must return 1, 2, 3 in real-time order.
 ///
 /// It runs for ever, and panics outside a simulation. Once the world has settled it only reads and counts.
 pub async fn load(accounts: Durable<Account>) {
     let world = World::current().expect("a workload runs in a simulation");
-    let (history, mut random) = (world.history::<Orders>(), world.random());
+    let mut random = world.random();
     loop {
         tokio::time::sleep(Duration::from_millis(1 + random.below(360))).await;
         let (key, order) = choose(&accounts, &mut random, world.is_settled());
-        let operation = history.begin(&key, !matches!(order, Order::Read));
-        let idempotency_key = random.one_in(8).then(|| history.unique().to_string());
-        let (result, is_same) = place(&accounts, &key, order, idempotency_key).await;
-        world.always(is_same, "calls with one idempotency key get one reply");
-        match result {
-            Ok(orders) => operation.done(orders),
-            Err(error) => operation.failed(error.executed(), error),
-        }
+        record(&world, &accounts, &key, order, random.one_in(8)).await;
+    }
+}
+
+/// Adds failed turns and deletions to a [`load`], twice a second. The [`audit`] finds what they must not leave behind.
+///
+/// An order that fails changes its account, sets a reminder and sends a message, and none of that may take effect. Two further
+/// accounts count, set reminders and are closed: then they must count from 1 again, and their reminders must not fire.
+///
+/// It runs for ever, and panics outside a simulation. Once the world has settled it only reads.
+pub async fn rollbacks_and_deletions(accounts: Durable<Account>) {
+    let world = World::current().expect("a workload runs in a simulation");
+    let mut random = world.random();
+    loop {
+        tokio::time::sleep(Duration::from_millis(1 + random.below(1_000))).await;
+        let order = match random.below(if world.is_settled() { 1 } else { 6 }) {
+            0 => Order::Read,
+            1 | 2 => Order::Remind(Duration::from_millis(random.below(3_000))),
+            3 => Order::Close,
+            _ => {
+                let [from, to] = [(); 2].map(|()| accounts.key(name(random.below(ACCOUNTS))));
+                let result = from.call(Order::Fail(to)).await;
+                world.always(result.is_err(), "the caller of a failed turn gets an error");
+                continue;
+            }
+        };
+        let key = name(ACCOUNTS + random.below(SHORT_LIVED));
+        record(&world, &accounts, &key, order, random.one_in(8)).await;
+    }
+}
+
+async fn record(world: &World, accounts: &Durable<Account>, key: &str, order: Order, is_repeated: bool) {
+    let history = world.history::<Orders>();
+    let operation = history.begin(key, Effect::of(&order));
+    let idempotency_key = is_repeated.then(|| history.unique().to_string());
+    let (result, is_same) = place(accounts, key, order, idempotency_key).await;
+    world.always(is_same, "calls with one idempotency key get one reply");
+    match result {
+        Ok(orders) => operation.done(orders),
+        Err(error) => operation.failed(error.executed(), error),
     }
 }
 
@@ -92,8 +98,9 @@ async fn place(
     }
 }
 
-/// Checks that every payment has arrived once and in order, and that every reminder has fired once. Call it when no [`load`] pays any
-/// more. It waits for reminders that a wrong clock has set late.
+/// Checks that every payment has arrived once and in order, and that every reminder has fired once. Nothing of a failed turn may
+/// have taken effect, and no reminder of a closed account. Call it when no [`load`] pays any more. It waits for reminders that a
+/// wrong clock has set late.
 ///
 /// # Errors
 ///
@@ -109,7 +116,7 @@ pub async fn audit(accounts: &Durable<Account>) -> Result {
     Ok(balance(&books(accounts).await?)?)
 }
 
-/// The part of the [`audit`] that also holds under load: nothing has arrived twice or out of order.
+/// The part of the [`audit`] that also holds under load: nothing has arrived twice, out of order, or from a failed turn.
 ///
 /// # Errors
 ///
@@ -120,7 +127,7 @@ pub async fn violation(accounts: &Durable<Account>) -> Result {
 
 async fn books(accounts: &Durable<Account>) -> Result<BTreeMap<String, Account>> {
     let mut books = BTreeMap::new();
-    for key in (0..ACCOUNTS).map(name) {
+    for key in (0..ACCOUNTS + SHORT_LIVED).map(name) {
         books.insert(key.clone(), accounts.key(key).call(Books).await?);
     }
     Ok(books)
@@ -159,124 +166,111 @@ fn name(number: u64) -> String {
     format!("account{number}")
 }
 
-/// The sequential model of an account. An input says whether the order counts.
+/// The sequential model of an account: how many orders it has executed.
 #[derive(Default, Clone, PartialEq, Eq, Hash)]
 struct Orders(u64);
 
-impl Model for Orders {
-    type Input = bool;
-    type Output = u64;
-
-    fn apply(&mut self, counts: &bool) -> u64 {
-        self.0 += u64::from(*counts);
-        self.0
-    }
-}
-
-#[derive(Clone, Serialize, Deserialize)]
-enum Order {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Effect {
     Read,
     Count,
-    Remind(Duration),
-    Pay(DurableAddr<Account>, i64),
+    Close,
 }
 
-#[derive(Serialize, Deserialize)]
-enum Event {
-    Reminder { order: u64 },
-    Payment { from: String, number: u64, cents: i64 },
-}
-
-#[derive(Serialize, Deserialize)]
-struct Books;
-
-impl Wire for Account {
-    const TAG: &'static str = "clusterluck.sim.account";
-}
-
-impl Wire for Order {
-    const TAG: &'static str = "clusterluck.sim.order";
-}
-
-impl Wire for Event {
-    const TAG: &'static str = "clusterluck.sim.event";
-}
-
-impl Wire for Books {
-    const TAG: &'static str = "clusterluck.sim.books";
-}
-
-impl Request for Order {
-    type Reply = u64;
-}
-
-impl Request for Books {
-    type Reply = Account;
-}
-
-impl GenServer for Account {
-    fn routes(routes: &mut Routes<Self>) {
-        routes.call::<Order>().call::<Books>().cast::<Event>();
-    }
-}
-
-impl HandleCall<Order> for Account {
-    async fn call(&mut self, order: Order, reply: ReplyTo<u64>, cx: &mut Cx<Self>) -> Outcome {
-        self.orders += u64::from(!matches!(order, Order::Read));
+impl Effect {
+    fn of(order: &Order) -> Self {
         match order {
-            Order::Read | Order::Count => {}
-            Order::Remind(delay) => {
-                self.reminders.insert(self.orders);
-                cx.remind(&self.orders.to_string(), delay, Event::Reminder { order: self.orders });
-            }
-            Order::Pay(to, cents) => {
-                let number = self.paid.entry(to.key().map_or("", |key| key.name()).to_owned()).or_default();
-                (*number, self.cents) = (*number + 1, self.cents - cents);
-                let payment = Event::Payment { from: cx.key().to_owned(), number: *number, cents };
-                cx.send(&to, payment);
-            }
+            Order::Read | Order::Fail(_) => Self::Read,
+            Order::Count | Order::Remind(_) | Order::Pay(..) => Self::Count,
+            Order::Close => Self::Close,
         }
-        reply.send(self.orders)
     }
 }
 
-impl HandleCall<Books> for Account {
-    async fn call(&mut self, _: Books, reply: ReplyTo<Self>, _cx: &mut Cx<Self>) -> Outcome {
-        reply.send(self.clone())
-    }
-}
+impl Model for Orders {
+    type Input = Effect;
+    type Output = u64;
 
-impl HandleCast<Event> for Account {
-    async fn cast(&mut self, event: Event, _cx: &mut Cx<Self>) -> Outcome {
-        self.apply(event)
-    }
-}
-
-impl Account {
-    fn apply(&mut self, event: Event) -> Outcome {
-        match event {
-            Event::Reminder { order } => {
-                let was_set = self.reminders.remove(&order);
-                self.require(was_set, || format!("the reminder of order {order} has fired twice"))
-            }
-            Event::Payment { from, number, cents } => {
-                let last = self.received.insert(from.clone(), number).unwrap_or(0);
-                self.cents += cents;
-                self.require(number == last + 1, || {
-                    format!("payment {number} of {from} has followed payment {last}")
-                })
-            }
-        }
+    fn apply(&mut self, effect: &Effect) -> u64 {
+        self.0 += u64::from(*effect != Effect::Read);
+        if *effect == Effect::Close { std::mem::take(&mut self.0) } else { self.0 }
     }
 }
 
 const ACCOUNTS: u64 = 8;
+/// The accounts that are closed. They neither pay nor are paid, so that the books still balance.
+const SHORT_LIVED: u64 = 2;
 /// The nemesis sets clocks off by up to a minute, in both directions.
 const AUDIT_ROUNDS: u32 = 30;
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use genserver::{Cx, GenServer, HandleCall, ReplyTo, Routes, Wire};
+
+    use super::account::Event;
     use super::*;
+    use crate::sim::Simulation;
+    use crate::sim::history::{Operation, Outcome, Promise};
+
+    /// Takes an account's orders, and fails none.
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Lenient;
+
+    impl Wire for Lenient {
+        const TAG: &'static str = "lenient";
+    }
+
+    impl GenServer for Lenient {
+        fn routes(routes: &mut Routes<Self>) {
+            routes.call::<Order>();
+        }
+    }
+
+    impl HandleCall<Order> for Lenient {
+        async fn call(
+            &mut self,
+            order: Order,
+            reply: ReplyTo<u64>,
+            _cx: &mut Cx<Self>,
+        ) -> genserver::Outcome {
+            if matches!(order, Order::Fail(_)) {
+                reply.send(0)
+            } else {
+                genserver::Outcome::fail("no other order")
+            }
+        }
+    }
+
+    #[test]
+    fn the_load_finds_the_reply_of_a_failed_turn() {
+        let simulation = Simulation::new(|world| async move {
+            let service = |builder: crate::Builder| async {
+                let store = builder.start().await?.durable().shards(1).open().await?;
+                store.spawn("accounts", |_: &str| Lenient)?;
+                Ok(store)
+            };
+            world.start(1, service).await?.each(|store| rollbacks_and_deletions(store.kind("accounts")));
+            world.run_for(30 * SECOND).await;
+            Ok(())
+        });
+        assert_eq!(simulation.try_run(0..1).unwrap_err().rule(), "the caller of a failed turn gets an error");
+    }
+
+    #[test]
+    fn an_account_that_counts_on_after_it_was_closed_is_not_linearizable() {
+        let passes = |last| {
+            let operation = |(position, (effect, orders)): (u64, _)| {
+                let mut operation = Operation::begun(effect, 2 * position);
+                (operation.outcome, operation.ended) = (Outcome::Done(orders), 2 * position + 1);
+                operation
+            };
+            let steps = [(Effect::Count, 1), (Effect::Close, 2), (Effect::Count, last)];
+            Orders::check(&(0..).zip(steps).map(operation).collect::<Vec<_>>()).is_ok()
+        };
+        assert_eq!([1, 3].map(passes), [true, false]);
+    }
 
     /// The verdict after `a` has made two payments of a cent to `b`, `b` has set a reminder, and `b` has got these events.
     fn verdict(events: &[u64], cents: i64) -> std::result::Result<(), String> {
@@ -303,5 +297,25 @@ mod tests {
             let found = verdict(events, cents).unwrap_err();
             assert!(found.contains(expected), "{found}");
         }
+    }
+
+    #[test]
+    fn the_audit_finds_each_trace_of_a_failed_turn_and_of_a_closed_account() {
+        let found = |account| balance(&BTreeMap::from([("a".into(), account)])).unwrap_err();
+        let after = |event| {
+            let mut account = Account::default();
+            account.apply(event);
+            account
+        };
+        let mut failed = Account::default();
+        failed.spoil();
+        assert!(found(failed).contains("the state of a failed turn"));
+        assert!(found(after(Event::OfFailedTurn)).contains("of a failed turn has arrived"));
+        let mut reopened = after(Event::Reminder { order: 1 });
+        assert!(
+            matches!(reopened.close(), genserver::Outcome::Continue),
+            "closing must not erase the evidence"
+        );
+        assert!(found(reopened).contains("after its account was closed"));
     }
 }

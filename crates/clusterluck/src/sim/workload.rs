@@ -146,6 +146,7 @@ impl HandleCall<Visit> for Probe {
     async fn call(&mut self, visit: Visit, reply: ReplyTo<()>, _cx: &mut Cx<Self>) -> Outcome {
         world().history::<AtMostOnce>().begin(&self.key, Call::Handle(visit.call)).done(());
         tokio::time::sleep(Duration::from_millis(visit.work_ms)).await;
+        world().may_hang().await;
         reply.send(())
     }
 }

@@ -7,7 +7,7 @@ use durable::Durable;
 use genserver::Executed;
 use netkernel::host::watch;
 
-use super::{ACCOUNTS, Account, Order, Orders, choose, name, place};
+use super::{ACCOUNTS, Account, Effect, Order, Orders, choose, name, place};
 use crate::sim::history::{Operation, Outcome, Promise};
 use crate::sim::{Random, Result};
 
@@ -18,7 +18,7 @@ pub struct Recording(watch::Sender<History>);
 #[derive(Debug, Default)]
 struct History {
     position: u64,
-    operations: BTreeMap<String, Vec<Operation<bool, u64>>>,
+    operations: BTreeMap<String, Vec<Operation<Effect, u64>>>,
     acknowledged: usize,
     /// The first result that no fault explains.
     violation: Option<String>,
@@ -77,7 +77,7 @@ impl Recording {
         order: Order,
         is_repeated: bool,
     ) -> bool {
-        let (index, position) = self.change(|history| history.begin(&key, !matches!(order, Order::Read)));
+        let (index, position) = self.change(|history| history.begin(&key, Effect::of(&order)));
         let (result, is_same) = place(accounts, &key, order, is_repeated.then(|| position.to_string())).await;
         self.change(|history| history.end(&key, index, &result, is_same));
         result.is_ok()
@@ -92,10 +92,10 @@ impl Recording {
 
 impl History {
     /// Returns the operation's index among those of its key, and its position.
-    fn begin(&mut self, key: &str, counts: bool) -> (usize, u64) {
+    fn begin(&mut self, key: &str, effect: Effect) -> (usize, u64) {
         self.position += 1;
         let operations = self.operations.entry(key.to_owned()).or_default();
-        operations.push(Operation::begun(counts, self.position));
+        operations.push(Operation::begun(effect, self.position));
         (operations.len() - 1, self.position)
     }
 
@@ -132,7 +132,7 @@ mod tests {
         let recording = Recording::default();
         for result in results {
             recording.change(|history| {
-                let (index, _) = history.begin("a", true);
+                let (index, _) = history.begin("a", Effect::Count);
                 history.end("a", index, result, is_same);
             });
         }
