@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::error::TableError;
@@ -76,20 +77,33 @@ impl<T: Send + 'static> Table<T> {
     /// [`TableError::Unwritable`] if [`check_load`] rejects the values; nothing is written then. After another [`TableError`] it is
     /// safe to retry.
     pub async fn load(&self, key: Key, values: Vec<Timed>) -> Result<(), TableError> {
+        let bytes = values.iter().map(|timed| timed.value.len()).sum();
         if values.len() > 1 {
-            let bytes = values.iter().map(|timed| timed.value.len()).sum();
             check_load(values.len(), bytes).map_err(|reason| TableError::Unwritable { reason })?;
         }
-        for (index, Timed { value, expires_in }) in values.into_iter().enumerate() {
-            let replaces = (index > 0).then(Context::default);
-            let set =
-                Request::Set { key: key.clone(), value, expires_in, replaces, copies: Copies::Majority };
-            let written = self.raw().request_with(set, Stage::Whole, self.client.as_ref(), WITHIN).await;
-            written.map_err(
-                |error| if index > 0 { TableError::Partly { rest: Box::new(error) } } else { error },
-            )?;
+        let mut values = values.into_iter();
+        // The first value replaces the old ones, and is the one that `get` returns.
+        let Some(first) = values.next() else { return Ok(()) };
+        self.load_value(key.clone(), first, None).await?;
+        // Each commit stores the whole key, so the others share their commits.
+        let window = (WINDOW_BYTES / bytes.max(1)).clamp(1, WINDOW_VALUES);
+        let mut writes = JoinSet::new();
+        loop {
+            for value in values.by_ref().take(window - writes.len()) {
+                let (table, key) = (self.clone(), key.clone());
+                writes.spawn(async move { table.load_value(key, value, Some(Context::default())).await });
+            }
+            let Some(written) = writes.join_next().await else { return Ok(()) };
+            written
+                .unwrap_or(Err(TableError::Closed))
+                .map_err(|error| TableError::Partly { rest: Box::new(error) })?;
         }
-        Ok(())
+    }
+
+    async fn load_value(&self, key: Key, timed: Timed, replaces: Option<Context>) -> Result<(), TableError> {
+        let Timed { value, expires_in } = timed;
+        let set = Request::Set { key, value, expires_in, replaces, copies: Copies::Majority };
+        self.raw().request_with(set, Stage::Whole, self.client.as_ref(), WITHIN).await.map(drop)
     }
 
     /// Encodes a value as replicas store it.
@@ -113,7 +127,7 @@ impl<T: Send + 'static> Table<T> {
 
 /// Checks that [`Table::load`] accepts this many concurrent values for one key, with this many bytes in total.
 ///
-/// Each value is written together with all before it, so the work is quadratic. The limits are 1,024 values, 4 MiB, and 512 MiB for
+/// Each value is written together with all before it, so the work is quadratic. The limits are 4,096 values, 4 MiB, and 512 MiB for
 /// the product of the two.
 ///
 /// # Errors
@@ -134,9 +148,12 @@ pub fn check_load(values: usize, bytes: usize) -> Result<(), String> {
     }
 }
 
-/// With either limit, loading a key takes a few seconds at most.
-const LOAD_VALUES_MAX: usize = 1_024;
+/// A key that is far beyond these limits would time out half written.
+const LOAD_VALUES_MAX: usize = 4_096;
 const LOAD_WORK_BYTES_MAX: usize = 512 << 20;
+/// Each write in flight carries the whole key, and a replica rejects writes when 64 MiB wait.
+const WINDOW_BYTES: usize = 16 << 20;
+const WINDOW_VALUES: usize = 32;
 /// Small enough that writes do not wait behind a page.
 const PAGE_BYTES: usize = 256 << 10;
 /// A sparse table takes a round trip for every few keys. Its pages end early, so that callers can show progress.
@@ -148,17 +165,31 @@ mod tests {
     use crate::Tables;
 
     #[tokio::test(start_paused = true)]
+    async fn more_values_than_a_window_are_all_loaded_and_the_first_stays_first() {
+        let tables = Tables::new(genserver::System::local(), None);
+        let table = tables.table::<String>("t").open().await.unwrap();
+        table.set("key", "old".to_owned()).await.unwrap();
+        let texts: Vec<String> = (100..200).map(|number| number.to_string()).collect();
+        let values = texts.iter().map(|text| Timed { value: table.encode(text).unwrap(), expires_in: None });
+        table.load(crate::IntoKey::into_key("key").unwrap(), values.collect()).await.unwrap();
+        assert_eq!(table.get("key").await.unwrap().as_ref(), texts.first());
+        let mut read = table.read("key").await.unwrap().into_values();
+        read.sort_unstable();
+        assert_eq!(read, texts);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn values_beyond_a_limit_are_rejected_before_the_first_is_written() {
         let tables = Tables::new(genserver::System::local(), None);
         let table = tables.table::<String>("t").open().await.unwrap();
-        for (count, bytes) in [(LOAD_VALUES_MAX + 1, 1), (1_000, 600), (2, 3 << 20)] {
+        for (count, bytes) in [(LOAD_VALUES_MAX + 1, 1), (1_000, 1_100), (2, 3 << 20)] {
             let timed = Timed { value: table.encode(&"x".repeat(bytes)).unwrap(), expires_in: None };
             let loaded = table.load(crate::IntoKey::into_key("key").unwrap(), vec![timed; count]).await;
             assert!(matches!(loaded, Err(TableError::Unwritable { .. })), "{count}: {loaded:?}");
             assert!(table.dump(None).await.unwrap().entries.is_empty());
         }
         assert_eq!(
-            [check_load(LOAD_VALUES_MAX, 512 << 10), check_load(128, VALUE_BYTES_MAX)],
+            [check_load(LOAD_VALUES_MAX, 128 << 10), check_load(128, VALUE_BYTES_MAX)],
             [Ok(()), Ok(())]
         );
     }

@@ -10,6 +10,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use clusterluck::control::{ClearTable, Command, DumpTable, LoadTable, TableKey, TableRecord, UploadValue};
 use clusterluck::netkernel::host;
 use clusterluck::table::check_load;
+use clusterluck::table::proto::VALUE_BYTES_MAX;
 use serde_json::json;
 
 use super::lines::{Encoding, Reader, Writer};
@@ -184,14 +185,8 @@ impl Pass<'_> {
         }
         let names = record.key.row.len() + record.key.field.as_ref().map_or(0, Vec::len);
         ensure!(names < BATCH_BYTES, "the key has {names} bytes");
-        // The node checks this too, unless it runs an earlier release. Only the node knows the size of the encoded values.
-        check_load(record.values.len(), 0).map_err(|reason| match self.encoding {
-            Encoding::Json => {
-                anyhow!("{reason}; a list is one value, so put it inside `values`: \"values\":[[1,2,3]]")
-            }
-            Encoding::Stored => anyhow!(reason),
-        })?;
         let bytes = names + record.values.iter().map(|value| value.bytes.len()).sum::<usize>();
+        check_values(record.values.len(), bytes, self.encoding)?;
         for value in record.values.iter_mut().filter(|_| bytes > BATCH_BYTES) {
             let id = *value.upload.insert(host::random());
             for (index, part) in std::mem::take(&mut value.bytes).chunks(BATCH_BYTES).enumerate() {
@@ -233,6 +228,19 @@ impl Pass<'_> {
     }
 }
 
+/// Loading the concurrent values of a key takes quadratic time. A backup cannot be edited, so only the table's own limits apply to it.
+fn check_values(values: usize, bytes: usize, encoding: Encoding) -> Result<()> {
+    let limit = IMPORT_VALUES_MAX.min(IMPORT_WORK_BYTES_MAX / bytes.clamp(1, VALUE_BYTES_MAX));
+    match encoding {
+        Encoding::Json if values <= limit => Ok(()),
+        Encoding::Json => bail!(
+            r#"the key has {values} concurrent values, and at this size the limit is {limit}; a list is one value: write "values":[[1,2,3]]"#
+        ),
+        // The node checks the size too. One of an earlier release would not check the number.
+        Encoding::Stored => check_load(values, 0).map_err(|reason| anyhow!(reason)),
+    }
+}
+
 pub(super) async fn clear(session: &Session, table: &str) -> Result<Answer> {
     let mut progress = Progress::new(session.format);
     while !ask(session, &ClearTable::new(table)).await? {
@@ -250,6 +258,10 @@ fn now_ms() -> u64 {
     u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// With either limit a key takes about a second.
+const IMPORT_VALUES_MAX: usize = 1_024;
+/// For the number of values times their total size.
+const IMPORT_WORK_BYTES_MAX: usize = 64 << 20;
 /// Each value is one write.
 const BATCH_VALUES: usize = 2_048;
 /// A batch ends with the record that reaches this size, and larger records are uploaded in parts. So it fits into a message.
