@@ -85,24 +85,28 @@ fn nothing_comes_back_when_the_tombstones_are_gone() {
 /// The oracle can tell: these rules are missed by some of the first long storms.
 #[test]
 fn storms_miss_a_rule_that_nobody_keeps() {
-    for rule in MISSED {
-        let missed =
-            (0..300).any(|seed| Scenario::new(Story::LongStorm, 6, seed).without(rule).run().is_err());
-        assert!(missed, "no storm misses {rule:?}");
+    for (rule, seed) in MISSED {
+        let scenario = Scenario::new(Story::LongStorm, 6, seed);
+        if let Err(violation) = scenario.run() {
+            panic!("{violation}");
+        }
+        assert!(scenario.without(rule).run().is_err(), "the storm does not miss {rule:?}");
     }
 }
 
 /// What a storm of so few nodes misses soon. The other rules it can do without so often that only a test by hand shows what
 /// they are for (`ablation.rs`).
-const MISSED: [Rule; 10] = [
-    Rule::CoveredIsIgnored,
-    Rule::UnknownIsPulled,
-    Rule::BroughtIsTried,
-    Rule::RemovalBeatsMember,
-    Rule::FloorKills,
-    Rule::InsertIsAboveRemoval,
-    Rule::FloorIsTold,
-    Rule::RetiredIsTold,
-    Rule::UnusedIsRetired,
-    Rule::GoneIsAnswered,
+///
+/// `cargo xtask sim --story LongStorm --without <rule>` finds a seed.
+const MISSED: [(Rule, u64); 10] = [
+    (Rule::CoveredIsIgnored, 71),
+    (Rule::UnknownIsPulled, 0),
+    (Rule::BroughtIsTried, 0),
+    (Rule::RemovalBeatsMember, 0),
+    (Rule::FloorKills, 3),
+    (Rule::InsertIsAboveRemoval, 4),
+    (Rule::FloorIsTold, 3),
+    (Rule::RetiredIsTold, 56),
+    (Rule::UnusedIsRetired, 0),
+    (Rule::GoneIsAnswered, 1),
 ];
