@@ -2,14 +2,27 @@
 
 use clusterluck::Builder;
 use clusterluck::durable::{Read, Rule};
-use clusterluck::sim::{self, Faults, SECOND, Simulation, World};
+use clusterluck::sim::{self, Fault, Faults, SECOND, Simulation, Summary, World};
 
 use super::bank;
 
 #[test]
 fn the_bank_keeps_every_promise_under_all_faults() {
-    let summary = bank::simulation(Faults::all(), 8 * SECOND, 12 * SECOND, None).self_check(0).run(0..2);
-    assert!(summary.operations > 500 && !summary.faults.is_empty(), "{summary}");
+    // A seed destroys one disk at most, and four members can spare one. A fault may also find its machine down.
+    let left_out = [&[Fault::Remove][..], &[Fault::LostDisk, Fault::Leave]];
+    let mut summary = Summary::default();
+    while let Some(kind) = Fault::KINDS.iter().find(|kind| !summary.faults.contains_key(kind)) {
+        let seed = summary.seeds;
+        assert!(seed < 4, "no {kind:?} has had an effect: {summary}");
+        let faults = Faults::all().without(left_out[usize::from(seed % 2 == 1)].iter().copied()).each_once();
+        // It does not shrink, which would take minutes. The example `world` does, with `--story durable --each-once`.
+        let simulation = bank::simulation(faults, 12 * SECOND, 10 * SECOND, None).self_check(0);
+        let (counts, failures) = simulation.survey(seed..seed + 1);
+        assert!(failures.is_empty(), "{}", failures[0]);
+        summary += counts;
+    }
+    assert!(summary.operations > 500 + summary.failed_operations, "{summary}");
+    println!("{summary}");
 }
 
 /// The first failure of a busy bank without a rule, in a few rounds of one fault.
