@@ -76,6 +76,26 @@ pub struct DiscardFailing {
     pub key: String,
 }
 
+/// Retries the failing reminders and messages of a durable key, or of a whole kind, now. The answer is their number.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct RetryFailing {
+    /// The kind.
+    pub kind: String,
+    /// The key. `None` for all keys of the kind.
+    pub key: Option<String>,
+}
+
+/// Ends the turn that a durable key is running, and rolls it back. The answer is whether it ran one.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct EndTurn {
+    /// The kind.
+    pub kind: String,
+    /// The key.
+    pub key: String,
+}
+
 /// The stored state and the reminders of a key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
@@ -110,6 +130,8 @@ pub struct PendingInfo {
     pub failures: u32,
     /// Why it failed last.
     pub last_error: Option<String>,
+    /// Whether it is set aside, and no longer retried. It then has no due time.
+    pub is_set_aside: bool,
 }
 
 /// The next part of a backup of the durable store.
@@ -159,4 +181,4 @@ pub struct LostShard {
 }
 
 growing!(Shards, StoreInfo, ShardInfo, ShardReplica, InspectKey, StoredKey, PendingInfo);
-growing!(DiscardFailing, BackUpStore, BackupPart, RecoverStore, LostShard);
+growing!(DiscardFailing, RetryFailing, EndTurn, BackUpStore, BackupPart, RecoverStore, LostShard);

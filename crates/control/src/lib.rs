@@ -71,8 +71,8 @@ pub use calls::{Call, CallKey, Cast, JsonMessage, MessageInfo, Messages};
 pub use client::{Client, ClientError, ask};
 pub use drain::{Depart, Departed};
 pub use durable::{
-    BackUpStore, BackupPart, DiscardFailing, InspectKey, LostShard, PendingInfo, RecoverStore, ShardInfo,
-    ShardReplica, Shards, StoreInfo, StoredKey,
+    BackUpStore, BackupPart, DiscardFailing, EndTurn, InspectKey, LostShard, PendingInfo, RecoverStore,
+    RetryFailing, ShardInfo, ShardReplica, Shards, StoreInfo, StoredKey,
 };
 pub use events::{Event, Events};
 pub use failure::Failure;

@@ -17,8 +17,8 @@ use crate::bench::{Bench, Measurement, Stand};
 use crate::calls::{Call, CallKey, Cast, MessageInfo, Messages};
 use crate::drain::{Depart, Departed};
 use crate::durable::{
-    BackUpStore, BackupPart, DiscardFailing, InspectKey, LostShard, RecoverStore, Shards, StoreInfo,
-    StoredKey,
+    BackUpStore, BackupPart, DiscardFailing, EndTurn, InspectKey, LostShard, RecoverStore, RetryFailing,
+    Shards, StoreInfo, StoredKey,
 };
 use crate::failure::Failure;
 use crate::forward::Pass;
@@ -139,6 +139,8 @@ commands! {
     "shards" Shards => StoreInfo,
     "durable-key" InspectKey => StoredKey,
     "durable-discard" DiscardFailing => u64,
+    "durable-retry" RetryFailing => u64,
+    "durable-end-turn" EndTurn => bool,
     "durable-backup" BackUpStore => BackupPart,
     "durable-recover" RecoverStore => Vec<LostShard>,
     "keys" ListKeys => KeysInfo,

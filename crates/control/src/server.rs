@@ -285,6 +285,8 @@ impl Commands {
         commands.lacks::<crate::Shards>("durable");
         commands.lacks::<crate::InspectKey>("durable");
         commands.lacks::<crate::DiscardFailing>("durable");
+        commands.lacks::<crate::RetryFailing>("durable");
+        commands.lacks::<crate::EndTurn>("durable");
         commands.lacks::<crate::BackUpStore>("durable");
         commands.lacks::<crate::RecoverStore>("durable");
         commands.lacks::<crate::Table>("table");

@@ -9,17 +9,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use genserver::{
-    GenServer, HandleCall, HandleCast, JsonCast, JsonFailure, JsonRequest, Request, System, Tagged, Wire,
+    Callers, GenServer, HandleCall, HandleCast, JsonCast, JsonFailure, JsonRequest, Request, System, Tagged,
+    Wire,
 };
 use keyed::Key;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::client::Client;
+use crate::client::{self, Client};
 use crate::error::Error;
 use crate::scan::{Keys, Scan};
-use crate::status::Inspected;
-use crate::wire::{Discard, Operation};
+use crate::status::{Inspected, Pending};
+use crate::wire::{Discard, Operation, Retried};
 
 /// A kind of durable servers, with one server for each key. Cloning is cheap.
 pub struct Durable<S> {
@@ -42,6 +43,54 @@ impl<S> Durable<S> {
     /// The stored keys that begin with `prefix`, in order. They are read in pages, and are not one snapshot.
     pub fn keys(&self, prefix: &str) -> Keys {
         Keys(Scan::new(Arc::clone(&self.client), &self.kind, prefix, false))
+    }
+
+    /// Retries a key's failing reminders and its failing message now, including those that are held back or set aside. Returns
+    /// how many there are, without waiting for their turns.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`], or [`Error::Invalid`] for a malformed key.
+    pub async fn retry_failing(&self, key: impl AsRef<str>) -> Result<u64, Error> {
+        let key = Key::new(&self.kind, key.as_ref())?;
+        let store = self.client.store(self.client.deadline(None)).await?;
+        self.retry_in(store.id, store.shard_of(key.as_str()), Some(&key)).await
+    }
+
+    /// Like [`retry_failing`](Self::retry_failing), for all keys of the kind.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`]. The items of some shards may have been retried.
+    pub async fn retry_all_failing(&self) -> Result<u64, Error> {
+        let (store, mut count) = (self.client.store(self.client.deadline(None)).await?, 0);
+        for shard in 0..store.shards {
+            count += self.retry_in(store.id, shard, None).await?;
+        }
+        Ok(count)
+    }
+
+    async fn retry_in(&self, store: u64, shard: u16, key: Option<&Key>) -> Result<u64, Error> {
+        let (mut count, mut from) = (0, Some(Bytes::new()));
+        while let Some(first) = from {
+            let operation = Operation::Retry { kind: self.kind.to_string(), key: key.cloned(), from: first };
+            let Retried { items, next } =
+                self.client.ask(store, shard, &operation, self.client.deadline(None)).await?;
+            (count, from) = (count + items, next);
+        }
+        Ok(count)
+    }
+
+    /// Ends the turn that a key is running, as its [time limit](crate::Kind::turn_timeout) would. Returns false if it runs none.
+    ///
+    /// The turn is rolled back. A reminder or stored message then counts as failing, and is retried.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`], or [`Error::Invalid`] for a malformed key.
+    pub async fn end_turn(&self, key: impl AsRef<str>) -> Result<bool, Error> {
+        let key = Key::new(&self.kind, key.as_ref())?;
+        self.client.ask_about(&key, &Operation::EndTurn(key.clone())).await
     }
 
     pub(crate) fn parts(&self) -> (&Arc<Client>, &str) {
@@ -97,13 +146,17 @@ impl<S> DurableAddr<S> {
     ///
     /// [`Error::Unavailable`], or [`Error::Invalid`] for a malformed key.
     pub async fn inspect(&self) -> Result<Inspected, Error> {
-        let (key, deadline) = (self.parsed()?, self.client.deadline(None));
-        let store = self.client.store(deadline).await?;
-        self.client.ask(store.id, store.shard_of(key.as_str()), &Operation::Inspect(key), deadline).await
+        let key = self.parsed()?;
+        let mut inspected: Inspected = self.client.ask_about(&key, &Operation::Inspect(key.clone())).await?;
+        inspected.pending.iter_mut().for_each(Pending::interpret);
+        Ok(inspected)
     }
 
     /// Deletes the key's reminders whose last turn has failed, and its first message if that has failed. **They never take
     /// effect.** The later messages are then handled. Returns how many were deleted.
+    ///
+    /// It ends a running retry of such an item. Behind any other turn that hangs it fails as [`Error::Unavailable`]: see
+    /// [`Durable::end_turn`].
     pub fn discard_failing(&self) -> DurableCall<u64> {
         self.prepare(Discard, false, |_, reply| {
             postcard::from_bytes(reply).map_err(|_| Error::UnreadableReply)
@@ -124,7 +177,7 @@ impl<S> DurableAddr<S> {
         let encoded =
             move |key| Ok((key, Tagged::encode(&self.client.system, &message).map_err(Error::invalid)?));
         let (client, message) = (Arc::clone(&self.client), self.parsed().and_then(encoded));
-        DurableCall { client, message, is_cast, idempotency_key: None, timeout: None, decode }
+        DurableCall { client, message, is_cast, idempotency_key: None, timeout: None, callers: None, decode }
     }
 }
 
@@ -132,7 +185,8 @@ type Decode<R> = fn(&System, &Bytes) -> Result<R, Error>;
 
 /// A message to a durable server. Await it.
 ///
-/// It is retried through lost connections and changes of leader until its deadline, and takes effect at most once.
+/// It is retried through lost connections and changes of leader until its deadline, and takes effect at most once. It is
+/// not retried after three leaders went down during it, because its handler may be the cause.
 ///
 /// # Cancel safety
 ///
@@ -144,6 +198,7 @@ pub struct DurableCall<R> {
     is_cast: bool,
     idempotency_key: Option<String>,
     timeout: Option<Duration>,
+    callers: Option<Callers>,
     decode: Decode<R>,
 }
 
@@ -160,6 +215,13 @@ impl<R> DurableCall<R> {
         self.idempotency_key = Some(key.into());
         self
     }
+
+    /// For a call that a handler makes from another thread: names the servers that wait for it, so that a cycle is detected.
+    #[doc(hidden)]
+    pub fn waited_for_by(mut self, callers: Callers) -> Self {
+        self.callers = Some(callers);
+        self
+    }
 }
 
 impl<R: 'static> IntoFuture for DurableCall<R> {
@@ -167,10 +229,13 @@ impl<R: 'static> IntoFuture for DurableCall<R> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { client, message, is_cast, idempotency_key, timeout, decode } = self;
+        let Self { client, message, is_cast, idempotency_key, timeout, callers, decode } = self;
         let deadline = client.deadline(timeout);
         Box::pin(async move {
-            decode(&client.system, &client.call(message?, is_cast, idempotency_key, deadline).await?)
+            // Read here, because only the task that polls the call waits for it.
+            let ((key, message), callers) = (message?, callers.unwrap_or_else(Callers::current));
+            let request = client::Request { key, message, is_cast, idempotency_key, callers };
+            decode(&client.system, &client.call(request, deadline).await?)
         })
     }
 }

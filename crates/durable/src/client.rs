@@ -6,17 +6,17 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use genserver::{System, Tagged};
+use genserver::{Callers, System, Tagged};
 use keyed::{Key, Owners};
 use netkernel::statistics::Subject;
 use netkernel::{Executed, NodeId, host};
 use serde::de::DeserializeOwned;
-use shards::{Failed, Members, Router};
+use shards::{Failed, Members, Router, ShardId, StoreInfo};
 use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::sync::locked;
-use crate::wire::{Call, Identity, Operation, ShardId, StoreInfo, TURN_BYTES_MAX};
+use crate::wire::{Call, Identity, Operation, TURN_BYTES_MAX};
 
 /// What all callers of one process share.
 pub(crate) struct Client {
@@ -25,6 +25,15 @@ pub(crate) struct Client {
     operations: Arc<Subject>,
     /// The slots that no call is using, each with its last number.
     slots: Mutex<Vec<((u64, u64), u64)>>,
+}
+
+/// A message to a key.
+pub(crate) struct Request {
+    pub(crate) key: Key,
+    pub(crate) message: Tagged,
+    pub(crate) is_cast: bool,
+    pub(crate) idempotency_key: Option<String>,
+    pub(crate) callers: Callers,
 }
 
 /// The slot of one call. It is free again when the call ends in any way.
@@ -65,24 +74,13 @@ impl Client {
     }
 
     /// Sends a message to a key, so that it takes effect at most once.
-    pub(crate) async fn call(
-        &self,
-        message: (Key, Tagged),
-        is_cast: bool,
-        idempotency_key: Option<String>,
-        deadline: Instant,
-    ) -> Result<Bytes, Error> {
-        let call = pin!(self.call_once(message, is_cast, idempotency_key, deadline));
-        self.operations.measure(if is_cast { "cast" } else { "call" }, Error::name, call).await
+    pub(crate) async fn call(&self, request: Request, deadline: Instant) -> Result<Bytes, Error> {
+        let operation = if request.is_cast { "cast" } else { "call" };
+        self.operations.measure(operation, Error::name, pin!(self.call_once(request, deadline))).await
     }
 
-    async fn call_once(
-        &self,
-        (key, message): (Key, Tagged),
-        is_cast: bool,
-        idempotency_key: Option<String>,
-        deadline: Instant,
-    ) -> Result<Bytes, Error> {
+    async fn call_once(&self, request: Request, deadline: Instant) -> Result<Bytes, Error> {
+        let Request { key, message, is_cast, idempotency_key, callers } = request;
         if message.body.len() > TURN_BYTES_MAX {
             return Err(Error::TooLarge { bytes: message.body.len(), max: TURN_BYTES_MAX });
         }
@@ -93,16 +91,29 @@ impl Client {
                 "an idempotency key of {bytes} bytes: expected 1 to 255"
             )));
         }
-        let store = self.store(deadline).await?;
-        let (shard, slot) = (store.shard_of(key.as_str()), self.slot());
+        let slot = self.slot();
         let operation = |is_retry| {
             let identity = match &idempotency_key {
                 Some(name) => Identity::Named(name.clone()),
                 None => Identity::Slot { slot: slot.id, number: slot.number, is_retry },
             };
-            Operation::Call(Call { key: key.clone(), message: message.clone(), is_cast, identity })
+            (
+                Operation::Call(Call { key: key.clone(), message: message.clone(), is_cast, identity }),
+                &callers,
+            )
         };
-        self.router.send(store.id, shard, &operation, deadline).await.map_err(|failed| match failed {
+        let sent = loop {
+            let store = self.store(deadline).await?;
+            match self
+                .router
+                .send(store.id, store.shard_of(key.as_str()), &operation, deadline.into_std())
+                .await
+            {
+                Err(Failed { is_unknown: false, .. }) if self.router.is_replaced(store.id) => {}
+                sent => break sent,
+            }
+        };
+        sent.map_err(|failed| match failed {
             Failed { error: Error::Unavailable { reason }, is_unknown: true } => Error::Unknown { reason },
             Failed { error, is_unknown: true } if error.executed() == Executed::No => {
                 Error::Unknown { reason: format!("one attempt got no answer, and the retry failed: {error}") }
@@ -119,8 +130,23 @@ impl Client {
         operation: &Operation,
         deadline: Instant,
     ) -> Result<R, Error> {
+        postcard::from_bytes(&self.send(store, shard, operation, deadline).await?)
+            .map_err(|_| Error::UnreadableReply)
+    }
+
+    /// Like [`ask`](Self::ask), without decoding the reply.
+    pub(crate) async fn send(
+        &self,
+        store: u64,
+        shard: ShardId,
+        operation: &Operation,
+        deadline: Instant,
+    ) -> Result<Bytes, Error> {
         let sent = pin!(async {
-            self.router.send(store, shard, &|_| operation, deadline).await.map_err(|failed| failed.error)
+            self.router
+                .send(store, shard, &|_| operation, deadline.into_std())
+                .await
+                .map_err(|failed| failed.error)
         });
         let outcome = match operation {
             Operation::Scan { .. } => self.operations.measure("scan", Error::name, sent).await,
@@ -128,16 +154,31 @@ impl Client {
             // A watch waits for changes, and the rest is an operator's.
             _ => sent.await,
         };
-        match outcome {
-            Ok(reply) => postcard::from_bytes(&reply).map_err(|_| Error::UnreadableReply),
-            Err(Error::Unknown { reason }) => Err(Error::Unavailable { reason }),
-            Err(error) => Err(error),
+        outcome.map_err(|error| match error {
+            Error::Unknown { reason } => Error::Unavailable { reason },
+            error => error,
+        })
+    }
+
+    /// Like [`ask`](Self::ask), to the leader of a key and with the default timeout.
+    pub(crate) async fn ask_about<R: DeserializeOwned>(
+        &self,
+        key: &Key,
+        operation: &Operation,
+    ) -> Result<R, Error> {
+        let deadline = self.deadline(None);
+        loop {
+            let store = self.store(deadline).await?;
+            match self.ask(store.id, store.shard_of(key.as_str()), operation, deadline).await {
+                Err(_) if self.router.is_replaced(store.id) => {}
+                answer => return answer,
+            }
         }
     }
 
     /// The store that the cluster has, as soon as a member knows it.
     pub(crate) async fn store(&self, deadline: Instant) -> Result<StoreInfo, Error> {
-        Ok(self.router.store(deadline).await?)
+        Ok(self.router.store(deadline.into_std()).await?)
     }
 
     fn slot(&self) -> Slot<'_> {

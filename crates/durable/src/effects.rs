@@ -7,12 +7,13 @@ use std::time::{Duration, SystemTime};
 use genserver::{Cx, GenServer, HandleCast, Tagged, Wire};
 use groups::Groups;
 use keyed::Key;
-use netkernel::{BoxFuture, host};
+use netkernel::BoxFuture;
+use shards::Clock;
 
 use crate::address::DurableAddr;
 use crate::error::Error;
 use crate::registers;
-use crate::rows::Scheduled;
+use crate::reminders::rows::Scheduled;
 use crate::schedule::{self, Schedule};
 use crate::wire::Message;
 
@@ -29,16 +30,13 @@ pub trait DurableCx<S: GenServer>: sealed::Sealed {
 
     /// Casts `message` to this key after `delay`, exactly once, regardless of failures. It replaces the reminder of that name.
     ///
-    /// A name has at most 255 bytes, and a key at most 256 reminders. The message must be among the server's routes.
+    /// A name has at most 255 bytes, and a key at most 256 reminders. The message must be among the server's routes. `init` cannot
+    /// postpone a reminder that is due.
     fn remind<M: Wire>(&mut self, name: &str, delay: Duration, message: M)
     where
-        S: HandleCast<M>,
-    {
-        let due = host::time_of_day().checked_add(delay.min(CENTURY));
-        self.remind_at(name, due.unwrap_or(SystemTime::UNIX_EPOCH + CENTURY), message);
-    }
+        S: HandleCast<M>;
 
-    /// Like [`remind`](Self::remind), at a time of the leader's wall clock.
+    /// Like [`remind`](Self::remind), at a time of day. A leader whose wall clock disagrees with most members follows them.
     fn remind_at<M: Wire>(&mut self, name: &str, due: SystemTime, message: M)
     where
         S: HandleCast<M>;
@@ -52,6 +50,8 @@ pub trait DurableCx<S: GenServer>: sealed::Sealed {
     fn cancel_reminder(&mut self, name: &str);
 
     /// Casts `message` to another durable server, where it takes effect exactly once. Messages between two keys keep their order.
+    ///
+    /// While that key's [inbox](crate::Kind::inbox) is full, the turn is rolled back as [`Error::Overloaded`].
     fn send<T: HandleCast<M>, M: Wire>(&mut self, to: &DurableAddr<T>, message: M);
 
     /// Sets a key of the [registers](crate::Registers) of that name, by a message as [`send`](Self::send) does.
@@ -74,6 +74,16 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
         Effects::of(self).key.name()
     }
 
+    fn remind<M: Wire>(&mut self, name: &str, delay: Duration, message: M) {
+        let now_ms = Effects::of(self).clock.now().latest_ms;
+        // The clock is rounded down, and a reminder is never early.
+        let due_ms =
+            now_ms.saturating_add(schedule::milliseconds(delay.min(CENTURY)) + u64::from(!delay.is_zero()));
+        let reminder = encode(self, &message)
+            .map(|message| Scheduled { set_ms: Some(now_ms), ..Scheduled::once(due_ms, message) });
+        Effects::of(self).remind(name, reminder);
+    }
+
     fn remind_at<M: Wire>(&mut self, name: &str, due: SystemTime, message: M) {
         let due_ms = schedule::milliseconds(schedule::since_1970(due).min(2 * CENTURY));
         let reminder = encode(self, &message).map(|message| Scheduled::once(due_ms, message));
@@ -81,11 +91,15 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
     }
 
     fn remind_on<M: Wire>(&mut self, name: &str, schedule: &Schedule, message: M) {
-        let now_ms = schedule::now_ms();
+        let now_ms = Effects::of(self).clock.now().latest_ms;
         let reminder = encode(self, &message).and_then(|message| {
             let due_ms = schedule.next(now_ms, now_ms).map_err(Error::rolled_back)?;
             let due_ms = due_ms.ok_or_else(|| Error::rolled_back("the schedule has no further run"))?;
-            Ok(Scheduled { repeat: Some(schedule.clone()), ..Scheduled::once(due_ms.min(LAST_MS), message) })
+            Ok(Scheduled {
+                repeat: Some(schedule.clone()),
+                set_ms: Some(now_ms),
+                ..Scheduled::once(due_ms.min(LAST_MS), message)
+            })
         });
         Effects::of(self).remind(name, reminder);
     }
@@ -134,6 +148,7 @@ pub(crate) struct Effects {
     pub(crate) key: Key,
     /// The shard's next number.
     pub(crate) numbers: Arc<AtomicU64>,
+    clock: Arc<Clock>,
     /// Or the first one that was invalid.
     pending: Result<Vec<Effect>, Error>,
 }
@@ -148,8 +163,8 @@ pub(crate) enum Effect {
 pub(crate) type Publication = Box<dyn FnOnce(Groups) -> BoxFuture<'static, ()> + Send>;
 
 impl Effects {
-    pub(crate) fn new(key: Key, numbers: Arc<AtomicU64>) -> Self {
-        Self { key, numbers, pending: Ok(Vec::new()) }
+    pub(crate) fn new(key: Key, numbers: Arc<AtomicU64>, clock: Arc<Clock>) -> Self {
+        Self { key, numbers, clock, pending: Ok(Vec::new()) }
     }
 
     pub(crate) fn of<S: GenServer>(cx: &mut Cx<S>) -> &mut Self {

@@ -26,8 +26,8 @@ pub enum Error {
         /// Why the last attempt failed.
         reason: String,
     },
-    /// Too many requests wait for the key or its shard, or the shard's outbox is full. Nothing changed.
-    #[error("not executed: the shard is overloaded")]
+    /// Too many requests wait for the key or its shard, or the turn sends a message for which there is no room. Nothing changed.
+    #[error("not executed: the key, its shard, or a key that it sends to is overloaded")]
     Overloaded,
     /// The key or the message is malformed, or the server has no route for the message. Nothing changed.
     #[error("not executed: {reason}")]
@@ -45,7 +45,7 @@ pub enum Error {
         /// The leader.
         node: NodeId,
     },
-    /// The handler panicked or returned [`Outcome::Fail`](genserver::Outcome::Fail). Its turn was rolled back.
+    /// The handler panicked, returned [`Outcome::Fail`](genserver::Outcome::Fail) or was ended. Its turn was rolled back.
     #[error("the turn was rolled back: {reason}")]
     RolledBack {
         /// The handler's error, or the panic's message.
@@ -67,8 +67,8 @@ pub enum Error {
         /// Its version.
         version: u16,
     },
-    /// A message with other bytes has taken effect under this idempotency key. It may be the same request in another encoding, such
-    /// as JSON or a `HashMap` in another order. Nothing changed now.
+    /// A message with other bytes has taken effect under this idempotency key. It may be the same request in another encoding: once
+    /// in JSON and once not, or with a `HashMap` in another order. Nothing changed now.
     #[error("a different message has already taken effect under this idempotency key")]
     IdempotencyKeyReused,
     /// The register does not have the expected version. Nothing changed.
@@ -83,6 +83,12 @@ pub enum Error {
     /// The turn was committed, and its reply cannot be encoded or decoded.
     #[error("the call was executed, but its reply cannot be read")]
     UnreadableReply,
+    /// The key's running turn waits for this call, so it could never be answered. Nothing changed.
+    #[error("not executed: `{key}` waits for this call, so it would wait for itself; use `send`")]
+    Cycle {
+        /// The key, with its kind.
+        key: String,
+    },
 }
 
 impl Error {
@@ -95,6 +101,7 @@ impl Error {
             Self::RolledBack { .. } => "rolled_back",
             Self::Conflict { .. } => "conflict",
             Self::NoReply => "no_reply",
+            Self::Cycle { .. } => "cycle",
             Self::UnreadableState { .. } | Self::UnreadableReply => "unreadable",
             _ => "invalid",
         }
@@ -116,6 +123,10 @@ impl Error {
 
     pub(crate) fn rolled_back(reason: impl fmt::Display) -> Self {
         Self::RolledBack { reason: reason.to_string() }
+    }
+
+    pub(crate) fn timed_out_waiting() -> Self {
+        Self::unavailable("the call timed out while waiting for its key")
     }
 
     pub(crate) fn unavailable(reason: impl fmt::Display) -> Self {

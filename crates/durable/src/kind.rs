@@ -3,17 +3,16 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use genserver::{
-    Exit, GenServer, JsonError, JsonFailure, JsonRequest, Outcome, Resources, Stepped, SteppedReply, System,
-    Tagged, Wire,
-};
+use genserver::{GenServer, JsonError, JsonFailure, JsonRequest, Resources, Stepped, System, Tagged, Wire};
+use netkernel::BoxFuture;
 
+use crate::client::TIMEOUT_MAX;
 use crate::effects::Effects;
 use crate::error::Error;
+use crate::reminders::Retry;
+use crate::server::{JsonCheck, Server, contain};
 
 /// Configures a kind of durable servers. A closure is enough: `|key: &str| Account::default()`.
 ///
@@ -45,15 +44,29 @@ pub struct Kind<S: GenServer> {
 
 type Reader<S> = fn(&System, &[u8]) -> Option<S>;
 
-/// The resource that [`Kind::check_json_casts`] sets.
-struct JsonCheck(Box<CheckJson>);
-type CheckJson = dyn Fn(JsonRequest) -> Result<(), JsonFailure> + Send + Sync;
+type CheckCast = dyn Fn(JsonRequest) -> BoxFuture<'static, Result<(), JsonFailure>> + Send + Sync;
 
 pub(crate) struct Options {
     pub(crate) idle: Duration,
     pub(crate) mailbox: usize,
     pub(crate) delete_after: Option<Duration>,
+    pub(crate) inbox: usize,
+    pub(crate) turn_timeout: Duration,
+    pub(crate) retry: Retry,
     resources: Resources,
+    check_cast: Option<Box<CheckCast>>,
+}
+
+impl Options {
+    /// Begins the check of a cast from outside, if it is for a server in another language.
+    pub(crate) fn check_foreign_cast(
+        &self,
+        message: &Tagged,
+    ) -> Option<impl Future<Output = Result<(), JsonError>> + use<>> {
+        let check = self.check_cast.as_ref().filter(|_| message.is::<JsonRequest>())?;
+        let checked = check(postcard::from_bytes(&message.body).ok()?);
+        Some(async { checked.await.map_err(JsonError::Foreign) })
+    }
 }
 
 impl<S: GenServer + Wire> Kind<S> {
@@ -70,7 +83,11 @@ impl<S: GenServer + Wire> Kind<S> {
                 idle: IDLE,
                 mailbox: MAILBOX,
                 delete_after: None,
+                inbox: INBOX,
+                turn_timeout: TIMEOUT_MAX,
+                retry: Retry::default(),
                 resources: Resources::default(),
+                check_cast: None,
             },
         }
     }
@@ -96,6 +113,33 @@ impl<S: GenServer + Wire> Kind<S> {
     #[must_use]
     pub fn mailbox(mut self, calls: usize) -> Self {
         self.options.mailbox = calls.max(1);
+        self
+    }
+
+    /// How many stored messages may wait for one key, within 64 MiB. Turns that [send](crate::DurableCx::send) it more are then
+    /// rolled back as [`Error::Overloaded`]. Default 16,384.
+    ///
+    /// Messages that are already on their way still arrive. A key may always send to itself, and so may keys that would otherwise
+    /// wait for each other for ever.
+    #[must_use]
+    pub fn inbox(mut self, messages: usize) -> Self {
+        self.options.inbox = messages.max(1);
+        self
+    }
+
+    /// How long one turn may take. Default 30 minutes, the longest that a call can wait.
+    ///
+    /// The handler is then dropped at its `await`, and the turn is rolled back. A handler that blocks its thread cannot be ended.
+    #[must_use]
+    pub fn turn_timeout(mut self, limit: Duration) -> Self {
+        self.options.turn_timeout = limit;
+        self
+    }
+
+    /// How reminders and stored messages are retried when their turn fails.
+    #[must_use]
+    pub fn retry(mut self, retry: Retry) -> Self {
+        self.options.retry = retry;
         self
     }
 
@@ -126,6 +170,20 @@ impl<S: GenServer + Wire> Kind<S> {
         check: impl Fn(JsonRequest) -> Result<(), JsonFailure> + Send + Sync + 'static,
     ) -> Self {
         self.resource(JsonCheck(Box::new(check)))
+    }
+
+    /// Like `check_json_casts`, for a check that has to wait. It sees only casts from outside.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn check_json_casts_async<F>(
+        mut self,
+        check: impl Fn(JsonRequest) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<(), JsonFailure>> + Send + 'static,
+    {
+        self.options.check_cast = Some(Box::new(move |request| Box::pin(check(request))));
+        self
     }
 
     fn read(&self, system: &System, stored: &Tagged) -> Result<S, Error> {
@@ -202,70 +260,9 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
     }
 }
 
-/// A [`Stepped`] server of any type.
-pub(crate) trait Server: Send {
-    fn stage_call(&mut self, message: &Tagged, timeout: Duration) -> Result<SteppedReply, JsonError>;
-    fn stage_cast(&mut self, message: &Tagged) -> Result<(), JsonError>;
-    /// Between two turns only.
-    fn check_cast(&mut self, message: &Tagged) -> Result<Tagged, JsonError>;
-    fn poll_stage_own(&mut self, context: &mut Context<'_>) -> Poll<()>;
-    fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<Result<Outcome, Exit>>;
-    fn has_background(&self) -> bool;
-    /// Between two turns only.
-    fn encode(&mut self, system: &System) -> Result<Tagged, Error>;
-    /// Between two turns only.
-    fn effects(&mut self) -> &mut Effects;
-}
-
-impl<S: GenServer + Wire> Server for Stepped<S> {
-    fn stage_call(&mut self, message: &Tagged, timeout: Duration) -> Result<SteppedReply, JsonError> {
-        self.stage_call(message, timeout)
-    }
-
-    fn stage_cast(&mut self, message: &Tagged) -> Result<(), JsonError> {
-        self.stage_cast(message)
-    }
-
-    fn check_cast(&mut self, message: &Tagged) -> Result<Tagged, JsonError> {
-        let message = Self::check_cast(self, message)?;
-        if message.is::<JsonRequest>()
-            && let Some(JsonCheck(check)) = self.parts().and_then(|(_, cx)| cx.resource())
-            && let Ok(request) = postcard::from_bytes(&message.body)
-        {
-            check(request).map_err(JsonError::Foreign)?;
-        }
-        Ok(message)
-    }
-
-    fn poll_stage_own(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        self.poll_stage_own(context)
-    }
-
-    fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<Result<Outcome, Exit>> {
-        self.poll_turn(context)
-    }
-
-    fn has_background(&self) -> bool {
-        self.has_background()
-    }
-
-    fn encode(&mut self, system: &System) -> Result<Tagged, Error> {
-        let (state, _) = self.parts().expect("no turn is running");
-        contain(|| Tagged::encode(system, state))?.map_err(Error::rolled_back)
-    }
-
-    fn effects(&mut self) -> &mut Effects {
-        self.parts().and_then(|(_, cx)| cx.extension()).expect("no turn is running")
-    }
-}
-
-/// Runs the user's code outside a handler. The panic hook has already reported a panic's message.
-fn contain<T>(body: impl FnOnce() -> T) -> Result<T, Error> {
-    let panicked = |_| Error::rolled_back("creating, encoding or decoding the state panicked");
-    catch_unwind(AssertUnwindSafe(body)).map_err(panicked)
-}
-
 /// Loading a key again takes microseconds, so this mostly decides how long timers and tasks live.
 const IDLE: Duration = Duration::from_secs(60);
 /// As the mailbox of any gen_server.
 const MAILBOX: usize = 1_024;
+/// Far above a burst that a healthy key works off, so that only a blocked or overwhelmed key pushes back.
+pub(crate) const INBOX: usize = 16_384;

@@ -20,8 +20,8 @@
 //! - For programs: [`Store`] spawns a [`Kind`], and a [`Caller`] reaches it through [`Durable`] and [`DurableAddr`]. Handlers use
 //!   [`DurableCx`]. [`Registers`] are a kind that is built in.
 //! - For a node: [`Service`], [`Topology`], [`Status`], [`Backup`] and [`restore`].
-//! - Inside: `client` sends requests, `leader` runs a shard's servers, and `rows` defines their storage. The crate [`shards`]
-//!   replicates the rows.
+//! - Inside: `client` sends requests, and `leader` serves one shard. Each of `turns`, `reminders`, `messages`, `registers` and
+//!   `backup` is a feature with its own rows and operations. The crate [`shards`] replicates the rows.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod address;
@@ -31,16 +31,19 @@ mod effects;
 mod error;
 mod kind;
 mod leader;
+mod messages;
 mod node;
 mod registers;
+mod reminders;
 mod rows;
 mod scan;
 mod schedule;
+mod server;
 mod service;
 mod status;
 mod store;
 mod sync;
-mod watch;
+mod turns;
 mod wire;
 
 pub use address::{Durable, DurableAddr, DurableCall};
@@ -48,7 +51,8 @@ pub use backup::{Backup, Contents, RestoreError, restore};
 pub use effects::DurableCx;
 pub use error::{Error, SpawnError};
 pub use kind::Kind;
-pub use registers::{Entries, Read, Registers, Version, Write};
+pub use registers::{Change, Entries, Read, Registers, Version, Watch, Write};
+pub use reminders::Retry;
 pub use scan::Keys;
 pub use schedule::{Schedule, ScheduleError};
 pub use service::{Parts, Service};
@@ -57,4 +61,3 @@ pub use shards::{
 };
 pub use status::{Counts, Failing, Inspected, Pending, Problem, Status, StoredState};
 pub use store::{Caller, Store};
-pub use watch::{Change, Watch};

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use genserver::System;
 use groups::Groups;
 use keyed::Key;
-use netkernel::host::Tasks;
-use tokio::sync::mpsc;
+use netkernel::Net;
+use netkernel::host::{Tasks, watch};
+use tokio::sync::{Mutex, mpsc};
 
 use crate::client::Client;
 use crate::effects::Publication;
@@ -16,7 +17,6 @@ use crate::error::{Error, SpawnError};
 use crate::kind::{AnyKind, Kind};
 use crate::registers::{KIND_PREFIX, Register};
 use crate::status::Counts;
-use crate::sync::locked;
 
 pub(crate) struct Node {
     pub(crate) system: System,
@@ -25,12 +25,16 @@ pub(crate) struct Node {
     pub(crate) turns: AtomicU64,
     pub(crate) failed_turns: AtomicU64,
     dropped_publications: AtomicU64,
-    kinds: Mutex<BTreeMap<String, Arc<dyn AnyKind>>>,
+    /// Held while an item runs that is suspected of ending the process.
+    pub(crate) suspects: Arc<Mutex<()>>,
+    kinds: watch::Sender<Kinds>,
     registers: Arc<dyn AnyKind>,
     groups: Groups,
     /// Its task starts with the first publication. When it is full, publications are dropped and counted.
     publications: OnceLock<mpsc::Sender<Publication>>,
 }
+
+type Kinds = BTreeMap<String, Arc<dyn AnyKind>>;
 
 impl Node {
     pub(crate) fn new(client: Arc<Client>, groups: Groups) -> Self {
@@ -41,7 +45,8 @@ impl Node {
             turns: 0.into(),
             failed_turns: 0.into(),
             dropped_publications: 0.into(),
-            kinds: Mutex::default(),
+            suspects: Arc::default(),
+            kinds: watch::Sender::new(Kinds::new()),
             registers: Arc::new(Kind::new(|_| Register::default())),
             groups,
             publications: OnceLock::new(),
@@ -52,12 +57,10 @@ impl Node {
         if kind.starts_with(KIND_PREFIX) || Key::new(kind, "any").is_err() {
             return Err(SpawnError::Name { kind: kind.to_owned() });
         }
-        let mut kinds = locked(&self.kinds);
-        if kinds.contains_key(kind) {
-            return Err(SpawnError::AlreadySpawned { kind: kind.to_owned() });
-        }
-        kinds.insert(kind.to_owned(), how);
-        Ok(())
+        let is_new = self.kinds.send_if_modified(|kinds| {
+            !kinds.contains_key(kind) && kinds.insert(kind.to_owned(), how).is_none()
+        });
+        if is_new { Ok(()) } else { Err(SpawnError::AlreadySpawned { kind: kind.to_owned() }) }
     }
 
     pub(crate) fn kind(&self, kind: &str) -> Result<Arc<dyn AnyKind>, Error> {
@@ -65,12 +68,20 @@ impl Node {
             return Ok(Arc::clone(&self.registers));
         }
         let unknown = || Error::UnknownKind { kind: kind.to_owned(), node: self.system.node().clone() };
-        locked(&self.kinds).get(kind).cloned().ok_or_else(unknown)
+        self.kinds.borrow().get(kind).cloned().ok_or_else(unknown)
     }
 
     /// The names of the kinds that a program has spawned.
     pub(crate) fn kinds(&self) -> Vec<String> {
-        locked(&self.kinds).keys().cloned().collect()
+        self.kinds.borrow().keys().cloned().collect()
+    }
+
+    pub(crate) fn watch_kinds(&self) -> watch::Receiver<Kinds> {
+        self.kinds.subscribe()
+    }
+
+    pub(crate) fn net(&self) -> &dyn Net {
+        &**self.system.net().expect("the client has checked it")
     }
 
     pub(crate) fn publish(&self, publication: Publication) {

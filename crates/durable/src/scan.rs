@@ -4,11 +4,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use shards::{ShardId, StoreInfo};
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::rows;
-use crate::wire::{Operation, Page, ShardId};
+use crate::rows::{self, Page};
+use crate::turns::rows::{parse_state, state};
+use crate::wire::Operation;
 
 /// The keys of a kind, from [`Durable::keys`](crate::Durable::keys).
 #[derive(Debug)]
@@ -52,8 +54,10 @@ pub(crate) struct Scan {
     kind: String,
     prefix: String,
     with_states: bool,
+    /// Just above the last row that was returned.
     from: Bytes,
-    /// Empty until the number of shards is known.
+    /// The store that `shards` belongs to. After a restore the scan continues in the new one.
+    store: Option<StoreInfo>,
     shards: Vec<ShardScan>,
 }
 
@@ -66,22 +70,30 @@ struct ShardScan {
 impl Scan {
     pub(crate) fn new(client: Arc<Client>, kind: &str, prefix: &str, with_states: bool) -> Self {
         let (kind, prefix) = (kind.to_owned(), format!("{kind}/{prefix}"));
-        Self { client, kind, prefix, with_states, from: Bytes::new(), shards: Vec::new() }
+        Self { client, kind, prefix, with_states, from: Bytes::new(), store: None, shards: Vec::new() }
     }
 
     pub(crate) fn after(self, key: &str) -> Self {
-        let from = rows::after(&rows::state(&format!("{}/{key}", self.kind)));
-        Self { from, shards: Vec::new(), ..self }
+        let from = rows::after(&state(&format!("{}/{key}", self.kind)));
+        Self { from, store: None, ..self }
     }
 
     /// The next key, with its row if states were asked for.
     pub(crate) async fn next(&mut self) -> Result<Option<(String, Bytes)>, Error> {
-        let store = self.client.store(self.client.deadline(None)).await?;
-        let from = &self.from;
-        self.shards.resize_with(store.shards.into(), || ShardScan {
-            rows: VecDeque::new(),
-            next: Some(from.clone()),
-        });
+        loop {
+            let store = self.client.store(self.client.deadline(None)).await?;
+            match self.next_in(store).await {
+                Err(_) if self.client.router.is_replaced(store.id) => {}
+                next => return next,
+            }
+        }
+    }
+
+    async fn next_in(&mut self, store: StoreInfo) -> Result<Option<(String, Bytes)>, Error> {
+        if self.store.replace(store) != Some(store) {
+            let unread = |_| ShardScan { rows: VecDeque::new(), next: Some(self.from.clone()) };
+            self.shards = (0..store.shards).map(unread).collect();
+        }
         for (shard, scan) in (0..=ShardId::MAX).zip(&mut self.shards) {
             while let Some(from) = scan.next.clone().filter(|_| scan.rows.is_empty()) {
                 let (prefix, with_states) = (self.prefix.clone(), self.with_states);
@@ -94,7 +106,8 @@ impl Scan {
         let first = self.shards.iter_mut().filter(|scan| !scan.rows.is_empty());
         let first = first.min_by(|one, other| one.rows[0].0.cmp(&other.rows[0].0));
         let Some((row, value)) = first.and_then(|scan| scan.rows.pop_front()) else { return Ok(None) };
-        let key = rows::parse_state(&row).ok_or(Error::UnreadableReply)?;
+        self.from = rows::after(&row);
+        let key = parse_state(&row).ok_or(Error::UnreadableReply)?;
         Ok(Some((key.name().to_owned(), value)))
     }
 }

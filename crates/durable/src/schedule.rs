@@ -115,6 +115,10 @@ impl Schedule {
         }
     }
 
+    pub(crate) fn is_cron(&self) -> bool {
+        matches!(self.0, Repeat::Cron { .. })
+    }
+
     /// The first run after both the run at `last_ms` and `now_ms`. `None` if there is none.
     pub(crate) fn next(&self, last_ms: u64, now_ms: u64) -> Result<Option<u64>, ScheduleError> {
         let after_ms = now_ms.max(last_ms);
@@ -155,6 +159,6 @@ pub(crate) fn since_1970(time: SystemTime) -> Duration {
 }
 
 /// The wall clock, rounded down.
-pub(crate) fn now_ms() -> u64 {
+fn now_ms() -> u64 {
     u64::try_from(since_1970(host::time_of_day()).as_millis()).unwrap_or(u64::MAX)
 }

@@ -136,11 +136,14 @@ impl Service {
     /// Hands the leadership of all shards to other voters, and stops campaigning. Returns false if it still leads some after
     /// `within`.
     pub async fn hand_over(&self, within: Duration) -> bool {
-        self.0.host.hand_over(within).await
+        let began = tokio::time::Instant::now();
+        self.0.leaders.prepare_to_stop(within).await;
+        self.0.host.hand_over(within.saturating_sub(began.elapsed())).await
     }
 
     /// Stops all replicas and closes the files. All acknowledged writes are already on disk.
     pub async fn shutdown(&self) {
+        self.0.leaders.prepare_to_stop(Duration::MAX).await;
         self.0.node.tasks.end().await;
         self.0.host.shutdown().await;
     }

@@ -1,10 +1,13 @@
 //! The store's status, for operators.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
 use shards::ShardStatus;
+
+use crate::reminders::rows::{NEVER_MS, SET_ASIDE};
+use crate::schedule::since_1970;
 
 /// The store, as one node sees it. Its data about other nodes is up to half a second old.
 #[derive(Debug, Clone, Default)]
@@ -57,6 +60,23 @@ pub enum Problem {
     },
     /// A reminder or message keeps failing on a shard that this node leads.
     Failing(Failing),
+    /// A turn has run for more than five seconds on a shard that this node leads. Its key handles nothing else meanwhile.
+    Stuck {
+        /// The key, with its kind.
+        key: String,
+        /// For how long.
+        running: Duration,
+    },
+    /// A shard that this node leads rejects the turns that send to a key, because its [inbox](crate::Kind::inbox) is full.
+    FullInbox {
+        /// The key, with its kind.
+        key: String,
+    },
+    /// This node's wall clock disagrees with those of the other members. Reminders follow the majority, or wait if there is none.
+    WrongClock {
+        /// How far it is ahead. Negative if it is behind.
+        ahead_ms: i64,
+    },
 }
 
 impl Status {
@@ -69,6 +89,7 @@ impl Status {
             shards::Problem::StoreUnknown { node } => Some(Problem::StoreUnknown { node }),
             shards::Problem::OtherStore { nodes } => Some(Problem::OtherStore { nodes }),
             shards::Problem::MissingKind { kind } => Some(Problem::MissingKind { kind }),
+            shards::Problem::WrongClock { ahead_ms } => Some(Problem::WrongClock { ahead_ms }),
             _ => None,
         };
         let problems = problems.into_iter().filter_map(problem).collect();
@@ -88,6 +109,8 @@ pub struct Failing {
     pub failures: u32,
     /// The last error.
     pub error: String,
+    /// Whether it is [set aside](crate::Retry::set_aside_after), and no longer retried.
+    pub is_set_aside: bool,
 }
 
 /// The counters of one node.
@@ -142,7 +165,7 @@ pub struct Pending {
     pub reminder: Option<String>,
     /// The tag of the message.
     pub message: String,
-    /// When it is due, or is retried. `None` for a message that has not failed.
+    /// When it is due, or is retried. `None` for a message that has not failed, and for an item that is set aside.
     pub due: Option<SystemTime>,
     /// Whether it has a schedule.
     pub is_repeating: bool,
@@ -150,4 +173,19 @@ pub struct Pending {
     pub failures: u32,
     /// Why it failed last.
     pub last_error: Option<String>,
+    /// Whether it is [set aside](crate::Retry::set_aside_after), and no longer retried.
+    #[serde(skip)]
+    pub is_set_aside: bool,
 }
+
+impl Pending {
+    /// Recognises an item that is set aside. A leader of any release sends it as it is stored.
+    pub(crate) fn interpret(&mut self) {
+        self.reminder.take_if(|name| name.starts_with(SET_ASIDE));
+        self.is_set_aside =
+            self.due.take_if(|due| since_1970(*due) == Duration::from_millis(NEVER_MS)).is_some();
+    }
+}
+
+/// How many problems of one kind each shard reports. That is enough for an operator to find the cause.
+pub(crate) const REPORTED_MAX: usize = 8;

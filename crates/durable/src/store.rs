@@ -14,7 +14,8 @@ use crate::error::{Error, SpawnError};
 use crate::kind::Kind;
 use crate::node::Node;
 use crate::registers::Registers;
-use crate::wire::{Operation, Page};
+use crate::rows::Page;
+use crate::wire::Operation;
 
 /// Calls a cluster's durable store, from a member or from outside. Cloning is cheap.
 #[derive(Debug, Clone)]
@@ -67,7 +68,7 @@ impl Caller {
     ///
     /// # Errors
     ///
-    /// [`Error::Unavailable`] if a shard has no leader, a leader changes, or another backup is running.
+    /// [`Error::Unavailable`] if a shard has no leader, or a leader changes.
     pub async fn backup(&self) -> Result<Backup, Error> {
         Backup::begin(Arc::clone(&self.0)).await
     }

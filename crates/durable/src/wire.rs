@@ -4,19 +4,18 @@ use bytes::Bytes;
 use genserver::{Tagged, Wire};
 use keyed::Key;
 use serde::{Deserialize, Serialize};
-pub(crate) use shards::{ShardId, StoreInfo, encode};
+use shards::ShardId;
 
 use crate::error::Error;
-pub(crate) use crate::rows::Page;
 
 /// The comments name what a successful [`Reply`] holds.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Operation {
-    /// The handler's reply.
+    /// The handler's reply. Since 0.1.3 a trailer has the [`Callers`](genserver::Callers).
     Call(Call),
-    /// Nothing. The messages are in the order of their numbers.
+    /// Each [`FullInbox`] among their keys, or nothing from 0.1.2. The messages are in the order of their numbers.
     Deliver { source: ShardId, generation: u64, messages: Vec<(u64, Message)> },
-    /// A [`Page`] of the keys that begin with `prefix` and are not below `from`, with or without their states.
+    /// A [`Page`](crate::rows::Page) of the keys that begin with `prefix` and are not below `from`, with or without their states.
     Scan { prefix: String, from: Bytes, limit: u32, with_states: bool },
     /// [`Changes`] of the registers that begin with `prefix`. Without a cursor it only returns one.
     Changes { prefix: String, cursor: Option<Cursor> },
@@ -24,6 +23,12 @@ pub(crate) enum Operation {
     Inspect(Key),
     /// A step of the backup with this id. All but `Read` return the leader's generation.
     Backup(u64, BackupStep),
+    /// An `Option` of a [`FullInbox`].
+    Inbox(Key),
+    /// [`Retried`]: makes a page of the failing items of a kind or of one key due now.
+    Retry { kind: String, key: Option<Key>, from: Bytes },
+    /// Whether the key was running a turn.
+    EndTurn(Key),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -59,6 +64,21 @@ pub(crate) struct Message {
     pub(crate) message: Tagged,
 }
 
+/// A key whose inbox takes no further messages.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FullInbox {
+    pub(crate) key: Key,
+    /// The key whose full inbox blocks its first message, the key that blocks that one, and so on.
+    pub(crate) waits_for: Vec<Key>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Retried {
+    pub(crate) items: u64,
+    /// Where to continue.
+    pub(crate) next: Option<Bytes>,
+}
+
 /// A place in the changes that one leader has committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cursor {
@@ -82,7 +102,7 @@ pub(crate) enum BackupStep {
     Open,
     /// Accept messages again. It fails if the pause was interrupted.
     Resume,
-    /// A [`Page`] of the snapshot, from the first key up to the second.
+    /// A [`Page`](crate::rows::Page) of the snapshot, from the first key up to the second.
     Read(Bytes, Bytes),
     Close,
 }

@@ -259,9 +259,12 @@ struct Inbox(Weak<Shared>);
 
 impl Dispatch for Inbox {
     fn cast(&self, from: &Arc<Peer>, _server: &ServerName, body: Bytes) -> Result<(), Refusal> {
-        let heartbeat =
-            postcard::from_bytes(&body).ok().filter(|_| from.role == Role::Node).ok_or(Refusal::NoProc)?;
+        let heartbeat = postcard::take_from_bytes(&body).ok().filter(|_| from.role == Role::Node);
+        let (heartbeat, trailer) = heartbeat.ok_or(Refusal::NoProc)?;
         if let Some(Phase::Running(node)) = self.0.upgrade().map(|shared| shared.phase()) {
+            if let Ok(time_ms) = postcard::from_bytes(trailer) {
+                node.clock.heard(&from.node.id, time_ms);
+            }
             node.hear(&from.node.id, heartbeat);
         }
         Ok(())

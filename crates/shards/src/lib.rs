@@ -24,10 +24,12 @@
 //! | `replica` | elections, heartbeats, placement, snapshots and recovery |
 //! | `leader` | [`Application`], [`Leadership`] and the output [`Gate`] |
 //! | `router` | [`Router`]: finds leaders, and retries |
+//! | `clock` | [`Clock`]: the time of day by the majority |
 //! | `disk` | the journal and checkpoints, and [`found`] for a restore |
 //! | `format` | [`rows`], and the messages between nodes |
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod clock;
 mod disk;
 mod error;
 mod format;
@@ -39,6 +41,7 @@ mod settings;
 mod status;
 mod sync;
 
+pub use clock::{Clock, Time};
 pub use disk::{Broken, Health, NotFounded, Restoring, found};
 pub use error::{Error, OpenError};
 pub use format::{Leader, Reply, ShardId, StoreInfo, encode, rows, server_name};

@@ -1,5 +1,6 @@
 //! Finds the leader of a shard, and retries a request until it has an answer or its deadline has passed.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -62,6 +63,8 @@ enum Attempt<E> {
     Final(Result<Bytes, E>),
     NotExecuted(E),
     Unknown(String),
+    /// The connection ended during the attempt, so its outcome is unknown too.
+    Lost,
 }
 
 impl Router {
@@ -82,7 +85,8 @@ impl Router {
     /// # Errors
     ///
     /// [`Error::Unavailable`] if none does by the deadline.
-    pub async fn store(&self, deadline: Instant) -> Result<StoreInfo, Error> {
+    pub async fn store(&self, deadline: std::time::Instant) -> Result<StoreInfo, Error> {
+        let deadline = Instant::from_std(deadline);
         loop {
             if let Some(map) = &*locked(&self.map) {
                 return Ok(map.store);
@@ -99,16 +103,21 @@ impl Router {
     ///
     /// # Errors
     ///
-    /// The leader has rejected the operation, or the deadline has passed.
+    /// The leader has rejected the operation, the deadline has passed, the store was replaced, or three leaders went
+    /// down during its attempts.
     pub async fn send<O: Serialize, E: From<Error> + DeserializeOwned>(
         &self,
         store: u64,
         shard: ShardId,
         operation: &(dyn Fn(bool) -> O + Sync),
-        deadline: Instant,
+        deadline: std::time::Instant,
     ) -> Result<Bytes, Failed<E>> {
-        let (mut is_unknown, mut wait) = (false, PAUSE_MIN);
+        let deadline = Instant::from_std(deadline);
+        let (mut is_unknown, mut wait, mut lost) = (false, PAUSE_MIN, BTreeSet::new());
         let error = loop {
+            if self.is_replaced(store) {
+                break Error::unavailable("the durable store was replaced by one that was restored").into();
+            }
             let asked = self.leader(store, shard);
             let attempt = match &asked {
                 Some(leader) => {
@@ -125,6 +134,15 @@ impl Router {
                 Attempt::NotExecuted(error) => error,
                 Attempt::Unknown(reason) => {
                     is_unknown = true;
+                    Error::Unknown { reason }.into()
+                }
+                Attempt::Lost => {
+                    is_unknown = true;
+                    lost.insert(asked.clone());
+                    if lost.len() >= LOST_LEADERS_MAX {
+                        break Error::Unknown { reason: ENDS_LEADERS.to_owned() }.into();
+                    }
+                    let reason = format!("the link to the leader of shard {shard} went down during the call");
                     Error::Unknown { reason }.into()
                 }
             };
@@ -176,8 +194,15 @@ impl Router {
             Err(error) if error.executed() == Executed::No => {
                 Attempt::NotExecuted(unreachable(node, &error).into())
             }
+            Err(CallError::LinkDown) => Attempt::Lost,
             Err(error) => Attempt::Unknown(format!("`{node}`, the leader of shard {shard}: {error}")),
         }
+    }
+
+    /// Whether the cluster now has another store, which happens to a client when a backup is restored.
+    #[must_use]
+    pub fn is_replaced(&self, store: u64) -> bool {
+        locked(&self.map).as_ref().is_some_and(|map| map.store.id != store)
     }
 
     fn leader(&self, store: u64, shard: ShardId) -> Option<Leader> {
@@ -234,9 +259,9 @@ impl Router {
 
 pub(crate) fn unreachable(node: &NodeId, error: &CallError) -> Error {
     match error {
-        CallError::Refused(netkernel::Refusal::NoProc) => {
-            Error::unavailable(format_args!("`{node}` was built without durable servers"))
-        }
+        CallError::Refused(netkernel::Refusal::NoProc) => Error::unavailable(format_args!(
+            "`{node}` was built without durable servers, or its release lacks this request"
+        )),
         error => Error::unavailable(format_args!("`{node}`: {error}")),
     }
 }
@@ -256,6 +281,10 @@ impl fmt::Debug for Router {
     }
 }
 
+/// An operation that ends the process would otherwise be retried at every new leader.
+const LOST_LEADERS_MAX: usize = 3;
+const ENDS_LEADERS: &str =
+    "three leaders went down during this call, so it is not retried: its handler may end the process";
 const PAUSE_MIN: Duration = Duration::from_millis(4);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 const MAP_AGE_AFTER_FAILURE: Duration = Duration::from_millis(10);

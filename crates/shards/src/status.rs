@@ -95,4 +95,9 @@ pub enum Problem {
         /// The kind.
         kind: String,
     },
+    /// This node's wall clock disagrees with those of the other members.
+    WrongClock {
+        /// How far it is ahead. Negative if it is behind.
+        ahead_ms: i64,
+    },
 }

@@ -50,6 +50,22 @@ enum Online {
         #[arg(id = "name", value_name = "KEY")]
         key: String,
     },
+    /// Retry the failing reminders and messages of a key, or of a whole kind, now
+    Retry {
+        /// The kind of servers
+        kind: String,
+        /// The key; without it, all keys of the kind
+        #[arg(id = "name", value_name = "KEY")]
+        key: Option<String>,
+    },
+    /// End the turn that a key is running, and roll it back
+    EndTurn {
+        /// The kind of servers
+        kind: String,
+        /// The key
+        #[arg(id = "name", value_name = "KEY")]
+        key: String,
+    },
     /// Write a backup of the whole store to a new file, while it serves
     Backup {
         /// The file to create
@@ -82,6 +98,8 @@ impl Durable {
             Some(Online::Discard { kind, key }) => {
                 discard(&session, control::DiscardFailing { kind, key }).await
             }
+            Some(Online::Retry { kind, key }) => retry(&session, control::RetryFailing { kind, key }).await,
+            Some(Online::EndTurn { kind, key }) => end_turn(&session, control::EndTurn { kind, key }).await,
             Some(Online::Backup { file }) => back_up(&session, &file, format).await,
             Some(Online::Recover { accept_loss }) => recover(&session, accept_loss, format).await,
         };
@@ -147,8 +165,8 @@ fn stored_key(stored: &StoredKey) -> Answer {
     };
     let mut table = Table::new(["reminder", "message", "due", ">failures", "last error"]);
     for one in &stored.pending {
-        let due =
-            due(one).unwrap_or_else(|| "now".to_owned()) + if one.is_repeating { ", repeats" } else { "" };
+        let due = due(one).unwrap_or_else(|| if one.is_set_aside { "set aside" } else { "now" }.to_owned())
+            + if one.is_repeating { ", repeats" } else { "" };
         let [name, error] = [&one.reminder, &one.last_error].map(|text| text.as_deref().unwrap_or("-"));
         table.row([
             name.into(),
@@ -162,14 +180,18 @@ fn stored_key(stored: &StoredKey) -> Answer {
         text += &format!("\n{table}");
     }
     let pending = stored.pending.iter().map(|one| {
-        json!({
+        let mut item = json!({
             "reminder": one.reminder,
             "message": one.message,
             "due": due(one),
             "repeats": one.is_repeating,
             "failures": one.failures,
             "last_error": one.last_error,
-        })
+        });
+        if one.is_set_aside {
+            item["set_aside"] = true.into();
+        }
+        item
     });
     let data = json!({
         "shard": stored.shard,
@@ -188,6 +210,27 @@ async fn discard(session: &Session, command: control::DiscardFailing) -> Result<
     }
     let text = format!("discarded {}\n", counted(discarded, "failing item"));
     Ok(Answer::new(json!({"discarded": discarded}), text))
+}
+
+async fn retry(session: &Session, command: control::RetryFailing) -> Result<Answer> {
+    let retried = session.ask_on_within(None, &command, PATIENCE).await?;
+    if retried == 0 {
+        let subject = if command.key.is_some() { "key" } else { "kind" };
+        bail!("nothing was retried: no reminder or message of this {subject} has failed");
+    }
+    let text = format!(
+        "retrying {}; `clusterluck doctor` reports those that fail again\n",
+        counted(retried, "failing item")
+    );
+    Ok(Answer::new(json!({"retried": retried}), text))
+}
+
+async fn end_turn(session: &Session, command: control::EndTurn) -> Result<Answer> {
+    if !session.ask_on_within(None, &command, PATIENCE).await? {
+        bail!("nothing was ended: this key is running no turn");
+    }
+    let text = "ended the turn; a reminder or stored message is retried, until `clusterluck durable discard` deletes it\n";
+    Ok(Answer::new(json!({"ended": true}), text.to_owned()))
 }
 
 async fn recover(session: &Session, accepts_loss: bool, format: Format) -> Result<Answer> {

@@ -9,7 +9,7 @@ use crate::render::text::listed;
 use crate::survey::Survey;
 
 /// The codes that only nodes report. A code of a later release is shown as `other`.
-pub(super) const CODES: [&str; 16] = [
+pub(super) const CODES: [&str; 18] = [
     "cannot-open",
     "opening",
     "unresponsive",
@@ -26,6 +26,8 @@ pub(super) const CODES: [&str; 16] = [
     "restored-folder",
     "kind-missing",
     "reminder-failing",
+    "full-inbox",
+    "wrong-clock",
 ];
 
 /// The findings of all members. Equal ones are merged.

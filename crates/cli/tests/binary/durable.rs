@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clusterluck::durable::{DurableAddr, DurableCx, Error, Registers};
+use clusterluck::durable::{DurableAddr, DurableCx, Error, Kind, Registers, Retry};
 use clusterluck::genserver::{
     Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Request, Routes, Wire,
 };
@@ -211,9 +211,9 @@ async fn an_operator_calls_a_durable_key_and_sees_its_state_and_reminders() {
         let options = ["--cookie-file", &cookie, "--port", &port, "--timeout", "100s"];
         place.run(&[&options, arguments].concat()).await.document()
     };
-    for _ in 0..2 {
+    for message in ["null", " null\n"] {
         assert_eq!(
-            run(&["call", "alarms", "ring", "--key", "ada", "--idempotency-key", "7"]).await["data"],
+            run(&["call", "alarms", "ring", message, "--key", "ada", "--idempotency-key", "7"]).await["data"],
             1
         );
     }
@@ -242,4 +242,53 @@ async fn an_operator_calls_a_durable_key_and_sees_its_state_and_reminders() {
         (&shown["data"]["state"]["rings"], &shown["data"]["pending"][0]["reminder"]),
         (&json!(1), &json!("again"))
     );
+}
+
+#[derive(Default, Serialize, Deserialize, clusterluck::Wire)]
+struct Export;
+
+#[clusterluck::server]
+impl Export {
+    #[cast]
+    async fn hang(&mut self) {
+        std::future::pending::<()>().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_ends_a_turn_that_hangs_and_retries_or_discards_its_message() {
+    let place = Place::new();
+    let builder = Cluster::builder("bank").cookie_file(place.cookie()).data_dir(place.path().join("bank"));
+    let cluster = builder.start().await.unwrap();
+    let store = cluster.durable().shards(1).open().await.unwrap();
+    let kind = Kind::new(|_| Export).retry(Retry::default().set_aside_after(1));
+    let exports = store.spawn("exports", kind).unwrap();
+    let (cookie, port) = (place.cookie().display().to_string(), cluster.address().port().to_string());
+    let durable = async |arguments: &[&str]| {
+        let options = ["--cookie-file", &cookie, "--port", &port, "--timeout", "100s"];
+        let mut document = place.run(&[&options, arguments].concat()).await.document();
+        if document["ok"] == true {
+            assert_valid("durable", &document);
+        }
+        document["data"].take()
+    };
+    let get = from_runbooks("durable get <kind> <key>", &["exports", "ada"]);
+    let end_turn = from_runbooks("durable end-turn <kind> <key>", &["exports", "ada"]);
+    let retry = from_runbooks("durable retry <kind> <key>", &["exports", "ada"]);
+    let discard = from_runbooks("durable discard <kind> <key>", &["exports", "ada"]);
+    let retry_kind = vec!["durable", "retry", "exports"];
+    store.ready(PATIENCE).await.unwrap();
+    assert_eq!([durable(&end_turn).await, durable(&retry_kind).await], [Value::Null, Value::Null]);
+    exports.key("ada").hang().timeout(PATIENCE).await.unwrap();
+    for (failures, retry) in [(1, retry_kind), (2, retry)] {
+        eventually("the turn runs", async || durable(&end_turn).await["ended"] == true).await;
+        let is_set_aside = async || {
+            let item = &durable(&get).await["pending"][0];
+            item["set_aside"] == true && item["failures"] == failures && item["reminder"].is_null()
+        };
+        eventually("the message is set aside", is_set_aside).await;
+        assert_eq!(durable(&retry).await["retried"], 1);
+    }
+    let is_discarded = async || durable(&discard).await["discarded"] == 1;
+    eventually("the message is discarded, although its retry hangs", is_discarded).await;
 }

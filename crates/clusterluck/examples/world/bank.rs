@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
-use clusterluck::durable::{Rule, Store};
+use clusterluck::durable::{Kind, Rule, Store};
 use clusterluck::sim::bank::{self, Account};
 use clusterluck::sim::{self, Faults, Nodes, SECOND, Simulation, World};
 use clusterluck::{Builder, client};
 
-/// Four nodes and a client. The journal is tiny, so that replicas which lag need snapshots.
+/// Four nodes and a client, all with load on the accounts. The journal is tiny, so that replicas which lag need snapshots.
 pub(crate) async fn start(world: &World, without: Option<Rule>) -> sim::Result<Nodes<Store>> {
     let service = move |builder: Builder| async move {
         let open = builder.start().await?.durable().founder("n1").shards(4);
         let store =
             open.settings(|settings| settings.journal_bytes(16 << 10).without(without)).open().await?;
-        store.spawn("accounts", Account::new)?;
+        // Shorter than most hangs of the nemesis, so that turns are ended too.
+        store.spawn("accounts", Kind::new(Account::new).turn_timeout(SECOND / 2))?;
         Ok(store)
     };
     let nodes = world.start(4, service).await?;
@@ -36,6 +37,8 @@ pub(crate) fn simulation(
         let faults = faults.clone();
         async move {
             let nodes = start(&world, without).await?;
+            nodes.each(|store| bank::rollbacks_and_deletions(store.kind("accounts")));
+            nodes.each(|store| bank::registers(store.registers("registers")));
             world.nemesis(faults, storm).await;
             world.settle(recovery).await?;
             nodes

@@ -5,6 +5,7 @@ mod open;
 mod report;
 mod topology;
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -24,8 +25,8 @@ pub(crate) struct DurableLayer {
     base: Base,
     server: ServerName,
     inbox: Arc<dyn Dispatch>,
-    /// The backup that an operator is reading, and the cursor of its next part.
-    backup: Mutex<Option<(u64, Backup)>>,
+    /// The backups that operators are reading, each with the cursor of its next part. The one read last comes first.
+    backups: Mutex<VecDeque<(u64, Backup)>>,
     /// Whether the node itself retries an `open` that has failed.
     is_retried: AtomicBool,
 }
@@ -45,13 +46,13 @@ impl DurableLayer {
             server: durable::server_name(),
             inbox: service.dispatch(),
             service,
-            backup: Mutex::default(),
+            backups: Mutex::default(),
             is_retried: AtomicBool::new(false),
         }
     }
 
-    fn backup(&self) -> MutexGuard<'_, Option<(u64, Backup)>> {
-        self.backup.lock().unwrap_or_else(PoisonError::into_inner)
+    fn backups(&self) -> MutexGuard<'_, VecDeque<(u64, Backup)>> {
+        self.backups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether this node has store files that are not open, so that it cannot report on them.

@@ -5,6 +5,7 @@
 //!
 //! Records name keys and no shards, so a backup restores into any number of shards.
 
+pub(crate) mod leader;
 mod restore;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -17,14 +18,19 @@ use keyed::Key;
 use netkernel::host;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use shards::rows::{COUNTERS, Counters};
+use shards::{ShardId, StoreInfo, encode};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub use self::restore::{RestoreError, restore};
 use crate::client::Client;
 use crate::error::Error;
-use crate::rows::{self, Counters, Expiring, Receipt, Scheduled};
-use crate::wire::{BackupStep, Message, Operation, Page, ShardId, StoreInfo, encode};
+use crate::messages::rows::{parse_numbered, received};
+use crate::reminders::rows::{Scheduled, parse_scheduled};
+use crate::rows::{self, Expiring, Page};
+use crate::turns::rows::{Receipt, parse_state};
+use crate::wire::{BackupStep, Message, Operation};
 
 const MAGIC: &[u8] = b"clusterluck durable backup\n";
 const FORMAT: u32 = 1;
@@ -85,8 +91,8 @@ impl Contents {
 /// A running backup, from [`Caller::backup`](crate::Caller::backup). Write all of its chunks to one file.
 ///
 /// It has every write that was acknowledged before it began, and each message between servers exactly once. It is a
-/// point-in-time snapshot of each shard, but not across shards. If it is dropped early, it blocks the next backup for up to two
-/// minutes.
+/// point-in-time snapshot of each shard, but not across shards. If it is dropped early, the leaders keep their snapshots for two
+/// minutes. Up to four backups can run at once, and a fifth ends the one that has been idle longest.
 #[derive(Debug)]
 pub struct Backup {
     source: Source,
@@ -146,8 +152,7 @@ impl Backup {
         source.step_all(BackupStep::Resume).await?;
         let mut counters = Vec::new();
         for shard in 0..source.store.shards {
-            let page: Page =
-                source.step(shard, BackupStep::Read(rows::COUNTERS, rows::after(&rows::COUNTERS))).await?;
+            let page: Page = source.step(shard, BackupStep::Read(COUNTERS, rows::after(&COUNTERS))).await?;
             counters.push(page.rows.first().map(|(_, value)| decode(value)).transpose()?.unwrap_or_default());
         }
         // The outboxes come last: their messages follow those in the inboxes, and all `H` rows are known by then.
@@ -256,18 +261,18 @@ impl Backup {
             }
             Some(b'M') => {
                 let scheduled = decode(value)?;
-                rows::parse_scheduled(row).map(|(key, name)| match name {
+                parse_scheduled(row).map(|(key, name)| match name {
                     Some(name) => Record::Reminder { key, name: name.to_owned(), reminder: scheduled },
                     None => Record::Message { key, message: scheduled },
                 })
             }
             Some(b'S') => {
                 let Expiring { expires_ms, value: state } = decode(value)?;
-                rows::parse_state(row).map(|key| Record::State { key, life_ms: life(expires_ms), state })
+                parse_state(row).map(|key| Record::State { key, life_ms: life(expires_ms), state })
             }
             _ => {
-                let (target, number) = rows::parse_numbered(row).ok_or(Error::UnreadableReply)?;
-                let source = rows::received(shard, self.generations[usize::from(shard)]);
+                let (target, number) = parse_numbered(row).ok_or(Error::UnreadableReply)?;
+                let source = received(shard, self.generations[usize::from(shard)]);
                 if self.received.get(&(target, source)).is_some_and(|highest| number <= *highest) {
                     return Ok(None);
                 }

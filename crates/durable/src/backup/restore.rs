@@ -6,12 +6,15 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use netkernel::NodeId;
-use shards::{Broken, NotFounded, OpenError, Restoring, Settings};
+use shards::rows::{COUNTERS, Counters};
+use shards::{Broken, NotFounded, OpenError, Restoring, Settings, ShardId, encode};
 use thiserror::Error;
 
 use super::{Contents, FORMAT, MAGIC, Record};
-use crate::rows::{self, Counters, Expiring};
-use crate::wire::{Identity, ShardId, TURN_BYTES_MAX, encode};
+use crate::reminders::rows as items;
+use crate::rows::{self, Expiring};
+use crate::turns::rows as turns;
+use crate::wire::TURN_BYTES_MAX;
 
 /// Why a backup was not restored. No store was created in the data directory.
 #[derive(Debug, Error)]
@@ -161,27 +164,27 @@ impl Rebuilt {
         let (key, row, value, index) = match record {
             Record::State { key, life_ms, state } => {
                 *self.keys.entry(files.store().shard_of(key.as_str())).or_default() += 1;
-                let row = rows::state(key.as_str());
+                let row = turns::state(key.as_str());
                 let index = life_ms.map(|life_ms| rows::expiry(life_ms, &row));
                 (key, row, encode(&Expiring { expires_ms: life_ms, value: state }), index)
             }
             Record::Reminder { key, name, reminder } => {
-                let row = rows::reminder(&key, &name);
-                (key, row.clone(), encode(&reminder), Some(rows::due(reminder.due_ms, &row)))
+                let row = items::reminder(&key, &name);
+                (key, row.clone(), encode(&reminder), Some(items::due(reminder.due_ms, &row)))
             }
             Record::Message { key, message } => {
-                let row = rows::message(&key, self.contents.messages);
-                (key, row.clone(), encode(&message), Some(rows::due(message.due_ms, &row)))
+                let row = items::message(&key, self.contents.messages);
+                (key, row.clone(), encode(&message), Some(items::due(message.due_ms, &row)))
             }
             Record::IdempotencyKey { key, name, life_ms, receipt } => {
-                let row = rows::receipt(&key, &Identity::Named(name));
+                let row = turns::named_receipt(&key, &name);
                 let value = encode(&Expiring { expires_ms: Some(life_ms), value: receipt });
                 (key, row.clone(), value, Some(rows::expiry(life_ms, &row)))
             }
             Record::End { next_number } => return self.end(files, next_number),
         };
         let shard = files.store().shard_of(key.as_str());
-        for index in index.into_iter().chain(has_failed.then(|| rows::failing(&row))) {
+        for index in index.into_iter().chain(has_failed.then(|| items::failing(&row))) {
             files.insert(shard, index, Bytes::new())?;
         }
         files.insert(shard, row, value)
@@ -196,7 +199,7 @@ impl Rebuilt {
                 keys: self.keys.get(&shard).copied().unwrap_or(0),
                 ..Counters::default()
             };
-            files.insert(shard, rows::COUNTERS, encode(&counters))?;
+            files.insert(shard, COUNTERS, encode(&counters))?;
         }
         self.is_complete = true;
         Ok(())

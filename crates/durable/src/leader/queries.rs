@@ -9,8 +9,10 @@ use netkernel::Responder;
 use shards::Broken;
 
 use super::Leader;
-use crate::rows::{self, Expiring, Scheduled};
+use crate::reminders::rows::{Scheduled, parse_scheduled, scheduled};
+use crate::rows::{self, Expiring};
 use crate::status::{Inspected, Pending, StoredState};
+use crate::turns::rows::state;
 use crate::wire::Reply;
 
 pub(super) fn scan(
@@ -20,7 +22,8 @@ pub(super) fn scan(
     with_states: bool,
     responder: Responder,
 ) -> Result<(), Broken> {
-    let (first, mut state) = (rows::state(prefix), leader.state());
+    let first = state(prefix);
+    let mut state = leader.state();
     let limit = usize::try_from(limit).unwrap_or(usize::MAX).min(ROWS_MAX);
     let mut page = state.gate.scan(from.max(&first), &rows::end_of(&first), limit)?;
     if !with_states {
@@ -31,20 +34,22 @@ pub(super) fn scan(
 }
 
 pub(super) fn inspect(leader: &Leader, key: &Key, responder: Responder) -> Result<(), Broken> {
-    let (term, prefix, mut pending) = (&leader.term, rows::scheduled(key), Vec::new());
-    let stored = leader.state().gate.get::<Expiring<Tagged>>(&rows::state(key.as_str()))?;
+    let (term, prefix, mut pending) = (&leader.term, scheduled(key), Vec::new());
+    let stored = leader.state().gate.get::<Expiring<Tagged>>(&state(key.as_str()))?;
     let (end, mut next) = (rows::end_of(&prefix), Some(prefix));
     while let Some(from) = next.filter(|_| pending.len() < PENDING_MAX) {
         let page = leader.state().gate.scan(&from, &end, PENDING_MAX - pending.len())?;
         for (row, value) in page.rows {
-            let Scheduled { due_ms, message, repeat, failures, last_error } = term.health.decode(&value)?;
+            let Scheduled { due_ms, message, repeat, failures, last_error, .. } =
+                term.health.decode(&value)?;
             pending.push(Pending {
-                reminder: term.health.parsed(rows::parse_scheduled(&row))?.1.map(str::to_owned),
+                reminder: term.health.parsed(parse_scheduled(&row))?.1.map(str::to_owned),
                 message: tag_of(message),
                 due: (due_ms > 0).then(|| SystemTime::UNIX_EPOCH + Duration::from_millis(due_ms)),
                 is_repeating: repeat.is_some(),
                 failures,
                 last_error,
+                is_set_aside: false,
             });
         }
         next = page.next;
@@ -71,7 +76,7 @@ fn tag_of(message: Tagged) -> String {
 }
 
 const ROWS_MAX: usize = 1_000;
-/// All reminders of a key, and the first of its messages.
+/// More than the reminders of a key, so that the first of its messages show too.
 const PENDING_MAX: usize = 300;
 /// The reply has to fit into one message of the mesh.
 const JSON_BYTES_MAX: usize = 3 << 20;

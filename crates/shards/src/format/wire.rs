@@ -64,6 +64,8 @@ pub(crate) struct Map {
 }
 
 /// What each node casts to each other twice a second. It replaces Raft's heartbeats for all shards.
+///
+/// Since 0.1.3 a cast has a trailer: the sender's wall clock, in milliseconds since 1970.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Heartbeat {
     pub(crate) store: Option<StoreInfo>,

@@ -143,6 +143,12 @@ impl<R: Release> Gate<R> {
         }
     }
 
+    /// Has `release` wait for the last write of a row. Returns false, and makes no release, if that write is committed already.
+    pub fn await_row(&mut self, row: &[u8], release: impl FnOnce() -> R) -> bool {
+        let batch = self.batches.iter_mut().rfind(|batch| batch.writes.contains_key(row));
+        batch.map(|batch| batch.releases.push(release())).is_some()
+    }
+
     /// Stores the shard time, which otherwise only an entry with writes does.
     pub fn save_time(&mut self) {
         self.submit(Vec::new(), []);

@@ -11,6 +11,7 @@ use netkernel::host::Tasks;
 use netkernel::{BoxFuture, Responder, Role};
 
 pub use self::gate::{Entry, Gate, Release};
+use crate::clock::Clock;
 use crate::disk::{Broken, Health, Layer, Machine, Rows, View};
 use crate::format::rows::Page;
 use crate::format::{ShardId, StoreInfo};
@@ -53,6 +54,8 @@ pub struct Leadership {
     pub health: Health,
     /// For the application's tasks. They also stop with the replica.
     pub tasks: Tasks,
+    /// The time of day.
+    pub clock: Arc<Clock>,
     pub(crate) rows: Arc<Rows>,
     pub(crate) replica: Arc<Replica<Machine>>,
     pub(crate) term: Term,

@@ -10,6 +10,7 @@ use netkernel::{CallError, NodeId, PeerEvent, Refusal};
 use super::Node;
 use super::peers::{ROUND, SILENCE, Standing};
 use super::placement::{Layout, Present};
+use crate::clock;
 use crate::disk::{Broken, Head};
 use crate::format::{Answer, Claim, Greeting, Heartbeat, Hosted, Request, ShardId, encode};
 use crate::sync::locked;
@@ -71,8 +72,10 @@ impl Node {
 
     fn announce(self: &Arc<Self>, members: &[NodeId]) {
         locked(&self.disk.seen).retain(members);
+        self.clock.retain(members);
         let heartbeat = self.heartbeat();
-        let (body, mut peers, mut open) = (encode(&heartbeat), locked(&self.peers), Vec::new());
+        let (body, mut peers, mut open) =
+            (encode(&(&heartbeat, clock::own_ms())), locked(&self.peers), Vec::new());
         peers.retain(members);
         heartbeat.claims.iter().for_each(|claim| peers.claimed(claim.clone()));
         for member in members.iter().filter(|member| **member != self.context.me) {

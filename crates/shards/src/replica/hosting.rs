@@ -26,7 +26,8 @@ impl Node {
     pub(super) async fn start_replica(self: &Arc<Self>, machine: Machine) -> Result<Arc<Shard>, Broken> {
         let store = self.disk.store().expect("a node joins a store before it has a replica");
         let (id, machine) = (machine.rows.stored().id, Arc::new(machine));
-        let link = Arc::new(Link::new(Arc::clone(&self.context.net), store.id, machine.shard));
+        let link =
+            Arc::new(Link::new(Arc::clone(&self.context.net), store.id, machine.shard, self.outages.clone()));
         let config = Config::default().lease(LEASE).request_timeout(REQUEST_WITHIN);
         let replica = Replica::start(id, config, machine.log.clone(), Arc::clone(&machine), link).await;
         let shard =
@@ -64,9 +65,7 @@ impl Node {
         let named = |to: ReplicaId| self.shard(number).filter(|shard| shard.replica.id() == to);
         Ok(match request {
             ReplicaRequest::Raft { to, request } => match named(to) {
-                Some(shard) => {
-                    shard.replica.handle(request).await.ok().map(|response| Answer::done(&response))
-                }
+                Some(shard) => shard.handle(request).await.map(|response| Answer::done(&response)),
                 None => None,
             },
             ReplicaRequest::Host { generation, since } => {

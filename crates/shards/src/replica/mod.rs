@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use consensus::Outages;
 use netkernel::host::Tasks;
 use netkernel::host::watch;
 use netkernel::{Net, NodeId, Peer, Responder, Role, ServerName};
@@ -24,6 +25,7 @@ use self::peers::Peers;
 use self::placement::Layout;
 pub use self::recovery::Recovery;
 use self::shard::Shard;
+use crate::clock::Clock;
 use crate::disk::{Broken, Disk, Machine};
 use crate::error::Error;
 use crate::format::{Answer, Greeting, Map, Request, ShardId, encode, server_name};
@@ -52,6 +54,9 @@ pub(crate) struct Node {
     /// Held while a replica is created or deleted.
     hosting: tokio::sync::Mutex<()>,
     peers: Mutex<Peers>,
+    pub(crate) clock: Arc<Clock>,
+    /// Shared, so that an unreachable node is logged once and not once for each shard.
+    outages: Outages,
     /// What leaders place their replicas by.
     layout: watch::Sender<Arc<Layout>>,
     /// Something has changed that the other nodes should hear at once.
@@ -77,6 +82,8 @@ impl Node {
             shards: Mutex::default(),
             hosting: tokio::sync::Mutex::new(()),
             peers: Mutex::default(),
+            clock: Arc::default(),
+            outages: Outages::new("the durable store"),
             layout: watch::Sender::new(Arc::default()),
             news: Notify::new(),
             is_stopping: AtomicBool::new(false),

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use consensus::{Log, Payload, ReplicaId};
 use netkernel::{NodeId, host};
 
 use super::Node;
 use super::peers::Standing;
+use crate::clock;
 use crate::disk::{Broken, Head};
 use crate::error::Error;
 use crate::format::rows::{self, Counters, Write};
@@ -46,10 +47,8 @@ impl Node {
             }
             if !is_dry_run {
                 // The clock keeps generations apart even if no replica is left to remember the last one.
-                let now = host::time_of_day().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-                let now_ms = u64::try_from(now.as_millis()).unwrap_or(0);
                 let known = survivors.values().map(|survivor| survivor.generation).max().unwrap_or(0);
-                let generation = known.max(now_ms << 16) + 1 + host::random() % (1 << 16);
+                let generation = known.max(clock::own_ms() << 16) + 1 + host::random() % (1 << 16);
                 let (node, from) =
                     best.map_or((&self.context.me, None), |(node, best)| (*node, Some(best.id)));
                 self.ask::<()>(node, &ask(ReplicaRequest::Refound { from, generation }), WITHIN).await?;

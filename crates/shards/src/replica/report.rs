@@ -21,6 +21,7 @@ impl Node {
             return Status { problems: vec![problem], ..Status::default() };
         };
         let mut status = Status { store: Some(store.id), copies: store.copies, ..Status::default() };
+        status.problems.extend(self.clock.error_ms().map(|ahead_ms| Problem::WrongClock { ahead_ms }));
         // A node that has just joined the store must not seem to have nothing to wait for.
         self.update_layout(&self.context.topology.members());
         let (layout, kinds) = (self.layout.borrow().clone(), self.context.application.kinds());

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::{Replica, ReplicaId, Role, Status, Term};
+use consensus::{Replica, ReplicaId, Response, Role, Status, Term};
 use netkernel::host::Tasks;
 use netkernel::{NodeId, host};
 use tokio::sync::Notify;
@@ -44,6 +44,8 @@ struct State {
     status: Status,
     phase: Phase,
     election_at: Instant,
+    /// The term of the last claim that this replica has heard or made, and when. `None` after the leader's session has ended.
+    last_claim: Option<(u64, Instant)>,
     needs_heartbeat: bool,
     /// What this replica had applied when it last made its claim, and the time before.
     announced: [u64; 2],
@@ -80,6 +82,7 @@ impl Shard {
                 status,
                 phase: Phase::Following,
                 election_at,
+                last_claim: None,
                 needs_heartbeat: false,
                 announced: [0; 2],
             }),
@@ -180,6 +183,7 @@ impl Shard {
                     generation: self.generation,
                     health: node.disk.health.clone(),
                     tasks: self.tasks.child(),
+                    clock: Arc::clone(&node.clock),
                     rows: Arc::clone(rows),
                     replica: Arc::clone(&self.replica),
                     term,
@@ -327,6 +331,7 @@ impl Shard {
         let counters = counters.and_then(|counters| postcard::from_bytes::<Counters>(&counters).ok());
         let mut state = locked(&self.state);
         state.announced = [applied, state.announced[0]];
+        state.last_claim = Some((term.number, Instant::now()));
         Some(Claim {
             shard: self.number,
             leader: Leader { generation: self.generation, term, node: me.clone() },
@@ -342,12 +347,29 @@ impl Shard {
         let mut state = locked(&self.state);
         if claim.leader.generation == self.generation && claim.leader.term.number >= state.status.term {
             state.election_at = Instant::now() + SILENCE + jitter();
+            state.last_claim = Some((claim.leader.term.number, Instant::now()));
             // A leader that was deposed learns it from the answers.
             if state.status.role == Role::Leader && self.replica.leading() < Some(claim.leader.term) {
                 state.needs_heartbeat = true;
                 self.alert.notify_one();
             }
         }
+    }
+
+    /// Answers another replica. Claims replace Raft's heartbeats, so they also replace its lease: a follower that has lost only its
+    /// own link to the leader gets no pre-vote.
+    pub(super) async fn handle(&self, request: consensus::Request) -> Option<Response> {
+        let is_premature = match (&request, locked(&self.state).last_claim) {
+            (consensus::Request::PreVote { vote, .. }, Some((term, at))) => {
+                vote.term.number <= term + 1 && at.elapsed() < CLAIM_LEASE
+            }
+            _ => false,
+        };
+        let mut response = self.replica.handle(request).await.ok()?;
+        if let Response::Voted { granted, .. } = &mut response {
+            *granted &= !is_premature;
+        }
+        Some(response)
     }
 
     /// A follower that has restarted does not know what is committed until its leader sends something.
@@ -363,6 +385,7 @@ impl Shard {
 
     /// The session with the leader has ended, so the election need not wait for its silence or its lease.
     pub(super) async fn lose_leader(&self) {
+        locked(&self.state).last_claim = None;
         self.replica.suspect_leader().await;
         let election_at = &mut locked(&self.state).election_at;
         *election_at = (*election_at).min(Instant::now() + RECONNECT + jitter());
@@ -411,4 +434,6 @@ const LAG_MAX: u64 = 16;
 const CAMPAIGN_MIN: Duration = Duration::from_millis(200);
 /// Time for a leader whose connection was only reset to make its claim again.
 const RECONNECT: Duration = Duration::from_millis(150);
+/// Shorter than [`SILENCE`], so that it has ended on all replicas when the first one campaigns against a silent leader.
+const CLAIM_LEASE: Duration = SILENCE.saturating_sub(Duration::from_millis(250));
 const RETRY: Duration = Duration::from_millis(50);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::{BoxFuture, ReplicaId, Response, Snapshot, Transport, Unreachable, Vote};
+use consensus::{BoxFuture, Outages, ReplicaId, Response, Snapshot, Transport, Unreachable, Vote};
 use netkernel::{Net, NodeId, ServerName, host};
 use serde::de::DeserializeOwned;
 
@@ -18,11 +18,12 @@ pub(super) struct Link {
     layer: ServerName,
     store: u64,
     shard: ShardId,
+    outages: Outages,
 }
 
 impl Link {
-    pub(super) fn new(net: Arc<dyn Net>, store: u64, shard: ShardId) -> Self {
-        Self { net, layer: server_name(), store, shard }
+    pub(super) fn new(net: Arc<dyn Net>, store: u64, shard: ShardId, outages: Outages) -> Self {
+        Self { net, layer: server_name(), store, shard, outages }
     }
 
     async fn ask<R: DeserializeOwned>(
@@ -46,6 +47,10 @@ impl Transport<Image> for Link {
     ) -> BoxFuture<'_, Result<Response, Unreachable>> {
         let node = node.clone();
         Box::pin(async move { self.ask(&node, ReplicaRequest::Raft { to, request }, REQUEST_WITHIN).await })
+    }
+
+    fn outages(&self) -> Outages {
+        self.outages.clone()
     }
 
     /// One page is in memory at a time, and each is on the receiver's disk before the next is read.

@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use control::server::Commands;
 use control::{
-    BackUpStore, BackupPart, CallKey, DiscardFailing, Failure, InspectKey, JsonMessage, LostShard,
-    PendingInfo, RecoverStore, ShardInfo, ShardReplica, Shards, StoreInfo, StoredKey,
+    BackUpStore, BackupPart, CallKey, DiscardFailing, EndTurn, Failure, InspectKey, JsonMessage, LostShard,
+    PendingInfo, RecoverStore, RetryFailing, ShardInfo, ShardReplica, Shards, StoreInfo, StoredKey,
 };
 use durable::{DurableCall, Pending, Recovery, ReplicaStatus, ShardStatus};
 use genserver::{JsonCast, JsonRequest};
@@ -20,6 +20,8 @@ impl DurableLayer {
         commands.add(self, |layer, _: Shards| async move { layer.shards() });
         commands.add(self, Self::inspect);
         commands.add(self, Self::discard);
+        commands.add(self, Self::retry);
+        commands.add(self, Self::end_turn);
         commands.add(self, Self::back_up);
         commands.add(self, Self::recover);
     }
@@ -54,6 +56,18 @@ impl DurableLayer {
         self.service.caller().kind::<()>(&kind).key(key).discard_failing().await.map_err(failed)
     }
 
+    async fn retry(self: Arc<Self>, RetryFailing { kind, key }: RetryFailing) -> Result<u64, Failure> {
+        let kind = self.service.caller().kind::<()>(&kind);
+        match key {
+            Some(key) => kind.retry_failing(key).await.map_err(failed),
+            None => kind.retry_all_failing().await.map_err(failed),
+        }
+    }
+
+    async fn end_turn(self: Arc<Self>, EndTurn { kind, key }: EndTurn) -> Result<bool, Failure> {
+        self.service.caller().kind::<()>(&kind).end_turn(key).await.map_err(failed)
+    }
+
     async fn inspect(self: Arc<Self>, InspectKey { kind, key }: InspectKey) -> Result<StoredKey, Failure> {
         let found = self.service.caller().kind::<()>(&kind).key(key).inspect().await.map_err(failed)?;
         let mut stored = StoredKey::default();
@@ -66,7 +80,13 @@ impl DurableLayer {
 
     /// Each part has its own cursor, so that a lost part fails the backup instead of leaving a gap.
     async fn back_up(self: Arc<Self>, BackUpStore { cursor }: BackUpStore) -> Result<BackupPart, Failure> {
-        let running = self.backup().take_if(|(expected, _)| Some(*expected) == cursor);
+        let running = {
+            let mut backups = self.backups();
+            backups
+                .iter()
+                .position(|(expected, _)| Some(*expected) == cursor)
+                .and_then(|at| backups.remove(at))
+        };
         let mut backup = match (running, cursor) {
             (Some((_, backup)), _) => backup,
             (None, None) => self.service.caller().backup().await.map_err(failed)?,
@@ -79,7 +99,9 @@ impl DurableLayer {
         if let Some(bytes) = chunk {
             let cursor = host::random();
             (part.bytes, part.cursor) = (bytes, Some(cursor));
-            *self.backup() = Some((cursor, backup));
+            let mut backups = self.backups();
+            backups.push_front((cursor, backup));
+            backups.truncate(BACKUPS_MAX);
         }
         Ok(part)
     }
@@ -127,7 +149,8 @@ fn pending_info(pending: Pending) -> PendingInfo {
     info.due_ms = since_1970.and_then(|due| due.as_millis().try_into().ok());
     (info.reminder, info.message, info.is_repeating) =
         (pending.reminder, pending.message, pending.is_repeating);
-    (info.failures, info.last_error) = (pending.failures, pending.last_error);
+    (info.failures, info.last_error, info.is_set_aside) =
+        (pending.failures, pending.last_error, pending.is_set_aside);
     info
 }
 
@@ -140,3 +163,6 @@ fn not_open() -> Failure {
 fn failed(reason: impl fmt::Display) -> Failure {
     Failure::Failed { reason: reason.to_string() }
 }
+
+/// As many as a leader keeps. The reader of the oldest has probably vanished.
+const BACKUPS_MAX: usize = 4;

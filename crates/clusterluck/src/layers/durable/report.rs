@@ -120,20 +120,39 @@ pub(super) fn finding(problem: &Problem) -> Option<Finding> {
             format!("lacks the kind `{kind}` here, which other members run"),
             MISSING_KIND,
         ),
-        Problem::Failing(Failing { key, reminder, failures, error, .. }) => {
-            let item = reminder
-                .as_ref()
-                .map_or_else(|| "a message".to_owned(), |name| format!("the reminder {name:?}"));
+        Problem::Failing(failing) => ("reminder-failing", Severity::Fault, describe(failing), FAILING),
+        Problem::Stuck { key, running } => (
+            "stuck-handler",
+            Severity::Warning,
+            format!("has run one turn of {key:?} for {} s", running.as_secs()),
+            STUCK,
+        ),
+        Problem::FullInbox { key } => (
+            "full-inbox",
+            Severity::Fault,
+            format!("rejects turns that send to {key:?}, whose inbox is full"),
+            FULL_INBOX,
+        ),
+        Problem::WrongClock { ahead_ms } => {
+            let (seconds, side) =
+                (ahead_ms.unsigned_abs() / 1_000, if *ahead_ms > 0 { "ahead of" } else { "behind" });
             (
-                "reminder-failing",
+                "wrong-clock",
                 Severity::Fault,
-                format!("retries {item} of {key:?} after {failures} failures: {error:?}"),
-                FAILING,
+                format!("finds this node's clock {seconds} s {side} the other members'"),
+                WRONG_CLOCK,
             )
         }
         _ => return None,
     };
     Some(Finding::new(code, severity, SUBJECT, problem, advice))
+}
+
+fn describe(Failing { key, reminder, failures, error, is_set_aside, .. }: &Failing) -> String {
+    let item =
+        reminder.as_ref().map_or_else(|| "a message".to_owned(), |name| format!("the reminder {name:?}"));
+    let verb = if *is_set_aside { "has set aside" } else { "retries" };
+    format!("{verb} {item} of {key:?} after {failures} failures: {error:?}")
 }
 
 pub(super) fn metrics(store: &Status, me: &NodeId) -> Vec<Metric> {
@@ -221,4 +240,7 @@ const STORE_UNKNOWN: &str = "start that member with the store open, or remove it
 const TWO_STORES: &str =
     "two stores never merge: stop the nodes of the wrong one, delete their folders `durable`, and start them";
 const MISSING_KIND: &str = "spawn the same kinds on every node that opens the store";
-const FAILING: &str = "fix its handler, or drop it with `clusterluck durable discard <kind> <key>`; other keys are not affected";
+const FAILING: &str = "fix its handler and run `clusterluck durable retry <kind> <key>`, or drop it with `durable discard`; other keys are not affected";
+const STUCK: &str = "end it with `clusterluck durable end-turn <kind> <key>`, and give the kind a `turn_timeout`; other keys are not affected";
+const FULL_INBOX: &str = "`clusterluck durable get <kind> <key>` shows whether its first message fails; otherwise its handler is too slow";
+const WRONG_CLOCK: &str = "check the time synchronisation of all members; reminders follow the majority, and may be late without one";

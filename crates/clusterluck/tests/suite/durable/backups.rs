@@ -131,7 +131,6 @@ fn a_backup_fails_when_a_leader_changes_and_the_next_one_succeeds() {
         let world = site.world.clone();
         let test = |app: Arc<App>| async move {
             let mut backup = app.store.backup().await?;
-            assert!(app.store.backup().await.unwrap_err().to_string().contains("another backup is running"));
             world.kill("n2");
             assert!(
                 backup.chunk().await.unwrap_err().to_string().contains("interrupted by a change of leader")
@@ -158,6 +157,25 @@ fn a_restored_node_takes_no_call_before_it_has_met_the_others() {
         let call = |app: Arc<App>| async move { app.key("ada").call(write("a")).await };
         let refused = world.start(1, service).await?.on("n1", call).await?.unwrap_err().to_string();
         assert!(refused.contains("it has 3 replicas"), "{refused}");
+        Ok(())
+    });
+}
+
+#[test]
+fn abandoned_backups_block_no_later_one_and_only_the_oldest_is_ended() {
+    on_nodes(1, |site| async move {
+        site.call("n1", "ada", [Write("a".into())]).await?;
+        let test = |app: Arc<App>| async move {
+            let mut backups = Vec::new();
+            for _ in 0..4 {
+                backups.push(app.store.backup().await?);
+            }
+            back_up(&app.store).await?;
+            assert!(backups[0].chunk().await.unwrap_err().to_string().contains("newer backups"));
+            while backups[1].chunk().await?.is_some() {}
+            Ok::<_, Error>(backups[1].contents().keys)
+        };
+        assert_eq!(site.on("n1", test).await??, 1);
         Ok(())
     });
 }

@@ -88,6 +88,7 @@ fn a_full_outbox_rejects_turns_that_send_and_loses_none_that_it_has_taken() {
         };
         assert_eq!((accepted, refusal), (67, Err(Error::Overloaded)));
         site.call("n1", source, [Clear, Write("a turn that sends nothing".into())]).await?;
+        site.call("n1", source, [Send(source.clone(), write("to a shard that keeps up"))]).await?;
         world.restart("n2");
         world.run_for(30 * SECOND).await;
         assert_eq!(site.lines("n1", target).await.len(), accepted);

@@ -4,8 +4,13 @@ mod backups;
 #[path = "../../../examples/world/bank.rs"]
 mod bank;
 mod calls;
+mod clocks;
+mod crashes;
+mod failing;
 mod faults;
 mod golden;
+mod handles;
+mod isolation;
 mod limits;
 mod notebook;
 mod observing;

@@ -1,10 +1,10 @@
 //! A durable server that does what its messages say, and clusters that run it.
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use clusterluck::durable::{Durable, DurableAddr, DurableCx, Error, Kind, Schedule, Store};
+use clusterluck::durable::{Durable, DurableAddr, DurableCx, Error, Kind, Pending, Schedule, Store};
 use clusterluck::genserver::{
     Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Request, Routes, Wire,
 };
@@ -42,6 +42,15 @@ pub(super) enum Step {
     Clear,
     KeepReply,
     AnswerKept,
+    /// Calls a key, and writes its error if it fails.
+    Call(String, Do),
+    /// Notes the text in the [`Marks`], whether or not the turn commits.
+    Mark(String),
+    /// Ends the process, as a stack overflow would, unless the program is [fixed](Marks::fix).
+    Abort,
+    /// Fails, unless the program is fixed.
+    Bug,
+    Hang,
     Stop,
     Panic,
 }
@@ -100,6 +109,19 @@ impl Notebook {
                 Step::Clear => self.lines.clear(),
                 Step::KeepReply => self.kept = reply.take(),
                 Step::AnswerKept => drop(self.kept.take().map(|kept| kept.send(self.lines.clone()))),
+                Step::Call(key, then) => {
+                    let to = Cluster::of(cx).unwrap().durable().caller().kind::<Self>(KIND).key(key);
+                    self.lines.extend(to.call(then).await.err().map(|error| format!("{error:?}")));
+                }
+                Step::Mark(text) => cx.resource::<Marks>().unwrap().note(&text),
+                Step::Abort | Step::Bug if cx.resource::<Marks>().unwrap().count(FIXED) > 0 => {}
+                Step::Abort => {
+                    cx.resource::<Marks>().unwrap().note(ABORTED);
+                    World::current().unwrap().kill(cx.resource::<String>().unwrap());
+                    std::future::pending::<()>().await;
+                }
+                Step::Bug => outcome = Outcome::fail("a bug"),
+                Step::Hang => std::future::pending().await,
                 Step::Stop => outcome = Outcome::Stop,
                 // Past the panic hook, which would fail the simulation.
                 Step::Panic => std::panic::resume_unwind(Box::new("on purpose")),
@@ -125,6 +147,27 @@ impl HandleCast<Do> for Notebook {
 }
 
 pub(super) const KIND: &str = "notes";
+pub(super) const ABORTED: &str = "aborted";
+const FIXED: &str = "fixed";
+
+/// What handlers have done outside the store. It survives their processes.
+#[derive(Clone, Default)]
+pub(super) struct Marks(Arc<Mutex<Vec<String>>>);
+
+impl Marks {
+    fn note(&self, text: &str) {
+        self.0.lock().unwrap().push(text.to_owned());
+    }
+
+    pub(super) fn count(&self, text: &str) -> usize {
+        self.0.lock().unwrap().iter().filter(|mark| *mark == text).count()
+    }
+
+    /// Stands for the deploy of a fixed program.
+    pub(super) fn fix(&self) {
+        self.note(FIXED);
+    }
+}
 
 pub(super) struct App {
     pub(super) cluster: Cluster,
@@ -177,7 +220,17 @@ impl Site {
         self.call(node, key, []).await.unwrap()
     }
 
-    /// The leader of a key, and another running member.
+    pub(super) async fn cast(&self, node: &str, key: &str, steps: impl Into<Vec<Step>>) -> Result<(), Error> {
+        let (key, steps) = (key.to_owned(), Do(steps.into()));
+        self.on(node, |app| async move { app.key(&key).cast(steps).await }).await.unwrap()
+    }
+
+    pub(super) async fn pending(&self, node: &str, key: &str) -> Vec<Pending> {
+        let key = key.to_owned();
+        self.on(node, |app| async move { app.key(&key).inspect().await }).await.unwrap().unwrap().pending
+    }
+
+    /// The leader of a key, and another running member if there is one.
     pub(super) async fn leader(&self, node: &str, key: &str) -> (String, String) {
         let key = key.to_owned();
         let leader = self
@@ -187,7 +240,8 @@ impl Site {
             .unwrap()
             .leader
             .to_string();
-        let other = self.world.members().into_iter().find(|member| *member != leader).unwrap();
+        let other =
+            self.world.members().into_iter().find(|member| *member != leader).unwrap_or(leader.clone());
         (leader, other)
     }
 
@@ -224,5 +278,24 @@ where
     in_a_world(move |world| async move {
         let nodes = world.start(count, |builder| App::start(builder, |kind| kind)).await?;
         test(Site::of(&world, nodes).await?).await
+    });
+}
+
+/// Like [`on_nodes`], with settings for the kind and with [`Marks`].
+pub(super) fn with_kind<F>(
+    count: usize,
+    kind: fn(Kind<Notebook>) -> Kind<Notebook>,
+    test: impl Fn(Site, Marks) -> F + Copy + Send + Sync + 'static,
+) where
+    F: Future<Output = sim::Result> + Send + 'static,
+{
+    in_a_world(move |world| async move {
+        let marks = Marks::default();
+        let shared = marks.clone();
+        let service = move |builder| {
+            let marks = shared.clone();
+            App::start(builder, move |plain| kind(plain).resource(marks))
+        };
+        test(Site::of(&world, world.start(count, service).await?).await?, marks).await
     });
 }

@@ -97,7 +97,7 @@ fn a_message_that_fails_holds_up_only_the_later_ones_to_its_key() {
 }
 
 #[test]
-fn a_new_leader_reports_a_failing_reminder_before_its_next_retry() {
+fn a_new_leader_retries_a_failing_reminder_once_and_reports_it() {
     on_nodes(1, |site| async move {
         site.call("n1", "ada", [Remind("bad".into(), SECOND, Do(vec![Panic]))]).await?;
         site.world.run_for(17 * SECOND).await;
@@ -105,7 +105,7 @@ fn a_new_leader_reports_a_failing_reminder_before_its_next_retry() {
         site.world.restart("n1");
         site.world.run_for(3 * SECOND).await;
         let findings = site.findings("n1").await;
-        assert!(findings.contains(r#"the reminder "bad" of "notes/ada" after 5"#), "{findings}");
+        assert!(findings.contains(r#"the reminder "bad" of "notes/ada" after 6"#), "{findings}");
         Ok(())
     });
 }

@@ -1,33 +1,38 @@
 //! One turn of a server, and the writes that commit it: state, receipts, reminders and sent messages together.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 use bytes::Bytes;
 use genserver::{Outcome, Tagged};
 use netkernel::Responder;
-use shards::{Broken, Rule};
+use shards::{Broken, Rule, encode};
 
-use super::Release;
-use super::State;
-use super::key::{Active, Waiter};
+use super::key::{Active, Loaded, Waiter};
 use super::receipts::{Answer, RequestId, write_receipt};
 use crate::effects::{Effect, Publication};
 use crate::error::{Error, unanswered};
-use crate::rows::{self, Expiring, Scheduled, Write};
+use crate::leader::{Release, State};
+use crate::messages::{inbox, outbox};
+use crate::reminders::failing::Failure;
+use crate::reminders::items::{Item, Plan, Wanted};
+use crate::rows::{self, Expiring, Write};
 use crate::schedule;
-use crate::wire::{Message, TURN_BYTES_MAX, encode};
+use crate::wire::{self, Message, TURN_BYTES_MAX};
 
 /// Why a server has a turn.
-pub(super) enum Cause {
-    /// Its `init`, or a message from one of its timers or tasks.
+pub(super) enum Cause<'a> {
+    /// It was loaded. `is_retry`: for an item that has failed.
+    Init {
+        is_retry: bool,
+    },
+    /// A message from one of its timers or tasks.
     Own,
     Call(Waiter),
-    /// A reminder or a stored message, with its row.
-    Due(Bytes, Scheduled),
+    Due(&'a Item),
 }
 
 /// What a handler has done.
@@ -35,55 +40,56 @@ pub(super) enum Cause {
 struct Changes {
     /// `None` if the server has stopped, which deletes its key.
     state: Option<Tagged>,
-    reminders: BTreeMap<String, Option<Scheduled>>,
+    reminders: Wanted,
     messages: Vec<Message>,
     publications: Vec<Publication>,
 }
 
 impl Active {
     /// Runs the staged message, and submits the turn or rolls it back.
-    pub(super) async fn turn(&mut self, cause: Cause) -> Result<Result<(), Error>, Broken> {
-        let server = &mut self.loaded.as_mut().expect("a message is staged on a loaded server").server;
-        let outcome = poll_fn(|context| server.poll_turn(context)).await;
+    pub(super) async fn turn(&mut self, cause: Cause<'_>) -> Result<Result<(), Error>, Broken> {
+        let Loaded { kind, server, .. } =
+            self.loaded.as_mut().expect("a message is staged on a loaded server");
+        let (is_init, due, is_retry) = match cause {
+            Cause::Init { is_retry } => (true, None, is_retry),
+            Cause::Due(item) => (false, Some(item), item.scheduled.failures > 0),
+            Cause::Own | Cause::Call(_) => (false, None, false),
+        };
+        let handler = poll_fn(|context| server.poll_turn(context));
+        let outcome = self.activity.run(kind.options().turn_timeout, is_retry, handler).await;
         self.leader.node.turns.fetch_add(1, Ordering::Relaxed);
-        let changes = outcome.map_err(Error::rolled_back).and_then(|outcome| self.changes(outcome));
+        let changes = outcome.and_then(|outcome| self.changes(outcome.map_err(Error::rolled_back)?));
         let mut answers = poll_fn(|context| Poll::Ready(self.poll_deferred(context))).await;
-        let (mut own, mut waiter, mut due) = (None, None, None);
-        match cause {
-            Cause::Own => {}
-            Cause::Due(row, scheduled) => due = Some((row, scheduled)),
-            Cause::Call(mut call) => {
+        let (earlier, mut waiter) = (answers.len(), None);
+        if let Cause::Call(mut call) = cause {
+            answers.push(
                 match poll_fn(|context| Poll::Ready(Pin::new(&mut call.reply).poll(context))).await {
-                    Poll::Ready(reply) => {
-                        let reply = reply.map_err(unanswered);
-                        own = Some(Answer { request: call.request, responder: Some(call.responder), reply });
-                    }
+                    Poll::Ready(reply) => Answer {
+                        request: call.request,
+                        responder: Some(call.responder),
+                        reply: reply.map_err(unanswered),
+                    },
                     Poll::Pending => {
                         let request = RequestId { needs_receipt: true, ..call.request.clone() };
-                        own = Some(Answer {
-                            request: request.clone(),
-                            responder: None,
-                            reply: Err(Error::NoReply),
-                        });
-                        waiter = Some(Waiter { request, ..call });
+                        waiter = Some(Waiter { request: request.clone(), ..call });
+                        Answer { request, responder: None, reply: Err(Error::NoReply) }
                     }
-                }
-            }
+                },
+            );
         }
-        let earlier = answers.len();
-        answers.extend(own);
         let result = match changes {
-            Ok(changes) => self.commit(changes, &mut answers, due.as_ref())?,
-            Err(error) => Err(error),
+            Ok(changes) => self.commit(changes, &mut answers, is_init, due)?,
+            Err(error) => Err(Failure::Turn(error)),
         };
-        let Err(error) = result else {
+        let Err(failure) = result else {
             self.deferred.extend(waiter);
             return Ok(Ok(()));
         };
-        let own = answers.split_off(earlier).pop().and_then(|answer| answer.responder);
+        let (own, error) =
+            (answers.split_off(earlier).pop().and_then(|answer| answer.responder), failure.error());
         self.roll_back(answers, own.or(waiter.map(|waiter| waiter.responder)), &error);
-        if let Some((row, scheduled)) = due {
-            self.schedule.postpone(&row, scheduled, &error)?;
+        if let Some(item) = due {
+            self.items.postpone(item, failure)?;
         }
         Ok(Err(error))
     }
@@ -114,12 +120,7 @@ impl Active {
 
     /// Forgets the server, so that the next message finds the state from before the turn. Replies of that turn never leave.
     fn roll_back(&mut self, earlier: Vec<Answer>, caller: Option<Responder>, error: &Error) {
-        tracing::warn!(
-            key = self.key.as_str(),
-            error = error.to_string(),
-            "a turn of a durable server failed"
-        );
-        self.leader.node.failed_turns.fetch_add(1, Ordering::Relaxed);
+        self.report(error);
         self.loaded = None;
         let deferred = std::mem::take(&mut self.deferred).into_iter().map(|waiter| waiter.responder);
         for responder in earlier.into_iter().filter_map(|answer| answer.responder).chain(deferred) {
@@ -135,41 +136,43 @@ impl Active {
         &mut self,
         changes: Changes,
         answers: &mut Vec<Answer>,
-        due: Option<&(Bytes, Scheduled)>,
-    ) -> Result<Result<(), Error>, Broken> {
-        let Changes { state: new_state, reminders, messages, publications } = changes;
-        let mut writes = Vec::new();
-        let reminders = match self.schedule.plan(reminders, new_state.is_none(), due, &mut writes)? {
-            Ok(reminders) => reminders,
-            Err(error) => return Ok(Err(error)),
-        };
-        let leader = std::sync::Arc::clone(&self.leader);
+        is_init: bool,
+        due: Option<&Item>,
+    ) -> Result<Result<(), Failure>, Broken> {
+        let (Changes { state: new_state, mut reminders, messages, publications }, mut plan) =
+            (changes, Plan::default());
+        if is_init {
+            self.items.protect_from_init(&mut reminders, &mut plan)?;
+        }
+        if let Err(error) = self.items.plan_turn(reminders, new_state.is_none(), due, &mut plan)? {
+            return Ok(Err(Failure::Turn(error)));
+        }
+        let (leader, mut writes) = (Arc::clone(&self.leader), Vec::new());
         let mut state = leader.state();
         let stored = self.write_state(&state, new_state.as_ref(), &mut writes);
-        let (mut releases, mut outbox_bytes) = (Vec::new(), state.gate.counters.outbox_bytes);
-        for sent in &messages {
-            let (target, value) = (leader.term.store.shard_of(sent.to.as_str()), encode(sent));
-            outbox_bytes += value.len() as u64;
-            writes.push((rows::outbox(target, state.gate.next_number()), Some(value)));
-            releases.push(Release::Forward(target));
-        }
-        let has_effect = !writes.is_empty() || !publications.is_empty();
+        let outgoing = match outbox::prepare(&leader, &state, &self.key, &messages) {
+            Ok(outgoing) => outgoing,
+            Err(failure) => return Ok(Err(failure)),
+        };
+        let has_effect =
+            !(writes.is_empty() && plan.writes.is_empty() && messages.is_empty() && publications.is_empty());
         for answer in answers.iter().filter(|answer| has_effect || answer.request.needs_receipt) {
             write_receipt(&state, answer, &mut writes)?;
         }
-        let bytes = rows::size(&writes);
+        let bytes = [&writes, &plan.writes, &outgoing.writes]
+            .into_iter()
+            .map(|writes| shards::rows::size(writes))
+            .sum();
         if bytes > TURN_BYTES_MAX {
-            return Ok(Err(Error::TooLarge { bytes, max: TURN_BYTES_MAX }));
-        }
-        if !messages.is_empty() && outbox_bytes > OUTBOX_BYTES_MAX {
-            return Ok(Err(Error::Overloaded));
+            return Ok(Err(Failure::Turn(Error::TooLarge { bytes, max: TURN_BYTES_MAX })));
         }
         let loaded = self.loaded.as_mut().expect("the turn has succeeded");
         let counters = &mut state.gate.counters;
         counters.keys =
             (counters.keys + u64::from(stored.is_some())).saturating_sub(loaded.stored.is_some().into());
-        counters.outbox_bytes = outbox_bytes;
-        state.failing.forget(&writes);
+        state.failing.forget(&plan.writes);
+        let (sent, mut releases) = outbox::send(&mut state, outgoing);
+        writes.extend(self.items.apply(&mut state, plan).into_iter().chain(sent));
         releases.extend(publications.into_iter().map(Release::Publish));
         self.submit(&mut state, writes, std::mem::take(answers), releases);
         drop(state);
@@ -177,7 +180,7 @@ impl Active {
             (Some(new_state), Some(loaded)) => (loaded.state, loaded.stored) = (new_state, stored),
             _ => self.loaded = None,
         }
-        self.schedule.remember(reminders).map(Ok)
+        Ok(Ok(()))
     }
 
     /// Adds the write of the state, if it has changed or would expire too early. Returns what is stored after it.
@@ -187,7 +190,7 @@ impl Active {
         new: Option<&Tagged>,
         writes: &mut Vec<Write>,
     ) -> Option<Expiring<()>> {
-        let (loaded, row) = (self.loaded.as_ref()?, rows::state(self.key.as_str()));
+        let (loaded, row) = (self.loaded.as_ref()?, super::rows::state(self.key.as_str()));
         let old_expiry = loaded.stored.as_ref().map(|stored| stored.expires_ms);
         let Some(new) = new else {
             writes.extend(old_expiry.map(|_| (row, None)));
@@ -232,34 +235,47 @@ impl Active {
         message: Tagged,
     ) -> Result<(), Broken> {
         let capacity = self.loaded.as_ref().expect("its server has checked the cast").kind.options().mailbox;
-        if !self.schedule.reserve(capacity)? {
-            self.refuse(responder, Err(Error::Overloaded));
+        let (leader, mut writes) = (Arc::clone(&self.leader), Vec::new());
+        let mut state = leader.state();
+        if inbox::is_full(&leader, &mut state, &self.key, capacity)? {
+            leader.reply(&mut state, responder, wire::reply(Err(Error::Overloaded)));
             return Ok(());
         }
-        let (mut state, mut writes) = (self.leader.state(), Vec::new());
-        let answer = Answer { request, responder: Some(responder), reply: Ok(Bytes::new()) };
-        state.enqueue(&mut writes, &self.key, message);
-        write_receipt(&state, &answer, &mut writes)?;
-        self.submit(&mut state, writes, vec![answer], Vec::new());
-        self.leader.wake(&mut state, &self.key, 0);
-        Ok(())
+        self.items.store_cast(&mut state, &mut writes, message);
+        self.answer_and_wake(
+            &mut state,
+            writes,
+            Answer { request, responder: Some(responder), reply: Ok(Bytes::new()) },
+        )
     }
 
     /// Deletes the items that keep failing, for an operator.
     pub(super) fn discard(&mut self, request: RequestId, responder: Responder) -> Result<(), Broken> {
-        let mut writes = Vec::new();
-        let (count, reminders) = self.schedule.plan_discard(&mut writes)?;
+        let (leader, (plan, count)) = (Arc::clone(&self.leader), self.items.plan_discard()?);
         if count > 0 {
             tracing::warn!(key = self.key.as_str(), count, "failing reminders or messages were discarded");
         }
-        let answer = Answer { request, responder: Some(responder), reply: Ok(encode(&count)) };
-        let mut state = self.leader.state();
-        state.failing.forget(&writes);
-        write_receipt(&state, &answer, &mut writes)?;
-        self.submit(&mut state, writes, vec![answer], Vec::new());
-        self.leader.wake(&mut state, &self.key, 0);
-        drop(state);
-        self.schedule.remember(reminders)
+        let mut state = leader.state();
+        state.failing.forget(&plan.writes);
+        let writes = self.items.apply(&mut state, plan);
+        self.answer_and_wake(
+            &mut state,
+            writes,
+            Answer { request, responder: Some(responder), reply: Ok(encode(&count)) },
+        )
+    }
+
+    /// Submits a change of the inbox that no handler has made.
+    fn answer_and_wake(
+        &self,
+        state: &mut State,
+        mut writes: Vec<Write>,
+        answer: Answer,
+    ) -> Result<(), Broken> {
+        write_receipt(state, &answer, &mut writes)?;
+        self.submit(state, writes, vec![answer], Vec::new());
+        state.mailboxes.wake(&self.leader, &self.key, 0);
+        Ok(())
     }
 
     fn submit(
@@ -272,9 +288,9 @@ impl Active {
         for Answer { responder, reply, .. } in answers {
             match responder {
                 Some(responder) if self.leader.term.keeps(Rule::ReplyAfterCommit) => {
-                    releases.push(Release::Reply(responder, crate::wire::reply(reply)));
+                    releases.push(Release::Reply(responder, wire::reply(reply)));
                 }
-                Some(responder) => crate::wire::reply(reply).send(responder),
+                Some(responder) => wire::reply(reply).send(responder),
                 None => {}
             }
         }
@@ -283,5 +299,3 @@ impl Active {
         }
     }
 }
-
-const OUTBOX_BYTES_MAX: u64 = 64 << 20;

@@ -3,6 +3,7 @@
 //! All shards refuse each other's messages from before the first snapshot until after the last. Then a message that a snapshot has
 //! received was also sent in one, and a message that has left an outbox was also received. So each is in the backup exactly once.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,11 +11,15 @@ use netkernel::Responder;
 use shards::{Broken, Snapshot};
 use tokio::time::Instant;
 
-use super::{Leader, State};
 use crate::error::Error;
+use crate::leader::Leader;
 use crate::wire::{BackupStep, Reply};
 
-pub(super) struct Backup {
+/// The running backups. Several may run, because the reader of one may have vanished without closing it.
+#[derive(Default)]
+pub(crate) struct Backups(Vec<Backup>);
+
+struct Backup {
     id: u64,
     is_paused: bool,
     snapshot: Option<Snapshot>,
@@ -22,31 +27,46 @@ pub(super) struct Backup {
     deadline: Instant,
 }
 
-/// Whether messages from other shards have to wait. A pause that lasts too long fails its backup.
-pub(super) fn is_paused(state: &mut State) -> bool {
-    state.backup.take_if(|backup| backup.deadline <= Instant::now());
-    state.backup.as_ref().is_some_and(|backup| backup.is_paused)
+impl Backups {
+    /// Whether messages from other shards have to wait. A pause that lasts too long fails its backup.
+    pub(crate) fn is_paused(&mut self) -> bool {
+        self.expire();
+        self.0.iter().any(|backup| backup.is_paused)
+    }
+
+    fn find(&mut self, id: u64) -> Option<&mut Backup> {
+        self.expire();
+        self.0.iter_mut().find(|backup| backup.id == id)
+    }
+
+    /// If too many run, the one that has been silent longest fails.
+    fn begin(&mut self, id: u64) {
+        self.0.sort_by_key(|backup| Reverse(backup.deadline));
+        self.0.truncate(BACKUPS_MAX - 1);
+        self.0.push(Backup { id, is_paused: true, snapshot: None, deadline: Instant::now() + PAUSE_MAX });
+    }
+
+    fn expire(&mut self) {
+        self.0.retain(|backup| backup.deadline > Instant::now());
+    }
 }
 
 /// Every step may be retried.
-pub(super) fn step(leader: &Arc<Leader>, id: u64, step: BackupStep, responder: Responder) {
+pub(crate) fn step(leader: &Arc<Leader>, id: u64, step: BackupStep, responder: Responder) {
     let mut state = leader.state();
-    is_paused(&mut state);
-    if state.backup.is_none() && matches!(step, BackupStep::Pause) {
-        let deadline = Instant::now() + PAUSE_MAX;
-        state.backup = Some(Backup { id, is_paused: true, snapshot: None, deadline });
+    if state.backups.find(id).is_none() && matches!(step, BackupStep::Pause) {
+        state.backups.begin(id);
         leader.spawn(release_when_abandoned(Arc::clone(leader), id));
     }
-    let Some(backup) = state.backup.as_mut().filter(|backup| backup.id == id) else {
-        let reason = if state.backup.is_some() { "another backup is running" } else { INTERRUPTED };
+    let Some(backup) = state.backups.find(id) else {
         drop(state);
-        return Reply::Failed(Error::unavailable(reason)).send(responder);
+        return Reply::Failed(Error::unavailable(INTERRUPTED)).send(responder);
     };
     match (step, backup.snapshot.clone()) {
         (BackupStep::Pause, _) | (BackupStep::Open, Some(_)) => {}
         (BackupStep::Open, None) => backup.snapshot = Some(leader.term.snapshot()),
         (BackupStep::Resume, _) => (backup.is_paused, backup.deadline) = (false, Instant::now() + IDLE_MAX),
-        (BackupStep::Close, _) => state.backup = None,
+        (BackupStep::Close, _) => state.backups.0.retain(|backup| backup.id != id),
         (BackupStep::Read(from, until), snapshot) => {
             backup.deadline = Instant::now() + IDLE_MAX;
             drop(state);
@@ -68,17 +88,15 @@ pub(super) fn step(leader: &Arc<Leader>, id: u64, step: BackupStep, responder: R
 /// A snapshot keeps redb from reusing pages, so it must not outlive its reader.
 async fn release_when_abandoned(leader: Arc<Leader>, id: u64) -> Result<(), Broken> {
     loop {
-        let deadline = {
-            let mut state = leader.state();
-            is_paused(&mut state);
-            state.backup.as_ref().filter(|backup| backup.id == id).map(|backup| backup.deadline)
-        };
+        let deadline = leader.state().backups.find(id).map(|backup| backup.deadline);
         let Some(deadline) = deadline else { return Ok(()) };
         tokio::time::sleep_until(deadline).await;
     }
 }
 
-const INTERRUPTED: &str = "the backup was interrupted by a change of leader or a long pause; start it again";
+const INTERRUPTED: &str =
+    "the backup was interrupted by a change of leader, a long pause or newer backups; start it again";
+const BACKUPS_MAX: usize = 4;
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// A reader takes the shards in turn, and renews them all meanwhile.
 const IDLE_MAX: Duration = Duration::from_secs(120);

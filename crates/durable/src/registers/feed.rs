@@ -7,13 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use netkernel::{Responder, host};
 
-use super::Leader;
+use super::KIND_PREFIX;
 use crate::error::Error;
-use crate::registers;
-use crate::rows::{self, Write};
+use crate::leader::Leader;
+use crate::rows::Write;
+use crate::turns::rows;
 use crate::wire::{Changes, Cursor, Reply, TURN_BYTES_MAX};
 
-pub(super) struct Feed {
+pub(crate) struct Feed {
     /// Random, so that a cursor of another leader shows as a gap.
     id: u64,
     /// The number of the first of `changes`.
@@ -30,7 +31,7 @@ impl Feed {
     }
 
     /// Adds a committed change. Changes come in the order of their turns.
-    pub(super) fn record(&mut self, change: &Write) {
+    pub(crate) fn record(&mut self, change: &Write) {
         self.bytes += weight(change);
         self.changes.push_back(change.clone());
         while self.bytes > FEED_BYTES_MAX
@@ -63,8 +64,8 @@ impl Feed {
 }
 
 /// Whether a write changes a register.
-pub(super) fn is_watchable(row: &Bytes) -> bool {
-    row.strip_prefix(b"S").is_some_and(|key| key.starts_with(registers::KIND_PREFIX.as_bytes()))
+pub(crate) fn is_watchable(row: &Bytes) -> bool {
+    row.strip_prefix(b"S").is_some_and(|key| key.starts_with(KIND_PREFIX.as_bytes()))
 }
 
 fn weight((row, value): &Write) -> usize {
@@ -72,7 +73,7 @@ fn weight((row, value): &Write) -> usize {
 }
 
 /// Answers when there are changes after the cursor, or after a while.
-pub(super) fn changes(leader: &Arc<Leader>, prefix: &str, cursor: Option<Cursor>, responder: Responder) {
+pub(crate) fn changes(leader: &Arc<Leader>, prefix: &str, cursor: Option<Cursor>, responder: Responder) {
     let prefix = rows::state(prefix);
     let mut state = leader.state();
     let feed = state.feed.get_or_insert_with(Feed::new);

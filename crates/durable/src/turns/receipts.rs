@@ -6,14 +6,17 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use genserver::{JsonRequest, Tagged};
 use netkernel::{Executed, Responder};
-use shards::Broken;
+use serde::Serialize;
+use shards::{Broken, encode};
 
-use super::State;
+use super::rows::{Receipt, meaning, named_receipt, slot_receipt};
 use crate::error::Error;
-use crate::rows::{self, Expiring, Receipt, Write};
+use crate::leader::State;
+use crate::rows::{self, Expiring, Write};
 use crate::schedule;
-use crate::wire::{Call, Identity, encode};
+use crate::wire::{Call, Identity};
 
 /// Where the receipt of a call is kept.
 #[derive(Clone)]
@@ -23,6 +26,39 @@ pub(super) struct RequestId {
     pub(super) is_named: bool,
     /// A first attempt that changes nothing needs no receipt. A retry does, or a delayed first attempt could still take effect.
     pub(super) needs_receipt: bool,
+    /// Of a message in JSON with an idempotency key.
+    pub(super) meaning: Option<Meaning>,
+}
+
+/// Recognises a JSON message however it is written. Two messages are the same if either hash is.
+#[derive(Clone, Copy)]
+pub(super) struct Meaning {
+    /// Of its canonical text. That is all that a server in another language has.
+    value: u64,
+    /// Of the server's own message, which several JSON values may stand for. It varies if that has a `HashMap`.
+    message: u64,
+}
+
+impl Meaning {
+    /// `message` is what the server reads from the call. `None` if the call is not in JSON.
+    pub(super) fn of(call: &Call, message: &Tagged) -> Option<Self> {
+        let request: JsonRequest = postcard::from_bytes(&call.message.body).ok()?;
+        let value = hash(&(&request.tag, request.version, request.canonical_text()?, call.is_cast));
+        Some(Self { value, message: hash(&(message, call.is_cast)) })
+    }
+
+    /// Whether the receipt in `row`, which has the hash `call`, is for a message with this meaning.
+    pub(super) fn is_that_of(self, state: &State, row: &[u8], call: u64) -> Result<bool, Broken> {
+        let stored =
+            state.gate.get::<Expiring<Receipt>>(&meaning(row))?.filter(|stored| stored.value.call == call);
+        let hashes =
+            stored.and_then(|stored| postcard::from_bytes::<(u64, u64)>(&stored.value.reply.ok()?).ok());
+        Ok(hashes.is_some_and(|(value, message)| value == self.value || message == self.message))
+    }
+}
+
+fn hash(value: &impl Serialize) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(&encode(value))
 }
 
 /// The reply to a call. Without a responder it is only recorded.
@@ -34,16 +70,13 @@ pub(super) struct Answer {
 
 impl RequestId {
     pub(super) fn of(call: &Call) -> Self {
-        let row = rows::receipt(&call.key, &call.identity);
-        match call.identity {
-            Identity::Slot { number, is_retry, .. } => {
-                Self { row, call: number, is_named: false, needs_receipt: is_retry }
+        let (row, number, is_named, needs_receipt) = match &call.identity {
+            Identity::Slot { slot, number, is_retry } => (slot_receipt(*slot), *number, false, *is_retry),
+            Identity::Named(name) => {
+                (named_receipt(&call.key, name), hash(&(&call.message, call.is_cast)), true, true)
             }
-            Identity::Named(_) => {
-                let call = xxhash_rust::xxh3::xxh3_64(&encode(&(&call.message, call.is_cast)));
-                Self { row, call, is_named: true, needs_receipt: true }
-            }
-        }
+        };
+        Self { row, call: number, is_named, needs_receipt, meaning: None }
     }
 
     pub(super) fn is_same(&self, other: &Self) -> bool {
@@ -72,11 +105,15 @@ pub(super) fn write_receipt(state: &State, answer: &Answer, writes: &mut Vec<Wri
     }
     let life = if request.is_named { IDEMPOTENCY_KEY_LIFE } else { RECEIPT_LIFE };
     let expires_ms = state.gate.time_ms() + schedule::milliseconds(life);
-    if old.is_none() {
-        writes.push((rows::expiry(expires_ms, &request.row), Some(Bytes::new())));
+    let mut write = |row: Bytes, is_new: bool, reply| {
+        writes.extend(is_new.then(|| (rows::expiry(expires_ms, &row), Some(Bytes::new()))));
+        let value = Receipt { call: request.call, reply };
+        writes.push((row, Some(encode(&Expiring { expires_ms: Some(expires_ms), value }))));
+    };
+    write(request.row.clone(), old.is_none(), reply.clone());
+    if let Some(Meaning { value, message }) = request.meaning {
+        write(meaning(&request.row), old.is_none(), Ok(encode(&(value, message))));
     }
-    let value = Receipt { call: request.call, reply: reply.clone() };
-    writes.push((request.row.clone(), Some(encode(&Expiring { expires_ms: Some(expires_ms), value }))));
     Ok(())
 }
 
@@ -86,7 +123,6 @@ const IDEMPOTENCY_KEY_LIFE: Duration = Duration::from_secs(24 * 3_600);
 
 #[cfg(test)]
 mod tests {
-    use genserver::Tagged;
     use keyed::Key;
 
     use super::*;

@@ -1,5 +1,8 @@
 //! Registers: plain linearizable keys, as a kind of durable servers that every node has.
 
+pub(crate) mod feed;
+mod watch;
+
 use std::fmt;
 use std::future::IntoFuture;
 use std::marker::PhantomData;
@@ -13,15 +16,16 @@ use genserver::{
 };
 use keyed::Key;
 use serde::{Deserialize, Serialize};
+use shards::encode;
 
+pub use self::watch::{Change, Watch};
 use crate::address::{Durable, DurableAddr, DurableCall};
 use crate::client::Client;
 use crate::effects::Effects;
 use crate::error::Error;
 use crate::rows::Expiring;
 use crate::scan::Scan;
-use crate::watch::Watch;
-use crate::wire::{Message, encode};
+use crate::wire::Message;
 
 /// Keys with values of one type. Each key is linearizable, and a write is on a quorum of disks when it returns.
 pub struct Registers<T> {

@@ -1,0 +1,175 @@
+//! Turns that end their process, as a stack overflow does.
+
+use clusterluck::durable::Error;
+use clusterluck::sim::SECOND;
+
+use super::notebook::Step::{Abort, Mark, Remind, Send, Sleep, Write};
+use super::notebook::{ABORTED, Do, Marks, Site, with_kind, write};
+
+/// Restarts every node that has died, as a supervisor would.
+async fn supervise(site: &Site, seconds: u32) {
+    for _ in 0..seconds {
+        site.world.run_for(SECOND).await;
+        site.names().iter().for_each(|node| site.world.restart(node));
+    }
+}
+
+async fn all_findings(site: &Site) -> String {
+    let mut findings = String::new();
+    for node in site.names() {
+        findings += &site.findings(&node).await;
+    }
+    findings
+}
+
+async fn is_held_back_until_it_is_fixed(site: &Site, marks: &Marks, item: &str) {
+    supervise(site, 30).await;
+    assert_eq!(marks.count(ABORTED), 3);
+    assert_eq!(site.call("n1", "other", [Write("served".into())]).await.unwrap(), ["served"]);
+    let (findings, expected) =
+        (all_findings(site).await, format!(r#"retries {item} of "notes/ada" after 1 failures"#));
+    assert!(
+        findings.contains(&expected) && findings.contains("ended during this turn 3 times"),
+        "{findings}"
+    );
+
+    site.world.kill(&site.leader("n1", "ada").await.0);
+    supervise(site, 10).await;
+    assert_eq!(marks.count(ABORTED), 3, "a new leader does not try it");
+    marks.fix();
+    assert_eq!(
+        site.on("n1", |app| async move { app.notes.retry_failing("ada").await }).await.unwrap(),
+        Ok(1)
+    );
+    site.world.run_for(SECOND).await;
+    assert_eq!(site.lines("n1", "ada").await, ["done"]);
+    assert_eq!(all_findings(site).await, "");
+}
+
+fn fatal() -> Do {
+    Do(vec![Abort, Write("done".into())])
+}
+
+#[test]
+fn a_reminder_that_ends_the_only_node_is_held_back_after_three_deaths() {
+    with_kind(
+        1,
+        |kind| kind,
+        |site, marks| async move {
+            site.call("n1", "ada", [Remind("r".into(), SECOND, fatal())]).await?;
+            is_held_back_until_it_is_fixed(&site, &marks, r#"the reminder "r""#).await;
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn a_sent_message_that_ends_each_new_leader_is_held_back_after_three_deaths() {
+    with_kind(
+        3,
+        |kind| kind,
+        |site, marks| async move {
+            site.call("n1", "bob", [Remind("r".into(), SECOND, Do(vec![Send("ada".into(), fatal())]))])
+                .await?;
+            is_held_back_until_it_is_fixed(&site, &marks, "a message").await;
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn the_items_that_run_beside_a_fatal_one_are_not_held_back() {
+    with_kind(
+        1,
+        |kind| kind,
+        |site, marks| async move {
+            let slow = |then| Remind("r".into(), 2 * SECOND, Do(vec![Sleep(SECOND / 5), then]));
+            site.call("n1", "ada", [Remind("r".into(), 2 * SECOND, Do(vec![Sleep(SECOND / 10), Abort]))])
+                .await?;
+            for key in 0..8 {
+                site.call("n1", &key.to_string(), [slow(Write("ran".into()))]).await?;
+            }
+            supervise(&site, 20).await;
+            assert_eq!(marks.count(ABORTED), 3);
+            for key in 0..8 {
+                assert_eq!(site.lines("n1", &key.to_string()).await, ["ran"]);
+            }
+            assert_eq!(site.findings("n1").await.lines().count(), 1);
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn a_long_turn_is_not_blamed_for_graceful_restarts() {
+    for nodes in [1, 3] {
+        with_kind(
+            nodes,
+            |kind| kind,
+            |site, marks| async move {
+                site.cast("n1", "ada", [Mark("began".into()), Sleep(20 * SECOND), Write("done".into())])
+                    .await?;
+                for _ in 0..3 {
+                    let (leader, _) = site.leader("n1", "ada").await;
+                    site.world.shutdown(&leader).await;
+                    site.world.restart(&leader);
+                    site.world.run_for(3 * SECOND).await;
+                }
+                site.world.run_for(20 * SECOND).await;
+                assert!(
+                    marks.count("began") > 3,
+                    "the turn was interrupted {} times",
+                    marks.count("began") - 1
+                );
+                assert_eq!(site.lines("n1", "ada").await, ["done"]);
+                Ok(())
+            },
+        );
+    }
+}
+
+#[test]
+fn a_call_that_ends_its_leader_is_not_retried_after_three_deaths() {
+    with_kind(
+        3,
+        |kind| kind,
+        |site, marks| async move {
+            let connect = |builder: clusterluck::client::Builder| async { Ok(builder.connect().await?) };
+            let clients = site.world.start(1, connect).await?;
+            let call = clients.on("c1", |client| async move {
+                client
+                    .durable::<super::notebook::Notebook>("notes")
+                    .key("ada")
+                    .call(fatal())
+                    .timeout(600 * SECOND)
+                    .await
+            });
+            let (result, ()) = tokio::join!(call, supervise(&site, 30));
+            assert!(
+                matches!(&result?, Err(Error::Unknown { reason }) if reason.contains("may end the process"))
+            );
+            assert_eq!(marks.count(ABORTED), 3);
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn a_reminder_that_is_due_at_once_runs_only_after_its_turn_has_committed() {
+    with_kind(
+        3,
+        |kind| kind,
+        |site, marks| async move {
+            let (leader, other) = site.leader("n1", "ada").await;
+            let remind =
+                |name: &str| [Remind("mail".into(), std::time::Duration::ZERO, Do(vec![Mark(name.into())]))];
+            site.call(&leader, "ada", remind("committed")).await?;
+            site.world.run_for(SECOND / 10).await;
+            site.world.partition([&leader]);
+            site.call(&leader, "ada", remind("lost")).await.unwrap_err();
+            site.call(&other, "ada", write("served").0).await?;
+            assert_eq!([marks.count("committed"), marks.count("lost")], [1, 0]);
+            Ok(())
+        },
+    );
+}

@@ -1,0 +1,177 @@
+//! The trouble of one key stays with that key.
+
+use std::sync::Arc;
+
+use clusterluck::durable::Error;
+use clusterluck::sim::SECOND;
+
+use super::notebook::Step::{Bug, Call, FailWhile, Hang, Remind, Send, Sleep, Write};
+use super::notebook::{App, Do, on_nodes, with_kind, write};
+
+#[test]
+fn the_calls_that_wait_for_a_key_that_hangs_leave_room_for_other_keys() {
+    on_nodes(1, |site| async move {
+        site.cast("n1", "stuck", [Hang]).await?;
+        let test = |app: Arc<App>| async move {
+            let large = || Do(vec![FailWhile("x".repeat(900_000))]);
+            let mut calls = tokio::task::JoinSet::new();
+            for _ in 0..80 {
+                calls.spawn(app.key("stuck").call(large()).timeout(20 * SECOND).into_future());
+            }
+            assert_eq!(
+                calls.join_next().await.unwrap()?,
+                Err(Error::Overloaded),
+                "the key has used up its share"
+            );
+            tokio::time::sleep(SECOND).await;
+            for key in 0..12 {
+                app.key(&key.to_string()).call(large()).await?;
+            }
+            calls.join_all().await;
+            let late = app.key("stuck").call(large()).timeout(SECOND).await;
+            assert!(
+                matches!(late, Err(Error::Unknown { .. } | Error::Unavailable { .. })),
+                "abandoned calls take no room: {late:?}"
+            );
+            clusterluck::sim::Result::Ok(())
+        };
+        site.on("n1", test).await?
+    });
+}
+
+#[test]
+fn a_turn_is_rolled_back_at_its_time_limit() {
+    with_kind(
+        1,
+        |kind| kind.turn_timeout(2 * SECOND),
+        |site, _| async move {
+            assert_eq!(site.call("n1", "ada", [Sleep(SECOND), Write("slow".into())]).await?, ["slow"]);
+            let hung = site.call("n1", "ada", [Write("lost".into()), Hang]).await;
+            assert_eq!(hung, Err(Error::RolledBack { reason: "it exceeded its time limit of 2s".into() }));
+            site.cast("n1", "ada", [Write("lost".into()), Hang]).await?;
+            assert_eq!(site.lines("n1", "ada").await, ["slow"]);
+            assert!(site.findings("n1").await.contains("exceeded its time limit"));
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn an_operator_sees_a_turn_that_hangs_and_ends_it() {
+    on_nodes(3, |site| async move {
+        let (leader, other) = site.leader("n1", "ada").await;
+        let end_turn = || site.on(&other, |app| async move { app.notes.end_turn("ada").await });
+        let discard = || site.on(&other, |app| async move { app.key("ada").discard_failing().await });
+        assert!(!end_turn().await??);
+        site.cast(&other, "ada", [Write("lost".into()), Hang]).await?;
+        site.world.run_for(6 * SECOND).await;
+        let findings = site.findings(&leader).await;
+        assert!(
+            findings.contains(r#"stuck-handler: the durable store has run one turn of "notes/ada" for 6 s"#),
+            "{findings}"
+        );
+        let refusal = discard().await?.unwrap_err().to_string();
+        assert!(refusal.contains("has not failed: end it first"), "{refusal}");
+        assert!(end_turn().await??);
+        site.world.run_for(10 * SECOND).await;
+        assert!(site.findings(&leader).await.contains("stuck-handler"), "its retry hangs too");
+        assert_eq!(discard().await??, 1);
+        assert_eq!((site.lines(&other, "ada").await.len(), site.findings(&leader).await), (0, String::new()));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_call_that_would_wait_for_itself_fails_at_once() {
+    on_nodes(3, |site| async move {
+        let (began, cycle) = (site.world.elapsed(), r#"Cycle { key: "notes/ada" }"#);
+        let call = |key: &str, then| Call(key.into(), Do(then));
+        assert_eq!(site.call("n1", "ada", [call("ada", vec![])]).await?, [cycle]);
+        site.call("n1", "ada", [call("bob", vec![call("eve", vec![call("ada", vec![])])])]).await?;
+        assert_eq!(site.lines("n1", "eve").await, [cycle]);
+        assert!(site.world.elapsed() - began < SECOND);
+        site.call("n1", "bob", [call("eve", vec![]), call("eve", vec![call("ada", vec![])])]).await?;
+        assert_eq!(
+            [site.lines("n1", "bob").await.len(), site.lines("n1", "eve").await.len()],
+            [0, 1],
+            "a chain is no cycle"
+        );
+        Ok(())
+    });
+}
+
+#[test]
+fn a_full_inbox_pushes_back_on_its_senders_and_on_nobody_else() {
+    with_kind(
+        3,
+        |kind| kind.inbox(10),
+        |site, marks| async move {
+            site.cast("n1", "blocked", [Bug]).await?;
+            let mut sent = 0;
+            while site.call("n1", "ada", [Send("blocked".into(), write("mail"))]).await
+                != Err(Error::Overloaded)
+            {
+                sent += 1;
+                assert!(sent < 20, "nothing pushes back");
+            }
+            site.call(
+                "n1",
+                "ada",
+                [Remind("r".into(), SECOND / 10, Do(vec![Send("blocked".into(), write("mail"))]))],
+            )
+            .await?;
+            for key in 0..8 {
+                site.call("n1", "ada", [Send(key.to_string(), write("mail"))]).await?;
+            }
+            site.world.run_for(SECOND).await;
+            for key in 0..8 {
+                assert_eq!(site.lines("n1", &key.to_string()).await, ["mail"]);
+            }
+            let findings = site.findings(&site.leader("n1", "ada").await.0).await;
+            assert!(
+                findings
+                    .contains(r#"full-inbox: the durable store rejects turns that send to "notes/blocked""#),
+                "{findings}"
+            );
+            assert!(findings.contains("it sends to `notes/blocked`, whose inbox is full"), "{findings}");
+            assert_eq!(site.pending("n1", "blocked").await.len(), sent + 1);
+
+            marks.fix();
+            site.world.run_for(10 * SECOND).await;
+            assert_eq!(
+                site.lines("n1", "blocked").await.len(),
+                sent + 1,
+                "the reminder's message has followed"
+            );
+            site.call("n1", "ada", [Send("blocked".into(), write("mail"))]).await?;
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn keys_with_full_inboxes_that_send_to_each_other_do_not_deadlock() {
+    with_kind(
+        1,
+        |kind| kind.inbox(4),
+        |site, _| async move {
+            let forward = |from: &str, to: &str| {
+                Send(from.into(), Do(vec![Sleep(SECOND / 10), Send(to.into(), write("mail"))]))
+            };
+            let ring = [("ada", "bob"), ("bob", "eve"), ("eve", "ada"), ("ada", "ada")];
+            site.call(
+                "n1",
+                "source",
+                Vec::from_iter(ring.iter().cycle().take(40).map(|(from, to)| forward(from, to))),
+            )
+            .await?;
+            site.world.run_for(2 * SECOND).await;
+            assert!(site.findings("n1").await.contains("whose inbox is full"), "they wait for each other");
+            site.world.run_for(120 * SECOND).await;
+            let counts =
+                [site.lines("n1", "ada").await, site.lines("n1", "bob").await, site.lines("n1", "eve").await];
+            assert_eq!(counts.map(|lines| lines.len()), [20, 10, 10]);
+            Ok(())
+        },
+    );
+}

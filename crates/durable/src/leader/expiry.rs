@@ -1,0 +1,95 @@
+//! Deletes receipts and idle keys when their shard time has come.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use shards::Broken;
+use tokio::time::Instant;
+
+use super::{Leader, State, mailbox};
+use crate::reminders::failing;
+use crate::reminders::rows::scheduled;
+use crate::rows::{self, Expiring, Write};
+use crate::schedule;
+use crate::turns::rows::parse_state;
+
+/// Runs every few seconds. It also reviews the failing items, and drops the calls that nobody waits for any more.
+pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
+    let (mut from, mut saved) = (rows::expiry(0, &[]), Instant::now());
+    loop {
+        leader.room().await;
+        let next = {
+            let mut state = leader.state();
+            let until = rows::expiry(state.gate.time_ms(), &[]);
+            let (page, mut writes) = (state.gate.scan(&from, &until, PAGE_ROWS)?, Vec::new());
+            for (row, _) in page.rows {
+                expire_row(&leader, &mut state, &row, &mut writes)?;
+                writes.push((row, None));
+            }
+            failing::review(&leader, &mut state, &mut writes)?;
+            // Shard time is stored with each entry. Without one, a shard that often changes its leader would never age.
+            if saved.elapsed() >= TIME_SAVED_EVERY
+                && state.gate.first(until.clone(), &rows::end_of(b"X"))?.is_some()
+            {
+                state.gate.save_time();
+                leader.submitted.notify_one();
+                saved = Instant::now();
+            }
+            if !writes.is_empty() {
+                leader.submit(&mut state, writes, []);
+            }
+            from = page.next.clone().unwrap_or(until);
+            page.next
+        };
+        match next {
+            Some(_) => tokio::task::yield_now().await,
+            None => {
+                let abandoned = leader.state().mailboxes.take_abandoned();
+                mailbox::reject_abandoned(abandoned);
+                tokio::time::sleep(EXPIRY_PERIOD).await;
+            }
+        }
+    }
+}
+
+/// A row is indexed once, and not each time that it is renewed. So the index may be early, and is then moved.
+fn expire_row(
+    leader: &Leader,
+    state: &mut State,
+    index: &Bytes,
+    writes: &mut Vec<Write>,
+) -> Result<(), Broken> {
+    let (_, row) = leader.term.health.parsed(rows::parse_index(index))?;
+    let Some(Expiring { expires_ms: Some(expires_ms), value: () }) = state.gate.get(&row)? else {
+        return Ok(());
+    };
+    let (now_ms, key) = (state.gate.time_ms(), parse_state(&row));
+    let (expires_ms, is_in_use) = match &key {
+        None => (expires_ms, false),
+        // The kind's current setting decides, so a program that keeps keys longer keeps the old ones too.
+        Some(key) => match leader.node.kind(key.kind()).ok().and_then(|kind| kind.options().delete_after) {
+            None => (expires_ms, true),
+            Some(life) => {
+                let item = state.gate.first(scheduled(key), &rows::end_of(&scheduled(key)))?;
+                let is_in_use = state.mailboxes.activity(key).is_some() || item.is_some();
+                (expires_ms.saturating_add(schedule::milliseconds(life)), is_in_use)
+            }
+        },
+    };
+    if expires_ms >= now_ms || is_in_use {
+        // A key in use is checked ever more rarely, as its expiry recedes into the past.
+        let again_ms =
+            expires_ms.max(now_ms + (now_ms.saturating_sub(expires_ms) / 2).min(RECHECK_MS_MAX) + 1);
+        writes.push((rows::expiry(again_ms, &row), Some(Bytes::new())));
+    } else if writes.iter().all(|(written, _)| *written != row) {
+        state.gate.counters.keys = state.gate.counters.keys.saturating_sub(key.is_some().into());
+        writes.push((row, None));
+    }
+    Ok(())
+}
+
+const PAGE_ROWS: usize = 256;
+const EXPIRY_PERIOD: Duration = Duration::from_secs(10);
+const TIME_SAVED_EVERY: Duration = Duration::from_secs(600);
+const RECHECK_MS_MAX: u64 = 3_600_000;

@@ -1,0 +1,64 @@
+//! The application that this crate gives to the shards.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use shards::{Application, Broken, Leadership, Serving, ShardId};
+use tokio::time::Instant;
+
+use super::Leader;
+use crate::node::Node;
+use crate::reminders::crashes;
+use crate::status::{Problem, Status};
+use crate::sync::locked;
+
+/// Runs durable servers on the shards that this node leads.
+pub(crate) struct Leaders {
+    node: Arc<Node>,
+    shards: Mutex<BTreeMap<ShardId, Weak<Leader>>>,
+}
+
+impl Leaders {
+    pub(crate) fn new(node: Arc<Node>) -> Self {
+        Self { node, shards: Mutex::default() }
+    }
+
+    fn all(&self) -> Vec<Arc<Leader>> {
+        locked(&self.shards).values().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Keeps the running turns from being blamed for the end of this process.
+    pub(crate) async fn prepare_to_stop(&self, within: Duration) {
+        let commits: Vec<_> = self.all().iter().filter_map(|leader| crashes::remove_marks(leader)).collect();
+        let deadline = Instant::now() + within.min(PREPARATION_MAX);
+        for commit in commits {
+            let _without_a_quorum = tokio::time::timeout_at(deadline, commit).await;
+        }
+    }
+
+    pub(crate) fn report(&self, status: &mut Status) {
+        for state in self.all().iter().map(|leader| leader.state()).filter(|state| !state.is_over) {
+            status.counts.active_keys += state.mailboxes.len() as u64;
+            status.counts.outbox_bytes += state.gate.counters.outbox_bytes;
+            status.problems.extend(state.failing.list().map(Problem::Failing));
+            status.problems.extend(state.mailboxes.stuck());
+            status.problems.extend(state.outbox.full_inboxes());
+        }
+    }
+}
+
+impl Application for Leaders {
+    fn kinds(&self) -> Vec<String> {
+        self.node.kinds()
+    }
+
+    fn lead(&self, term: Leadership) -> Result<Arc<dyn Serving>, Broken> {
+        let leader = Leader::start(Arc::clone(&self.node), term)?;
+        locked(&self.shards).insert(leader.term.shard, Arc::downgrade(&leader));
+        Ok(leader)
+    }
+}
+
+/// Time for one commit.
+const PREPARATION_MAX: Duration = Duration::from_millis(500);

@@ -1,0 +1,277 @@
+//! The keys that have a task, and the work that waits for each. No key can use up what the keys of a shard share.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use genserver::Callers;
+use keyed::Key;
+use netkernel::Responder;
+use netkernel::trace::Trace;
+
+use super::{LEADER_CHANGED, Leader};
+use crate::error::Error;
+use crate::status::{Problem, REPORTED_MAX};
+use crate::turns::key;
+use crate::turns::running::Activity;
+use crate::wire::{self, Call, Discard, Reply};
+
+#[derive(Default)]
+pub(crate) struct Mailboxes {
+    active: BTreeMap<Key, Mailbox>,
+    /// The size of all calls in the mailboxes.
+    waiting_bytes: usize,
+    /// How many mailboxes are `is_reminded`.
+    reminded: usize,
+}
+
+#[derive(Default)]
+struct Mailbox {
+    calls: VecDeque<Job>,
+    bytes: usize,
+    /// Reminders and messages up to this time are due.
+    due_ms: Option<u64>,
+    advances: BTreeMap<Bytes, Advance>,
+    /// One of the leader's own tasks has woken the key, and it has not handled all that is due.
+    is_reminded: bool,
+    activity: Arc<Activity>,
+}
+
+/// A call that waits for its turn.
+pub(crate) struct Job {
+    pub(crate) call: Call,
+    pub(crate) callers: Callers,
+    pub(crate) responder: Responder,
+    pub(crate) trace: Trace,
+}
+
+/// Moves an item to an earlier time, unless its due time has changed meanwhile.
+#[derive(Clone, Copy)]
+pub(crate) struct Advance {
+    pub(crate) from_ms: u64,
+    pub(crate) to_ms: u64,
+}
+
+/// What a key's task does next.
+#[derive(Default)]
+pub(crate) struct Work {
+    pub(crate) job: Option<Job>,
+    /// By the row of their item.
+    pub(crate) advances: BTreeMap<Bytes, Advance>,
+}
+
+/// Puts a call into its key's mailbox, or rejects it.
+pub(super) fn admit(leader: &Arc<Leader>, job: Job) {
+    if !leader.owns(&job.call.key) {
+        return Reply::Failed(Error::invalid("the key belongs to another shard")).send(job.responder);
+    }
+    let capacity = match leader.node.kind(job.call.key.kind()) {
+        Ok(kind) => kind.options().mailbox,
+        // Messages to a misspelt kind fail too.
+        Err(_) if job.is_discard() => 1,
+        Err(error) => return wire::reply(Err(error)).send(job.responder),
+    };
+    let mut state = leader.state();
+    let abandoned = state.mailboxes.take_first_abandoned(&job.call.key);
+    let refusal = match state.is_over {
+        true => Some(Reply::retry(LEADER_CHANGED)),
+        false => state.mailboxes.check(&job, capacity).err().map(Reply::Failed),
+    };
+    match refusal {
+        Some(refusal) => {
+            drop(state);
+            refusal.send(job.responder);
+        }
+        None => {
+            state.mailboxes.push(leader, job);
+            drop(state);
+        }
+    }
+    reject_abandoned(abandoned);
+}
+
+/// Their callers may not have noticed their own deadline yet.
+pub(super) fn reject_abandoned(jobs: Vec<Job>) {
+    for job in jobs {
+        Reply::Failed(Error::timed_out_waiting()).send(job.responder);
+    }
+}
+
+impl Mailboxes {
+    fn check(&self, job: &Job, capacity: usize) -> Result<(), Error> {
+        let key = &job.call.key;
+        let (has_room, own_bytes) = match self.active.get(key) {
+            None => (!self.is_full(), 0),
+            Some(mailbox) if mailbox.activity.waits_among(&job.callers) => {
+                return Err(Error::Cycle { key: key.to_string() });
+            }
+            // An operator needs no place in a full mailbox.
+            Some(mailbox) if job.is_discard() => {
+                mailbox.activity.yield_to_discard()?;
+                (mailbox.calls.len() <= capacity.saturating_add(DISCARDS_MAX), 0)
+            }
+            Some(mailbox) => (mailbox.calls.len() < capacity, mailbox.bytes),
+        };
+        // A key gets no more than remains free: the dynamic threshold of Choudhury and Hahne, from shared-memory switches.
+        let is_within_share = own_bytes + job.bytes() <= WAITING_BYTES_MAX - self.waiting_bytes;
+        if has_room && is_within_share { Ok(()) } else { Err(Error::Overloaded) }
+    }
+
+    fn push(&mut self, leader: &Arc<Leader>, job: Job) {
+        self.waiting_bytes += job.bytes();
+        let mailbox = self.activate(leader, &job.call.key);
+        mailbox.bytes += job.bytes();
+        if job.is_discard() { mailbox.calls.push_front(job) } else { mailbox.calls.push_back(job) }
+    }
+
+    /// Wakes the task of a key, or starts it.
+    fn activate(&mut self, leader: &Arc<Leader>, key: &Key) -> &mut Mailbox {
+        let mailbox = self.active.entry(key.clone()).or_insert_with(|| {
+            let mailbox = Mailbox::default();
+            leader.spawn(key::run(Arc::clone(leader), key.clone(), Arc::clone(&mailbox.activity)));
+            mailbox
+        });
+        mailbox.activity.wake.notify_one();
+        mailbox
+    }
+
+    /// Has a key handle its reminders and messages that are due by `due_ms`.
+    pub(crate) fn wake(&mut self, leader: &Arc<Leader>, key: &Key, due_ms: u64) {
+        let mailbox = self.activate(leader, key);
+        mailbox.due_ms = mailbox.due_ms.max(Some(due_ms));
+    }
+
+    /// Like [`wake`](Self::wake), for a task of the leader that waits while the shard [is busy](Self::is_busy).
+    pub(crate) fn remind(&mut self, leader: &Arc<Leader>, key: &Key, due_ms: u64) {
+        let mailbox = self.activate(leader, key);
+        mailbox.due_ms = mailbox.due_ms.max(Some(due_ms));
+        let was_reminded = std::mem::replace(&mut mailbox.is_reminded, true);
+        self.reminded += usize::from(!was_reminded);
+    }
+
+    /// Has a key move one of its items, and handle it. Only the key's task writes its items, because it caches their due times.
+    pub(crate) fn advance(&mut self, leader: &Arc<Leader>, key: &Key, row: Bytes, advance: Advance) {
+        self.remind(leader, key, 0);
+        self.activate(leader, key).advances.insert(row, advance);
+    }
+
+    /// Takes a key's next work, and raises `due_ms` to the time that it was woken for.
+    pub(crate) fn take(&mut self, key: &Key, due_ms: &mut Option<u64>) -> Work {
+        let Some(mailbox) = self.active.get_mut(key) else { return Work::default() };
+        *due_ms = mailbox.due_ms.take().max(*due_ms);
+        if due_ms.is_none() && std::mem::take(&mut mailbox.is_reminded) {
+            self.reminded -= 1;
+        }
+        let job = mailbox.calls.pop_front();
+        let bytes = job.as_ref().map_or(0, Job::bytes);
+        (mailbox.bytes, self.waiting_bytes) = (mailbox.bytes - bytes, self.waiting_bytes - bytes);
+        Work { job, advances: std::mem::take(&mut mailbox.advances) }
+    }
+
+    /// Removes a key, unless work has arrived for it.
+    pub(crate) fn retire(&mut self, key: &Key) -> bool {
+        let is_idle =
+            self.active.get(key).is_none_or(|mailbox| mailbox.calls.is_empty() && mailbox.due_ms.is_none());
+        if is_idle && let Some(mailbox) = self.active.remove(key) {
+            assert!(mailbox.bytes == 0 && !mailbox.is_reminded, "an idle key holds nothing that keys share");
+        }
+        is_idle
+    }
+
+    /// Takes the oldest calls of a key whose callers have given up.
+    fn take_first_abandoned(&mut self, key: &Key) -> Vec<Job> {
+        let Some(mailbox) = self.active.get_mut(key) else { return Vec::new() };
+        let count = mailbox.calls.iter().take_while(|job| job.is_abandoned()).count();
+        let jobs: Vec<_> = mailbox.calls.drain(..count).collect();
+        let bytes: usize = jobs.iter().map(Job::bytes).sum();
+        (mailbox.bytes, self.waiting_bytes) = (mailbox.bytes - bytes, self.waiting_bytes - bytes);
+        jobs
+    }
+
+    /// Takes all calls whose callers have given up.
+    pub(super) fn take_abandoned(&mut self) -> Vec<Job> {
+        let mut abandoned = Vec::new();
+        for mailbox in self.active.values_mut() {
+            for job in std::mem::take(&mut mailbox.calls) {
+                if job.is_abandoned() {
+                    (mailbox.bytes, self.waiting_bytes) =
+                        (mailbox.bytes - job.bytes(), self.waiting_bytes - job.bytes());
+                    abandoned.push(job);
+                } else {
+                    mailbox.calls.push_back(job);
+                }
+            }
+        }
+        abandoned
+    }
+
+    /// Removes all keys, and returns their calls.
+    pub(super) fn clear(&mut self) -> Vec<Job> {
+        std::mem::take(self).active.into_values().flat_map(|mailbox| mailbox.calls).collect()
+    }
+
+    pub(crate) fn activity(&self, key: &Key) -> Option<&Activity> {
+        self.active.get(key).map(|mailbox| &*mailbox.activity)
+    }
+
+    /// Some of the keys whose turn takes long.
+    pub(super) fn stuck(&self) -> impl Iterator<Item = Problem> {
+        let stuck = |(key, mailbox): (&Key, &Mailbox)| {
+            Some(Problem::Stuck { key: key.to_string(), running: mailbox.activity.stuck_for()? })
+        };
+        self.active.iter().filter_map(stuck).take(REPORTED_MAX)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.active.len()
+    }
+
+    /// Whether calls and messages to further keys are refused.
+    pub(crate) fn is_full(&self) -> bool {
+        self.active.len() >= ACTIVE_MAX
+    }
+
+    /// Whether the leader's own tasks should wait before they wake more keys, so that calls still find room.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.reminded >= ACTIVE_MAX / 4
+    }
+
+    /// Whether idle keys should leave memory at once.
+    pub(crate) fn is_crowded(&self, shards: u16) -> bool {
+        self.active.len() > (RESIDENT_MAX / usize::from(shards)).min(ACTIVE_MAX / 4)
+    }
+}
+
+impl Job {
+    /// The trailer of a call has its callers. Release 0.1.2 sends none.
+    pub(super) fn new(call: Call, trailer: &[u8], responder: Responder) -> Self {
+        Self {
+            call,
+            callers: postcard::from_bytes(trailer).unwrap_or_default(),
+            responder,
+            trace: Trace::current(),
+        }
+    }
+
+    pub(crate) fn is_discard(&self) -> bool {
+        self.call.message.is::<Discard>()
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.responder.is_cancelled() || self.responder.remaining().is_zero()
+    }
+
+    fn bytes(&self) -> usize {
+        JOB_BYTES + self.call.message.body.len()
+    }
+}
+
+/// The keys of one shard that may have a task.
+const ACTIVE_MAX: usize = 16_384;
+/// How many keys of a store stay in memory while they are idle, over all shards. Memory then does not grow with the number of keys.
+const RESIDENT_MAX: usize = 8_192;
+/// One key can take half of it.
+const WAITING_BYTES_MAX: usize = 64 << 20;
+/// What a waiting call takes besides its message.
+const JOB_BYTES: usize = 512;
+const DISCARDS_MAX: usize = 8;

@@ -1,0 +1,185 @@
+//! The sending side: it forwards committed messages, and rejects the turns that would send too many.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use keyed::Key;
+use shards::{Broken, ShardId, encode};
+use tokio::time::Instant;
+
+use super::rows::{outbox, parse_numbered};
+use crate::error::Error;
+use crate::leader::{Leader, Release, State};
+use crate::reminders::failing::Failure;
+use crate::rows::{self, Page, Write};
+use crate::status::{Problem, REPORTED_MAX};
+use crate::wire::{FullInbox, Message, Operation};
+
+#[derive(Default)]
+pub(crate) struct Outbox {
+    /// The shards that a task forwards to, and whether it has to look again.
+    forwarding: BTreeMap<ShardId, bool>,
+    /// At least the bytes that wait for each shard.
+    queued: BTreeMap<ShardId, u64>,
+    /// The keys whose inboxes are full, and the keys that each waits for. A task asks until it has room.
+    full: BTreeMap<Key, Vec<Key>>,
+}
+
+/// The messages of one turn, numbered and encoded. [`send`] must follow when they are submitted.
+pub(crate) struct Outgoing {
+    pub(crate) writes: Vec<Write>,
+    bytes: BTreeMap<ShardId, u64>,
+}
+
+impl Outbox {
+    pub(crate) fn full_inboxes(&self) -> impl Iterator<Item = Problem> {
+        self.full.keys().take(REPORTED_MAX).map(|key| Problem::FullInbox { key: key.to_string() })
+    }
+}
+
+/// Prepares the messages of a turn of `sender`, unless the outbox or an inbox has no room.
+pub(crate) fn prepare(
+    leader: &Leader,
+    state: &State,
+    sender: &Key,
+    messages: &[Message],
+) -> Result<Outgoing, Failure> {
+    let mut outgoing = Outgoing { writes: Vec::new(), bytes: BTreeMap::new() };
+    for message in messages {
+        // Keys that wait for each other's inboxes would never drain them. So the sender that closes the cycle goes on.
+        let is_cycle = |waits_for: &[Key]| message.to == *sender || waits_for.contains(sender);
+        if let Some(waits_for) = state.outbox.full.get(&message.to).filter(|waits_for| !is_cycle(waits_for)) {
+            let keys = [&message.to].into_iter().chain(waits_for).take(WAITS_FOR_MAX);
+            return Err(Failure::FullInbox(keys.cloned().collect()));
+        }
+        let (target, value) = (leader.term.store.shard_of(message.to.as_str()), encode(message));
+        *outgoing.bytes.entry(target).or_default() += value.len() as u64;
+        outgoing.writes.push((outbox(target, state.gate.next_number()), Some(value)));
+    }
+    // A shard that is down can fill the outbox. Those that keep up still get their messages.
+    let is_full = state.gate.counters.outbox_bytes + outgoing.bytes.values().sum::<u64>() > OUTBOX_BYTES_MAX;
+    let lags =
+        |target: &ShardId| state.outbox.queued.get(target).is_some_and(|bytes| *bytes > RESERVED_BYTES);
+    if is_full && outgoing.bytes.keys().any(lags) {
+        return Err(Failure::Turn(Error::Overloaded));
+    }
+    Ok(outgoing)
+}
+
+/// Counts prepared messages, and returns their writes and what must follow their commit.
+pub(crate) fn send(state: &mut State, Outgoing { writes, bytes }: Outgoing) -> (Vec<Write>, Vec<Release>) {
+    for (target, bytes) in &bytes {
+        state.gate.counters.outbox_bytes += bytes;
+        *state.outbox.queued.entry(*target).or_default() += bytes;
+    }
+    (writes, bytes.into_keys().map(Release::Forward).collect())
+}
+
+/// Forwards what earlier leaders have left.
+pub(crate) fn resume(leader: &Arc<Leader>) -> Result<(), Broken> {
+    for target in 0..leader.term.store.shards {
+        let mut state = leader.state();
+        if state.gate.first(outbox(target, 0), &outbox(target, u64::MAX))?.is_some() {
+            let bytes = state.gate.counters.outbox_bytes;
+            state.outbox.queued.insert(target, bytes);
+            drop(state);
+            forward(leader, target);
+        }
+    }
+    Ok(())
+}
+
+/// Makes sure that a task sends the committed messages for `target`.
+pub(crate) fn forward(leader: &Arc<Leader>, target: ShardId) {
+    if leader.state().outbox.forwarding.insert(target, true).is_none() {
+        leader.spawn(deliver_all(Arc::clone(leader), target));
+    }
+}
+
+async fn deliver_all(leader: Arc<Leader>, target: ShardId) -> Result<(), Broken> {
+    let (mut from, until) = (outbox(target, 0), outbox(target, u64::MAX));
+    loop {
+        leader.state().outbox.forwarding.insert(target, false);
+        // Not through the gate: a message must not leave before its turn is committed.
+        let Page { rows: found, next } = leader.term.scan_committed(&from, &until, PAGE_ROWS)?;
+        if let Some((last, _)) = found.last() {
+            from = rows::after(last);
+            deliver(&leader, target, found).await?;
+        } else if let Some(next) = next {
+            from = next;
+        } else {
+            let mut state = leader.state();
+            if state.outbox.forwarding.get(&target) != Some(&true) {
+                state.outbox.forwarding.remove(&target);
+                if state.gate.first(from, &until)?.is_none() {
+                    state.outbox.queued.remove(&target);
+                }
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Sends messages until they are acknowledged, and then deletes them.
+async fn deliver(leader: &Arc<Leader>, target: ShardId, found: Vec<(Bytes, Bytes)>) -> Result<(), Broken> {
+    let (term, mut messages) = (&leader.term, Vec::new());
+    for (row, value) in &found {
+        messages.push((term.health.parsed(parse_numbered(row))?.1, term.health.decode::<Message>(value)?));
+    }
+    let deliver = Operation::Deliver { source: term.shard, generation: term.generation, messages };
+    let reply = loop {
+        match leader.node.client.send(term.store.id, target, &deliver, Instant::now() + SEND_WITHIN).await {
+            Ok(reply) => break reply,
+            Err(error) => tracing::debug!(
+                shard = term.shard,
+                target,
+                error = error.to_string(),
+                "messages between durable shards are retried"
+            ),
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    };
+    let (mut state, mut writes, mut bytes) = (leader.state(), Vec::new(), 0);
+    // The reply of release 0.1.2 is empty.
+    for FullInbox { key, waits_for } in postcard::from_bytes::<Vec<FullInbox>>(&reply).unwrap_or_default() {
+        if state.outbox.full.insert(key.clone(), waits_for).is_none() {
+            leader.spawn(await_room(Arc::clone(leader), target, key));
+        }
+    }
+    // A task that was started before the last one's deletions were committed finds those rows again.
+    for (row, value) in found {
+        if state.gate.bytes(&row)?.is_some() {
+            bytes += value.len() as u64;
+            writes.push((row, None));
+        }
+    }
+    state.gate.counters.outbox_bytes = state.gate.counters.outbox_bytes.saturating_sub(bytes);
+    state.outbox.queued.entry(target).and_modify(|queued| *queued = queued.saturating_sub(bytes));
+    leader.submit(&mut state, writes, []);
+    Ok(())
+}
+
+/// Asks a key's leader until its inbox has room. Without an answer nothing is delivered either, and the outbox has its own limit.
+async fn await_room(leader: Arc<Leader>, target: ShardId, key: Key) -> Result<(), Broken> {
+    let (check, store) = (Operation::Inbox(key.clone()), leader.term.store.id);
+    loop {
+        tokio::time::sleep(ROOM_CHECK).await;
+        let full = leader.node.client.ask(store, target, &check, Instant::now() + SEND_WITHIN).await;
+        let Ok(Some(FullInbox { waits_for, .. })) = full else { break };
+        leader.state().outbox.full.insert(key.clone(), waits_for);
+    }
+    leader.state().outbox.full.remove(&key);
+    Ok(())
+}
+
+const OUTBOX_BYTES_MAX: u64 = 64 << 20;
+/// What may wait for each shard even while the outbox is full.
+const RESERVED_BYTES: u64 = 256 << 10;
+/// A longer cycle of full inboxes is not detected.
+const WAITS_FOR_MAX: usize = 32;
+const PAGE_ROWS: usize = 256;
+const SEND_WITHIN: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const ROOM_CHECK: Duration = Duration::from_millis(500);

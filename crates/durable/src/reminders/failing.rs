@@ -1,0 +1,212 @@
+//! The items whose last turn has failed: when they are retried, and how an operator learns of them.
+//!
+//! Each has a row in an index, so that a new leader knows them before their next retry. A row is not deleted with its item, because
+//! most turns would then pay for a lookup. The leader reads the index now and then, and deletes what is outdated.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use keyed::Key;
+use netkernel::Responder;
+use shards::Broken;
+
+use super::rows::{
+    NEVER_MS, SET_ASIDE, Scheduled, Trouble, failing, parse_failing, parse_scheduled, scheduled,
+};
+use super::timers::BUSY_PAUSE;
+use super::{Retry, crashes};
+use crate::error::Error;
+use crate::leader::mailbox::Advance;
+use crate::leader::{Leader, State};
+use crate::rows::{self, Write};
+use crate::status::{Failing, REPORTED_MAX};
+use crate::wire::{Reply, Retried};
+
+/// Why the turn of an item has not committed.
+pub(crate) enum Failure {
+    Turn(Error),
+    /// It sends to the first of these keys, whose inbox is full. That key waits for the others.
+    FullInbox(Vec<Key>),
+    /// It has ended this many processes while it was watched.
+    Crashes(u32),
+}
+
+impl Failure {
+    /// What a caller learns of it.
+    pub(crate) fn error(&self) -> Error {
+        match self {
+            Self::Turn(error) => error.clone(),
+            Self::FullInbox(_) => Error::Overloaded,
+            Self::Crashes(crashes) => Error::rolled_back(format_args!(
+                "the process ended during this turn {} times in a row, so it is held back",
+                crashes.saturating_add(1)
+            )),
+        }
+    }
+
+    /// What an operator learns of it.
+    pub(super) fn text(&self) -> String {
+        let text = match self {
+            Self::FullInbox(keys) => format!("it sends to `{}`, whose inbox is full", keys[0]),
+            _ => self.error().to_string(),
+        };
+        text.chars().take(ERROR_CHARACTERS_MAX).collect()
+    }
+
+    /// The pause before the next attempt.
+    pub(super) fn pause(&self, retry: Retry, failures: u32) -> Duration {
+        match self {
+            Self::Turn(_) => retry.pause(failures),
+            Self::FullInbox(_) => retry.pause(failures).min(FULL_INBOX_PAUSE_MAX),
+            Self::Crashes(crashes) => crashes::hold(*crashes),
+        }
+    }
+
+    /// False if the item only waits for room.
+    pub(super) fn is_own_fault(&self) -> bool {
+        !matches!(self, Self::FullInbox(_) | Self::Turn(Error::Overloaded | Error::UnknownKind { .. }))
+    }
+
+    pub(super) fn into_trouble(self, due_ms: u64) -> Trouble {
+        match self {
+            Self::Turn(_) => Trouble { due_ms, ..Trouble::default() },
+            Self::FullInbox(waits_for) => Trouble { due_ms, waits_for, ..Trouble::default() },
+            Self::Crashes(crashes) => Trouble { due_ms, crashes, ..Trouble::default() },
+        }
+    }
+}
+
+/// Some of the failing items of one shard, by row.
+#[derive(Default)]
+pub(crate) struct Failures {
+    known: BTreeMap<Bytes, Failing>,
+    /// Where the next reading of the index begins.
+    next: Option<Bytes>,
+}
+
+impl Failures {
+    pub(super) fn record(&mut self, row: &Bytes, item: &Scheduled) {
+        let Some((key, name)) = parse_scheduled(row) else { return };
+        if self.known.len() < REPORTED_MAX || self.known.contains_key(row) {
+            let failing = Failing {
+                key: key.to_string(),
+                reminder: name.filter(|name| !name.starts_with(SET_ASIDE)).map(str::to_owned),
+                failures: item.failures,
+                error: item.last_error.clone().unwrap_or_default(),
+                is_set_aside: item.due_ms == NEVER_MS,
+            };
+            self.known.insert(row.clone(), failing);
+        }
+    }
+
+    /// Forgets the items that these writes replace or delete.
+    pub(crate) fn forget(&mut self, writes: &[Write]) {
+        self.known.retain(|row, _| writes.iter().all(|(written, _)| written != row));
+    }
+
+    pub(crate) fn list(&self) -> impl Iterator<Item = Failing> {
+        self.known.values().cloned()
+    }
+}
+
+/// What the index says of the item in `row`.
+pub(crate) fn trouble(
+    leader: &Leader,
+    state: &State,
+    row: &[u8],
+    item: &Scheduled,
+) -> Result<Trouble, Broken> {
+    let value = state.gate.bytes(&failing(row))?.filter(|value| !value.is_empty());
+    let trouble: Option<Trouble> = value.map(|value| leader.term.health.decode(&value)).transpose()?;
+    Ok(trouble.filter(|trouble| trouble.due_ms == item.due_ms).unwrap_or_default())
+}
+
+/// Reads the next page of the index, and adds the writes that delete its outdated rows.
+pub(crate) fn review(leader: &Leader, state: &mut State, writes: &mut Vec<Write>) -> Result<(), Broken> {
+    let first = failing(&[]);
+    let from = state.failing.next.take().unwrap_or_else(|| first.clone());
+    let page = state.gate.scan(&from, &rows::end_of(&first), PAGE_ROWS)?;
+    state.failing.next = page.next;
+    for (index, _) in page.rows {
+        let row = leader.term.health.parsed(parse_failing(&index))?;
+        match state.gate.get::<Scheduled>(&row)? {
+            Some(item) if item.failures > 0 => state.failing.record(&row, &item),
+            Some(item) if trouble(leader, state, &row, &item)?.running_on.is_some() => {}
+            _ => writes.push((index, None)),
+        }
+    }
+    Ok(())
+}
+
+/// Retries every failing item once, as soon as this node has its kind: a new leader may run a fixed program.
+pub(crate) async fn retry_once(leader: Arc<Leader>) -> Result<(), Broken> {
+    let (mut kinds, mut done) = (leader.node.watch_kinds(), Vec::new());
+    loop {
+        let spawned: Vec<String> = kinds.borrow_and_update().keys().cloned().collect();
+        let is_new = |kind: &str| spawned.iter().any(|new| new == kind && !done.contains(new));
+        let is_wanted = |key: &Key, item: &Scheduled, trouble: &Trouble| {
+            is_new(key.kind()) && item.due_ms != NEVER_MS && trouble.crashes < crashes::CRASHES_MAX
+        };
+        let mut next = Some(failing(&[]));
+        while let Some(from) = next.clone() {
+            leader.room().await;
+            let retried = retry_page(&leader, &mut leader.state(), (&from, &failing(&[])), &is_wanted)?;
+            match retried {
+                Some(retried) => next = retried.next,
+                None => tokio::time::sleep(BUSY_PAUSE).await,
+            }
+            tokio::task::yield_now().await;
+        }
+        done = spawned;
+        let _never_closed = kinds.changed().await;
+    }
+}
+
+/// Retries one page of the failing items of a kind or a key, for an operator.
+pub(crate) fn retry(
+    leader: &Arc<Leader>,
+    (kind, key): (&str, Option<&Key>),
+    from: &Bytes,
+    responder: Responder,
+) -> Result<(), Broken> {
+    let (prefix, mut state) = (failing(&key.map(scheduled).unwrap_or_default()), leader.state());
+    let retried =
+        retry_page(leader, &mut state, (from.max(&prefix), &prefix), &|key, _, _| key.kind() == kind)?;
+    let reply = retried
+        .map_or_else(|| Reply::retry("the shard is busy with due items"), |retried| Reply::done(&retried));
+    leader.reply(&mut state, responder, reply);
+    Ok(())
+}
+
+/// Makes the wanted items of one page of the index due now. `None` if the shard is too busy for that.
+fn retry_page(
+    leader: &Arc<Leader>,
+    state: &mut State,
+    (from, prefix): (&[u8], &[u8]),
+    is_wanted: &(dyn Fn(&Key, &Scheduled, &Trouble) -> bool + Sync),
+) -> Result<Option<Retried>, Broken> {
+    if state.mailboxes.is_busy() {
+        return Ok(None);
+    }
+    let (page, health) = (state.gate.scan(from, &rows::end_of(prefix), PAGE_ROWS)?, &leader.term.health);
+    let (now_ms, mut items) = (leader.term.clock.now().earliest_ms, 0);
+    for (index, _) in page.rows {
+        let row = health.parsed(parse_failing(&index))?;
+        let Some(item) = state.gate.get::<Scheduled>(&row)?.filter(|item| item.failures > 0) else {
+            continue;
+        };
+        let (key, _) = health.parsed(parse_scheduled(&row))?;
+        if is_wanted(&key, &item, &trouble(leader, state, &row, &item)?) {
+            state.mailboxes.advance(leader, &key, row, Advance { from_ms: item.due_ms, to_ms: now_ms });
+            items += 1;
+        }
+    }
+    Ok(Some(Retried { items, next: page.next }))
+}
+
+const PAGE_ROWS: usize = 256;
+const ERROR_CHARACTERS_MAX: usize = 300;
+/// Senders resume this soon after an inbox has room again.
+const FULL_INBOX_PAUSE_MAX: Duration = Duration::from_secs(60);

@@ -1,0 +1,320 @@
+//! The reminders and the inbox of one key, as its task sees them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use genserver::Tagged;
+use keyed::Key;
+use shards::{Broken, encode};
+
+use super::Retry;
+use super::failing::{self, Failure};
+use super::rows::{
+    NEVER_MS, SET_ASIDE, Scheduled, Trouble, message, parse_scheduled, reminder, reschedule, scheduled,
+};
+use crate::error::Error;
+use crate::leader::mailbox::Advance;
+use crate::leader::{Leader, Release, State};
+use crate::rows::{self, Write};
+use crate::schedule;
+
+pub(crate) struct Items {
+    leader: Arc<Leader>,
+    key: Key,
+    /// The due time of each reminder, read when first needed.
+    reminders: Option<BTreeMap<String, u64>>,
+    /// No message of the inbox lies before this row.
+    inbox_from: Bytes,
+    /// The rows of the casts from outside that this task has stored, and that have not had their turn.
+    casts: VecDeque<Bytes>,
+    /// The two take turns, so that reminders which are always due do not starve the inbox.
+    is_inbox_first: bool,
+}
+
+/// A reminder or message, and its place.
+pub(crate) struct Item {
+    pub(crate) key: Key,
+    pub(crate) row: Bytes,
+    /// `None` for a message in the inbox.
+    pub(crate) name: Option<String>,
+    pub(crate) scheduled: Scheduled,
+}
+
+/// Changes to the items of a key. [`Items::apply`] must follow when they are submitted.
+#[derive(Default)]
+pub(crate) struct Plan {
+    pub(crate) writes: Vec<Write>,
+    /// By name, the new due time of each reminder. `None` if it is deleted.
+    due_times: Vec<(String, Option<u64>)>,
+    earliest_ms: Option<u64>,
+    latest_set_ms: Option<u64>,
+    /// The size of the message that leaves the inbox.
+    dequeued: Option<usize>,
+}
+
+impl Plan {
+    /// Replaces or deletes an item.
+    fn change(&mut self, item: &Item, new: Option<&Scheduled>) {
+        if item.name.is_none() && new.is_none() {
+            self.dequeued = Some(item.scheduled.message.body.len());
+        }
+        self.write(item.row.clone(), item.name.clone(), Some(item.scheduled.due_ms), new);
+    }
+
+    fn write(&mut self, row: Bytes, name: Option<String>, old_ms: Option<u64>, new: Option<&Scheduled>) {
+        let due_ms = new.map(|new| new.due_ms);
+        reschedule(&mut self.writes, row, old_ms, new);
+        self.due_times.extend(name.map(|name| (name, due_ms)));
+        self.earliest_ms = self.earliest_ms.into_iter().chain(due_ms).min();
+        self.latest_set_ms = self.latest_set_ms.max(new.and_then(|new| new.set_ms));
+    }
+}
+
+impl Items {
+    pub(crate) fn new(leader: Arc<Leader>, key: Key) -> Self {
+        let (inbox_from, casts) = (message(&key, 0), VecDeque::new());
+        Self { leader, key, reminders: None, inbox_from, casts, is_inbox_first: false }
+    }
+
+    /// An item that is due and committed. One that is not committed yet wakes the key again.
+    ///
+    /// A reminder's side effects must follow its commit. And if an item ended the process before it was stored, its sender would
+    /// bring it to every new leader. Only a cast from outside runs at once, so that its sender's next call sees its effect.
+    pub(crate) fn next_due(&mut self, until_ms: u64) -> Result<Option<Item>, Broken> {
+        for is_inbox in [self.is_inbox_first, !self.is_inbox_first] {
+            let first = if is_inbox { self.first_message()? } else { self.first_reminder(until_ms)? };
+            let Some(item) = first.filter(|item| item.scheduled.due_ms <= until_ms) else { continue };
+            let wake = || Release::Wake(self.key.clone(), until_ms);
+            let is_cast = self.casts.front() == Some(&item.row) && self.casts.pop_front().is_some();
+            if is_cast || !self.leader.state().gate.await_row(&item.row, wake) {
+                self.is_inbox_first = !is_inbox;
+                return Ok(Some(item));
+            }
+        }
+        Ok(None)
+    }
+
+    fn first_reminder(&mut self, until_ms: u64) -> Result<Option<Item>, Broken> {
+        let earliest = self.reminders()?.iter().min_by_key(|(_, due_ms)| **due_ms);
+        let name = earliest.filter(|(_, due_ms)| **due_ms <= until_ms).map(|(name, _)| name.clone());
+        name.map(|name| self.leader.term.health.parsed(self.read(reminder(&self.key, &name))?)).transpose()
+    }
+
+    /// A message that has failed holds up the later ones.
+    fn first_message(&mut self) -> Result<Option<Item>, Broken> {
+        let end = rows::end_of(&scheduled(&self.key));
+        let Some((row, value)) = self.leader.state().gate.first(self.inbox_from.clone(), &end)? else {
+            return Ok(None);
+        };
+        self.inbox_from = row.clone();
+        Ok(Some(Item {
+            key: self.key.clone(),
+            row,
+            name: None,
+            scheduled: self.leader.term.health.decode(&value)?,
+        }))
+    }
+
+    pub(crate) fn read(&self, row: Bytes) -> Result<Option<Item>, Broken> {
+        let Some(scheduled) = self.leader.state().gate.get(&row)? else { return Ok(None) };
+        let (key, name) = self.leader.term.health.parsed(parse_scheduled(&row))?;
+        Ok(Some(Item { key, name: name.map(str::to_owned), row, scheduled }))
+    }
+
+    fn reminders(&mut self) -> Result<&BTreeMap<String, u64>, Broken> {
+        if self.reminders.is_none() {
+            let (health, prefix) = (&self.leader.term.health, reminder(&self.key, ""));
+            let (mut reminders, end, mut next) = (BTreeMap::new(), rows::end_of(&prefix), Some(prefix));
+            while let Some(from) = next {
+                let page = self.leader.state().gate.scan(&from, &end, 256)?;
+                for (row, value) in page.rows {
+                    let name = health.parsed(parse_scheduled(&row).and_then(|(_, name)| name))?;
+                    reminders.insert(name.to_owned(), health.decode::<Scheduled>(&value)?.due_ms);
+                }
+                next = page.next;
+            }
+            self.reminders = Some(reminders);
+        }
+        Ok(self.reminders.get_or_insert_default())
+    }
+
+    /// Adds the writes that put a cast from outside at the end of the inbox.
+    pub(crate) fn store_cast(&mut self, state: &mut State, writes: &mut Vec<Write>, cast: Tagged) {
+        self.casts.push_back(state.inboxes.enqueue(&state.gate, writes, &self.key, cast));
+    }
+
+    /// Keeps `init` from postponing reminders. It runs whenever the key is loaded, also for a reminder that is due.
+    pub(crate) fn protect_from_init(&self, wanted: &mut Wanted, plan: &mut Plan) -> Result<(), Broken> {
+        for (name, new) in wanted.clone() {
+            let (Some(new), Some(Item { row, scheduled: old, .. })) =
+                (new, self.read(reminder(&self.key, &name))?)
+            else {
+                continue;
+            };
+            let is_due = old.failures > 0 || old.due_ms <= self.leader.term.clock.now().latest_ms;
+            let is_repeating = old.repeat.is_some() || new.repeat.is_some();
+            if is_due || (is_repeating && old.repeat == new.repeat) {
+                wanted.remove(&name);
+                if is_repeating && (&old.repeat, &old.message) != (&new.repeat, &new.message) {
+                    plan.writes.push((
+                        row,
+                        Some(encode(&Scheduled { repeat: new.repeat, message: new.message, ..old })),
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Plans the reminders that a turn changes, and the end of the item that it has handled.
+    pub(crate) fn plan_turn(
+        &mut self,
+        mut wanted: Wanted,
+        is_stopped: bool,
+        handled: Option<&Item>,
+        plan: &mut Plan,
+    ) -> Result<Result<(), Error>, Broken> {
+        for (name, new) in wanted.clone() {
+            let Some(new) = new.filter(|new| new.repeat.is_some()) else { continue };
+            let old = self.leader.state().gate.get::<Scheduled>(&reminder(&self.key, &name))?;
+            if old.is_some_and(|old| old.repeat == new.repeat && old.message == new.message) {
+                wanted.remove(&name);
+            }
+        }
+        match handled {
+            Some(item @ Item { name: None, .. }) => plan.change(item, None),
+            Some(Item { name: Some(name), scheduled, .. }) if !wanted.contains_key(name) => {
+                match self.next_run(scheduled) {
+                    Ok(next) => drop(wanted.insert(name.clone(), next)),
+                    Err(error) => return Ok(Err(error)),
+                }
+            }
+            _ => {}
+        }
+        if wanted.is_empty() && !is_stopped {
+            return Ok(Ok(()));
+        }
+        let (key, is_own) = (self.key.clone(), |name: &String| !name.starts_with(SET_ASIDE));
+        let current = self.reminders()?;
+        if is_stopped {
+            wanted.values_mut().for_each(|new| *new = None);
+            wanted.extend(current.keys().filter(|name| is_own(name)).map(|name| (name.clone(), None)));
+        }
+        let kept = current.keys().filter(|name| is_own(name) && !wanted.contains_key(*name)).count();
+        if kept + wanted.values().flatten().count() > REMINDERS_MAX {
+            return Ok(Err(Error::rolled_back(format_args!("a key has at most {REMINDERS_MAX} reminders"))));
+        }
+        for (name, new) in wanted {
+            let (row, old_ms) = (reminder(&key, &name), current.get(&name).copied());
+            plan.write(row, Some(name), old_ms, new.as_ref());
+        }
+        Ok(Ok(()))
+    }
+
+    fn next_run(&self, handled: &Scheduled) -> Result<Option<Scheduled>, Error> {
+        let Some(schedule) = &handled.repeat else { return Ok(None) };
+        let now_ms = self.leader.term.clock.now().latest_ms;
+        let next_ms = schedule.next(handled.due_ms, now_ms).map_err(Error::rolled_back)?;
+        Ok(next_ms.map(|due_ms| Scheduled {
+            repeat: Some(schedule.clone()),
+            // The clock may have gone back during the turn.
+            set_ms: Some(now_ms.max(handled.due_ms)),
+            ..Scheduled::once(due_ms, handled.message.clone())
+        }))
+    }
+
+    /// Plans to delete the items whose last turn has failed. Returns their number too.
+    pub(crate) fn plan_discard(&mut self) -> Result<(Plan, u64), Broken> {
+        let (mut items, mut plan) = (Vec::from_iter(self.first_message()?), Plan::default());
+        for name in self.reminders()?.clone().into_keys() {
+            items.push(self.leader.term.health.parsed(self.read(reminder(&self.key, &name))?)?);
+        }
+        items.retain(|item| item.scheduled.failures > 0);
+        items.iter().for_each(|item| plan.change(item, None));
+        Ok((plan, items.len() as u64))
+    }
+
+    /// Updates what the leader derives from the items, and returns the plan's writes. Submit them under the same lock.
+    pub(crate) fn apply(&mut self, state: &mut State, plan: Plan) -> Vec<Write> {
+        let Plan { mut writes, due_times, earliest_ms, latest_set_ms, dequeued } = plan;
+        for (name, due_ms) in due_times {
+            match (&mut self.reminders, due_ms) {
+                (Some(reminders), Some(due_ms)) => drop(reminders.insert(name, due_ms)),
+                (Some(reminders), None) => drop(reminders.remove(&name)),
+                (None, _) => {}
+            }
+        }
+        earliest_ms.into_iter().for_each(|due_ms| state.timers.expect_due(due_ms));
+        dequeued.into_iter().for_each(|bytes| state.inboxes.dequeue(&self.key, bytes));
+        writes.extend(latest_set_ms.and_then(|set_ms| state.timers.corrections.counted_from(set_ms)));
+        writes
+    }
+
+    /// Has an item that has failed retried later, or sets it aside.
+    pub(crate) fn postpone(&mut self, item: &Item, failure: Failure) -> Result<(), Broken> {
+        let (leader, old) = (Arc::clone(&self.leader), &item.scheduled);
+        let retry =
+            leader.node.kind(self.key.kind()).map_or_else(|_| Retry::default(), |kind| kind.options().retry);
+        let (failures, now_ms) = (old.failures.saturating_add(1), leader.term.clock.now().latest_ms);
+        let mut new = Scheduled {
+            due_ms: now_ms.saturating_add(schedule::milliseconds(failure.pause(retry, failures))),
+            set_ms: Some(now_ms),
+            failures,
+            last_error: Some(failure.text()),
+            ..old.clone()
+        };
+        let is_set_aside =
+            retry.sets_aside(failures) && failure.is_own_fault() && self.can_set_aside(item)?;
+        let (mut state, mut plan, mut row) = (leader.state(), Plan::default(), item.row.clone());
+        if is_set_aside {
+            (new.due_ms, new.set_ms) = (NEVER_MS, None);
+        }
+        if is_set_aside && item.name.is_none() {
+            // The number keeps them in order.
+            let name = format!("{SET_ASIDE}{:020}", state.gate.next_number());
+            row = reminder(&self.key, &name);
+            plan.change(item, None);
+            plan.write(row.clone(), Some(name), None, Some(&new));
+        } else {
+            plan.change(item, Some(&new));
+        }
+        state.failing.forget(&plan.writes);
+        state.failing.record(&row, &new);
+        self.submit(&mut state, plan, &row, &failure.into_trouble(new.due_ms));
+        Ok(())
+    }
+
+    fn can_set_aside(&mut self, item: &Item) -> Result<bool, Broken> {
+        if item.name.is_some() {
+            return Ok(item.scheduled.repeat.is_none());
+        }
+        Ok(self.reminders()?.keys().filter(|name| name.starts_with(SET_ASIDE)).count() < SET_ASIDE_MAX)
+    }
+
+    /// Moves an item to an earlier time.
+    pub(crate) fn advance(&mut self, row: Bytes, Advance { from_ms, to_ms }: Advance) -> Result<(), Broken> {
+        let is_current = |item: &Item| item.scheduled.due_ms == from_ms && to_ms < from_ms;
+        let Some(item) = self.read(row)?.filter(is_current) else { return Ok(()) };
+        let (leader, mut plan) = (Arc::clone(&self.leader), Plan::default());
+        plan.change(&item, Some(&Scheduled { due_ms: to_ms, set_ms: Some(to_ms), ..item.scheduled.clone() }));
+        let mut state = leader.state();
+        let trouble = failing::trouble(&leader, &state, &item.row, &item.scheduled)?;
+        self.submit(&mut state, plan, &item.row, &Trouble { due_ms: to_ms, ..trouble });
+        Ok(())
+    }
+
+    fn submit(&mut self, state: &mut State, plan: Plan, row: &[u8], trouble: &Trouble) {
+        let mut writes = self.apply(state, plan);
+        let index = super::rows::failing(row);
+        state.marks.forget(&index);
+        writes.push((index, Some(encode(trouble))));
+        self.leader.submit(state, writes, []);
+    }
+}
+
+/// By name, the reminders that a turn sets, or cancels with `None`.
+pub(crate) type Wanted = BTreeMap<String, Option<Scheduled>>;
+
+const REMINDERS_MAX: usize = 256;
+const SET_ASIDE_MAX: usize = 256;

@@ -1,0 +1,11 @@
+//! Reminders, and the messages in a key's inbox. Both are *items*: stored messages that get a turn when they are due.
+
+mod clock;
+pub(crate) mod crashes;
+pub(crate) mod failing;
+pub(crate) mod items;
+mod retry;
+pub(crate) mod rows;
+pub(crate) mod timers;
+
+pub use self::retry::Retry;

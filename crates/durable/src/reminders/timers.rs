@@ -1,0 +1,91 @@
+//! Wakes keys when their reminders are due. Only the next page of the index is in memory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use shards::{Broken, Gate};
+use tokio::sync::Notify;
+
+use super::clock::{self, Corrections};
+use super::rows::{due, parse_scheduled};
+use crate::leader::{Leader, Release, State};
+use crate::rows;
+
+/// How far the index of due times has been read.
+pub(crate) struct Timers {
+    /// The keys of all rows before this one have been woken.
+    from: Bytes,
+    /// When the task looks again, by the wall clock.
+    wakes_ms: u64,
+    /// A reminder is due before then.
+    alarm: Arc<Notify>,
+    pub(super) corrections: Corrections,
+}
+
+impl Timers {
+    pub(crate) fn new(gate: &Gate<Release>) -> Result<Self, Broken> {
+        Ok(Self {
+            from: due(0, &[]),
+            wakes_ms: 0,
+            alarm: Arc::default(),
+            corrections: Corrections::new(gate)?,
+        })
+    }
+
+    /// Makes sure that the items from this due time on are woken.
+    pub(crate) fn expect_due(&mut self, due_ms: u64) {
+        self.from = self.from.clone().min(due(due_ms, &[]));
+        if due_ms < self.wakes_ms {
+            self.wakes_ms = due_ms;
+            self.alarm.notify_one();
+        }
+    }
+}
+
+pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
+    let alarm = Arc::clone(&leader.state().timers.alarm);
+    loop {
+        leader.room().await;
+        let pause = step(&leader, &mut leader.state())?;
+        match pause {
+            Some(Duration::ZERO) => tokio::task::yield_now().await,
+            Some(pause) => drop(tokio::time::timeout(pause, alarm.notified()).await),
+            None => alarm.notified().await,
+        }
+    }
+}
+
+/// Returns when to look again. `None` if there are no reminders.
+fn step(leader: &Arc<Leader>, state: &mut State) -> Result<Option<Duration>, Broken> {
+    if state.mailboxes.is_busy() {
+        return Ok(Some(BUSY_PAUSE));
+    }
+    let now = leader.term.clock.now();
+    let pauses = [wake_due(leader, state, now.earliest_ms)?, clock::correct(leader, state, now)?];
+    Ok(pauses.into_iter().flatten().min().map(|pause| pause.min(CLOCK_CHECK)))
+}
+
+fn wake_due(leader: &Arc<Leader>, state: &mut State, now_ms: u64) -> Result<Option<Duration>, Broken> {
+    let (health, future) = (&leader.term.health, due(now_ms.saturating_add(1), &[]));
+    let page = state.gate.scan(&state.timers.from, &future, PAGE_ROWS)?;
+    for (row, _) in &page.rows {
+        let key = rows::parse_index(row).and_then(|(_, row)| Some(parse_scheduled(&row)?.0));
+        state.mailboxes.remind(leader, &health.parsed(key)?, now_ms);
+    }
+    if let Some(next) = page.next {
+        state.timers.from = next;
+        return Ok(Some(Duration::ZERO));
+    }
+    let next = state.gate.first(future.clone(), &rows::end_of(b"D"))?;
+    let next_ms =
+        next.map(|(row, _)| health.parsed(rows::parse_index(&row))).transpose()?.map(|(due_ms, _)| due_ms);
+    (state.timers.from, state.timers.wakes_ms) = (future, next_ms.unwrap_or(u64::MAX));
+    Ok(next_ms.map(|next_ms| Duration::from_millis(next_ms - now_ms)))
+}
+
+const PAGE_ROWS: usize = 256;
+/// The wall clock may jump while the task sleeps.
+pub(super) const CLOCK_CHECK: Duration = Duration::from_secs(5);
+/// How long the leader's tasks wait while many keys that they have woken are still working.
+pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(10);

@@ -1,0 +1,101 @@
+//! The server of one key, whatever its type.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use genserver::{
+    Callers, Exit, GenServer, JsonError, JsonFailure, JsonRequest, Outcome, Pid, Stepped, SteppedReply,
+    System, Tagged, Wire,
+};
+
+use crate::effects::Effects;
+use crate::error::Error;
+
+/// The resource that [`Kind::check_json_casts`](crate::Kind::check_json_casts) sets.
+pub(crate) struct JsonCheck(pub(crate) Box<CheckJson>);
+type CheckJson = dyn Fn(JsonRequest) -> Result<(), JsonFailure> + Send + Sync;
+
+/// A [`Stepped`] server of any type.
+pub(crate) trait Server: Send {
+    fn stage_call(
+        &mut self,
+        callers: &Callers,
+        message: &Tagged,
+        timeout: Duration,
+    ) -> Result<SteppedReply, JsonError>;
+    fn stage_cast(&mut self, message: &Tagged) -> Result<(), JsonError>;
+    fn pid(&self) -> &Pid;
+    /// What the server reads from a message in JSON. `None` if it is not JSON, or cannot be read.
+    fn translate(&self, message: &Tagged, is_cast: bool) -> Option<Tagged>;
+    /// Between two turns only.
+    fn check_cast(&mut self, message: &Tagged) -> Result<Tagged, JsonError>;
+    fn poll_stage_own(&mut self, context: &mut Context<'_>) -> Poll<()>;
+    fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<Result<Outcome, Exit>>;
+    fn has_background(&self) -> bool;
+    /// Between two turns only.
+    fn encode(&mut self, system: &System) -> Result<Tagged, Error>;
+    /// Between two turns only.
+    fn effects(&mut self) -> &mut Effects;
+}
+
+impl<S: GenServer + Wire> Server for Stepped<S> {
+    fn stage_call(
+        &mut self,
+        callers: &Callers,
+        message: &Tagged,
+        timeout: Duration,
+    ) -> Result<SteppedReply, JsonError> {
+        self.stage_call_from(callers, message, timeout)
+    }
+
+    fn stage_cast(&mut self, message: &Tagged) -> Result<(), JsonError> {
+        self.stage_cast(message)
+    }
+
+    fn pid(&self) -> &Pid {
+        self.pid()
+    }
+
+    fn translate(&self, message: &Tagged, is_cast: bool) -> Option<Tagged> {
+        self.translate(message, is_cast).ok()?
+    }
+
+    fn check_cast(&mut self, message: &Tagged) -> Result<Tagged, JsonError> {
+        let message = Self::check_cast(self, message)?;
+        if message.is::<JsonRequest>()
+            && let Some(JsonCheck(check)) = self.parts().and_then(|(_, cx)| cx.resource())
+            && let Ok(request) = postcard::from_bytes(&message.body)
+        {
+            check(request).map_err(JsonError::Foreign)?;
+        }
+        Ok(message)
+    }
+
+    fn poll_stage_own(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.poll_stage_own(context)
+    }
+
+    fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<Result<Outcome, Exit>> {
+        self.poll_turn(context)
+    }
+
+    fn has_background(&self) -> bool {
+        self.has_background()
+    }
+
+    fn encode(&mut self, system: &System) -> Result<Tagged, Error> {
+        let (state, _) = self.parts().expect("no turn is running");
+        contain(|| Tagged::encode(system, state))?.map_err(Error::rolled_back)
+    }
+
+    fn effects(&mut self) -> &mut Effects {
+        self.parts().and_then(|(_, cx)| cx.extension()).expect("no turn is running")
+    }
+}
+
+/// Runs the user's code outside a handler. The panic hook has already reported a panic's message.
+pub(crate) fn contain<T>(body: impl FnOnce() -> T) -> Result<T, Error> {
+    let panicked = |_| Error::rolled_back("creating, encoding or decoding the state panicked");
+    catch_unwind(AssertUnwindSafe(body)).map_err(panicked)
+}

@@ -1,0 +1,326 @@
+//! The task of one key: it decides which message has the next turn, and when the key leaves memory.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use genserver::{JsonRequest, SteppedReply, Tagged};
+use keyed::Key;
+use netkernel::{Responder, host};
+use shards::{Broken, Rule};
+
+use super::commit::Cause;
+use super::receipts::{Answer, Meaning, RequestId};
+use super::rows::{Receipt, state};
+use super::running::Activity;
+use crate::client::TIMEOUT_MAX;
+use crate::effects::Effects;
+use crate::error::{Error, unanswered};
+use crate::kind::AnyKind;
+use crate::leader::Leader;
+use crate::leader::mailbox::{Job, Work};
+use crate::reminders::crashes::{self, Verdict};
+use crate::reminders::failing::Failure;
+use crate::reminders::items::{Item, Items};
+use crate::rows::Expiring;
+use crate::server::Server;
+use crate::wire::{self, Call};
+
+/// A key in memory.
+pub(super) struct Active {
+    pub(super) leader: Arc<Leader>,
+    pub(super) key: Key,
+    pub(super) activity: Arc<Activity>,
+    /// `None` until the first message, and after a turn that has failed or stopped the server.
+    pub(super) loaded: Option<Loaded>,
+    pub(super) items: Items,
+    /// Calls whose handler has kept its `ReplyTo`.
+    pub(super) deferred: Vec<Waiter>,
+}
+
+pub(super) struct Loaded {
+    pub(super) kind: Arc<dyn AnyKind>,
+    pub(super) server: Box<dyn Server>,
+    /// The state after the last turn.
+    pub(super) state: Tagged,
+    /// Whether the key has a row, and when that expires.
+    pub(super) stored: Option<Expiring<()>>,
+}
+
+pub(super) struct Waiter {
+    pub(super) request: RequestId,
+    pub(super) responder: Responder,
+    pub(super) reply: SteppedReply,
+}
+
+enum Event {
+    Woken,
+    /// A timer or a task of the server has staged a message.
+    Staged,
+    /// A task of the server has answered a call.
+    Answered(Vec<Answer>),
+    Idle,
+}
+
+pub(crate) async fn run(leader: Arc<Leader>, key: Key, activity: Arc<Activity>) -> Result<(), Broken> {
+    let items = Items::new(Arc::clone(&leader), key.clone());
+    let mut active =
+        Active { leader, key, activity: Arc::clone(&activity), loaded: None, items, deferred: Vec::new() };
+    let mut due_ms = None;
+    loop {
+        active.leader.room().await;
+        tokio::task::coop::consume_budget().await;
+        // Calls, items and the server's own messages take turns, so that none starves.
+        let (Work { job, advances }, is_crowded) = active.take(&mut due_ms);
+        let is_busy = job.is_some() || due_ms.is_some();
+        for (row, advance) in advances {
+            active.items.advance(row, advance)?;
+        }
+        if let Some(job) = job {
+            active.call(job).await?;
+        }
+        if let Some(until_ms) = due_ms
+            && !active.handle_due(until_ms).await?
+        {
+            due_ms = None;
+        }
+        let own = poll_fn(|context| Poll::Ready(active.poll_own(context))).await;
+        let event = match active.patience(is_crowded) {
+            _ if is_busy || own.is_ready() => own,
+            None => Poll::Ready(Event::Idle),
+            Some(patience) => Poll::Ready(host::select! {
+                biased;
+                () = activity.wake.notified() => Event::Woken,
+                event = poll_fn(|context| active.poll_own(context)) => event,
+                () = tokio::time::sleep(patience) => Event::Idle,
+            }),
+        };
+        match event {
+            Poll::Ready(Event::Staged) => drop(active.turn(Cause::Own).await?),
+            Poll::Ready(Event::Answered(answers)) => active.answer(answers)?,
+            Poll::Ready(Event::Idle) if active.retire() => return Ok(()),
+            Poll::Ready(Event::Idle | Event::Woken) | Poll::Pending => {}
+        }
+    }
+}
+
+impl Active {
+    /// The next work, and whether the shard has many keys in memory.
+    fn take(&self, due_ms: &mut Option<u64>) -> (Work, bool) {
+        let mailboxes = &mut self.leader.state().mailboxes;
+        (mailboxes.take(&self.key, due_ms), mailboxes.is_crowded(self.leader.term.store.shards))
+    }
+
+    /// How long the key stays in memory without a message.
+    fn patience(&self, is_crowded: bool) -> Option<Duration> {
+        if !self.deferred.is_empty() {
+            return Some(TIMEOUT_MAX);
+        }
+        let Loaded { kind, server, .. } = self.loaded.as_ref()?;
+        let options = kind.options();
+        let idle = options.idle.min(options.delete_after.unwrap_or(Duration::MAX));
+        (!is_crowded || server.has_background()).then_some(idle)
+    }
+
+    fn retire(&self) -> bool {
+        let mut state = self.leader.state();
+        let is_retired = self.deferred.is_empty() && state.mailboxes.retire(&self.key);
+        if is_retired {
+            state.inboxes.forget_if_short(&self.key);
+        }
+        is_retired
+    }
+
+    fn poll_own(&mut self, context: &mut Context<'_>) -> Poll<Event> {
+        let answers = self.poll_deferred(context);
+        if !answers.is_empty() {
+            return Poll::Ready(Event::Answered(answers));
+        }
+        let Some(loaded) = &mut self.loaded else { return Poll::Pending };
+        loaded.server.poll_stage_own(context).map(|()| Event::Staged)
+    }
+
+    /// Takes the calls that have been answered since their turn.
+    pub(super) fn poll_deferred(&mut self, context: &mut Context<'_>) -> Vec<Answer> {
+        let mut answers = Vec::new();
+        for mut waiter in std::mem::take(&mut self.deferred) {
+            match Pin::new(&mut waiter.reply).poll(context) {
+                Poll::Ready(reply) => {
+                    // Its turn is committed, so no error may say that it was not executed.
+                    let reply = reply.map_err(|error| match unanswered(error) {
+                        Error::UnreadableReply => Error::UnreadableReply,
+                        _ => Error::NoReply,
+                    });
+                    answers.push(Answer {
+                        request: waiter.request,
+                        responder: Some(waiter.responder),
+                        reply,
+                    });
+                }
+                Poll::Pending => self.deferred.push(waiter),
+            }
+        }
+        answers
+    }
+
+    async fn call(&mut self, job: Job) -> Result<(), Broken> {
+        if job.responder.is_cancelled() {
+            return Ok(());
+        }
+        let (is_discard, Job { call, callers, responder, trace }) = (job.is_discard(), job);
+        let mut request = RequestId::of(&call);
+        if let Some(reply) = self.replay(&call, &mut request).await? {
+            match self.deferred.iter_mut().find(|waiter| waiter.request.is_same(&request)) {
+                Some(waiter) => waiter.responder = responder,
+                None => self.refuse(responder, reply),
+            }
+            return Ok(());
+        }
+        if is_discard {
+            return self.discard(request, responder);
+        }
+        let (server, timeout) = (self.load(false).await?, responder.remaining());
+        request.meaning = server.as_ref().ok().and_then(|server| meaning(&**server, &call, &request));
+        let error = match server {
+            Err(error) => error,
+            Ok(_) if call.is_cast => match self.check_cast(&call.message).await {
+                Ok(message) => return self.store_cast(request, responder, message),
+                Err(error) => error,
+            },
+            Ok(_) if timeout.is_zero() => Error::timed_out_waiting(),
+            Ok(server) => match trace.within(|| server.stage_call(&callers, &call.message, timeout)) {
+                Ok(reply) => {
+                    return self.turn(Cause::Call(Waiter { request, responder, reply })).await.map(drop);
+                }
+                Err(error) => error.into(),
+            },
+        };
+        self.refuse(responder, Err(error));
+        Ok(())
+    }
+
+    /// The answer to a call, if a receipt forbids its turn.
+    async fn replay(
+        &mut self,
+        call: &Call,
+        request: &mut RequestId,
+    ) -> Result<Option<Result<Bytes, Error>>, Broken> {
+        let receipt = self.leader.state().gate.get::<Expiring<Receipt>>(&request.row)?;
+        let Some(Expiring { value: receipt, .. }) =
+            receipt.filter(|_| self.leader.term.keeps(Rule::Receipts))
+        else {
+            return Ok(None);
+        };
+        if request.is_named && receipt.call != request.call && call.message.is::<JsonRequest>() {
+            let meaning =
+                Box::pin(self.load(false)).await?.ok().and_then(|server| meaning(server, call, request));
+            if let Some(meaning) = meaning
+                && meaning.is_that_of(&self.leader.state(), &request.row, receipt.call)?
+            {
+                request.call = receipt.call;
+            }
+        }
+        Ok(request.replay(receipt))
+    }
+
+    /// A cast from outside in the server's own type, if the server can handle it.
+    async fn check_cast(&mut self, message: &Tagged) -> Result<Tagged, Error> {
+        let Loaded { kind, server, .. } = self.loaded.as_mut().expect("the caller has loaded it");
+        let (message, options) = (server.check_cast(message)?, kind.options());
+        if let Some(check) = options.check_foreign_cast(&message) {
+            self.activity.run(options.turn_timeout, false, check).await??;
+        }
+        Ok(message)
+    }
+
+    /// Answers a call that has no turn. The answer still waits at the gate, because it may rest on uncommitted rows.
+    pub(super) fn refuse(&self, responder: Responder, reply: Result<Bytes, Error>) {
+        self.leader.reply(&mut self.leader.state(), responder, wire::reply(reply));
+    }
+
+    /// Gives one reminder or message its turn. Returns false if none is due.
+    async fn handle_due(&mut self, woken_ms: u64) -> Result<bool, Broken> {
+        // The clock may have gone back since the key was woken.
+        let until_ms = if woken_ms > 0 { woken_ms.min(self.leader.term.clock.now().earliest_ms) } else { 0 };
+        if until_ms < woken_ms {
+            self.leader.state().timers.expect_due(until_ms);
+        }
+        let Some(item) = self.items.next_due(until_ms)? else { return Ok(false) };
+        match crashes::examine(&self.leader, &item).await? {
+            Verdict::Hold(crashes) => self.fail(&item, Failure::Crashes(crashes))?,
+            Verdict::Run(watch) => {
+                self.run_item(&item, until_ms).await?;
+                watch.map_or(Ok(()), |watch| watch.end(&self.leader, &item))?;
+            }
+        }
+        Ok(true)
+    }
+
+    async fn run_item(&mut self, item: &Item, until_ms: u64) -> Result<(), Broken> {
+        let mut changed = None;
+        if self.loaded.is_none() {
+            if let Err(error) = self.load(item.scheduled.failures > 0).await? {
+                return self.fail(item, Failure::Turn(error));
+            }
+            // `init` may have cancelled it, or given it another message.
+            changed = self.items.read(item.row.clone())?.filter(|item| item.scheduled.due_ms <= until_ms);
+            if changed.is_none() {
+                return Ok(());
+            }
+        }
+        let item = changed.as_ref().unwrap_or(item);
+        match self.loaded.as_mut().expect("it is loaded").server.stage_cast(&item.scheduled.message) {
+            Ok(()) => self.turn(Cause::Due(item)).await.map(drop),
+            Err(error) => self.fail(item, Failure::Turn(error.into())),
+        }
+    }
+
+    /// Postpones an item that gets no turn.
+    fn fail(&mut self, item: &Item, failure: Failure) -> Result<(), Broken> {
+        self.report(&failure.error());
+        self.items.postpone(item, failure)
+    }
+
+    pub(super) fn report(&self, error: &Error) {
+        tracing::warn!(
+            key = self.key.as_str(),
+            error = error.to_string(),
+            "a turn of a durable server failed"
+        );
+        self.leader.node.failed_turns.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The key's server. If it is not in memory, it is read and its `init` has a turn. `is_retry`: for an item that has failed.
+    async fn load(&mut self, is_retry: bool) -> Result<Result<&mut dyn Server, Error>, Broken> {
+        if self.loaded.is_none() {
+            let (stored, numbers) = {
+                let gate = &self.leader.state().gate;
+                (gate.get::<Expiring<Tagged>>(&state(self.key.as_str()))?, gate.numbers())
+            };
+            let system = &self.leader.node.system;
+            let loaded = self.leader.node.kind(self.key.kind()).and_then(|kind| {
+                let effects = Effects::new(self.key.clone(), numbers, Arc::clone(&self.leader.term.clock));
+                let mut server = kind.load(system, effects, stored.as_ref().map(|row| &row.value))?;
+                let state = server.encode(system)?;
+                let stored = stored.map(|Expiring { expires_ms, .. }| Expiring { expires_ms, value: () });
+                Ok(Loaded { kind, server, state, stored })
+            });
+            match loaded {
+                Ok(loaded) => self.activity.loaded(self.loaded.insert(loaded).server.pid().clone()),
+                Err(error) => return Ok(Err(error)),
+            }
+            if let Err(error) = self.turn(Cause::Init { is_retry }).await? {
+                return Ok(Err(error));
+            }
+        }
+        Ok(Ok(&mut *self.loaded.as_mut().expect("`init` has succeeded").server))
+    }
+}
+
+fn meaning(server: &dyn Server, call: &Call, request: &RequestId) -> Option<Meaning> {
+    Meaning::of(call, &request.is_named.then(|| server.translate(&call.message, call.is_cast))??)
+}

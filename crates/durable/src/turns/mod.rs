@@ -1,0 +1,7 @@
+//! The turns of a key: which message is next, how long it may take, and the writes that commit it.
+
+mod commit;
+pub(crate) mod key;
+mod receipts;
+pub(crate) mod rows;
+pub(crate) mod running;
