@@ -29,15 +29,16 @@ fn a_cluster_with_everything_keeps_its_promises_and_repeats_in_another_process()
     assert_repeats_in_another_process(summary.digest);
 }
 
+/// `cargo xtask deep world` runs a thousand seeds twice.
 #[test]
-fn twenty_seeds_repeat_on_another_thread_and_in_another_process() {
+fn seeds_repeat_on_another_thread_and_in_another_process() {
     let simulation = Simulation::new(|world| async move {
         Story::Table.start(&world).await?;
         world.nemesis(Faults::all(), SECOND).await;
         Ok(())
     });
-    let repeated = if std::env::var_os(CHILD).is_some() { 0 } else { 20 };
-    let summary = simulation.self_check(repeated).run(0..20);
+    let repeated = if std::env::var_os(CHILD).is_some() { 0 } else { 8 };
+    let summary = simulation.self_check(repeated).run(0..8);
     assert!(summary.faults.len() > 3, "{summary}");
     assert_repeats_in_another_process(summary.digest);
 }
