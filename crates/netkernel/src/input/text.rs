@@ -6,6 +6,7 @@
 //! - Nothing is replaced or skipped: invalid input stays invalid UTF-8, so the caller can reject exactly that line.
 
 use std::io::{self, BufRead, Read};
+use std::ops::Deref;
 
 use thiserror::Error;
 use zeroize::Zeroizing;
@@ -19,12 +20,12 @@ pub struct NotText {
     line: usize,
 }
 
-/// Converts a whole input. It leaves no copy in memory, so the input may be a secret.
+/// Converts a whole input. The text is zeroed on drop and leaves no copy in memory, so the input may be a secret.
 ///
 /// # Errors
 ///
 /// [`NotText`]
-pub fn decode(input: &[u8]) -> Result<Zeroizing<String>, NotText> {
+pub fn decode(input: &[u8]) -> Result<impl Deref<Target = String> + use<>, NotText> {
     checked(&convert(input))
 }
 
@@ -285,7 +286,7 @@ pub(crate) mod tests {
         let files =
             [&b"a\ncaf\xe9"[..], b"a\n\xef\xbb", b"a\0\n\0b", b"a\0\n\0\x3d\xd8b\0", b"a\0\n\0\x11\xdd"];
         for file in files {
-            assert_eq!(decode(file), Err(NotText { line: 2 }), "{file:?}");
+            assert_eq!(decode(file).err(), Some(NotText { line: 2 }), "{file:?}");
         }
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, 
 pub(super) fn key(file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     let text = text::convert(file);
     let mut lines = lines(&text);
-    while let Some(section) = Section::next(&mut lines)? {
+    while let Ok(Some(section)) = Section::next(&mut lines) {
         if let Ok(key) = PrivateKeyDer::from_pem_slice(&section.pem) {
             return Ok(key);
         }
