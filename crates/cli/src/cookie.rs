@@ -116,6 +116,12 @@ pub(crate) fn write_new(path: &Path, passphrase_file: Option<&Path>) -> Result<(
             })?;
             // The file is small, or it would have been rejected.
             let text = fs::read(file).ok().and_then(|bytes| text::decode(&Zeroizing::new(bytes)).ok());
+            if text.as_ref().is_some_and(|text| !text.trim().bytes().all(|byte| matches!(byte, b' '..=b'~')))
+            {
+                output::warn(
+                    "the passphrase is not one line of ASCII: another editor may save it differently, which gives another cookie",
+                );
+            }
             if let Some(format) = text.and_then(|text| format_of(text.as_bytes())) {
                 output::warn(&format!(
                     "{} looks like {format}, and all of its text is used as the passphrase: the cookie is only as secret as that file",

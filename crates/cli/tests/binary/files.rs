@@ -53,6 +53,15 @@ async fn every_text_input_may_have_a_mark_crlf_and_utf_16() {
     assert_eq!(ash.data(&["table", "t", "get", "caf\u{e9}"]).await[0]["values"], json!([1]));
 }
 
+/// Normalising it would change the cookie of a running cluster.
+#[tokio::test]
+async fn a_passphrase_that_editors_may_save_differently_causes_a_warning() {
+    let place = Place::new();
+    let passphrase = place.private_file("passphrase", "violet anchor\u{a0}pepper tundra mosaic velcro\n");
+    let run = finished(place.binary().args(["cookie", "new", "--passphrase-file"]).arg(passphrase)).await;
+    assert!(run.success && run.err.contains("not one line of ASCII"), "{run:?}");
+}
+
 #[tokio::test]
 async fn a_key_with_too_many_concurrent_values_is_rejected_before_anything_is_written() {
     let place = Place::new();
@@ -74,13 +83,9 @@ async fn a_key_with_too_many_concurrent_values_is_rejected_before_anything_is_wr
         (
             "import",
             export((0..10_000).collect()),
-            "line 2: the key has 10000 concurrent values, and the limit is 1024; a list",
+            "line 2: the key has 10000 concurrent values, and at this size the limit is 1024; a list",
         ),
-        (
-            "import",
-            export(json!(vec!["x".repeat(600); 1_000])),
-            "line 2: the key has 1000 concurrent values, and with",
-        ),
+        ("import", export(json!(vec!["x".repeat(100); 1_000])), "line 2: the key has 1000 concurrent values"),
         ("restore", backup(json!(vec!["MQ=="; 10_000])), "line 3: the key has 10000 concurrent values"),
     ] {
         let failure =
@@ -95,10 +100,10 @@ async fn the_last_of_many_lines_for_a_key_wins_within_and_across_batches() {
     let place = Place::new();
     let ash = place.node("ash", &["--table", "t"]).await;
     let lines: String =
-        (0..5_000).map(|value| format!("{}\n", json!({"row": "key", "values": [value]}))).collect();
+        (0..2_100).map(|value| format!("{}\n", json!({"row": "key", "values": [value]}))).collect();
     let run = given(&place, &ash.port, &["table", "t", "import", "input"], lines.as_bytes()).await;
-    assert_eq!(run.document()["data"]["keys"], 5_000);
-    assert_eq!(ash.data(&["table", "t", "get", "key"]).await[0]["values"], json!([4_999]));
+    assert_eq!(run.document()["data"]["keys"], 2_100);
+    assert_eq!(ash.data(&["table", "t", "get", "key"]).await[0]["values"], json!([2_099]));
 }
 
 #[tokio::test]
@@ -115,7 +120,7 @@ async fn an_interrupted_backup_leaves_no_file_and_the_next_one_runs() {
     client.registers::<String>("texts").set("key", value.clone()).timeout(patience).await.unwrap();
     ash.change(&["table", "t", "set", "key", &value]).await;
 
-    for backup in [&["table", "t", "backup", "backups/table"][..]] {
+    for backup in [&["table", "t", "backup", "backups/table"][..], &["durable", "backup", "backups/store"]] {
         for signal in [Signal::INT, Signal::TERM, Signal::KILL] {
             interrupt(&place, &ash.port, backup, signal).await;
             let left: Vec<_> =

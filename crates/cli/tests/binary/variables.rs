@@ -88,7 +88,7 @@ async fn an_unknown_level_and_a_quoted_home_are_rejected() {
     rejection(&place, "CLUSTERLUCK_LOG", "warning").await;
     let mut command = place.binary();
     command.args(["--text", "cookie", "new"]).current_dir(place.path()).env_remove("XDG_CONFIG_HOME");
-    let run = finished(command.env("HOME", "\"/home/ada\"")).await;
+    let run = finished(command.env("HOME", "\"/ada\"")).await;
     assert!(run.error_line().contains("HOME"), "{run:?}");
 }
 
