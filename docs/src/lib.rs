@@ -79,6 +79,18 @@ mod testing {}
 mod operations {}
 
 #[cfg(doctest)]
+#[doc = include_str!("../pages/monitoring.md")]
+mod monitoring {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../pages/troubleshooting.md")]
+mod troubleshooting {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../pages/maintenance.md")]
+mod maintenance {}
+
+#[cfg(doctest)]
 #[doc = include_str!("../pages/runbooks.md")]
 mod runbooks {}
 

@@ -48,7 +48,7 @@ async fn a_healthy_cluster_has_no_findings_and_the_guide_knows_every_check() {
         (&examined["asked"], &examined["silent"], &examined["findings"]),
         (&json!(3), &json!([]), &json!([]))
     );
-    let guide = read("docs/pages/operations.md");
+    let guide = read("docs/pages/troubleshooting.md");
     for code in examined["passed"].as_array().unwrap() {
         let row = format!("| `{}` |", code.as_str().unwrap());
         assert!(guide.contains(&row), "the guide has no row {row}");
