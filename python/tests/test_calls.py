@@ -134,6 +134,18 @@ def test_a_node_logs_who_comes(node_of: NodeOf, caplog: pytest.LogCaptureFixture
         assert one.members()  # its threads have their turn meanwhile
 
 
+def test_an_exception_stays_text_in_the_log(node_of: NodeOf, caplog: pytest.LogCaptureFixture) -> None:
+    class Fails:
+        def fail(self, text: str) -> None:
+            raise ValueError(text)
+
+    one = node_of("one")
+    one.serve("fails", Fails())
+    with pytest.raises(CallFailed):
+        one.call("fails", "fail", "ada\nERROR forged\x1b[2J", node="one")
+    assert r"ValueError: ada\nERROR forged\x1b[2J" in caplog.text
+
+
 def test_events_of_a_cluster_that_is_away_are_an_error(node_of: NodeOf, cookie_file: Path) -> None:
     one = node_of("one")
     with Client(one.address, cookie_file=cookie_file) as luck:
