@@ -15,7 +15,7 @@ use pyo3::PyErr;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::errors::{CallFailed, CallTimeout, Conflict};
+use crate::errors::{CallFailed, CallTimeout, Conflict, Cycle};
 
 /// The client or node that sends the messages.
 #[derive(Clone)]
@@ -59,6 +59,7 @@ enum Class {
     Timeout,
     /// With the register's current version.
     Conflict(u64),
+    Cycle,
 }
 
 impl Class {
@@ -199,6 +200,7 @@ impl From<durable::Error> for Failure {
     fn from(error: durable::Error) -> Self {
         let class = match &error {
             durable::Error::Conflict { current } => Class::Conflict(current.0),
+            durable::Error::Cycle { .. } => Class::Cycle,
             // Calls are retried until their deadline, and end with one of these.
             durable::Error::Unavailable { .. } | durable::Error::Unknown { .. } => Class::Timeout,
             _ => Class::Failed,
@@ -217,6 +219,7 @@ impl From<Failure> for PyErr {
         match class {
             Class::Failed => CallFailed::new_err((reason, executed)),
             Class::Timeout => CallTimeout::new_err((reason, executed)),
+            Class::Cycle => Cycle::new_err((reason, executed)),
             Class::Conflict(current) => Conflict::new_err((reason, executed, current)),
         }
     }

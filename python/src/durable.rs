@@ -1,21 +1,23 @@
 //! Durable servers whose handlers are written in Python.
 //!
 //! Python keeps nothing between two turns. It gets the stored state and a message, and returns the reply, the new state and the
-//! effects. A turn that fails or never commits therefore leaves no trace in Python.
+//! effects. A turn that fails or never commits therefore leaves no trace in Python. Python checks a turn's reminders and messages
+//! inside that turn.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use clusterluck::durable::{Caller, DurableCx, Kind, Schedule};
+use clusterluck::durable::{Caller, DurableCx, Kind, Retry, Schedule};
 use clusterluck::genserver::{
-    Cx, GenServer, HandleCall, HandleCast, JsonFailure, JsonRequest, Outcome, ReplyTo, Routes, Wire,
+    Callers, Cx, GenServer, HandleCall, HandleCast, JsonFailure, JsonRequest, Outcome, ReplyTo, Routes, Wire,
 };
 use clusterluck::table::Json;
+use pyo3::prelude::*;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::json;
 
-use crate::keyed::now;
-use crate::serving::{Answer, Queue, Work};
+use crate::peer::seconds;
+use crate::serving::{Answer, BEGINS_WITHIN, Queue, Work};
 
 /// The state of one key: the version of its class, and its fields. `None` until a turn changes it.
 #[derive(Default, Deserialize)]
@@ -42,21 +44,43 @@ struct Home {
     queue: Arc<Queue>,
     caller: Caller,
     kind: Arc<str>,
+    turn_timeout: Duration,
+}
+
+/// The arguments of `serve_durable`. Times are in seconds.
+#[derive(FromPyObject)]
+#[pyo3(from_item_all)]
+pub(crate) struct Settings {
+    delete_after: Option<f64>,
+    turn_timeout: f64,
+    /// The first and the longest delay, and after how many failures an item is set aside.
+    retry: Option<(f64, f64, Option<u32>)>,
 }
 
 pub(crate) fn kind(
     queue: &Arc<Queue>,
-    caller: &Caller,
+    caller: Caller,
     name: &str,
-    delete_after: Option<Duration>,
-) -> Kind<Hosted> {
-    let home = Home { queue: Arc::clone(queue), caller: caller.clone(), kind: name.into() };
-    let kind = Kind::new(|_key: &str| Hosted::default()).resource(home.clone());
-    delete_after.into_iter().fold(kind, Kind::delete_after).check_json_casts(move |request| {
+    settings: Settings,
+) -> PyResult<Kind<Hosted>> {
+    let turn_timeout = seconds(settings.turn_timeout)?;
+    let home = Home { queue: Arc::clone(queue), caller, kind: name.into(), turn_timeout };
+    let mut kind = Kind::new(|_key: &str| Hosted::default()).resource(home.clone());
+    // `Queue::ask` enforces the limit, because the store would also count the wait for a thread.
+    kind = kind.turn_timeout(turn_timeout.saturating_add(BEGINS_WITHIN));
+    if let Some(idle) = settings.delete_after {
+        kind = kind.delete_after(seconds(idle)?);
+    }
+    if let Some((first, longest, set_aside_after)) = settings.retry {
+        let retry = Retry::default().backoff(seconds(first)?, seconds(longest)?);
+        kind = kind.retry(set_aside_after.into_iter().fold(retry, Retry::set_aside_after));
+    }
+    Ok(kind.check_json_casts_async(move |request| {
         let message = json!([request.tag, request.text]).to_string();
-        let work = Work::new("check", 0, home.kind.to_string(), Some(message));
-        now(home.queue.ask(work), CHECKED_WITHIN).map(drop)
-    })
+        let (queue, work) =
+            (Arc::clone(&home.queue), Work::new("check", 0, home.kind.to_string(), Some(message)));
+        async move { queue.ask(work, CHECKED_WITHIN).await.map(drop) }
+    }))
 }
 
 /// The result of a handler. Values are JSON strings.
@@ -105,8 +129,8 @@ impl Hosted {
         let stored = self.0.as_ref().map(|(version, fields)| (version, fields.as_str()));
         let input = json!([stored, request.tag, request.text]).to_string();
         let mut work = Work::new("turn", 0, home.kind.to_string(), Some(input));
-        work.key = cx.key().to_owned();
-        let done = home.queue.ask(work).await.map_err(|failure| match failure {
+        (work.key, work.callers) = (cx.key().to_owned(), Callers::current());
+        let done = home.queue.ask(work, home.turn_timeout).await.map_err(|failure| match failure {
             JsonFailure::Failed { reason } | JsonFailure::Reply { reason } => reason,
             failure => failure.to_string(),
         })?;
@@ -174,5 +198,5 @@ impl HandleCast<JsonRequest> for Hosted {
     }
 }
 
-/// A check takes microseconds, but may wait for a thread while all of them run handlers.
+/// A check takes microseconds, unless a `__post_init__` of the message's type hangs.
 const CHECKED_WITHIN: Duration = Duration::from_secs(30);

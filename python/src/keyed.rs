@@ -4,18 +4,15 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use clusterluck::genserver::{
-    Cx, GenServer, HandleCall, HandleCast, InitError, JsonFailure, JsonRequest, Outcome, ReplyTo, Routes,
-    System, Wire,
+    Cx, GenServer, HandleCall, HandleCast, InitError, JsonRequest, Outcome, ReplyTo, Routes, System, Wire,
 };
 use clusterluck::keyed::Kind;
 use serde::{Deserialize, Serialize, Serializer, ser};
-use tokio::runtime::Handle;
-use tokio::task::block_in_place;
 
 use crate::serving::{Answer, Object, Queue, Work};
 
 /// The server of one key.
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 #[serde(from = "Saved")]
 pub(crate) struct Keyed {
     kind: String,
@@ -23,10 +20,11 @@ pub(crate) struct Keyed {
     state: State,
 }
 
+#[derive(Clone)]
 enum State {
     /// In JSON, or `None` for a new key. `init` creates the object before the first message.
     Saved(Option<String>),
-    Live(Object),
+    Live(Arc<Object>),
 }
 
 /// Its serialised state.
@@ -55,27 +53,34 @@ pub(crate) fn kind(queue: &Arc<Queue>, system: &System, name: &str, merges: bool
         key: key.to_owned(),
         state: State::Saved(None),
     });
-    if !merges {
-        return begins;
+    let kind = begins.snapshot_async(|server| Box::pin(server.snapshot()));
+    if merges {
+        kind.merge_async(move |one, other| Box::pin(merge(Arc::clone(&queue), one, other)))
+    } else {
+        kind
     }
-    begins.merge(move |one: Keyed, other: Keyed| {
-        let (State::Saved(Some(first)), State::Saved(Some(second))) = (&one.state, &other.state) else {
-            return one;
-        };
-        let both = format!("[{first},{second}]");
-        // Python has logged the error. One of the two states is kept.
-        match now(queue.ask(Work::new("merge", 0, one.kind.clone(), Some(both))), MERGES_WITHIN) {
-            Ok(merged) => Keyed { state: State::Saved(Some(merged)), ..one },
-            Err(_logged) => one,
-        }
-    })
 }
 
-/// Blocks on Python where nothing can be awaited, because states are saved and merged synchronously.
-pub(crate) fn now(asked: impl Future<Output = Answer>, within: Duration) -> Answer {
-    let late = |_| Err(JsonFailure::Failed { reason: format!("it took longer than {within:?}") });
-    let asked = async { tokio::time::timeout(within, asked).await.unwrap_or_else(late) };
-    block_in_place(|| Handle::current().block_on(asked))
+async fn merge(queue: Arc<Queue>, one: Keyed, other: Keyed) -> Result<Keyed, String> {
+    let (State::Saved(Some(first)), State::Saved(Some(second))) = (&one.state, &other.state) else {
+        return Ok(one);
+    };
+    let work = Work::new("merge", 0, one.kind.clone(), Some(format!("[{first},{second}]")));
+    let merged = queue.ask(work, MERGES_WITHIN).await.map_err(|failure| failure.to_string())?;
+    Ok(Keyed { state: State::Saved(Some(merged)), ..one })
+}
+
+impl Keyed {
+    /// A copy with the fields of the object, after the messages that it has accepted.
+    fn snapshot(&self) -> impl Future<Output = Result<Self, String>> + use<> {
+        let Self { kind, key, state } = self.clone();
+        async move {
+            let State::Live(object) = state else { return Ok(Self { kind, key, state }) };
+            let saved = tokio::time::timeout(SAVES_WITHIN, object.ask("save", &kind, &key, None)).await;
+            let saved = saved.map_err(|_| format!("saving its state took longer than {SAVES_WITHIN:?}"))?;
+            Ok(Self { kind, key, state: State::Saved(Some(saved.map_err(|failure| failure.to_string())?)) })
+        }
+    }
 }
 
 impl From<Saved> for Keyed {
@@ -86,14 +91,10 @@ impl From<Saved> for Keyed {
 
 impl Serialize for Keyed {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let state = match &self.state {
-            State::Saved(state) => state.clone(),
-            State::Live(object) => {
-                let saved = now(object.ask("save", &self.kind, &self.key, None), SAVES_WITHIN);
-                Some(saved.map_err(ser::Error::custom)?)
-            }
+        let State::Saved(state) = &self.state else {
+            return Err(ser::Error::custom("a running server is serialised through its snapshot"));
         };
-        Saved { kind: self.kind.clone(), key: self.key.clone(), state }.serialize(serializer)
+        Saved { kind: self.kind.clone(), key: self.key.clone(), state: state.clone() }.serialize(serializer)
     }
 }
 
@@ -104,7 +105,7 @@ impl GenServer for Keyed {
         let queue = queue.ok_or("its node is closing")?;
         let object = Object::new(&queue, queue.number());
         object.ask("begin", &self.kind, &self.key, state.take()).await?;
-        self.state = State::Live(object);
+        self.state = State::Live(Arc::new(object));
         Ok(())
     }
 

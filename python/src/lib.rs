@@ -10,14 +10,17 @@
 //! | `durable` | the same, with a state that is committed with each turn |
 //! | `store` | calls to durable servers, and registers |
 //! | `tables` | tables of values in JSON |
+//! | `environment` | the values of environment variables |
 //! | `logs` | a node's log, for `logging` |
 //! | `watching` | a node's events |
 //!
-//! **No thread of the runtime ever takes the interpreter's lock.** Python's own threads come here for work and for results,
-//! and wait without the lock. So links never wait for Python, and nothing of ours runs in an interpreter that is ending.
+//! **No thread of the runtime ever takes the interpreter's lock, or blocks on Python.** Python's own threads come here for work
+//! and for results, and wait without the lock. So links never wait for Python, and nothing of ours runs in an interpreter
+//! that is ending.
 
 mod calls;
 mod durable;
+mod environment;
 mod host;
 mod keyed;
 mod logs;
@@ -34,6 +37,7 @@ mod errors {
     pyo3::import_exception!(clusterluck._errors, CallFailed);
     pyo3::import_exception!(clusterluck._errors, CallTimeout);
     pyo3::import_exception!(clusterluck._errors, Conflict);
+    pyo3::import_exception!(clusterluck._errors, Cycle);
     pyo3::import_exception!(clusterluck._errors, Error);
 }
 
@@ -46,6 +50,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
         py.get_type::<errors::CallFailed>(),
         py.get_type::<errors::CallTimeout>(),
         py.get_type::<errors::Conflict>(),
+        py.get_type::<errors::Cycle>(),
     ];
     module.add_class::<peer::Peer>()?;
     module.add_class::<peer::UnderWay>()?;
@@ -57,5 +62,6 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<tables::Table>()?;
     module.add_class::<tables::Pages>()?;
     module.add_class::<watching::Watcher>()?;
+    module.add_function(wrap_pyfunction!(environment::variable, module)?)?;
     module.add_function(wrap_pyfunction!(host::forked, module)?)
 }

@@ -215,11 +215,11 @@ impl Peer {
     }
 
     /// Runs a kind of durable servers. It opens the store if that is not open yet.
-    fn serve_durable(&self, py: Python<'_>, kind: &str, delete_after: Option<f64>) -> PyResult<()> {
-        let ((shared, cluster), delete_after) = (self.node()?, delete_after.map(seconds).transpose()?);
+    fn serve_durable(&self, py: Python<'_>, kind: &str, settings: durable::Settings) -> PyResult<()> {
+        let (shared, cluster) = self.node()?;
+        let how = durable::kind(&shared.queue, cluster.durable().caller(), kind, settings)?;
         shared.host.wait(py, async {
             let store = cluster.durable().open().await.map_err(failed)?;
-            let how = durable::kind(&shared.queue, &store, kind, delete_after);
             store.spawn(kind, how).map(drop).map_err(failed)
         })?
     }
@@ -274,7 +274,6 @@ impl Peer {
                 }
                 Sender::Node(cluster) => drop(cluster.shutdown(within).await),
             }
-            // Before the runtime ends: a thread of it that waits for a state has a timer there.
             queue.close();
         });
         error.try_recv().map_or(Ok(()), |error| Err(failed(error)))

@@ -6,14 +6,15 @@
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use clusterluck::genserver::trace;
 use clusterluck::genserver::{
-    Cx, Exit, GenServer, HandleCall, HandleCast, JsonFailure, JsonRequest, Outcome, ReplyTo, Routes,
+    Callers, Cx, Exit, GenServer, HandleCall, HandleCast, JsonFailure, JsonRequest, Outcome, ReplyTo, Routes,
 };
 use clusterluck::netkernel::trace::Trace;
 use pyo3::prelude::*;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::host;
@@ -41,16 +42,27 @@ pub(crate) struct Work {
     text: Option<String>,
     asker: Mutex<Option<Asker>>,
     trace: Trace,
+    /// The servers that wait for a turn, its own included.
+    pub(crate) callers: Callers,
+    /// Notified when a thread begins work that has a time limit.
+    begins: Option<Arc<Notify>>,
 }
 
 thread_local! {
     /// The trace of the work that this thread does.
     static TRACE: RefCell<Trace> = const { RefCell::new(Trace::NONE) };
+    /// The servers that wait for that work.
+    static CALLERS: RefCell<Callers> = RefCell::default();
 }
 
 /// The trace of the messages that this Python thread sends.
 pub(crate) fn trace_here() -> Trace {
     TRACE.with_borrow(Trace::clone)
+}
+
+/// The servers that wait for the calls that this Python thread makes.
+pub(crate) fn callers_here() -> Callers {
+    CALLERS.with_borrow(Callers::clone)
 }
 
 /// The caller that waits for the answer.
@@ -64,6 +76,17 @@ impl Work {
     /// This thread does it from now on, until it begins something else.
     fn begun(&self) {
         TRACE.set(self.trace.clone());
+        CALLERS.set(self.callers.clone());
+        if let Some(begins) = &self.begins {
+            begins.notify_one();
+        }
+    }
+
+    /// Whether its server has stopped waiting for it, so that its result will be discarded.
+    #[getter]
+    fn is_abandoned(&self) -> bool {
+        let asker = self.asker.lock().unwrap_or_else(PoisonError::into_inner);
+        matches!(&*asker, Some(Asker::Server(server)) if server.is_closed())
     }
 
     fn done(&self, text: String) {
@@ -89,7 +112,17 @@ impl Work {
 impl Work {
     pub(crate) fn new(verb: &'static str, server: u64, name: String, text: Option<String>) -> Self {
         let (key, asker) = (String::new(), Mutex::default());
-        Self { verb, server, name, key, text, asker, trace: trace::capture() }
+        Self {
+            verb,
+            server,
+            name,
+            key,
+            text,
+            asker,
+            trace: trace::capture(),
+            callers: Callers::default(),
+            begins: None,
+        }
     }
 
     fn asked_by(self, asker: Asker) -> Self {
@@ -107,8 +140,11 @@ impl Work {
 
     /// Whether it was cancelled before it began.
     fn is_in_vain(&self) -> bool {
-        let asker = self.asker.lock().unwrap_or_else(PoisonError::into_inner);
-        matches!(&*asker, Some(Asker::Caller(reply)) if reply.is_cancelled())
+        match &*self.asker.lock().unwrap_or_else(PoisonError::into_inner) {
+            Some(Asker::Caller(reply)) => reply.is_cancelled(),
+            Some(Asker::Server(server)) => server.is_closed(),
+            None => false,
+        }
     }
 }
 
@@ -227,15 +263,37 @@ impl Queue {
         self.numbers.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Runs a job in Python that belongs to no object.
-    pub(crate) async fn ask(&self, work: Work) -> Answer {
-        self.ask_in(&Inbox::new(), work).await
+    /// Runs a job in Python that belongs to no object. Its time limit starts when a thread begins it, so that a busy node
+    /// fails no healthy job.
+    pub(crate) async fn ask(&self, work: Work, limit: Duration) -> Answer {
+        let (inbox, begins) = (Inbox::new(), Arc::new(Notify::new()));
+        let work = Work { begins: Some(Arc::clone(&begins)), ..work };
+        let late = async {
+            if tokio::time::timeout(BEGINS_WITHIN, begins.notified()).await.is_err() {
+                return format!("no handler thread was free for {BEGINS_WITHIN:?}");
+            }
+            tokio::time::sleep(limit).await;
+            format!("the handler exceeded its time limit of {limit:?}")
+        };
+        tokio::select! {
+            biased;
+            answer = self.ask_in(&inbox, work) => answer,
+            reason = late => Err(JsonFailure::Failed { reason }),
+        }
     }
 
+    /// Cancel safe, unlike `put`: it queues the work only when it can also notify a thread.
     async fn ask_in(&self, inbox: &Arc<Inbox>, work: Work) -> Answer {
         let (answer, answered) = oneshot::channel();
         let asked = async {
-            self.put(inbox, work.asked_by(Asker::Server(answer))).await;
+            let room = inbox.room.acquire().await.expect("it is never closed");
+            let place = self.sender.reserve().await.ok()?;
+            room.forget();
+            if inbox.put(work.asked_by(Asker::Server(answer))) {
+                place.send(Arc::clone(inbox));
+            } else {
+                drop(place);
+            }
             answered.await.ok()
         };
         let closing = || JsonFailure::Failed { reason: "its node is closing".to_owned() };
@@ -342,6 +400,8 @@ impl HandleCast<JsonRequest> for Served {
     }
 }
 
+/// How long a job may wait for a thread. It is long, because a backlog of healthy work must not fail.
+pub(crate) const BEGINS_WITHIN: Duration = Duration::from_secs(30 * 60);
 /// Inboxes that wait for a thread. Where there are more, their servers wait.
 const QUEUED_MAX: usize = 1_024;
 /// The batch size of a thread. The rest waits in the server's mailbox.

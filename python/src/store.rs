@@ -13,6 +13,7 @@ use pyo3::prelude::*;
 use crate::calls::Outcome;
 use crate::errors::Error;
 use crate::peer::{Peer, UnderWay, seconds};
+use crate::serving::callers_here;
 
 /// The cluster's durable store, as a client or a node calls it.
 #[pyclass(frozen, module = "clusterluck._native")]
@@ -45,16 +46,39 @@ impl Store {
     ) -> PyResult<Job> {
         let ((kind, key), (tag, text), (idempotency_key, timeout)) = (to, message, options);
         let (server, timeout) = (self.caller()?.kind::<()>(&kind).key(key), seconds(timeout)?);
-        let request = JsonRequest { tag, version: None, text };
+        let (request, callers) = (JsonRequest { tag, version: None, text }, callers_here());
         Ok(Job::new(py, &self.0, async move {
             if is_cast {
-                let cast = server.cast_json(JsonCast(request)).timeout(timeout);
+                let cast = server.cast_json(JsonCast(request)).timeout(timeout).waited_for_by(callers);
                 idempotency_key.into_iter().fold(cast, DurableCall::idempotency_key).await?;
                 return Ok(NULL.to_owned());
             }
-            let call = server.call_json(request).timeout(timeout);
+            let call = server.call_json(request).timeout(timeout).waited_for_by(callers);
             Ok(idempotency_key.into_iter().fold(call, DurableCall::idempotency_key).await??)
         }))
+    }
+
+    /// Rolls back the running turn of a key. The result says whether there was one.
+    fn end_turn(&self, py: Python<'_>, kind: &str, key: String) -> PyResult<Job> {
+        let kind = self.caller()?.kind::<()>(kind);
+        Ok(Job::new(py, &self.0, async move { Ok(kind.end_turn(&key).await?.to_string()) }))
+    }
+
+    /// Retries the failing items of a key, or of the whole kind. The result is their number.
+    fn retry_failing(&self, py: Python<'_>, kind: &str, key: Option<String>) -> PyResult<Job> {
+        let kind = self.caller()?.kind::<()>(kind);
+        Ok(Job::new(py, &self.0, async move {
+            Ok(match key {
+                Some(key) => kind.retry_failing(&key).await?.to_string(),
+                None => kind.retry_all_failing().await?.to_string(),
+            })
+        }))
+    }
+
+    /// Deletes the failing items of a key. The result is their number.
+    fn discard_failing(&self, py: Python<'_>, kind: &str, key: String) -> PyResult<Job> {
+        let server = self.caller()?.kind::<()>(kind).key(key);
+        Ok(Job::new(py, &self.0, async move { Ok(server.discard_failing().await?.to_string()) }))
     }
 
     /// Reads a register, as its value and its version.

@@ -19,6 +19,7 @@ from typing import Any
 import pytest
 
 from clusterluck import CallFailed, CallTimeout, Client, Durable, Error, Node, Register, Turn, aio
+from clusterluck._values import Encoded
 from conftest import NodeOf
 
 PATIENCE = 60
@@ -107,6 +108,17 @@ def test_an_idempotency_key_takes_effect_once(accounts: Durable) -> None:
     ada.cast("note", "last")
     until(lambda: read(accounts, "once").log)
     assert read(accounts, "once").cents == 12
+
+
+def test_an_idempotency_key_accepts_another_spelling_of_its_message(accounts: Durable) -> None:
+    ada = accounts["spelling"]
+    spellings = [{"to": "é", "cents": 2}, {"cents": 2, "to": "é"}, Encoded(' { "to":"\\u00e9" ,"cents": 2 } ')]
+    assert [ada.call("pay", value, idempotency_key="a") for value in spellings] == [-2, -2, -2]
+    for value in spellings:
+        ada.cast("pay", value, idempotency_key="b")
+    ada.cast("note", "last")
+    until(lambda: read(accounts, "spelling").log)
+    assert read(accounts, "spelling").cents == -4
 
 
 def test_keys_are_listed_in_order_and_reading_creates_none(accounts: Durable) -> None:

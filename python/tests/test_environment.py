@@ -63,6 +63,17 @@ def test_a_wrong_variable_is_named(snake: Node, monkeypatch: pytest.MonkeyPatch,
         assert "hunter2" not in str(failed.value)
 
 
+def test_quotes_are_removed_and_a_tilde_is_not(snake: Node, cookie_file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CLUSTERLUCK_COOKIE_FILE", f'"{cookie_file}"\r')
+    monkeypatch.setenv("CLUSTERLUCK_NODE_PORT", f"'{snake.address.split(':')[1]}'")
+    with Client.from_env() as client:
+        assert client.members()
+    monkeypatch.setenv("CLUSTERLUCK_COOKIE_FILE", "~/cookie")
+    for start in (Node.from_env, Client.from_env):
+        with pytest.raises(Error, match="CLUSTERLUCK_COOKIE_FILE: it begins with `~`"):
+            start()
+
+
 def test_run_serves_probes_and_leaves_on_exit(node_of: NodeOf) -> None:
     parent = node_of("parent")
     with socket.socket() as reserved:

@@ -9,9 +9,9 @@
 from clusterluck import aio
 from clusterluck._client import Client, KeyedServer
 from clusterluck._durable import Durable, DurableServer, Missed, Register, Registers
-from clusterluck._errors import CallFailed, CallTimeout, Conflict, Error
+from clusterluck._errors import CallFailed, CallTimeout, Conflict, Cycle, Error
 from clusterluck._events import Event
-from clusterluck._hosting import Turn
+from clusterluck._hosting import Retry, Turn
 from clusterluck._keys import Kind
 from clusterluck._node import Node
 from clusterluck._tables import Table
@@ -21,6 +21,7 @@ __all__ = [
     "CallTimeout",
     "Client",
     "Conflict",
+    "Cycle",
     "Durable",
     "DurableServer",
     "Error",
@@ -31,6 +32,7 @@ __all__ = [
     "Node",
     "Register",
     "Registers",
+    "Retry",
     "Table",
     "Turn",
     "aio",

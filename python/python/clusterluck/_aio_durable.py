@@ -72,6 +72,18 @@ class Durable(Kind[DurableServer]):
         """The stored keys that begin with `prefix`, in order."""
         return _Items(self._wait, self._store.keys(self._kind, prefix, after), _values.load)
 
+    async def end_turn(self, key: str) -> bool:
+        """Rolls back the running turn of a key, as its time limit would. Returns whether there was one."""
+        return bool(_values.load(await self._wait(self._store.end_turn(self._kind, key).begin)))
+
+    async def retry_failing(self, key: str | None = None) -> int:
+        """Retries the failing reminders and messages of a key, or of all keys, now. Returns their number."""
+        return int(await self._wait(self._store.retry_failing(self._kind, key).begin))
+
+    async def discard_failing(self, key: str) -> int:
+        """Deletes the failing reminders and messages of a key. Returns their number."""
+        return int(await self._wait(self._store.discard_failing(self._kind, key).begin))
+
 
 class Registers(Generic[T]):
     """Linearizable keys with values of one type. As `clusterluck.Registers`."""

@@ -10,7 +10,7 @@ from clusterluck._durable import Durable, Registers, run
 from clusterluck._events import Event, stream
 from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT, Base, To, place, settings, texts
-from clusterluck._servers import this_thread
+from clusterluck._threads import this_thread
 
 T = TypeVar("T")
 Self = TypeVar("Self", bound="Caller")
@@ -120,11 +120,11 @@ class Caller(Base):
         self.close()
 
     def _send(self, to: To, message: str, value: object, reply: Any, is_cast: bool, timeout: float) -> Any:
-        said, servers = (message, _values.dump(value)), this_thread.servers
-        if servers is None:
+        said, threads = (message, _values.dump(value)), this_thread.threads
+        if threads is None:
             text = self._native.call(to, said, is_cast, timeout)
         else:
-            text = servers.wait_for(self._native.call, to, said, is_cast, timeout)
+            text = threads.wait_for(self._native.call, to, said, is_cast, timeout)
         return _values.answer(text, reply)
 
 

@@ -7,7 +7,7 @@ from typing import Any, Generic, TypeVar, overload
 from clusterluck import _native, _values
 from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT, Base
-from clusterluck._servers import this_thread
+from clusterluck._threads import this_thread
 
 T = TypeVar("T")
 
@@ -86,11 +86,23 @@ class Durable(Kind[DurableServer]):
 
     def __init__(self, caller: Base, kind: str) -> None:
         super().__init__(lambda key: DurableServer(caller, kind, key))
-        self._caller, self._kind = caller, kind
+        self._caller, self._store, self._kind = caller, _native.Store(caller._native), kind
 
     def keys(self, prefix: str = "", *, after: str | None = None) -> Iterator[str]:
         """The stored keys that begin with `prefix`, in order. They are read in pages, and are not one snapshot."""
-        return _Items(self._caller, _native.Store(self._caller._native).keys(self._kind, prefix, after), _values.load)
+        return _Items(self._caller, self._store.keys(self._kind, prefix, after), _values.load)
+
+    def end_turn(self, key: str) -> bool:
+        """Rolls back the running turn of a key, as its time limit would. Returns whether there was one."""
+        return bool(_values.load(run(self._store.end_turn(self._kind, key))))
+
+    def retry_failing(self, key: str | None = None) -> int:
+        """Retries the failing reminders and messages of a key, or of all keys, now. Returns their number."""
+        return int(run(self._store.retry_failing(self._kind, key)))
+
+    def discard_failing(self, key: str) -> int:
+        """Deletes the failing reminders and messages of a key. Returns their number."""
+        return int(run(self._store.discard_failing(self._kind, key)))
 
 
 class Registers(Generic[T]):
@@ -150,8 +162,8 @@ class _Items(Iterator[T]):
 
 def run(job: _native.Job) -> str:
     """Waits for a result. A handler that waits may need another thread to run the handler that it has called."""
-    servers = this_thread.servers
-    return job.run() if servers is None else servers.wait_for(job.run)
+    threads = this_thread.threads
+    return job.run() if threads is None else threads.wait_for(job.run)
 
 
 def expected(if_version: int | None, if_absent: bool) -> int | None:

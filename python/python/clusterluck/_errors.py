@@ -35,6 +35,10 @@ class CallTimeout(CallFailed, TimeoutError):
     """The deadline passed before there was a reply."""
 
 
+class Cycle(CallFailed):
+    """A handler has called a durable server that waits for that handler. The call was not executed: use `Turn.send`."""
+
+
 class Conflict(CallFailed):
     """A register does not have the version that a write expected. Nothing has changed."""
 

@@ -1,17 +1,42 @@
 """Durable servers that are written in Python: their turns, and the effects that commit with them."""
 
+import contextlib
 import dataclasses
 import math
-from collections.abc import Callable, Mapping
+import threading
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime
 from typing import Any
 
 from clusterluck import _state, _values
 from clusterluck._errors import Error
-from clusterluck._handlers import Handlers, Refused
+from clusterluck._handlers import Handlers, Method, Refused
 
 Upgrade = Callable[[Any], Any]
 """Converts the fields of a stored state, as plain data, into those of the next version."""
+
+RUNS_MAX = 8
+"""The threads that one method of one key may occupy. A hung handler outlives its turn, and each retry adds one."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Retry:
+    """How a kind retries a reminder or message whose turn has failed. Times are in seconds."""
+
+    first: float = 1
+    """The delay after the first failure. It doubles with each further one."""
+    longest: float = 3_600
+    """The limit of that delay."""
+    set_aside_after: int | None = None
+    """After this many failures the item waits for `retry_failing` or `discard_failing`, and later messages pass it."""
+
+    def __post_init__(self) -> None:
+        require_positive(first=self.first, longest=self.longest)
+        if self.longest < self.first:
+            raise ValueError(f"`longest` is {self.longest}: give at least `first`, which is {self.first}")
+        if self.set_aside_after is not None and not 1 <= self.set_aside_after < 2**32:
+            raise ValueError(f"`set_aside_after` is {self.set_aside_after}: give a whole number from 1")
 
 
 class Turn:
@@ -21,13 +46,20 @@ class Turn:
     Times are in seconds. A message is the name of a method, and a value as for a call.
     """
 
-    def __init__(self, key: str, kind: str, kinds: Mapping[str, "HostedKind"]) -> None:
+    def __init__(
+        self, key: str, kind: str, kinds: Mapping[str, "HostedKind"], is_abandoned: Callable[[], bool] = lambda: False
+    ) -> None:
         self.key = key
         """The server's key."""
         self._kind, self._kinds = kind, kinds
         self._effects: list[dict[str, object]] = []
         self._is_deleted = False
-        self._has_ended = False
+        self._has_returned, self._is_abandoned = False, is_abandoned
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the handler has returned, or the turn was rolled back while it runs, as by the time limit."""
+        return self._has_returned or self._is_abandoned()
 
     def remind(self, name: str, delay: float, message: str, value: object = None) -> None:
         """Casts a message to this key after `delay`, exactly once. It replaces the reminder of that name."""
@@ -44,7 +76,12 @@ class Turn:
         self._remind(name, {"every": _seconds(period)}, message, value)
 
     def remind_cron(self, name: str, expression: str, message: str, value: object = None, *, zone: str = "UTC") -> None:
-        """Like `remind_every`, by a cron expression in an IANA time zone. A sixth field, the first, is for seconds."""
+        """Like `remind_every`, by a line of crontab, Kubernetes or Quartz, in an IANA time zone.
+
+        A sixth field, the first, is for seconds. Weekdays count from 0 for Sunday, but Quartz counts from 1, so its
+        lines must name them. When clocks change, a fixed time runs once, and a wildcard in the minute or hour follows
+        real time.
+        """
         self._remind(name, {"cron": [expression, zone]}, message, value)
 
     def cancel_reminder(self, name: str) -> None:
@@ -91,8 +128,8 @@ class Turn:
         self._effects.append({effect: arguments})
 
     def _require_running(self) -> None:
-        if self._has_ended:
-            raise Error("this turn has ended: a `Turn` works only while its handler runs")
+        if self.has_ended:
+            raise Error("this turn has ended: a `Turn` works only until its handler returns or is rolled back")
 
 
 class HostedKind:
@@ -110,16 +147,40 @@ class HostedKind:
         self.of, self.version, self.upgrades = of, version, dict(upgrades)
         self.handlers = Handlers(of, Turn, prefers_names=True)
         self.begin = begin or (lambda key: of())
+        self._runs: Counter[tuple[str, Method]] = Counter()
+        self._lock = threading.Lock()
 
     def run(self, turn: Turn, stored: tuple[int, str] | None, tag: str, text: str) -> dict[str, object]:
         """Runs a handler, and returns all that is to be committed."""
         method, arguments = self.handlers.read(tag, text)
+        with self._counted((turn.key, method), tag):
+            return self._run(turn, stored, method, arguments)
+
+    @contextlib.contextmanager
+    def _counted(self, run: tuple[str, Method], tag: str) -> Iterator[None]:
+        with self._lock:
+            if self._runs[run] == RUNS_MAX:
+                raise Refused(
+                    f"`{tag}` still hangs in {RUNS_MAX} ended turns of this key: unblock it, or restart the node"
+                )
+            self._runs[run] += 1
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._runs[run] -= 1
+                if self._runs[run] == 0:
+                    del self._runs[run]
+
+    def _run(
+        self, turn: Turn, stored: tuple[int, str] | None, method: Method, arguments: list[Any]
+    ) -> dict[str, object]:
         server = self._make(turn.key, stored)
         before = _values.dump(server)
         try:
             reply = method.method(server, *([turn] if method.takes_context else []), *arguments)
         finally:
-            turn._has_ended = True
+            turn._has_returned = True
         after = _state.dump(server, self.of)
         is_unchanged = after == before
         if is_unchanged and (stored is None or stored[1] != after):
@@ -148,6 +209,13 @@ class HostedKind:
             return _values.read(fields, self.of)
         except ValueError as error:
             raise Refused(f"{unreadable}: {error}") from None
+
+
+def require_positive(**times: float) -> None:
+    """Raises `ValueError` with the name of an argument that is not a positive time."""
+    for name, seconds in times.items():
+        if not 0 < seconds < math.inf:
+            raise ValueError(f"`{name}` is {seconds}: give a positive, finite number of seconds")
 
 
 def _seconds(seconds: float) -> float:

@@ -1,5 +1,6 @@
 """Members of the ring."""
 
+import dataclasses
 import os
 import threading
 from collections.abc import Callable, Iterable, Mapping
@@ -10,7 +11,7 @@ from clusterluck._client import Caller, KeyedServer
 from clusterluck._durable import Durable
 from clusterluck._errors import Error
 from clusterluck._handlers import Handlers
-from clusterluck._hosting import HostedKind, Upgrade
+from clusterluck._hosting import HostedKind, Retry, Upgrade, require_positive
 from clusterluck._keys import Kind
 from clusterluck._peer import TIMEOUT, settings, texts
 from clusterluck._servers import KeyedKind, Servers
@@ -24,6 +25,8 @@ COPIES = 3
 """The default replication factor. A quorum remains if one replica fails."""
 SHARDS = 16
 """The shards of a new durable store."""
+TURN_TIMEOUT = 1_800.0
+"""The default time limit of a durable server's handler, in seconds."""
 
 
 class Node(Caller):
@@ -80,7 +83,7 @@ class Node(Caller):
         self._is_exit = self._is_exporting = False
         self._closed = threading.Event()
         self._servers = Servers(peer)
-        self._servers.start_thread()
+        self._servers.threads.grow()
 
     @property
     def address(self) -> str:
@@ -164,6 +167,8 @@ class Node(Caller):
         version: int = 1,
         upgrades: Mapping[int, Upgrade] | None = None,
         delete_after: float | None = None,
+        turn_timeout: float = TURN_TIMEOUT,
+        retry: Retry | None = None,
     ) -> Durable:
         """Runs a kind of durable servers: one object of a dataclass for each key, whose fields are committed with each reply.
 
@@ -173,13 +178,18 @@ class Node(Caller):
         `begin` creates the object of a key that has never changed. `upgrades[1]` converts the stored fields of version 1 into
         those of version 2, and so on up to `version`. `delete_after` deletes a key that has had no message for that many
         seconds, and has no reminder.
+
+        A turn whose handler runs for `turn_timeout` seconds is rolled back. The wait for a thread does not count. `retry` is the
+        policy for reminders and messages whose turn has failed.
         """
+        require_positive(turn_timeout=turn_timeout)
+        policy = None if retry is None else dataclasses.astuple(retry)
         hosted = HostedKind(server, begin, version, upgrades or {})
         # Messages may come as soon as it is spawned. A second kind of this name is rejected below, and the first keeps running.
         is_first = self._servers.durable_kinds.setdefault(kind, hosted) is hosted
         try:
-            self._native.serve_durable(kind, delete_after)
-        except (Error, ValueError):
+            self._native.serve_durable(kind, {"delete_after": delete_after, "turn_timeout": turn_timeout, "retry": policy})
+        except (Error, TypeError, ValueError):
             if is_first:
                 del self._servers.durable_kinds[kind]
             raise

@@ -1,33 +1,20 @@
 """Python objects that handle the messages of gen_servers."""
 
 import dataclasses
-import logging
-import threading
 from collections.abc import Callable
 from typing import Any
 
 from clusterluck import _values
-from clusterluck._errors import Error
 from clusterluck._handlers import Handlers, Refused
 from clusterluck._hosting import HostedKind, Turn
+from clusterluck._logging import log as _log
 from clusterluck._native import Peer, Work
-
-_log = logging.getLogger("clusterluck")
+from clusterluck._threads import Threads
 
 THREADS_MAX = 64
-"""The threads of a node for handlers, besides those that wait for a call. Other handlers wait for a thread."""
-ALL_THREADS_MAX = 1_024
-"""The limit on all handler threads, including those that wait for a call."""
+"""The threads of a node for handlers, besides those that are blocked. Other handlers wait for a thread."""
 TEXT_MAX = 4_096
 """How many characters of an exception are sent. An oversized reply would report the call as executed."""
-
-
-class _Thread(threading.local):
-    servers: "Servers | None" = None
-    """The servers whose messages this thread handles."""
-
-
-this_thread = _Thread()
 
 
 class KeyedKind:
@@ -47,62 +34,16 @@ class Servers:
     """The objects of one node, and the threads in which they handle messages."""
 
     def __init__(self, peer: Peer) -> None:
-        self.peer = peer
         self.objects: dict[int, tuple[Any, Handlers]] = {}
         self.kinds: dict[str, KeyedKind] = {}
         self.durable_kinds: dict[str, HostedKind] = {}
-        self.threads = 0
-        self.waiting = 0
-        self.lock = threading.Lock()
-
-    def start_thread(self) -> None:
-        """Starts a handler thread, unless the limit is reached."""
-        with self.lock:
-            if self.threads - self.waiting >= THREADS_MAX or self.threads == ALL_THREADS_MAX:
-                return
-            self.threads += 1
-            thread = threading.Thread(target=self.run, name=f"clusterluck-{self.threads}", daemon=True)
-        try:
-            thread.start()
-        except RuntimeError:  # the program is ending
-            _log.debug("cannot start a handler thread", exc_info=True)
-
-    def wait_for(self, call: Callable[..., str], *arguments: object) -> str:
-        """Makes a handler's own call. Its server may be of this node, and then needs a thread as well."""
-        with self.lock:
-            self.waiting += 1
-        try:
-            if self.threads >= THREADS_MAX:
-                self.start_thread()
-            return call(*arguments)
-        finally:
-            with self.lock:
-                self.waiting -= 1
-
-    def run(self) -> None:
-        """Handles messages until the node is closed."""
-        this_thread.servers = self
-        while True:
-            try:
-                found = self.peer.work()
-            except Error:
-                return
-            if found is None:
-                return
-            turn, idle = found
-            if idle == 0:
-                self.start_thread()
-            while works := turn.take():
-                for work in works:
-                    self.handle(work)
-            for number in self.peer.ended():
-                self.objects.pop(number, None)
+        self.threads = Threads(peer, THREADS_MAX, self.handle, lambda number: self.objects.pop(number, None))
 
     def handle(self, work: Work) -> None:
         """Executes one job. An exception from the application's code becomes the reply."""
+        work.begun()
         if work.verb == "log":
             return _log.log(work.server, "%s", work.text)
-        work.begun()
         try:
             answer = getattr(self, work.verb)(work)
         except Refused as refused:
@@ -126,7 +67,7 @@ class Servers:
         try:
             self.call(work)
         except Refused as refused:
-            _log.warning("a cast was dropped: %s", refused)
+            _log.warning("a cast was dropped: %s", str(refused))
 
     def begin(self, work: Work) -> None:
         """The server of a key starts: with a new state, or with a state that was handed over."""
@@ -153,7 +94,7 @@ class Servers:
     def turn(self, work: Work) -> object:
         """A message for a durable server."""
         stored, tag, text = _values.load(work.text or "")
-        turn = Turn(work.key, work.name, self.durable_kinds)
+        turn = Turn(work.key, work.name, self.durable_kinds, lambda: work.is_abandoned)
         return self.durable_kinds[work.name].run(turn, stored, tag, text or "null")
 
     def check(self, work: Work) -> None:
