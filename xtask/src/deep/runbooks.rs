@@ -1,4 +1,4 @@
-//! The tests of the runbooks, with the limit that only an idle machine can be held to, and with more nodes and load.
+//! The tests of the runbooks, with the limit that only an idle machine can be held to, and with more nodes.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,7 +14,7 @@ pub(super) fn run(root: &Path, limit: Duration) -> Result<Verdict> {
     let mut test = cargo(root);
     // The whole workspace, so that the build of `cargo test --workspace` serves.
     test.args(["test", "--workspace", "--test", "binary"]).env("TEST_UNREADABLE_MS", "5000");
-    test.env("TEST_RUNBOOK_PACE_MS", "40").env("TEST_ROLLING_NODES", "20");
+    test.env("TEST_ROLLING_NODES", "20");
     test.args(["--", "runbooks::", "rolling::", "--test-threads=1", "--nocapture"]);
     let (stopwatch, mut rounds) = (Stopwatch::start(), 0);
     while rounds == 0 || stopwatch.passed() < limit {

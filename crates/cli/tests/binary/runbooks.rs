@@ -337,7 +337,7 @@ impl Load {
             let (table, unreadable) = (table.clone(), Arc::clone(&unreadable));
             let (key, value) = before[usize::try_from(number % KEYS).unwrap()].clone();
             async move {
-                let (asked, mut pace) = (Instant::now(), tokio::time::interval(RETRY));
+                let (asked, mut pace) = (Instant::now(), tokio::time::interval(PACE));
                 let found = loop {
                     pace.tick().await;
                     if let Ok(found) = table.get(&key).timeout(Duration::from_secs(1)).await {
@@ -380,7 +380,7 @@ impl Load {
     fn repeat<F: Future<Output = ()> + Send>(&mut self, mut step: impl FnMut(u64) -> F + Send + 'static) {
         let running = self.running.subscribe();
         self.tasks.spawn(async move {
-            let mut pace = tokio::time::interval(pace());
+            let mut pace = tokio::time::interval(PACE);
             pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             // At least one round over all keys after the runbook has ended.
             let mut last = u64::MAX;
@@ -403,11 +403,6 @@ impl Load {
         let written = std::mem::take(&mut *self.written.lock().unwrap());
         (written, *self.unreadable.lock().unwrap(), std::mem::take(&mut *self.counters.lock().unwrap()))
     }
-}
-
-/// Between two requests of each kind. `cargo xtask deep runbooks` shortens it.
-fn pace() -> Duration {
-    Duration::from_millis(std::env::var("TEST_RUNBOOK_PACE_MS").map_or(120, |ms| ms.parse().unwrap()))
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -448,7 +443,7 @@ const LISTENS: &str = "listens on ";
 const TABLE: &str = "numbers";
 const KIND: &str = "counters";
 const KEYS: u64 = 30;
-const RETRY: Duration = Duration::from_millis(40);
+const PACE: Duration = Duration::from_millis(40);
 /// Long enough for a machine that runs other tests at the same time.
 const LEASE: Duration = Duration::from_secs(30);
 const PATIENCE: Duration = Duration::from_secs(60);
