@@ -1,4 +1,4 @@
-//! A host in memory at which bytes arrive late.
+//! A host in memory at which bytes arrive late. Its tests run with `start_paused = true`.
 
 use std::io;
 use std::pin::Pin;
