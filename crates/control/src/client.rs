@@ -12,9 +12,9 @@ use netkernel::{
 use thiserror::Error;
 use tokio::time::Instant;
 
-use crate::failure::Failure;
-use crate::forward::{Pass, Recipient};
-use crate::large_answers::Part;
+use crate::protocol::failure::Failure;
+use crate::protocol::forward::{Pass, Recipient};
+use crate::protocol::part::Part;
 use crate::protocol::{Command, Request, Response, VERSION};
 
 /// A session with the control server of one node.

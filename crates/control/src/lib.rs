@@ -16,92 +16,63 @@
 //!
 //! # Module map
 //!
-//! - `protocol` lists the commands. `growing` lets their structs gain fields from release to release.
-//! - [`server`] is the node's end. Each feature of a node plugs into it as a [`Layer`](server::Layer).
-//! - `status` defines the layers' reports. `census` collects it from all members. `readiness` and `risk` are pure functions of a
-//!   census, and `drain` hands a node's data over before it leaves.
-//! - [`metrics`] are the node's metrics, `activity` has its rates and hot keys, and `journal` keeps its recent [`Event`]s.
+//! Each module imports only from those that are listed before it.
+//!
+//! - `protocol` defines the commands and their answers, with a file for each subject. Its structs can gain fields from release to release.
+//! - `client` is the operator's end. [`metrics`] has the constructors and the text format of metrics.
+//! - `node` is the state that commands operate on. Each feature of a node plugs into it as a [`Layer`](server::Layer), and a journal
+//!   keeps its recent [`Event`]s.
+//! - `health` collects the layers' reports from all members, decides readiness and risks, and drains a node before it leaves.
+//! - [`server`] is the node's end. It receives the commands and executes them.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-mod activity;
-mod bench;
-mod caller;
-mod calls;
-mod census;
-mod changes;
 mod client;
-mod cookies;
-mod description;
-mod drain;
-mod durable;
-mod events;
-mod failure;
-mod forward;
-mod group_list;
-mod growing;
-mod journal;
-mod keyed;
-mod large_answers;
-mod layer;
-mod live;
-mod locks;
-mod long_poll;
-mod lookups;
+mod health;
 pub mod metrics;
 mod node;
-mod node_requests;
-mod observe;
 #[cfg(feature = "process")]
 #[doc(hidden)]
 pub mod process;
 mod protocol;
-mod readiness;
-mod ring_requests;
-mod risk;
-mod rotation;
 pub mod server;
-mod status;
-mod table_admin;
-mod table_bulk;
-mod table_requests;
 
-pub use activity::{Activity, ActivityReport, HotKeyInfo, MailboxInfo, SeriesInfo};
-pub use bench::{Bench, Measurement, Stand};
-pub use calls::{Call, CallKey, Cast, JsonMessage, MessageInfo, Messages};
 pub use client::{Client, ClientError, ask};
-pub use drain::{Depart, Departed};
-pub use durable::{
+pub use health::readiness::Health;
+pub use node::events::{Event, Events};
+pub use protocol::activity::{Activity, ActivityReport, HotKeyInfo, MailboxInfo, SeriesInfo};
+pub use protocol::bench::{Bench, Measurement, Stand};
+pub use protocol::calls::{Call, CallKey, Cast, JsonMessage, MessageInfo, Messages};
+pub use protocol::depart::{Depart, Departed};
+pub use protocol::durable::{
     BackUpStore, BackupPart, DiscardFailing, EndTurn, InspectKey, LostShard, PendingInfo, RecoverStore,
     RetryFailing, ShardInfo, ShardReplica, Shards, StoreInfo, StoredKey,
 };
-pub use events::{Event, Events};
-pub use failure::Failure;
-pub use forward::{Pass, Recipient};
-pub use group_list::{GroupInfo, ListGroups};
-pub use keyed::{Active, ActiveKey, KeyState, KindInfo, Kinds};
-pub use large_answers::Part;
-pub use live::{Follow, Followed, Place, RingNodeInfo, Watch, Watched, WatchedEvent};
-pub use locks::{
+pub use protocol::failure::Failure;
+pub use protocol::forward::{Pass, Recipient};
+pub use protocol::groups::{GroupInfo, ListGroups};
+pub use protocol::keyed::{Active, ActiveKey, KeyState, KindInfo, Kinds};
+pub use protocol::keys::{AddKey, KeyInfo, KeysInfo, ListKeys, RetireKey, UseKey};
+pub use protocol::live::{Follow, Followed, Place, RingNodeInfo, Watch, Watched, WatchedEvent};
+pub use protocol::locks::{
     LockHolderInfo, LockInfo, LockWaiterInfo, Locks, LocksInfo, RecoverLocks, ReleaseLock, ReplaceVoter,
     SetVoters, VoterInfo,
 };
-pub use node_requests::{Info, LinkInfo, Metrics, NodeReport, Ping, Readiness, Ready, ServerInfo, Servers};
-pub use observe::{Observation, Observe};
-pub use protocol::{COMMANDS, Command};
-pub use readiness::Health;
-pub use ring_requests::{
+pub use protocol::node::{Info, LinkInfo, Metrics, NodeReport, Ping, Readiness, Ready, ServerInfo, Servers};
+pub use protocol::observe::{Observation, Observe};
+pub use protocol::part::Part;
+pub use protocol::ring::{
     Done, Get, Has, Insert, Inspect, InspectedMember, Inspection, Join, Leave, Meet, MemberInfo, Members,
     NodeInfo, Nodes, Owner, Remove, Update, Weight, Weights,
 };
-pub use risk::{Departure, Risk, RiskKind, Risks};
-pub use rotation::{AddKey, KeyInfo, KeysInfo, ListKeys, RetireKey, UseKey};
-pub use status::{
+pub use protocol::risk::{Departure, Risk, RiskKind, Risks};
+pub use protocol::status::{
     Dataset, Finding, NodeStatus, Remaining, ReplicaSet, ReplicaState, Replication, Severity, Status,
 };
-pub use table_admin::{AlterTable, TableAltered, TableChange};
-pub use table_bulk::{
-    ClearTable, DumpTable, LoadTable, TableLoaded, TablePage, TableRecord, TableValue, UploadValue,
-};
-pub use table_requests::{
+pub use protocol::table::{
     Table, TableAnswer, TableCopy, TableEntry, TableInfo, TableKey, TableRequest, Tables,
 };
+pub use protocol::table_admin::{AlterTable, TableAltered, TableChange};
+pub use protocol::table_bulk::{
+    ClearTable, DumpTable, LoadTable, TableLoaded, TablePage, TableRecord, TableValue, UploadValue,
+};
+pub use protocol::{COMMANDS, Command};

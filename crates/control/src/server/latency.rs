@@ -1,0 +1,79 @@
+//! Histograms and error counts of calls, operations and syncs.
+//!
+//! [`Kind`] has no histogram, because earlier releases could not read one. A histogram is sent as the three counters that
+//! Prometheus stores for it: `_bucket`, `_sum` and `_count`, in that order.
+
+use crate::metrics::{Kind, Metric, Sample, count, metric};
+use crate::protocol::activity::SeriesInfo;
+
+type Labels = Vec<(String, String)>;
+
+pub(super) fn metrics(series: &[SeriesInfo]) -> Vec<Metric> {
+    let of = |layers: &[&str], names: &[&str]| -> Vec<(Labels, &SeriesInfo)> {
+        let wanted = series.iter().filter(|series| layers.contains(&series.layer.as_str()));
+        wanted.map(|series| (labels(names, series), series)).collect()
+    };
+    let calls = of(&["server", "keyed", "durable"], &["layer", "server", "message"]);
+    let operations = of(&["table", "lock", "durable_store"], &["layer", "name", "operation"]);
+    let (syncs, outgoing) = (of(&["disk"], &[]), of(&["outgoing"], &[]));
+    // Always present, so that an alert detects the first failure.
+    let failed_syncs = syncs.iter().flat_map(|(_, series)| series.errors.values()).sum();
+    let pending =
+        calls.iter().map(|(labels, series)| Sample { labels: labels.clone(), value: count(series.pending) });
+    let mut metrics = vec![
+        Metric {
+            samples: pending.collect(),
+            ..metric(Kind::Gauge, "calls_pending", "Received calls that have no reply yet")
+        },
+        errors("call_errors", "Failed calls to the node's servers", &calls),
+        errors("operation_errors", "Failed table, lock and durable operations", &operations),
+        errors("outgoing_call_errors", "The node's failed calls to other nodes and to keys", &outgoing),
+        Metric {
+            samples: vec![Sample { labels: Vec::new(), value: count(failed_syncs) }],
+            ..metric(Kind::Counter, "fsync_errors", "Failed fsyncs of the process")
+        },
+    ];
+    metrics.extend(histogram("call", "Time from a call's arrival at a server to its reply", &calls));
+    metrics.extend(histogram(
+        "operation",
+        "Latency of a table, lock or durable operation, as seen by its caller",
+        &operations,
+    ));
+    metrics.extend(histogram("fsync", "Latency of an fsync of a file or directory", &syncs));
+    metrics
+}
+
+fn labels(names: &[&str], series: &SeriesInfo) -> Labels {
+    let values = [&series.layer, &series.name, &series.operation];
+    names.iter().zip(values).map(|(name, value)| ((*name).to_owned(), value.clone())).collect()
+}
+
+fn sample(labels: &Labels, name: &str, value: String, number: u64) -> Sample {
+    let labels = labels.iter().cloned().chain([(name.to_owned(), value)]).collect();
+    Sample { labels, value: count(number) }
+}
+
+fn errors(name: &str, help: &str, series: &[(Labels, &SeriesInfo)]) -> Metric {
+    let samples = series.iter().flat_map(|(labels, series)| {
+        series.errors.iter().map(move |(error, number)| sample(labels, "error", error.clone(), *number))
+    });
+    Metric { samples: samples.collect(), ..metric(Kind::Counter, name, help) }
+}
+
+fn histogram(of: &str, help: &str, series: &[(Labels, &SeriesInfo)]) -> [Metric; 3] {
+    let part = |suffix| metric(Kind::Counter, &format!("{of}_duration_seconds_{suffix}"), help);
+    let [mut buckets, mut sums, mut counts] = ["bucket", "sum", "count"].map(part);
+    for (labels, SeriesInfo { latency, .. }) in series {
+        let bounded = latency.cumulative().map(|(bound, number)| (bound_label(bound.as_secs_f64()), number));
+        let all = bounded.chain([("+Inf".to_owned(), latency.count())]);
+        buckets.samples.extend(all.map(|(bound, number)| sample(labels, "le", bound, number)));
+        sums.samples.push(Sample { labels: labels.clone(), value: latency.sum_seconds() });
+        counts.samples.push(Sample { labels: labels.clone(), value: count(latency.count()) });
+    }
+    [buckets, sums, counts]
+}
+
+/// OpenMetrics' canonical numbers have two digits in an exponent.
+fn bound_label(seconds: f64) -> String {
+    format!("{seconds:?}").replace("e-", "e-0")
+}
