@@ -1,4 +1,4 @@
-//! The command tree and the options every command has.
+//! The options of every command, and the arguments that several share.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -6,51 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use clap::builder::{EnumValueParser, PathBufValueParser, StringValueParser};
-use clap::{Args, Parser, Subcommand, ValueHint};
+use clap::{Args, ValueHint};
 use clusterluck::control::NodeInfo;
 pub(crate) use clusterluck::control::process::duration;
 use clusterluck::netkernel::{Address, NodeId};
 use zeroize::Zeroizing;
 
-use crate::commands::completions::{Completions, Man};
-use crate::commands::cookie::CookieCommand;
-use crate::commands::start::Start;
-use crate::commands::{LOCAL_HELP, NodeCommand};
-use crate::demo::Demo;
 use crate::output::Format;
-use crate::proxy::Proxy;
 use crate::values::Trimmed;
-
-/// Start nodes, inspect and change a running cluster.
-#[derive(Debug, Parser)]
-#[command(name = "clusterluck", version = clusterluck::VERSION)]
-#[command(after_help = LOCAL_HELP, disable_help_subcommand = false, max_term_width = 100)]
-pub(crate) struct Cli {
-    #[command(flatten)]
-    pub(crate) options: Options,
-    #[command(subcommand)]
-    pub(crate) command: Option<Command>,
-}
-
-/// The subcommands.
-#[derive(Debug, Subcommand)]
-pub(crate) enum Command {
-    #[command(flatten)]
-    Node(NodeCommand),
-    /// Run a node with an `echo` server, until interrupted
-    Start(Box<Start>),
-    /// Form a cluster of five nodes, break it and watch it heal
-    Demo(Demo),
-    /// Proxy the traffic between nodes, and inject partitions, stalls and delays from a script
-    Proxy(Proxy),
-    /// Create the secret that the nodes of a cluster share
-    #[command(subcommand)]
-    Cookie(CookieCommand),
-    /// Print the completions of a shell
-    Completions(Completions),
-    /// Print the manual page, or that of one command
-    Man(Man),
-}
 
 /// The target node, the credentials and the output format.
 #[derive(Debug, Clone, Args)]
@@ -183,12 +146,6 @@ impl fmt::Debug for Key {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
-
-    #[test]
-    fn the_command_tree_is_well_formed() {
-        Cli::command().debug_assert();
-    }
 
     #[test]
     fn times_have_units_and_bounds() {
@@ -219,51 +176,6 @@ mod tests {
     }
 
     #[test]
-    fn options_stand_before_or_after_the_command() {
-        for line in [["clusterluck", "-p", "7", "ping"], ["clusterluck", "ping", "-p", "7"]] {
-            assert_eq!(Cli::try_parse_from(line).unwrap().options.port, 7);
-        }
-    }
-
-    /// A global option and an argument of one name would silently be one value.
-    #[test]
-    fn no_argument_takes_the_name_of_a_global_option() {
-        let mut cli = Cli::command();
-        cli.build();
-        let global: Vec<String> = cli
-            .get_arguments()
-            .filter(|arg| arg.is_global_set())
-            .map(|arg| arg.get_id().to_string())
-            .collect();
-        assert!(global.contains(&"port".to_owned()));
-        for command in cli.get_subcommands() {
-            for argument in command.get_positionals() {
-                assert!(
-                    !global.contains(&argument.get_id().to_string()),
-                    "{} {}",
-                    command.get_name(),
-                    argument.get_id()
-                );
-            }
-        }
-    }
-
-    /// A node in a container is set up by its environment alone. What a flag of no value says there is said by another
-    /// variable: of the cookie, of the output, and of colours.
-    #[test]
-    fn every_flag_of_a_node_has_a_variable() {
-        let mut cli = Cli::command();
-        cli.build();
-        let start = cli.find_subcommand("start").expect("there is a command `start`");
-        let bare: Vec<&str> = start
-            .get_arguments()
-            .filter(|argument| !argument.is_hide_set() && argument.get_env().is_none())
-            .map(|argument| argument.get_id().as_str())
-            .collect();
-        assert_eq!(bare, ["key", "json", "text", "no_color", "help"]);
-    }
-
-    #[test]
     fn hosts_may_stand_in_brackets() {
         for host in ["::1", "[::1]"] {
             assert_eq!(address(host, 7).unwrap().to_string(), "[::1]:7");
@@ -271,19 +183,5 @@ mod tests {
         for host in ["", "[]", "a b"] {
             assert!(address(host, 7).unwrap_err().to_string().contains("is not a valid host"), "{host:?}");
         }
-    }
-
-    #[test]
-    fn the_flags_of_output_win_over_the_variable() {
-        let format = |line: &[&str]| Cli::try_parse_from(line).unwrap().options.format();
-        assert_eq!(format(&["clusterluck", "ping"]), None);
-        assert_eq!(format(&["clusterluck", "ping", "--output", "json"]), Some(Format::Json));
-        assert_eq!(format(&["clusterluck", "--output", "json", "ping", "--text"]), Some(Format::Text));
-    }
-
-    #[test]
-    fn a_key_is_never_shown() {
-        let cli = Cli::try_parse_from(["clusterluck", "-a", "secret", "ping"]).unwrap();
-        assert!(!format!("{cli:?}").contains("secret"));
     }
 }

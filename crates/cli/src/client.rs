@@ -152,17 +152,6 @@ pub(crate) fn if_known<T>(answer: Result<T>) -> Result<Option<T>> {
     }
 }
 
-/// The advice for a node's error, for text output. JSON keeps the error alone, in the node.js library's wording.
-pub(crate) fn advice(failure: &Failure) -> Option<&'static str> {
-    match failure {
-        Failure::UnknownNode { .. } => Some("`clusterluck nodes` lists the nodes it knows"),
-        Failure::UnknownCommand { .. } => {
-            Some("it is older than this command line: upgrade it, or use the command line of its release")
-        }
-        _ => None,
-    }
-}
-
 fn connect_error(address: &Address, source: &Source, timeout: Duration, error: ClientError) -> anyhow::Error {
     let ClientError::Connect(error) = error else { return error.into() };
     match error {

@@ -18,21 +18,26 @@
 //!
 //! # Modules
 //!
-//! - [`args`] is the command tree, and [`values`] parses its values. [`commands`] implements the commands.
-//! - [`client`] is the session with a node, and [`cookie`] loads the secret.
-//! - [`output`] and [`render`] print the answers, [`output_file`] writes files, and [`log`] writes to standard error.
-//! - [`all_members`] runs a command on all members. [`survey`] collects their reports, [`doctor`] diagnoses them, and [`ui`] is the
-//!   dashboard that shows both.
-//! - [`proxy`] injects network faults. [`demo`] is the demonstration.
-//! - [`echo`] is the server that stock nodes run, and [`exporter`] serves their metrics to Prometheus.
+//! The layers are listed from the bottom up. No module imports from a later layer, and imports form no cycle.
+//!
+//! 1. Output. [`output`] and [`render`] print the answers, [`output_file`] writes files, and [`log`] writes to standard error.
+//!    [`usage`] formats usage errors, and [`clock`] reads the wall clock.
+//! 2. Options. [`args`] has the options of every command, and [`values`] parses their values.
+//! 3. One node. [`client`] is the session with a node. [`cookie`] and [`tls`] load its credentials.
+//! 4. The cluster. [`all_members`] runs a command on all members. [`survey`] collects their reports, and [`doctor`] diagnoses them.
+//!    [`activity`] computes rates, and [`placement`] places keys on a copy of the ring.
+//! 5. Commands. [`commands`] implements them, including the dashboard. [`echo`] and [`account`] are the servers that `start` runs.
+//! 6. Long runs. [`session`] reads commands line by line, [`proxy`] injects network faults, and [`demo`] is the demonstration.
+//! 7. [`command_line`] has the command tree and parses it, and `main` runs the command.
 
+mod account;
 mod activity;
 mod all_members;
 mod args;
 mod client;
 mod clock;
+mod command_line;
 mod commands;
-mod completion;
 mod cookie;
 mod demo;
 mod doctor;
@@ -43,11 +48,9 @@ mod output_file;
 mod placement;
 mod proxy;
 mod render;
-mod ring;
 mod session;
 mod survey;
 mod tls;
-mod ui;
 mod usage;
 mod values;
 
@@ -55,13 +58,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use clap::CommandFactory;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::args::{Cli, Command};
+use crate::command_line::{Cli, Command};
 use crate::output::{Format, print_failure};
 
 fn main() -> ExitCode {
-    let cli = match usage::parse() {
+    let cli = match command_line::parse() {
         Ok(cli) => cli,
         Err(ended) => return ended,
     };
@@ -75,7 +79,7 @@ fn main() -> ExitCode {
     let ended = match run(cli, format) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if output::is_output_closed(&error) => ExitCode::SUCCESS,
-        Err(error) if error.is::<session::AlreadyReported>() => ExitCode::FAILURE,
+        Err(error) if error.is::<output::AlreadyReported>() => ExitCode::FAILURE,
         Err(error) => {
             // If nothing can be written, only the exit code reports the failure.
             drop(print_failure(&error, format));
@@ -119,8 +123,8 @@ fn run(cli: Cli, format: Format) -> Result<()> {
             on(runtime(Builder::new_current_thread())?, proxy.run(options, format))
         }
         Some(Command::Cookie(command)) => command.run(options)?.print(format),
-        Some(Command::Completions(completions)) => completions.run(),
-        Some(Command::Man(man)) => man.run(),
+        Some(Command::Completions(completions)) => completions.run(Cli::command()),
+        Some(Command::Man(man)) => man.run(Cli::command()),
     }
 }
 

@@ -1,5 +1,6 @@
 //! The output of a command: one answer, as text or JSON.
 
+use std::fmt;
 use std::io::{self, IsTerminal, Write};
 #[cfg(unix)]
 use std::os::fd::AsFd;
@@ -12,12 +13,10 @@ use serde_json::Value;
 #[cfg(unix)]
 use tokio::{io::Interest, net::unix::pipe};
 
-use crate::client;
 use crate::log;
 use crate::render::json;
 use crate::render::ring::terminal_columns;
 use crate::render::text::{BAD, FAINT, NOTE, on_one_line, printable};
-use crate::session::AlreadyReported;
 
 /// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -99,6 +98,18 @@ impl Answer {
     }
 }
 
+/// The failure was already printed, so only the exit code remains to be set.
+#[derive(Debug)]
+pub(crate) struct AlreadyReported;
+
+impl fmt::Display for AlreadyReported {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("see the output above")
+    }
+}
+
+impl std::error::Error for AlreadyReported {}
+
 /// Shows a long command's progress on standard error.
 pub(crate) struct Progress {
     format: Format,
@@ -125,7 +136,7 @@ impl Progress {
 ///
 /// The output cannot be written. That is reported on standard error.
 pub(crate) fn print_failure(error: &Error, format: Format) -> Result<()> {
-    let advice = error.downcast_ref::<Failure>().and_then(client::advice);
+    let advice = error.downcast_ref::<Failure>().and_then(advice);
     let line = on_one_line(&error_chain(error));
     let advised = advice.map(|advice| format!(": {advice}")).unwrap_or_default();
     let pretty = format!("{BAD}error:{BAD:#} {}{advised}", line.trim_end_matches('.'));
@@ -142,8 +153,19 @@ pub(crate) fn print_failure(error: &Error, format: Format) -> Result<()> {
 
 /// An error as a JSON document.
 pub(crate) fn failure_document(error: &Error) -> Value {
-    let advice = error.downcast_ref::<Failure>().and_then(client::advice);
+    let advice = error.downcast_ref::<Failure>().and_then(advice);
     json::failure(&on_one_line(&error_chain(error)), advice)
+}
+
+/// The advice for a node's error, for text output. JSON keeps the error alone, in the node.js library's wording.
+fn advice(failure: &Failure) -> Option<&'static str> {
+    match failure {
+        Failure::UnknownNode { .. } => Some("`clusterluck nodes` lists the nodes it knows"),
+        Failure::UnknownCommand { .. } => {
+            Some("it is older than this command line: upgrade it, or use the command line of its release")
+        }
+        _ => None,
+    }
 }
 
 /// Whether the reader has closed the output. That is not a failure.

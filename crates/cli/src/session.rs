@@ -2,6 +2,8 @@
 //!
 //! Each line reconnects. That takes a few milliseconds, and lets a session survive restarts of the node.
 
+mod completion;
+
 use std::fmt;
 use std::io::{self, BufRead, IsTerminal};
 use std::iter;
@@ -17,11 +19,11 @@ use rustyline::history::FileHistory;
 use rustyline::{CompletionType, Config, Editor};
 use tokio::runtime::Runtime;
 
+use self::completion::Completion;
 use crate::args::Options;
 use crate::client::Session;
 use crate::commands::NodeCommand;
-use crate::completion::Completion;
-use crate::output::{Format, is_output_closed, note, print_failure, print_line, print_text};
+use crate::output::{AlreadyReported, Format, is_output_closed, note, print_failure, print_line, print_text};
 use crate::render::text::{FAINT, STRONG};
 use crate::usage::in_one_line;
 
@@ -100,18 +102,6 @@ fn piped(options: &Options, format: Format, runtime: &Runtime) -> Result<()> {
     // The documents already report the failure, and there must be exactly one for each command.
     if failed > 0 { Err(AlreadyReported.into()) } else { Ok(()) }
 }
-
-/// The failure was already printed, so only the exit code remains to be set.
-#[derive(Debug)]
-pub(crate) struct AlreadyReported;
-
-impl fmt::Display for AlreadyReported {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("see the output above")
-    }
-}
-
-impl std::error::Error for AlreadyReported {}
 
 fn typed(mut options: Options, format: Format, runtime: &Runtime) -> Result<()> {
     let session = runtime.block_on(Session::open(&options, format))?;

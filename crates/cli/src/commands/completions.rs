@@ -1,10 +1,9 @@
 //! `completions` and `man`: shell completions and manual pages.
 
 use anyhow::{Result, bail};
-use clap::{Args, Command, CommandFactory};
+use clap::{Args, Command};
 use clap_complete::Shell;
 
-use crate::args::Cli;
 use crate::output::print_raw;
 
 #[derive(Debug, Args)]
@@ -14,9 +13,9 @@ pub(crate) struct Completions {
 }
 
 impl Completions {
-    pub(crate) fn run(self) -> Result<()> {
+    pub(crate) fn run(self, all: Command) -> Result<()> {
         let mut script = Vec::new();
-        let mut offered = Cli::command().mut_subcommand("start", |start| without_hidden(&start));
+        let mut offered = all.mut_subcommand("start", |start| without_hidden(&start));
         clap_complete::generate(self.shell, &mut offered, "clusterluck", &mut script);
         print_raw(&script)
     }
@@ -29,9 +28,9 @@ pub(crate) struct Man {
 }
 
 impl Man {
-    pub(crate) fn run(self) -> Result<()> {
+    pub(crate) fn run(self, all: Command) -> Result<()> {
         let mut page = Vec::new();
-        clap_mangen::Man::new(documented(self.of_command.as_deref())?).render(&mut page)?;
+        clap_mangen::Man::new(documented(all, self.of_command.as_deref())?).render(&mut page)?;
         print_raw(&page)
     }
 }
@@ -43,8 +42,7 @@ fn without_hidden(start: &Command) -> Command {
 }
 
 /// The command as its manual page shows it.
-fn documented(name: Option<&str>) -> Result<Command> {
-    let mut all = Cli::command();
+fn documented(mut all: Command, name: Option<&str>) -> Result<Command> {
     let Some(name) = name else { return Ok(all) };
     all.build();
     let Some(command) = all.find_subcommand(name) else {

@@ -1,8 +1,8 @@
 //! The commands, with a file for each group.
 
 mod bench;
-pub(crate) mod call;
-pub(crate) mod change;
+mod call;
+mod change;
 pub(crate) mod completions;
 pub(crate) mod cookie;
 pub(crate) mod doctor;
@@ -14,15 +14,17 @@ mod keys;
 mod locks;
 mod lookup;
 mod members;
-pub(crate) mod membership;
+mod membership;
 mod metrics;
-pub(crate) mod ok_to_stop;
+mod ok_to_stop;
 mod owner;
+mod ring;
 mod send;
-pub(crate) mod servers;
+mod servers;
 pub(crate) mod start;
 mod table;
 mod top;
+mod ui;
 mod watch;
 mod why;
 
@@ -33,8 +35,6 @@ use clusterluck::netkernel::NodeId;
 use crate::args::Options;
 use crate::client::Session;
 use crate::output::{Answer, Format};
-use crate::ring::Ring;
-use crate::ui::Ui;
 
 /// The commands that talk to a node.
 #[derive(Debug, Subcommand)]
@@ -59,7 +59,7 @@ pub(crate) enum NodeCommand {
     /// Send a file to a gen_server that accepts files
     Send(send::Send),
     /// Serve a live dashboard on this machine until interrupted
-    Ui(Ui),
+    Ui(ui::Ui),
 }
 
 impl NodeCommand {
@@ -164,7 +164,7 @@ pub(crate) enum Question {
     Mremove(change::Mremove),
     /// Plan changes of the ring, and apply them
     #[command(subcommand)]
-    Ring(Ring),
+    Ring(ring::Ring),
 }
 
 impl Question {

@@ -21,9 +21,9 @@ use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::change::weight;
+use crate::account::{self, Account};
 use crate::args::{Options, duration, seed};
 use crate::cookie::{self, Found, reason};
-use crate::demo::account::{self, Account};
 use crate::echo::{self, Echo};
 use crate::output::{self, Format, WRITE_FAILED, print_line};
 use crate::render::text::{FAINT, GOOD, STRONG};

@@ -1,5 +1,7 @@
 //! `top`: the rates, latency, mailboxes and hottest keys of all members, live.
 
+mod frame;
+
 use std::io::{self, IsTerminal};
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -11,13 +13,13 @@ use clusterluck::control::{self, Inspection};
 use serde_json::json;
 use tokio::time::MissedTickBehavior;
 
+use self::frame::{Size, frame};
 use crate::activity::{self, Rates, Round};
 use crate::args::{Options, duration};
 use crate::client::Session;
 use crate::clock::time_of_day;
 use crate::output::{self, Format, WRITE_FAILED, print_raw, print_text};
 use crate::render::text::on_one_line;
-use crate::render::top::{Size, frame};
 use crate::values::Trimmed;
 
 #[derive(Debug, Args)]

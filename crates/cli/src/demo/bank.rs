@@ -11,9 +11,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::account::{Account, Balance, Deposit, KIND};
 use super::nodes::{IDS, Nodes};
 use super::stage::Stage;
+use crate::account::{Account, Balance, Deposit, KIND};
 use crate::proxy::Directive;
 use crate::render::text::count;
 

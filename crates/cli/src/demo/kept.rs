@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clusterluck::netkernel::{Address, NodeId};
 use serde_json::{Value, json};
 
-use super::account::KIND;
 use super::bank::KEY;
 use super::nodes::COOKIE_FILE;
+use crate::account::KIND;
 use crate::usage::program;
 
 /// The nodes that keep running, and their directory.

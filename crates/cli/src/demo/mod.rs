@@ -1,6 +1,5 @@
 //! `demo`: five real nodes go through a kill, a restart and a partition, and a durable account survives such faults.
 
-pub(crate) mod account;
 mod bank;
 mod caller;
 mod kept;

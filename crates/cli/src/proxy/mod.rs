@@ -24,9 +24,8 @@ pub(crate) use self::script::Directive;
 use self::script::read_all;
 use crate::args::Options;
 use crate::cookie::{self, reason};
-use crate::output::{self, Format, print_failure, print_line};
+use crate::output::{self, AlreadyReported, Format, print_failure, print_line};
 use crate::render::text::{FAINT, STRONG, printable, time};
-use crate::session::AlreadyReported;
 use crate::survey::Survey;
 
 #[derive(Debug, Args)]

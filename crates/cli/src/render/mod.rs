@@ -4,4 +4,3 @@ pub(crate) mod json;
 pub(crate) mod ring;
 pub(crate) mod table;
 pub(crate) mod text;
-pub(crate) mod top;

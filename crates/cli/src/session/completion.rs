@@ -11,10 +11,10 @@ use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
 use tokio::runtime::Handle;
 
+use super::Line;
 use crate::args::Options;
 use crate::client::Session;
 use crate::output::Format;
-use crate::session::Line;
 
 /// Completes words of a line.
 pub(crate) struct Completion {

@@ -8,18 +8,18 @@ pub(crate) const KIND: &str = "accounts";
 /// It has no code that stores it or recognises a retry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Account {
-    pub(super) deposits: u64,
-    pub(super) cents: u64,
+    pub(crate) deposits: u64,
+    pub(crate) cents: u64,
 }
 
 /// Its reply is the account after it.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Deposit {
-    pub(super) cents: u32,
+pub(crate) struct Deposit {
+    pub(crate) cents: u32,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Balance;
+pub(crate) struct Balance;
 
 impl Wire for Account {
     const TAG: &'static str = "account";

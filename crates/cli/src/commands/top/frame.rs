@@ -3,9 +3,9 @@
 use anstyle::Style;
 use unicode_width::UnicodeWidthStr;
 
-use super::table::{Cell, Table};
-use super::text::{BAD, FAINT, NOTE, STRONG, count, counted, fitted, printable, time};
 use crate::activity::{Rate, Rates, State};
+use crate::render::table::{Cell, Table};
+use crate::render::text::{BAD, FAINT, NOTE, STRONG, count, counted, fitted, printable, time};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Size {
