@@ -35,7 +35,7 @@ class Threads:
         self.count = self.waiting = self.blocked = 0
         self.began: dict[int, float] = {}
         """When each busy thread began its job. Infinite while it waits for a call."""
-        self.has_timer = False
+        self.has_timer = self.has_warned = False
         self.lock = threading.Lock()
 
     def grow(self) -> None:
@@ -55,8 +55,17 @@ class Threads:
         thread.daemon = True
         try:
             thread.start()
-        except RuntimeError:  # the program is ending
-            log.debug("cannot start a handler thread", exc_info=True)
+        except RuntimeError as error:  # the system's limit is reached, or the program is ending
+            with self.lock:
+                if isinstance(thread, threading.Timer):
+                    self.has_timer = False
+                else:
+                    self.count -= 1
+                has_warned, self.has_warned = self.has_warned, True
+            if not has_warned and threading.main_thread().is_alive():
+                log.warning("cannot start a handler thread, so messages may wait: %s", str(error))
+        else:
+            self.has_warned = False
 
     def wait_for(self, call: Callable[..., str], *arguments: object) -> str:
         """Makes a handler's own call. Its server may be of this node, and then needs a thread as well."""
