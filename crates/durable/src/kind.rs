@@ -119,8 +119,8 @@ impl<S: GenServer + Wire> Kind<S> {
     /// How many stored messages may wait for one key, within 64 MiB. Turns that [send](crate::DurableCx::send) it more are then
     /// rolled back as [`Error::Overloaded`]. Default 16,384.
     ///
-    /// Messages that are already on their way still arrive. A key may always send to itself, and so may keys that would otherwise
-    /// wait for each other for ever.
+    /// Messages that are already on their way still arrive. The turn of a stored message may also send to a full inbox that waits
+    /// for its own, because neither would ever drain otherwise.
     #[must_use]
     pub fn inbox(mut self, messages: usize) -> Self {
         self.options.inbox = messages.max(1);

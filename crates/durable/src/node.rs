@@ -26,7 +26,7 @@ pub(crate) struct Node {
     pub(crate) failed_turns: AtomicU64,
     dropped_publications: AtomicU64,
     /// Held while an item runs that is suspected of ending the process.
-    pub(crate) suspects: Arc<Mutex<()>>,
+    pub(crate) suspects: Mutex<()>,
     kinds: watch::Sender<Kinds>,
     registers: Arc<dyn AnyKind>,
     groups: Groups,
@@ -45,7 +45,7 @@ impl Node {
             turns: 0.into(),
             failed_turns: 0.into(),
             dropped_publications: 0.into(),
-            suspects: Arc::default(),
+            suspects: Mutex::default(),
             kinds: watch::Sender::new(Kinds::new()),
             registers: Arc::new(Kind::new(|_| Register::default())),
             groups,

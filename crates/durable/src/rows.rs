@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `C`, `Y` | the [shard itself](shards::rows) |
 //! | `I`, `R`, `S` | `turns`: states and receipts |
-//! | `D`, `F`, `M`, `N`, `T` | `reminders`: reminders and inboxes, with their indexes |
+//! | `D`, `F`, `M`, `N`, `T`, `W` | `reminders`: reminders and inboxes, with their indexes |
 //! | `H`, `O` | `messages`: messages between shards |
 //! | `X` shard time, key of a row | this module: the index of [`Expiring`] rows, without values |
 //!

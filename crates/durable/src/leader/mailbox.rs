@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use genserver::Callers;
 use keyed::Key;
 use netkernel::Responder;
 use netkernel::trace::Trace;
+use tokio::time::Instant;
 
 use super::{LEADER_CHANGED, Leader};
 use crate::error::Error;
@@ -21,8 +23,24 @@ pub(crate) struct Mailboxes {
     active: BTreeMap<Key, Mailbox>,
     /// The size of all calls in the mailboxes.
     waiting_bytes: usize,
-    /// How many mailboxes are `is_reminded`.
-    reminded: usize,
+    /// The mailboxes that are `is_reminded`, by kind.
+    reminded: BTreeMap<String, Reminded>,
+}
+
+struct Reminded {
+    keys: usize,
+    /// When one of them last finished, or the first was woken.
+    progressed: Instant,
+}
+
+/// Whether the leader's own tasks may wake another key of a kind. Calls and other kinds must still find room.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Room {
+    Free,
+    /// The kind has used its share, and its keys are finishing.
+    Soon,
+    /// The kind has used its share, and its keys hang or are slow.
+    Stalled,
 }
 
 #[derive(Default)]
@@ -141,12 +159,14 @@ impl Mailboxes {
         mailbox.due_ms = mailbox.due_ms.max(Some(due_ms));
     }
 
-    /// Like [`wake`](Self::wake), for a task of the leader that waits while the shard [is busy](Self::is_busy).
+    /// Like [`wake`](Self::wake), for a task of the leader that has checked for [room](Self::room_to_remind).
     pub(crate) fn remind(&mut self, leader: &Arc<Leader>, key: &Key, due_ms: u64) {
         let mailbox = self.activate(leader, key);
         mailbox.due_ms = mailbox.due_ms.max(Some(due_ms));
-        let was_reminded = std::mem::replace(&mut mailbox.is_reminded, true);
-        self.reminded += usize::from(!was_reminded);
+        if !std::mem::replace(&mut mailbox.is_reminded, true) {
+            let none = || Reminded { keys: 0, progressed: Instant::now() };
+            self.reminded.entry(key.kind().to_owned()).or_insert_with(none).keys += 1;
+        }
     }
 
     /// Has a key move one of its items, and handle it. Only the key's task writes its items, because it caches their due times.
@@ -160,7 +180,11 @@ impl Mailboxes {
         let Some(mailbox) = self.active.get_mut(key) else { return Work::default() };
         *due_ms = mailbox.due_ms.take().max(*due_ms);
         if due_ms.is_none() && std::mem::take(&mut mailbox.is_reminded) {
-            self.reminded -= 1;
+            let kind = self.reminded.get_mut(key.kind()).expect("a reminded key is counted");
+            (kind.keys, kind.progressed) = (kind.keys - 1, Instant::now());
+            if kind.keys == 0 {
+                self.reminded.remove(key.kind());
+            }
         }
         let job = mailbox.calls.pop_front();
         let bytes = job.as_ref().map_or(0, Job::bytes);
@@ -231,9 +255,15 @@ impl Mailboxes {
         self.active.len() >= ACTIVE_MAX
     }
 
-    /// Whether the leader's own tasks should wait before they wake more keys, so that calls still find room.
-    pub(crate) fn is_busy(&self) -> bool {
-        self.reminded >= ACTIVE_MAX / 4
+    /// A kind gets no more than remains free, as a key does of the waiting calls.
+    pub(crate) fn room_to_remind(&self, key: &Key) -> Room {
+        let free = REMINDED_MAX.saturating_sub(self.reminded.values().map(|kind| kind.keys).sum());
+        match self.reminded.get(key.kind()) {
+            _ if self.active.get(key).is_some_and(|mailbox| mailbox.is_reminded) => Room::Free,
+            Some(kind) if kind.keys >= free && kind.progressed.elapsed() >= STALLED => Room::Stalled,
+            kind if kind.map_or(0, |kind| kind.keys) >= free => Room::Soon,
+            _ => Room::Free,
+        }
     }
 
     /// Whether idle keys should leave memory at once.
@@ -268,6 +298,9 @@ impl Job {
 
 /// The keys of one shard that may have a task.
 const ACTIVE_MAX: usize = 16_384;
+/// One kind can take half of it.
+const REMINDED_MAX: usize = ACTIVE_MAX / 2;
+const STALLED: Duration = Duration::from_secs(1);
 /// How many keys of a store stay in memory while they are idle, over all shards. Memory then does not grow with the number of keys.
 const RESIDENT_MAX: usize = 8_192;
 /// One key can take half of it.

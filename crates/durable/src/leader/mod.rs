@@ -171,12 +171,12 @@ impl Leader {
         writes: Vec<Write>,
         releases: impl IntoIterator<Item = Release>,
     ) {
-        if !state.is_over {
-            let changes = writes.iter().filter(|(row, _)| feed::is_watchable(row));
-            let changes: Vec<_> = changes.cloned().map(Release::Change).collect();
-            state.gate.submit(writes, changes.into_iter().chain(releases));
-            self.submitted.notify_one();
-        }
+        let changes = writes.iter().filter(|(row, _)| feed::is_watchable(row));
+        let changes: Vec<_> = changes.cloned().map(Release::Change).collect();
+        // A task may still run just after the end. The gate takes its writes, so that it reads what it has written.
+        let is_over = state.is_over;
+        state.gate.submit(writes, changes.into_iter().chain(releases).filter(|_| !is_over));
+        self.submitted.notify_one();
     }
 
     /// Sends a reply when all that has been written so far is committed, and a quorum has confirmed this leader since.

@@ -140,8 +140,8 @@ fn report(leader: &Leader, state: &mut State, key: &Key) -> Result<Option<FullIn
         return Ok(None);
     }
     let mut waits_for = Vec::new();
-    if let Some((row, value)) = state.gate.first(message(key, 0), &rows::end_of(&scheduled(key)))? {
-        waits_for = failing::trouble(leader, state, &row, &leader.term.health.decode(&value)?)?.waits_for;
+    if let Some((row, _)) = state.gate.first(message(key, 0), &rows::end_of(&scheduled(key)))? {
+        waits_for = failing::trouble(leader, state, &row)?.waits_for;
     }
     Ok(Some(FullInbox { key: key.clone(), waits_for }))
 }

@@ -39,17 +39,19 @@ impl Outbox {
     }
 }
 
-/// Prepares the messages of a turn of `sender`, unless the outbox or an inbox has no room.
+/// Prepares the messages of a turn of `sender`, unless the outbox or an inbox has no room. `is_draining`: the turn
+/// takes a message from its own inbox.
 pub(crate) fn prepare(
     leader: &Leader,
     state: &State,
-    sender: &Key,
+    (sender, is_draining): (&Key, bool),
     messages: &[Message],
 ) -> Result<Outgoing, Failure> {
     let mut outgoing = Outgoing { writes: Vec::new(), bytes: BTreeMap::new() };
     for message in messages {
         // Keys that wait for each other's inboxes would never drain them. So the sender that closes the cycle goes on.
-        let is_cycle = |waits_for: &[Key]| message.to == *sender || waits_for.contains(sender);
+        let is_cycle =
+            |waits_for: &[Key]| is_draining && (message.to == *sender || waits_for.contains(sender));
         if let Some(waits_for) = state.outbox.full.get(&message.to).filter(|waits_for| !is_cycle(waits_for)) {
             let keys = [&message.to].into_iter().chain(waits_for).take(WAITS_FOR_MAX);
             return Err(Failure::FullInbox(keys.cloned().collect()));

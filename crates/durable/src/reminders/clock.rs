@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::rows::{Fallback, LATEST_SET, Scheduled, due, fallback, parse_scheduled};
 use super::timers::CLOCK_CHECK;
-use crate::leader::mailbox::Advance;
+use crate::leader::mailbox::{Advance, Room};
 use crate::leader::{Leader, Release, State};
 use crate::rows::{self, Write};
 
@@ -84,15 +84,16 @@ fn search(leader: &Leader, state: &mut State, now: Time, writes: &mut Vec<Write>
         let (set_ms, (_, row)) = (health.decode(&value)?, health.parsed(rows::parse_index(&index))?);
         let item = if is_ahead(set_ms, now) { state.gate.get(&row)? } else { None };
         let corrections = &mut state.timers.corrections;
-        match item.map(|item| plan(&item, set_ms, now)) {
-            Some(Plan::Fallback { wait_ms, entry }) => {
-                let time_ms = state.gate.time_ms().saturating_add(wait_ms);
-                corrections.next_ms = corrections.next_ms.min(time_ms);
-                writes.extend([(fallback(time_ms, &row), Some(encode(&entry))), (index, Some(Bytes::new()))]);
-            }
-            Some(Plan::Keep) => writes.push((index, Some(Bytes::new()))),
-            Some(Plan::Undecided) | None => corrections.latest_set_ms = corrections.latest_set_ms.max(set_ms),
+        let Some(item) = item else {
+            corrections.latest_set_ms = corrections.latest_set_ms.max(set_ms);
+            continue;
+        };
+        if let Some((wait_ms, entry)) = plan(&item, set_ms, now) {
+            let time_ms = state.gate.time_ms().saturating_add(wait_ms);
+            corrections.next_ms = corrections.next_ms.min(time_ms);
+            writes.push((fallback(time_ms, &row), Some(encode(&entry))));
         }
+        writes.push((index, Some(Bytes::new())));
     }
     let corrections = &mut state.timers.corrections;
     (corrections.search, corrections.searched) = (page.next, Some(Instant::now()));
@@ -101,33 +102,21 @@ fn search(leader: &Leader, state: &mut State, now: Time, writes: &mut Vec<Write>
     Ok(())
 }
 
-enum Plan {
-    Fallback {
-        wait_ms: u64,
-        entry: Fallback,
-    },
-    /// Its due time is right.
-    Keep,
-    /// It needs the time of day, on which the members disagree.
-    Undecided,
-}
-
-fn plan(item: &Scheduled, set_ms: u64, now: Time) -> Plan {
+/// An item's fallback, and the time until it. `None` if its due time is right.
+fn plan(item: &Scheduled, set_ms: u64, now: Time) -> Option<(u64, Fallback)> {
     let (due_ms, now_ms) = (item.due_ms, now.earliest_ms);
-    let delay_ms = due_ms.saturating_sub(set_ms);
+    let (delay_ms, after_delay) = (due_ms.saturating_sub(set_ms), Fallback { due_ms, cron: None });
     let Some(cron) = item.repeat.as_ref().filter(|schedule| schedule.is_cron() && item.failures == 0) else {
-        return Plan::Fallback { wait_ms: delay_ms, entry: Fallback { due_ms, cron: None } };
+        return Some((delay_ms, after_delay));
     };
+    let run_ms = cron.next(now_ms, now_ms).ok()?.filter(|run_ms| *run_ms < due_ms)?;
+    if now.latest_ms != now_ms {
+        // The members disagree, so it waits until both times have come.
+        return Some((delay_ms.max(run_ms - now_ms), after_delay));
+    }
     // As in Debian's cron, a small step back does not repeat a run.
     let is_correction = set_ms - now_ms > delay_ms.min(STEP_MS_MAX);
-    match cron.next(now_ms, now_ms) {
-        _ if now.latest_ms != now_ms => Plan::Undecided,
-        Ok(Some(run_ms)) if is_correction && run_ms < due_ms => Plan::Fallback {
-            wait_ms: run_ms - now_ms,
-            entry: Fallback { due_ms, cron: Some((set_ms, run_ms)) },
-        },
-        _ => Plan::Keep,
-    }
+    is_correction.then(|| (run_ms - now_ms, Fallback { due_ms, cron: Some((set_ms, run_ms)) }))
 }
 
 /// Advances the items of the next page of fallbacks that are due.
@@ -151,7 +140,9 @@ fn fire(leader: &Arc<Leader>, state: &mut State, now: Time, writes: &mut Vec<Wri
                 // It stays until the item has moved, because this leader may end before that.
                 next_ms = time_ms + RECHECK_MS;
                 writes.push((fallback(next_ms, &row), Some(value)));
-                state.mailboxes.advance(leader, &key, row, Advance { from_ms: due_ms, to_ms });
+                if state.mailboxes.room_to_remind(&key) == Room::Free {
+                    state.mailboxes.advance(leader, &key, row, Advance { from_ms: due_ms, to_ms });
+                }
             }
             writes.push((index, None));
         }

@@ -1,27 +1,27 @@
 //! Finds the item whose turn ends the process, by a stack overflow, an abort or a lack of memory.
 //!
-//! Such a turn records no failure, so every new leader would run it and die. The items that were already due when a leader began
-//! are therefore *watched*: the leader commits a mark before their turn. Other items pay nothing. A node that stops in good order
+//! Such a turn records no failure, so every new leader would run it and die. So a leader commits a [`Mark`] for a key before it runs
+//! the items that were already due when it began, or that have failed. Other items pay nothing. A node that stops in good order
 //! removes its marks first.
 //!
 //! | the leader finds | it |
 //! |---|---|
-//! | no mark, or that of a process that still runs | marks the item, and runs it |
-//! | the mark of a process that has ended | runs the item alone, because many items may have been marked |
-//! | such a mark for the second time | holds the item back, as a failing one |
+//! | no mark, or that of a process that still runs | marks the key once, and runs its items at full speed |
+//! | the mark of a process that has ended | marks each item, and runs it alone, because many keys may have been marked |
+//! | the mark of a second such process, on an item | holds the item back, as a failing one |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::NodeId;
+use keyed::Key;
 use shards::{Broken, Gate, Leadership, encode};
-use tokio::sync::oneshot;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::failing;
-use super::items::Item;
-use super::rows::{Scheduled, Trouble, failing as failing_row, message};
+use super::items::{Item, Items};
+use super::rows::{Mark, Process, mark, message};
 use crate::leader::{Leader, Release};
 use crate::node::Node;
 
@@ -37,105 +37,199 @@ impl Takeover {
         Self { time_ms: term.clock.now().latest_ms, number: gate.next_number() }
     }
 
-    /// Whether an earlier leader may have begun the item's turn.
-    fn found_due(&self, item: &Item) -> bool {
+    /// Whether an earlier leader may have begun the item's turn. A failure may have moved its due time since.
+    fn suspects(&self, item: &Item) -> bool {
         match item.scheduled.due_ms {
+            _ if item.scheduled.failures > 0 => true,
             0 if item.name.is_none() => item.row < message(&item.key, self.number),
             due_ms => due_ms <= self.time_ms,
         }
     }
 }
 
-/// The marks of the turns that are running, by their row, each with the value that the row would have without it.
+/// This leader's marks by their row, each with the processes that had ended before.
 #[derive(Default)]
-pub(crate) struct Marks(BTreeMap<Bytes, Bytes>);
+pub(crate) struct Marks(BTreeMap<Bytes, Vec<Process>>);
 
-impl Marks {
-    /// The row is about to be replaced.
-    pub(super) fn forget(&mut self, row: &[u8]) {
-        self.0.remove(row);
-    }
+/// Watches the items of one key.
+pub(crate) struct Watch {
+    leader: Arc<Leader>,
+    key: Key,
+    phase: Phase,
 }
+
+enum Phase {
+    /// The key's mark has not been read, or was removed.
+    Off,
+    /// The key is marked, and its items run freely.
+    Marked,
+    /// Its items run alone. `queued` is its place among the keys that wait for that.
+    Suspected { ended: Vec<Process>, queued: Option<oneshot::Receiver<Alone>> },
+}
+
+/// While it exists, no other suspected item begins on this node.
+pub(crate) struct Alone(oneshot::Sender<()>);
 
 pub(crate) enum Verdict {
-    /// Run it. If it is watched, [end the watch](Watch::end) after its turn.
-    Run(Option<Watch>),
-    /// It has ended this many processes while it was watched.
-    Hold(u32),
-}
-
-/// A mark that is committed.
-#[must_use = "the mark stays until it is ended"]
-pub(crate) struct Watch {
-    /// While it exists, no other item under suspicion begins on this node.
-    alone: Option<oneshot::Sender<()>>,
-}
-
-/// Decides whether an item that is due may run. For a watched item it waits until its mark is committed.
-pub(crate) async fn examine(leader: &Arc<Leader>, item: &Item) -> Result<Verdict, Broken> {
-    let is_suspect = leader.takeover.found_due(item);
-    if !is_suspect && item.scheduled.failures == 0 {
-        return Ok(Verdict::Run(None));
-    }
-    let trouble = failing::trouble(leader, &leader.state(), &item.row, &item.scheduled)?;
-    let has_crashed = trouble.running_on.as_ref().is_some_and(|process| !is_running(&leader.node, process));
-    let crashes = trouble.crashes.saturating_add(has_crashed.into());
-    if has_crashed && crashes >= CRASHES_MAX {
-        return Ok(Verdict::Hold(crashes));
-    }
-    if !is_suspect && crashes == 0 {
-        return Ok(Verdict::Run(None));
-    }
-    let alone = if crashes > 0 { Some(take_turns(leader).await) } else { None };
-    let (me, row) = (leader.node.net().local(), failing_row(&item.row));
-    let unmarked = Trouble { due_ms: item.scheduled.due_ms, running_on: None, crashes, ..trouble };
-    let (marked, committed) = oneshot::channel();
-    {
-        let mut state = leader.state();
-        state.marks.0.insert(row.clone(), encode(&unmarked));
-        let mark = Trouble { running_on: Some((me.id, me.incarnation.0)), ..unmarked };
-        leader.submit(&mut state, vec![(row, Some(encode(&mark)))], [Release::Signal(marked)]);
-    }
-    // The leader has ended, and its tasks with it.
-    committed.await.map_err(|_| Broken)?;
-    Ok(Verdict::Run(Some(Watch { alone })))
+    /// Run it. [Finish](Watch::finish) afterwards.
+    Run(Option<Alone>),
+    /// The key is woken when the item may run.
+    Later,
+    /// This item, which may be another, has ended this many processes while its key was marked.
+    Hold(Box<Item>, u32),
 }
 
 impl Watch {
-    /// Removes the mark. If the turn has failed, its failure has replaced the mark already.
-    pub(crate) fn end(self, leader: &Leader, item: &Item) -> Result<(), Broken> {
-        let (mut state, row) = (leader.state(), failing_row(&item.row));
-        state.marks.forget(&row);
-        let has_failed = state.gate.get::<Scheduled>(&item.row)?.is_some_and(|item| item.failures > 0);
-        let writes = Vec::from_iter((!has_failed).then_some((row, None)));
-        leader.submit(&mut state, writes, self.alone.map(Release::Signal));
-        Ok(())
+    pub(crate) fn new(leader: Arc<Leader>, key: Key) -> Self {
+        Self { leader, key, phase: Phase::Off }
+    }
+
+    /// Decides whether an item that is due by `until_ms` may run. It waits until a new mark is committed.
+    pub(crate) async fn examine(
+        &mut self,
+        items: &mut Items,
+        item: &Item,
+        until_ms: u64,
+    ) -> Result<Verdict, Broken> {
+        let leader = Arc::clone(&self.leader);
+        let may_be_held = item.name.is_some() || item.scheduled.failures > 0;
+        let crashes =
+            if may_be_held { failing::trouble(&leader, &leader.state(), &item.row)?.crashes } else { 0 };
+        if crashes > 0 && item.scheduled.failures == 0 {
+            // A turn has set the reminder again, which must not lift its hold.
+            return Ok(Verdict::Hold(Box::new(item.clone()), crashes));
+        }
+        if !leader.takeover.suspects(item) {
+            if !matches!(self.phase, Phase::Off)
+                && !items.any_due(until_ms, |item| leader.takeover.suspects(item))?
+            {
+                self.end();
+            }
+            return Ok(Verdict::Run(None));
+        }
+        if matches!(self.phase, Phase::Off)
+            && let Some(hold) = self.read_mark(items)?
+        {
+            return Ok(hold);
+        }
+        if crashes > 0 && !matches!(self.phase, Phase::Suspected { .. }) {
+            self.phase = Phase::Suspected { ended: Vec::new(), queued: None };
+        }
+        match &mut self.phase {
+            Phase::Marked => Ok(Verdict::Run(None)),
+            Phase::Off => {
+                self.phase = Phase::Marked;
+                self.commit_mark(Vec::new(), None).await.map(|()| Verdict::Run(None))
+            }
+            Phase::Suspected { ended, queued } => {
+                let place = queued.get_or_insert_with(|| queue(&leader, item.key.clone(), until_ms));
+                let Ok(alone) = place.try_recv() else { return Ok(Verdict::Later) };
+                *queued = None;
+                let ended = ended.clone();
+                self.commit_mark(ended, Some(item)).await.map(|()| Verdict::Run(Some(alone)))
+            }
+        }
+    }
+
+    /// Judges the mark that an earlier leader has left.
+    fn read_mark(&mut self, items: &Items) -> Result<Option<Verdict>, Broken> {
+        let (leader, row) = (&self.leader, mark(&self.key));
+        let Some(Mark { running_on, item, mut ended }) = leader.state().gate.get(&row)? else {
+            return Ok(None);
+        };
+        ended.extend(running_on.clone().filter(|process| !ended.contains(process)));
+        // A process that was only cut off is cleared when it is back.
+        ended.retain(|process| !is_running(&leader.node, process));
+        ended.drain(..ended.len().saturating_sub(CRASHES_MAX as usize));
+        if let Some(marked) = item.filter(|_| running_on.is_some_and(|process| ended.contains(&process)))
+            && let Some(item) = items.read(marked)?
+        {
+            let before = failing::trouble(leader, &leader.state(), &item.row)?.crashes;
+            if before > 0 || ended.len() >= CRASHES_MAX as usize {
+                leader.submit(&mut leader.state(), vec![(row, None)], []);
+                return Ok(Some(Verdict::Hold(Box::new(item), before.saturating_add(1).max(CRASHES_MAX))));
+            }
+        }
+        if !ended.is_empty() {
+            self.phase = Phase::Suspected { ended, queued: None };
+        }
+        Ok(None)
+    }
+
+    async fn commit_mark(&self, ended: Vec<Process>, item: Option<&Item>) -> Result<(), Broken> {
+        let (marked, committed) = oneshot::channel();
+        self.submit_mark(ended, item, marked);
+        // The leader has ended, and its tasks with it.
+        committed.await.map_err(|_| Broken)
+    }
+
+    fn submit_mark(&self, ended: Vec<Process>, item: Option<&Item>, committed: oneshot::Sender<()>) {
+        let (row, me, mut state) = (mark(&self.key), self.leader.node.net().local(), self.leader.state());
+        state.marks.0.insert(row.clone(), ended.clone());
+        let mark = Mark {
+            running_on: Some((me.id, me.incarnation.0)),
+            item: item.map(|item| item.row.clone()),
+            ended,
+        };
+        self.leader.submit(&mut state, vec![(row, Some(encode(&mark)))], [Release::Signal(committed)]);
+    }
+
+    /// Takes the item that has run alone off the mark, and lets the next begin when that is committed.
+    pub(crate) fn finish(&self, Alone(finished): Alone) {
+        let Phase::Suspected { ended, .. } = &self.phase else { unreachable!("only a suspect runs alone") };
+        self.submit_mark(ended.clone(), None, finished);
+    }
+
+    /// Removes the key's mark, because no suspect is due any more. A key that waits to run an item alone keeps it.
+    pub(crate) fn end(&mut self) {
+        match &mut self.phase {
+            Phase::Off => return,
+            Phase::Suspected { queued: Some(place), .. } => {
+                if place.try_recv().is_err_and(|error| error == TryRecvError::Empty) {
+                    return;
+                }
+            }
+            Phase::Marked | Phase::Suspected { queued: None, .. } => {}
+        }
+        let (mut state, row) = (self.leader.state(), mark(&self.key));
+        state.marks.0.remove(&row);
+        self.leader.submit(&mut state, vec![(row, None)], []);
+        self.phase = Phase::Off;
+    }
+
+    /// Whether the key must stay in memory, to keep its place.
+    pub(crate) fn is_queued(&self) -> bool {
+        matches!(self.phase, Phase::Suspected { queued: Some(_), .. })
     }
 }
 
-/// Removes a leader's marks, because its process is about to end in good order. Returns their commit, if there are any.
+/// Wakes a key when no other suspected item runs on this node. The key handles its calls meanwhile.
+fn queue(leader: &Arc<Leader>, key: Key, until_ms: u64) -> oneshot::Receiver<Alone> {
+    let (waking, (granted, place)) = (Arc::clone(leader), oneshot::channel());
+    leader.spawn(async move {
+        let (_permit, (alone, finished)) = (waking.node.suspects.lock().await, oneshot::channel());
+        let _key_has_ended = granted.send(Alone(alone));
+        waking.state().mailboxes.wake(&waking, &key, until_ms);
+        let _hangs = tokio::time::timeout(ALONE_MAX, finished).await;
+        Ok(())
+    });
+    place
+}
+
+/// Takes this process off a leader's marks, because it is about to end in good order. Returns their commit, if there are any.
 pub(crate) fn remove_marks(leader: &Leader) -> Option<oneshot::Receiver<()>> {
     let (mut state, (removed, committed)) = (leader.state(), oneshot::channel());
-    let writes =
-        Vec::from_iter(std::mem::take(&mut state.marks.0).into_iter().map(|(row, value)| (row, Some(value))));
+    let without_me = |(row, ended): (Bytes, Vec<Process>)| {
+        (row, (!ended.is_empty()).then(|| encode(&Mark { running_on: None, item: None, ended })))
+    };
+    let writes = Vec::from_iter(std::mem::take(&mut state.marks.0).into_iter().map(without_me));
     (!writes.is_empty()).then(|| {
         leader.submit(&mut state, writes, [Release::Signal(removed)]);
         committed
     })
 }
 
-/// Waits until no other item under suspicion runs on this node. One that takes long lets the next begin.
-async fn take_turns(leader: &Leader) -> oneshot::Sender<()> {
-    let (permit, (alone, ended)) = (Arc::clone(&leader.node.suspects).lock_owned().await, oneshot::channel());
-    leader.spawn(async move {
-        let _elapsed = tokio::time::timeout(ALONE_MAX, ended).await;
-        drop(permit);
-        Ok(())
-    });
-    alone
-}
-
-fn is_running(node: &Node, (id, incarnation): &(NodeId, u64)) -> bool {
+fn is_running(node: &Node, (id, incarnation): &Process) -> bool {
     let me = node.net().local();
     let peers = node.net().peers().into_iter().filter(|peer| peer.connected);
     let mut processes =
@@ -148,7 +242,8 @@ pub(super) fn hold(crashes: u32) -> Duration {
     HOLD_MIN * (1 << crashes.saturating_sub(CRASHES_MAX).min(12))
 }
 
-/// Counted from the first watched turn. With the turn before that, an item ends three processes.
-pub(super) const CRASHES_MAX: u32 = 2;
+/// Counted from the first mark. With the turn before that, an item ends three processes.
+const CRASHES_MAX: u32 = 2;
 const HOLD_MIN: Duration = Duration::from_secs(3_600);
-const ALONE_MAX: Duration = Duration::from_secs(1);
+/// A turn that takes longer may hang, and lets the next begin.
+const ALONE_MAX: Duration = Duration::from_secs(60);

@@ -1,6 +1,6 @@
 //! The items whose last turn has failed: when they are retried, and how an operator learns of them.
 //!
-//! Each has a row in an index, so that a new leader knows them before their next retry. A row is not deleted with its item, because
+//! Each has a row in an index, so that a new leader knows them before their next retry. A row may outlive its item, because
 //! most turns would then pay for a lookup. The leader reads the index now and then, and deletes what is outdated.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use super::rows::{
 use super::timers::BUSY_PAUSE;
 use super::{Retry, crashes};
 use crate::error::Error;
-use crate::leader::mailbox::Advance;
+use crate::leader::mailbox::{Advance, Room};
 use crate::leader::{Leader, State};
 use crate::rows::{self, Write};
 use crate::status::{Failing, REPORTED_MAX};
@@ -69,11 +69,14 @@ impl Failure {
         !matches!(self, Self::FullInbox(_) | Self::Turn(Error::Overloaded | Error::UnknownKind { .. }))
     }
 
-    pub(super) fn into_trouble(self, due_ms: u64) -> Trouble {
+    /// `before` is what was known of the item.
+    pub(super) fn into_trouble(self, before: Trouble) -> Trouble {
         match self {
-            Self::Turn(_) => Trouble { due_ms, ..Trouble::default() },
-            Self::FullInbox(waits_for) => Trouble { due_ms, waits_for, ..Trouble::default() },
-            Self::Crashes(crashes) => Trouble { due_ms, crashes, ..Trouble::default() },
+            // No turn has run.
+            Self::Turn(Error::UnknownKind { .. }) => before,
+            Self::Turn(_) => Trouble::default(),
+            Self::FullInbox(waits_for) => Trouble { waits_for, crashes: 0 },
+            Self::Crashes(crashes) => Trouble { crashes, waits_for: Vec::new() },
         }
     }
 }
@@ -112,15 +115,9 @@ impl Failures {
 }
 
 /// What the index says of the item in `row`.
-pub(crate) fn trouble(
-    leader: &Leader,
-    state: &State,
-    row: &[u8],
-    item: &Scheduled,
-) -> Result<Trouble, Broken> {
+pub(crate) fn trouble(leader: &Leader, state: &State, row: &[u8]) -> Result<Trouble, Broken> {
     let value = state.gate.bytes(&failing(row))?.filter(|value| !value.is_empty());
-    let trouble: Option<Trouble> = value.map(|value| leader.term.health.decode(&value)).transpose()?;
-    Ok(trouble.filter(|trouble| trouble.due_ms == item.due_ms).unwrap_or_default())
+    Ok(value.map(|value| leader.term.health.decode(&value)).transpose()?.unwrap_or_default())
 }
 
 /// Reads the next page of the index, and adds the writes that delete its outdated rows.
@@ -133,7 +130,7 @@ pub(crate) fn review(leader: &Leader, state: &mut State, writes: &mut Vec<Write>
         let row = leader.term.health.parsed(parse_failing(&index))?;
         match state.gate.get::<Scheduled>(&row)? {
             Some(item) if item.failures > 0 => state.failing.record(&row, &item),
-            Some(item) if trouble(leader, state, &row, &item)?.running_on.is_some() => {}
+            Some(_) if trouble(leader, state, &row)?.crashes > 0 => {}
             _ => writes.push((index, None)),
         }
     }
@@ -147,7 +144,7 @@ pub(crate) async fn retry_once(leader: Arc<Leader>) -> Result<(), Broken> {
         let spawned: Vec<String> = kinds.borrow_and_update().keys().cloned().collect();
         let is_new = |kind: &str| spawned.iter().any(|new| new == kind && !done.contains(new));
         let is_wanted = |key: &Key, item: &Scheduled, trouble: &Trouble| {
-            is_new(key.kind()) && item.due_ms != NEVER_MS && trouble.crashes < crashes::CRASHES_MAX
+            is_new(key.kind()) && item.due_ms != NEVER_MS && trouble.crashes == 0
         };
         let mut next = Some(failing(&[]));
         while let Some(from) = next.clone() {
@@ -187,9 +184,6 @@ fn retry_page(
     (from, prefix): (&[u8], &[u8]),
     is_wanted: &(dyn Fn(&Key, &Scheduled, &Trouble) -> bool + Sync),
 ) -> Result<Option<Retried>, Broken> {
-    if state.mailboxes.is_busy() {
-        return Ok(None);
-    }
     let (page, health) = (state.gate.scan(from, &rows::end_of(prefix), PAGE_ROWS)?, &leader.term.health);
     let (now_ms, mut items) = (leader.term.clock.now().earliest_ms, 0);
     for (index, _) in page.rows {
@@ -198,7 +192,10 @@ fn retry_page(
             continue;
         };
         let (key, _) = health.parsed(parse_scheduled(&row))?;
-        if is_wanted(&key, &item, &trouble(leader, state, &row, &item)?) {
+        if is_wanted(&key, &item, &trouble(leader, state, &row)?) {
+            if state.mailboxes.room_to_remind(&key) != Room::Free {
+                return Ok(None);
+            }
             state.mailboxes.advance(leader, &key, row, Advance { from_ms: item.due_ms, to_ms: now_ms });
             items += 1;
         }

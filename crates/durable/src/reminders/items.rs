@@ -11,7 +11,8 @@ use shards::{Broken, encode};
 use super::Retry;
 use super::failing::{self, Failure};
 use super::rows::{
-    NEVER_MS, SET_ASIDE, Scheduled, Trouble, message, parse_scheduled, reminder, reschedule, scheduled,
+    NEVER_MS, SET_ASIDE, Scheduled, failing as failing_row, message, parse_scheduled, reminder, reschedule,
+    scheduled,
 };
 use crate::error::Error;
 use crate::leader::mailbox::Advance;
@@ -33,6 +34,7 @@ pub(crate) struct Items {
 }
 
 /// A reminder or message, and its place.
+#[derive(Clone)]
 pub(crate) struct Item {
     pub(crate) key: Key,
     pub(crate) row: Bytes,
@@ -60,6 +62,11 @@ impl Plan {
             self.dequeued = Some(item.scheduled.message.body.len());
         }
         self.write(item.row.clone(), item.name.clone(), Some(item.scheduled.due_ms), new);
+    }
+
+    /// A later reminder of its name starts without its history.
+    fn clear_trouble(&mut self, item: &Item) {
+        self.writes.extend((item.scheduled.failures > 0).then(|| (failing_row(&item.row), None)));
     }
 
     fn write(&mut self, row: Bytes, name: Option<String>, old_ms: Option<u64>, new: Option<&Scheduled>) {
@@ -93,6 +100,12 @@ impl Items {
             }
         }
         Ok(None)
+    }
+
+    /// Whether the first message or the earliest reminder is due, and passes a test.
+    pub(super) fn any_due(&mut self, until_ms: u64, test: impl Fn(&Item) -> bool) -> Result<bool, Broken> {
+        let first = [self.first_message()?, self.first_reminder(until_ms)?];
+        Ok(first.iter().flatten().any(|item| item.scheduled.due_ms <= until_ms && test(item)))
     }
 
     fn first_reminder(&mut self, until_ms: u64) -> Result<Option<Item>, Broken> {
@@ -182,6 +195,7 @@ impl Items {
                 wanted.remove(&name);
             }
         }
+        handled.into_iter().for_each(|item| plan.clear_trouble(item));
         match handled {
             Some(item @ Item { name: None, .. }) => plan.change(item, None),
             Some(Item { name: Some(name), scheduled, .. }) if !wanted.contains_key(name) => {
@@ -231,7 +245,10 @@ impl Items {
             items.push(self.leader.term.health.parsed(self.read(reminder(&self.key, &name))?)?);
         }
         items.retain(|item| item.scheduled.failures > 0);
-        items.iter().for_each(|item| plan.change(item, None));
+        for item in &items {
+            plan.change(item, None);
+            plan.clear_trouble(item);
+        }
         Ok((plan, items.len() as u64))
     }
 
@@ -281,7 +298,10 @@ impl Items {
         }
         state.failing.forget(&plan.writes);
         state.failing.record(&row, &new);
-        self.submit(&mut state, plan, &row, &failure.into_trouble(new.due_ms));
+        let trouble = failure.into_trouble(failing::trouble(&leader, &state, &item.row)?);
+        let mut writes = self.apply(&mut state, plan);
+        writes.push((failing_row(&row), Some(encode(&trouble))));
+        leader.submit(&mut state, writes, []);
         Ok(())
     }
 
@@ -299,17 +319,9 @@ impl Items {
         let (leader, mut plan) = (Arc::clone(&self.leader), Plan::default());
         plan.change(&item, Some(&Scheduled { due_ms: to_ms, set_ms: Some(to_ms), ..item.scheduled.clone() }));
         let mut state = leader.state();
-        let trouble = failing::trouble(&leader, &state, &item.row, &item.scheduled)?;
-        self.submit(&mut state, plan, &item.row, &Trouble { due_ms: to_ms, ..trouble });
+        let writes = self.apply(&mut state, plan);
+        leader.submit(&mut state, writes, []);
         Ok(())
-    }
-
-    fn submit(&mut self, state: &mut State, plan: Plan, row: &[u8], trouble: &Trouble) {
-        let mut writes = self.apply(state, plan);
-        let index = super::rows::failing(row);
-        state.marks.forget(&index);
-        writes.push((index, Some(encode(trouble))));
-        self.leader.submit(state, writes, []);
     }
 }
 

@@ -5,11 +5,12 @@
 //! | `M` key, 0, name | a [`Scheduled`] reminder |
 //! | `M` key, 1, number | a [`Scheduled`] message |
 //! | `D` due time, key of an `M` row | the time from which a delay was counted, or nothing: the index by due time |
-//! | `F` key of an `M` row | a [`Trouble`], or nothing: the index of items that have failed or are being watched |
+//! | `F` key of an `M` row | a [`Trouble`], or nothing: the index of items that have failed |
 //! | `N` | about the latest time from which a delay was counted |
 //! | `T` shard time, key of an `M` row | a [`Fallback`]: the index of items that a wrong clock has scheduled |
+//! | `W` key | a [`Mark`]: a leader is running items that an earlier leader may have begun |
 //!
-//! Release 0.1.2 ignores `N`, `T` and the values of both indexes, and a backup omits them. Losing them delays an item, and no more.
+//! Release 0.1.2 ignores `N`, `T`, `W` and the values of both indexes, and a backup omits them. Losing them loses no item.
 
 use bytes::Bytes;
 use genserver::Tagged;
@@ -44,15 +45,24 @@ impl Scheduled {
 /// What has gone wrong with an item, besides its failures.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Trouble {
-    /// The item's due time. With another, this describes an earlier item of that name.
-    pub(crate) due_ms: u64,
-    /// The node and the incarnation that have begun its turn, and have not finished it.
-    pub(crate) running_on: Option<(NodeId, u64)>,
-    /// How many processes in a row have ended during its watched turns.
+    /// How many processes in a row it has ended while its key was marked. 0 unless it is held back.
     pub(crate) crashes: u32,
     /// The key whose full inbox has failed its turn, followed by those that this key waits for.
     pub(crate) waits_for: Vec<Key>,
 }
+
+/// Shows the next leader that a process has ended while a key ran its items.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Mark {
+    pub(crate) running_on: Option<Process>,
+    /// The row of the item that runs alone.
+    pub(crate) item: Option<Bytes>,
+    /// The last processes that had marked the key, and seem to have ended.
+    pub(crate) ended: Vec<Process>,
+}
+
+/// A node, and its incarnation.
+pub(crate) type Process = (NodeId, u64);
 
 /// Makes an item due by shard time.
 #[derive(Debug, Serialize, Deserialize)]
@@ -93,6 +103,10 @@ pub(crate) fn parse_scheduled(row: &[u8]) -> Option<(Key, Option<&str>)> {
 
 pub(crate) fn due(due_ms: u64, row: &[u8]) -> Bytes {
     index(b'D', due_ms, row)
+}
+
+pub(crate) fn mark(key: &Key) -> Bytes {
+    of_key(b'W', key, &[])
 }
 
 pub(crate) fn fallback(time_ms: u64, row: &[u8]) -> Bytes {

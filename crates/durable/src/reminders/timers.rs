@@ -1,21 +1,26 @@
 //! Wakes keys when their reminders are due. Only the next page of the index is in memory.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use keyed::Key;
 use shards::{Broken, Gate};
 use tokio::sync::Notify;
 
 use super::clock::{self, Corrections};
 use super::rows::{due, parse_scheduled};
+use crate::leader::mailbox::Room;
 use crate::leader::{Leader, Release, State};
 use crate::rows;
 
 /// How far the index of due times has been read.
 pub(crate) struct Timers {
-    /// The keys of all rows before this one have been woken.
+    /// The keys of all rows before this one have been woken, or skipped.
     from: Bytes,
+    /// For each kind that is stalled, a key that was not woken and the first row that was skipped.
+    skipped: BTreeMap<String, (Key, Bytes)>,
     /// When the task looks again, by the wall clock.
     wakes_ms: u64,
     /// A reminder is due before then.
@@ -27,6 +32,7 @@ impl Timers {
     pub(crate) fn new(gate: &Gate<Release>) -> Result<Self, Broken> {
         Ok(Self {
             from: due(0, &[]),
+            skipped: BTreeMap::new(),
             wakes_ms: 0,
             alarm: Arc::default(),
             corrections: Corrections::new(gate)?,
@@ -58,20 +64,38 @@ pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
 
 /// Returns when to look again. `None` if there are no reminders.
 fn step(leader: &Arc<Leader>, state: &mut State) -> Result<Option<Duration>, Broken> {
-    if state.mailboxes.is_busy() {
-        return Ok(Some(BUSY_PAUSE));
-    }
+    let Timers { from, skipped, .. } = &mut state.timers;
+    skipped.retain(|_, (key, row)| {
+        let is_stalled = state.mailboxes.room_to_remind(key) == Room::Stalled;
+        if !is_stalled {
+            *from = from.clone().min(row.clone());
+        }
+        is_stalled
+    });
     let now = leader.term.clock.now();
-    let pauses = [wake_due(leader, state, now.earliest_ms)?, clock::correct(leader, state, now)?];
+    let (woken, corrected) = (wake_due(leader, state, now.earliest_ms)?, clock::correct(leader, state, now)?);
+    let pauses = [woken, corrected, (!state.timers.skipped.is_empty()).then_some(STALLED_PAUSE)];
     Ok(pauses.into_iter().flatten().min().map(|pause| pause.min(CLOCK_CHECK)))
 }
 
 fn wake_due(leader: &Arc<Leader>, state: &mut State, now_ms: u64) -> Result<Option<Duration>, Broken> {
     let (health, future) = (&leader.term.health, due(now_ms.saturating_add(1), &[]));
     let page = state.gate.scan(&state.timers.from, &future, PAGE_ROWS)?;
-    for (row, _) in &page.rows {
-        let key = rows::parse_index(row).and_then(|(_, row)| Some(parse_scheduled(&row)?.0));
-        state.mailboxes.remind(leader, &health.parsed(key)?, now_ms);
+    for (row, _) in page.rows {
+        let key =
+            health.parsed(rows::parse_index(&row).and_then(|(_, row)| Some(parse_scheduled(&row)?.0)))?;
+        match state.mailboxes.room_to_remind(&key) {
+            Room::Free => state.mailboxes.remind(leader, &key, now_ms),
+            Room::Soon => {
+                state.timers.from = row;
+                return Ok(Some(BUSY_PAUSE));
+            }
+            Room::Stalled => {
+                let (_, first) =
+                    state.timers.skipped.entry(key.kind().to_owned()).or_insert((key, row.clone()));
+                *first = row.min(first.clone());
+            }
+        }
     }
     if let Some(next) = page.next {
         state.timers.from = next;
@@ -89,3 +113,4 @@ const PAGE_ROWS: usize = 256;
 pub(super) const CLOCK_CHECK: Duration = Duration::from_secs(5);
 /// How long the leader's tasks wait while many keys that they have woken are still working.
 pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(10);
+const STALLED_PAUSE: Duration = Duration::from_millis(250);

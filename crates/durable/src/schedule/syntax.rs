@@ -89,7 +89,7 @@ fn fields(words: &[&str]) -> Result<Vec<String>, String> {
             ));
         }
     };
-    let mut words = words.to_vec();
+    let (line, mut words) = (words.join(" "), words.to_vec());
     match words.as_mut_slice() {
         // Kubernetes takes `?` in every field.
         five @ [_, _, _, _, _] => five.iter_mut().filter(|word| **word == "?").for_each(|word| *word = "*"),
@@ -99,19 +99,29 @@ fn fields(words: &[&str]) -> Result<Vec<String>, String> {
                 .to_owned());
         }
         [_, _, _, "?", _, weekday, ..] if weekday.eq_ignore_ascii_case("L") => *weekday = "SAT",
-        [_, _, _, "?", _, weekday, ..] => reject_quartz_numbers(weekday)?,
+        [_, _, _, "?", _, weekday, ..] => match check_quartz_numbers(weekday) {
+            // Programs may rely on the crontab meaning that 0.1.2 gave it.
+            Err(advice) if line.parse::<Cron>().is_ok() => {
+                tracing::warn!(
+                    line,
+                    advice,
+                    "a cron line counts its weekdays as crontab does, not as Quartz does"
+                );
+            }
+            checked => checked?,
+        },
         _ => {}
     }
     layout.iter().zip(words).map(|(field, word)| field.translate(word)).collect()
 }
 
 /// Quartz and Spring write the same line, with seconds and `?`, and mean different days by its numbers.
-fn reject_quartz_numbers(weekdays: &str) -> Result<(), String> {
+fn check_quartz_numbers(weekdays: &str) -> Result<(), String> {
     // Each piece is a value and the sign after it. A number after `/` or `#` is no weekday.
     let with_names = |sunday: usize| -> Option<String> {
         let mut is_weekday = true;
         let pieces = weekdays.split_inclusive([',', '-', '/', '#', 'L', 'l']).map(|piece| {
-            let digits = piece.trim_end_matches(|sent: char| !sent.is_ascii_digit());
+            let digits = piece.trim_end_matches(|letter: char| !letter.is_ascii_digit());
             let number = digits.parse::<usize>().ok().filter(|_| is_weekday);
             is_weekday = !piece.ends_with(['/', '#']);
             let Some(number) = number else { return Some(piece.to_owned()) };

@@ -191,11 +191,11 @@ fn a_rejected_line_names_the_cause_and_the_fix() {
         ("0 0 0 1 1 ? 2040-2030", "the year `2040-2030` is invalid"),
         ("0 0 30 2 *", "matches no future time"),
         ("0 0 0 1 1 ? 1969", "matches no future time"),
-        ("0 0 12 ? * 2", "write `MON` if the line is from Quartz, and otherwise `TUE`"),
+        ("0 0/5 12 ? * 2", "write `MON` if the line is from Quartz, and otherwise `TUE`"),
         ("0 0/5 * ? * 2-6 *", "write `MON-FRI` if"),
-        ("0 0 12 ? * 1,7", "write `SUN,SAT` if"),
-        ("0 15 10 ? * 6L", "write `FRIL` if"),
-        ("0 15 10 ? * 6#3", "write `FRI#3` if"),
+        ("0 0/5 12 ? * 1,7", "write `SUN,SAT` if"),
+        ("0 0/5 10 ? * 6L", "write `FRIL` if"),
+        ("0 0/5 10 ? * 6#3", "write `FRI#3` if"),
         ("0 15 10 L-2 * ?", "counts back from the month's end"),
         ("0 12 * * ? *", "put `0` in front"),
         ("0 12 ? * MON *", "put `0` in front"),
@@ -220,6 +220,13 @@ fn a_rejected_line_names_the_cause_and_the_fix() {
     let unknown = Err(ScheduleError::Zone { zone: "Mars/Olympus".to_owned() });
     assert_eq!(Schedule::cron("* * * * *", "Mars/Olympus"), unknown);
     assert_eq!(Schedule::cron("TZ=Mars/Olympus @every 1h", "UTC"), unknown);
+}
+
+#[test]
+fn a_line_with_weekday_numbers_that_was_accepted_keeps_its_meaning() {
+    for line in ["0 0 9 ? * 1-5", "0 0 12 ? * 2", "0 15 10 ? * 6#3"] {
+        assert_eq!(Schedule::cron(line, "UTC"), Ok(stored(line)));
+    }
 }
 
 proptest::proptest! {

@@ -150,7 +150,8 @@ impl Active {
         let (leader, mut writes) = (Arc::clone(&self.leader), Vec::new());
         let mut state = leader.state();
         let stored = self.write_state(&state, new_state.as_ref(), &mut writes);
-        let outgoing = match outbox::prepare(&leader, &state, &self.key, &messages) {
+        let is_draining = due.is_some_and(|item| item.name.is_none());
+        let outgoing = match outbox::prepare(&leader, &state, (&self.key, is_draining), &messages) {
             Ok(outgoing) => outgoing,
             Err(failure) => return Ok(Err(failure)),
         };

@@ -23,7 +23,7 @@ use crate::error::{Error, unanswered};
 use crate::kind::AnyKind;
 use crate::leader::Leader;
 use crate::leader::mailbox::{Job, Work};
-use crate::reminders::crashes::{self, Verdict};
+use crate::reminders::crashes::{Verdict, Watch};
 use crate::reminders::failing::Failure;
 use crate::reminders::items::{Item, Items};
 use crate::rows::Expiring;
@@ -38,6 +38,7 @@ pub(super) struct Active {
     /// `None` until the first message, and after a turn that has failed or stopped the server.
     pub(super) loaded: Option<Loaded>,
     pub(super) items: Items,
+    watch: Watch,
     /// Calls whose handler has kept its `ReplyTo`.
     pub(super) deferred: Vec<Waiter>,
 }
@@ -68,8 +69,16 @@ enum Event {
 
 pub(crate) async fn run(leader: Arc<Leader>, key: Key, activity: Arc<Activity>) -> Result<(), Broken> {
     let items = Items::new(Arc::clone(&leader), key.clone());
-    let mut active =
-        Active { leader, key, activity: Arc::clone(&activity), loaded: None, items, deferred: Vec::new() };
+    let watch = Watch::new(Arc::clone(&leader), key.clone());
+    let mut active = Active {
+        leader,
+        key,
+        activity: Arc::clone(&activity),
+        loaded: None,
+        items,
+        watch,
+        deferred: Vec::new(),
+    };
     let mut due_ms = None;
     loop {
         active.leader.room().await;
@@ -117,7 +126,7 @@ impl Active {
 
     /// How long the key stays in memory without a message.
     fn patience(&self, is_crowded: bool) -> Option<Duration> {
-        if !self.deferred.is_empty() {
+        if self.is_needed() {
             return Some(TIMEOUT_MAX);
         }
         let Loaded { kind, server, .. } = self.loaded.as_ref()?;
@@ -126,9 +135,14 @@ impl Active {
         (!is_crowded || server.has_background()).then_some(idle)
     }
 
+    /// Whether something waits that only this task knows of.
+    fn is_needed(&self) -> bool {
+        !self.deferred.is_empty() || self.watch.is_queued()
+    }
+
     fn retire(&self) -> bool {
         let mut state = self.leader.state();
-        let is_retired = self.deferred.is_empty() && state.mailboxes.retire(&self.key);
+        let is_retired = !self.is_needed() && state.mailboxes.retire(&self.key);
         if is_retired {
             state.inboxes.forget_if_short(&self.key);
         }
@@ -216,8 +230,10 @@ impl Active {
             return Ok(None);
         };
         if request.is_named && receipt.call != request.call && call.message.is::<JsonRequest>() {
-            let meaning =
-                Box::pin(self.load(false)).await?.ok().and_then(|server| meaning(server, call, request));
+            let meaning = match Box::pin(self.load(false)).await? {
+                Ok(server) => meaning(server, call, request),
+                Err(error) => return Ok(Some(Err(error))),
+            };
             if let Some(meaning) = meaning
                 && meaning.is_that_of(&self.leader.state(), &request.row, receipt.call)?
             {
@@ -249,12 +265,20 @@ impl Active {
         if until_ms < woken_ms {
             self.leader.state().timers.expect_due(until_ms);
         }
-        let Some(item) = self.items.next_due(until_ms)? else { return Ok(false) };
-        match crashes::examine(&self.leader, &item).await? {
-            Verdict::Hold(crashes) => self.fail(&item, Failure::Crashes(crashes))?,
-            Verdict::Run(watch) => {
+        let Some(item) = self.items.next_due(until_ms)? else {
+            self.watch.end();
+            return Ok(false);
+        };
+        // A node may lead before its program spawns the kind. That attempt runs no code, and so clears no suspicion.
+        if let Err(error) = self.leader.node.kind(self.key.kind()) {
+            return self.fail(&item, Failure::Turn(error)).map(|()| true);
+        }
+        match self.watch.examine(&mut self.items, &item, until_ms).await? {
+            Verdict::Later => return Ok(false),
+            Verdict::Hold(item, crashes) => self.fail(&item, Failure::Crashes(crashes))?,
+            Verdict::Run(alone) => {
                 self.run_item(&item, until_ms).await?;
-                watch.map_or(Ok(()), |watch| watch.end(&self.leader, &item))?;
+                alone.into_iter().for_each(|alone| self.watch.finish(alone));
             }
         }
         Ok(true)

@@ -5,6 +5,7 @@ use std::io;
 
 use netkernel::host::watch;
 use serde::de::DeserializeOwned;
+use storage::DatabaseError;
 
 /// The node's files have failed. The node stops its replicas, reports the cause and reopens the files, so a task just ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,6 +29,10 @@ impl Health {
     pub(crate) fn fail(&self, cause: impl fmt::Display) -> Broken {
         self.0.send_if_modified(|first| first.is_none() && first.replace(cause.to_string()).is_none());
         Broken
+    }
+
+    pub(super) fn fail_file(&self, error: &DatabaseError) -> Broken {
+        self.fail(describe(error))
     }
 
     pub(crate) fn check(&self) -> Result<(), Broken> {
@@ -69,5 +74,13 @@ impl Health {
         work: impl FnOnce() -> Result<T, Broken> + Send + 'static,
     ) -> Result<T, Broken> {
         netkernel::host::blocking(work).await.map_err(|error| self.fail(error))?
+    }
+}
+
+/// An error of a file, with that of the operating system.
+pub(super) fn describe(error: &DatabaseError) -> String {
+    match error {
+        DatabaseError::Io(file) => format!("{file}: {}", file.source),
+        error => error.to_string(),
     }
 }

@@ -124,7 +124,7 @@ impl Journal {
                 return Ok(());
             }
             let appended = writer.log.append(&encode(&changes));
-            let is_logged = appended.map_err(|error| self.health.fail(DatabaseError::from(error)))?;
+            let is_logged = appended.map_err(|error| self.health.fail_file(&DatabaseError::from(error)))?;
             writer.logged.extend(changes);
             if is_logged { Ok(()) } else { self.commit(writer) }
         })
@@ -219,7 +219,7 @@ impl Journal {
     }
 
     fn using<T>(&self, work: impl FnOnce(&Database) -> Result<T, redb::Error>) -> Result<T, Broken> {
-        work(&self.database).map_err(|error| self.health.fail(self.file.classify(error)))
+        work(&self.database).map_err(|error| self.health.fail_file(&self.file.classify(error)))
     }
 }
 

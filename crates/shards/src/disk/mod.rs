@@ -231,7 +231,7 @@ impl Disk {
     }
 
     fn using<T>(&self, work: impl FnOnce(&Database) -> Result<T, redb::Error>) -> Result<T, Broken> {
-        work(&self.database).map_err(|error| self.health.fail(self.file.classify(error)))
+        work(&self.database).map_err(|error| self.health.fail_file(&self.file.classify(error)))
     }
 
     fn applied(&self, bytes: usize) {

@@ -8,6 +8,7 @@ use netkernel::{NodeId, host};
 use redb::{Database, ReadableDatabase};
 use storage::{DatabaseError, DatabaseFile, WriteAheadLog};
 
+use super::health::describe;
 use super::journal::Journal;
 use super::state::{self, CURRENT_FORMAT, Meta};
 use super::{Broken, Contents, Disk, Health, Machine};
@@ -85,7 +86,7 @@ pub(super) struct JournalFile {
 impl JournalFile {
     /// Its lock protects the whole folder.
     pub(super) fn open(folder: &Path) -> Result<Self, OpenError> {
-        storage::create_dir_all(folder).map_err(|error| OpenError::Disk { reason: error.to_string() })?;
+        storage::create_dir_all(folder).map_err(|error| unusable(folder, &error.into()))?;
         let initialize = |database: &Database| Journal::initialize(database, host::random());
         let opened = DatabaseFile::open(&folder.join(JOURNAL), JOURNAL_CACHE_BYTES, initialize);
         let (file, database) = opened.map_err(|error| unusable(folder, &error))?;
@@ -143,7 +144,7 @@ fn read_meta(
 
 pub(super) fn unusable(folder: &Path, error: &DatabaseError) -> OpenError {
     match error {
-        DatabaseError::Io(_) | DatabaseError::InUse { .. } => OpenError::Disk { reason: error.to_string() },
+        DatabaseError::Io(_) | DatabaseError::InUse { .. } => OpenError::Disk { reason: describe(error) },
         DatabaseError::Damaged { .. } | DatabaseError::Foreign { .. } => damaged(folder, error.to_string()),
     }
 }

@@ -133,6 +133,7 @@ const ALSO: &[(&str, &str, &str)] = &[
     ("durable", "FullInbox", "PROTOCOL"),
     ("durable", "Retried", "PROTOCOL"),
     ("durable", "Trouble", "FORMAT"),
+    ("durable", "Mark", "FORMAT"),
     ("durable", "Fallback", "FORMAT"),
     ("durable", "Receipt", "FORMAT"),
     ("durable", "Scheduled", "FORMAT"),

@@ -114,7 +114,7 @@ fn a_leader_whose_clock_disagrees_with_its_quorum_fires_on_time_and_is_reported(
 }
 
 #[test]
-fn two_nodes_whose_clocks_disagree_fire_nothing_early_and_keep_their_intervals() {
+fn two_nodes_whose_clocks_disagree_fire_nothing_early_and_keep_their_schedules() {
     with_kind(
         2,
         |kind| kind,
@@ -124,7 +124,10 @@ fn two_nodes_whose_clocks_disagree_fire_nothing_early_and_keep_their_intervals()
             site.world.set_clock_ahead(&leader, YEAR);
             site.call("n1", "ada", [Repeat("r".into(), Schedule::every(10 * SECOND), mark("interval"))])
                 .await?;
+            let cron = Schedule::cron("*/10 * * * * *", "UTC")?;
+            site.call("n1", "ada", [Repeat("cron".into(), cron, mark("cron"))]).await?;
             site.world.run_for(48 * SECOND).await;
+            assert!((2..=5).contains(&marks.count("cron")), "{}", marks.count("cron"));
             assert!(
                 marks.count("far") == 0 && (3..=4).contains(&marks.count("interval")),
                 "{}",

@@ -1,10 +1,13 @@
 //! Turns that end their process, as a stack overflow does.
 
-use clusterluck::durable::Error;
-use clusterluck::sim::SECOND;
+use std::sync::Arc;
 
-use super::notebook::Step::{Abort, Mark, Remind, Send, Sleep, Write};
-use super::notebook::{ABORTED, Do, Marks, Site, with_kind, write};
+use clusterluck::Builder;
+use clusterluck::durable::{Error, Kind};
+use clusterluck::sim::{SECOND, World};
+
+use super::notebook::Step::{Abort, Bug, Mark, Remind, Send, Sleep, Write};
+use super::notebook::{ABORTED, App, Do, KIND, Marks, Notebook, Site, in_a_world, with_kind, write};
 
 /// Restarts every node that has died, as a supervisor would.
 async fn supervise(site: &Site, seconds: u32) {
@@ -83,13 +86,13 @@ fn the_items_that_run_beside_a_fatal_one_are_not_held_back() {
         1,
         |kind| kind,
         |site, marks| async move {
-            let slow = |then| Remind("r".into(), 2 * SECOND, Do(vec![Sleep(SECOND / 5), then]));
-            site.call("n1", "ada", [Remind("r".into(), 2 * SECOND, Do(vec![Sleep(SECOND / 10), Abort]))])
+            let slow = |then| Remind("r".into(), 2 * SECOND, Do(vec![Sleep(5 * SECOND), then]));
+            site.call("n1", "ada", [Remind("r".into(), 2 * SECOND, Do(vec![Sleep(3 * SECOND), Abort]))])
                 .await?;
             for key in 0..8 {
                 site.call("n1", &key.to_string(), [slow(Write("ran".into()))]).await?;
             }
-            supervise(&site, 20).await;
+            supervise(&site, 70).await;
             assert_eq!(marks.count(ABORTED), 3);
             for key in 0..8 {
                 assert_eq!(site.lines("n1", &key.to_string()).await, ["ran"]);
@@ -137,12 +140,7 @@ fn a_call_that_ends_its_leader_is_not_retried_after_three_deaths() {
             let connect = |builder: clusterluck::client::Builder| async { Ok(builder.connect().await?) };
             let clients = site.world.start(1, connect).await?;
             let call = clients.on("c1", |client| async move {
-                client
-                    .durable::<super::notebook::Notebook>("notes")
-                    .key("ada")
-                    .call(fatal())
-                    .timeout(600 * SECOND)
-                    .await
+                client.durable::<Notebook>("notes").key("ada").call(fatal()).timeout(600 * SECOND).await
             });
             let (result, ()) = tokio::join!(call, supervise(&site, 30));
             assert!(
@@ -169,6 +167,94 @@ fn a_reminder_that_is_due_at_once_runs_only_after_its_turn_has_committed() {
             site.call(&leader, "ada", remind("lost")).await.unwrap_err();
             site.call(&other, "ada", write("served").0).await?;
             assert_eq!([marks.count("committed"), marks.count("lost")], [1, 0]);
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn a_fatal_reminder_is_held_back_if_the_kind_is_spawned_after_the_store_has_a_leader() {
+    in_a_world(|world| async move {
+        let marks = Marks::default();
+        let shared = marks.clone();
+        let service = move |builder: Builder| {
+            let marks = shared.clone();
+            async move {
+                let cluster = builder.start().await?;
+                let store = cluster.durable().shards(1).open().await?;
+                World::current().unwrap().run_for(SECOND / 3).await;
+                let kind = Kind::new(|_| Notebook::default()).resource(marks).resource("n1".to_owned());
+                Ok(App { notes: store.spawn(KIND, kind)?, cluster, store })
+            }
+        };
+        let site = Site::of(&world, world.start(1, service).await?).await?;
+        site.call("n1", "ada", [Remind("r".into(), SECOND, fatal())]).await?;
+        supervise(&site, 20).await;
+        assert_eq!(marks.count(ABORTED), 3);
+        assert!(site.findings("n1").await.contains("held back"));
+        Ok(())
+    });
+}
+
+#[test]
+fn setting_a_fatal_reminder_again_does_not_lift_its_hold_and_discarding_it_does() {
+    with_kind(
+        1,
+        |kind| kind,
+        |site, marks| async move {
+            for _ in 0..3 {
+                site.call("n1", "ada", [Remind("flush".into(), SECOND, fatal())]).await?;
+                supervise(&site, 15).await;
+            }
+            assert_eq!(marks.count(ABORTED), 3);
+            assert_eq!(site.on("n1", |app| async move { app.key("ada").discard_failing().await }).await??, 1);
+            site.call("n1", "ada", [Remind("flush".into(), SECOND, write("flushed"))]).await?;
+            site.world.run_for(2 * SECOND).await;
+            assert_eq!(site.lines("n1", "ada").await, ["flushed"]);
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn a_long_turn_is_not_blamed_for_leaders_that_were_only_cut_off() {
+    with_kind(
+        3,
+        |kind| kind,
+        |site, marks| async move {
+            site.cast("n1", "ada", [Mark("began".into()), Sleep(20 * SECOND), Write("done".into())]).await?;
+            for _ in 0..4 {
+                let (leader, _) = site.leader("n1", "ada").await;
+                site.world.partition([&leader]);
+                site.world.reset_connections(&leader);
+                site.world.run_for(5 * SECOND).await;
+                site.world.heal();
+                site.world.run_for(8 * SECOND).await;
+            }
+            site.world.run_for(20 * SECOND).await;
+            assert!(marks.count("began") > 4, "the turn was interrupted {} times", marks.count("began") - 1);
+            assert_eq!(site.lines("n1", "ada").await, ["done"]);
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn a_backlog_drains_without_a_commit_for_each_message_after_its_leader_is_killed() {
+    with_kind(
+        3,
+        |kind| kind,
+        |site, marks| async move {
+            site.cast("n1", "ada", [Bug]).await?;
+            let send = |app: Arc<App>| async move {
+                app.key("bob").call(Do(vec![Send("ada".into(), Do(vec![Mark("ran".into())])); 500])).await
+            };
+            site.on("n1", send).await??;
+            site.world.run_for(20 * SECOND).await;
+            marks.fix();
+            site.world.kill(&site.leader("n1", "ada").await.0);
+            site.world.run_for(SECOND).await;
+            assert_eq!(marks.count("ran"), 500);
             Ok(())
         },
     );

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use clusterluck::durable::Error;
-use clusterluck::sim::SECOND;
+use clusterluck::durable::{Durable, Error};
+use clusterluck::sim::{SECOND, World};
 
 use super::notebook::Step::{Bug, Call, FailWhile, Hang, Remind, Send, Sleep, Write};
-use super::notebook::{App, Do, on_nodes, with_kind, write};
+use super::notebook::{App, Do, KIND, Notebook, in_a_world, on_nodes, with_kind, write};
 
 #[test]
 fn the_calls_that_wait_for_a_key_that_hangs_leave_room_for_other_keys() {
@@ -23,7 +23,7 @@ fn the_calls_that_wait_for_a_key_that_hangs_leave_room_for_other_keys() {
                 Err(Error::Overloaded),
                 "the key has used up its share"
             );
-            tokio::time::sleep(SECOND).await;
+            World::current().unwrap().run_for(SECOND).await;
             for key in 0..12 {
                 app.key(&key.to_string()).call(large()).await?;
             }
@@ -120,6 +120,11 @@ fn a_full_inbox_pushes_back_on_its_senders_and_on_nobody_else() {
                 [Remind("r".into(), SECOND / 10, Do(vec![Send("blocked".into(), write("mail"))]))],
             )
             .await?;
+            let to_itself = || site.call("n1", "blocked", [Send("blocked".into(), write("mail"))]);
+            while to_itself().await != Err(Error::Overloaded) {
+                sent += 1;
+                assert!(sent < 25, "nothing pushes back on a call that sends to its own key");
+            }
             for key in 0..8 {
                 site.call("n1", "ada", [Send(key.to_string(), write("mail"))]).await?;
             }
@@ -174,4 +179,29 @@ fn keys_with_full_inboxes_that_send_to_each_other_do_not_deadlock() {
             Ok(())
         },
     );
+}
+
+#[test]
+fn a_kind_whose_reminders_all_hang_does_not_silence_another() {
+    in_a_world(|world| async move {
+        let service = |builder: clusterluck::Builder| async {
+            let cluster = builder.start().await?;
+            let store = cluster.durable().shards(1).open().await?;
+            let healthy = store.spawn("healthy", |_: &str| Notebook::default())?;
+            Ok((App { notes: store.spawn(KIND, |_: &str| Notebook::default())?, cluster, store }, healthy))
+        };
+        let test = |node: Arc<(App, Durable<Notebook>)>| async move {
+            let ((app, healthy), mut calls) = (&*node, tokio::task::JoinSet::new());
+            for key in 0..4_500 {
+                let remind = Do(vec![Remind("r".into(), SECOND, Do(vec![Hang]))]);
+                calls.spawn(app.key(&key.to_string()).call(remind).into_future());
+            }
+            assert!(calls.join_all().await.iter().all(Result::is_ok));
+            healthy.key("ada").call(Do(vec![Remind("r".into(), 2 * SECOND, write("fired"))])).await?;
+            World::current().unwrap().run_for(3 * SECOND).await;
+            healthy.key("ada").call(Do(vec![])).await
+        };
+        assert_eq!(world.start(1, service).await?.on("n1", test).await??, ["fired"]);
+        Ok(())
+    });
 }

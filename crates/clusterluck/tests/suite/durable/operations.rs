@@ -377,6 +377,7 @@ fn a_node_with_a_full_disk_stops_its_replicas_and_returns_by_itself() {
         }
         let findings = site.findings("n2").await;
         assert!(findings.contains("cannot-open: the durable store cannot use its files"), "{findings}");
+        assert!(findings.contains("space"), "the cause is reported: {findings}");
         fill(&site, "n2").await?;
         site.world.repair_disk("n2");
         until_ready(&site, "n2").await;
