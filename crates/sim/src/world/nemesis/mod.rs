@@ -193,7 +193,7 @@ impl State {
             Fault::ClockJump | Fault::ClockLeap => self.set_clock_offset(machine, 0),
             Fault::HungHandler => self.release_handlers(machine),
             Fault::ClockDrift => self.set_drift(machine, 0),
-            // A lock voter stops at the first write that fails, and its log asks for a restart.
+            // Lock voters would recover without the restart. It stays, because pinned seeds must replay the same faults.
             Fault::FullDisk | Fault::FailedSync => {
                 self.repair_disk(machine);
                 if self.stop(machine, "is stopped after its disk was repaired") {
