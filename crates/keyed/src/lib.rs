@@ -125,4 +125,4 @@ pub use kind::Kind;
 pub use placement::{Members, Placement, PlacementId};
 pub use proto::Counts;
 pub use servers::{KindInfo, Servers, SpawnError};
-pub use wire::server_name;
+pub use wire::{is_between_keepers, server_name};

@@ -23,6 +23,13 @@ pub fn server_name() -> ServerName {
     ServerName::system("keyed").expect("a well-formed name")
 }
 
+/// Whether a message belongs to this layer's own protocol, which may repeat it. All other messages are for users' servers.
+#[doc(hidden)]
+#[must_use]
+pub fn is_between_keepers(body: &[u8]) -> bool {
+    body.first() == Some(&(What::Ask as u8))
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum What {
     Call,
@@ -144,6 +151,7 @@ mod tests {
             let read = Arrived::read(&body).unwrap();
             assert_eq!((read.what, read.key), (what, key.map_or("", Key::as_str)));
             assert_eq!(&body[read.rest..], b"rest");
+            assert_eq!(is_between_keepers(&body), what == What::Ask);
         }
         assert_eq!(prefix(What::Cast, Some(&key)), b"\x01\x0d\x00carts/user:42");
     }

@@ -19,15 +19,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::host::Tasks;
+use netkernel::host::{self, Tasks};
 use netkernel::{
     Address, BoxFuture, Call, CallError, ConnectError, Incarnation, Kernel, Net, Node, NodeId, Opening,
     PeerEvents, PeerStatus, SendError, ServerName,
 };
 use tokio::sync::Semaphore;
 
-use self::routes::Routes;
 pub(crate) use self::routes::{CANDIDATES, Members};
+use self::routes::{Departure, Routes};
 use self::wire::{Hop, Layer, Names};
 
 /// The mesh of a node or client, with a detour for each broken link. All that it does not relay goes straight to the kernel.
@@ -63,19 +63,34 @@ impl Relay {
     fn layer(&self, to: &NodeId, server: &ServerName) -> Option<Layer> {
         self.names.layer(server).filter(|_| *to != self.local)
     }
-}
 
-impl Net for Relay {
-    fn call(&self, to: &NodeId, server: &ServerName, body: Bytes, timeout: Duration) -> Call {
-        let detour = self.layer(to, server).and_then(|layer| Some((layer, self.routes.for_call(to)?)));
-        let Some((layer, relay)) = detour else { return self.kernel.call(to, server, body, timeout) };
+    fn call_via(&self, relay: &NodeId, to: &NodeId, layer: Layer, body: &[u8], timeout: Duration) -> Call {
         if body.len() > wire::BODY_BYTES_MAX {
             let error = CallError::TooLarge { bytes: body.len(), max: wire::BODY_BYTES_MAX };
             return Call::from_future(async { Err(error) });
         }
-        let request = Hop::Forward { to: to.clone(), layer: Some(layer) }.encode(&body);
-        let (call, to) = (self.kernel.call(&relay, &self.names.relay, request, timeout), to.clone());
+        let request = Hop::Forward { to: to.clone(), layer: Some(layer) }.encode(body);
+        let (call, to) = (self.kernel.call(relay, &self.names.relay, request, timeout), to.clone());
         Call::from_future(async move { call.await.map_err(|error| wire::error_at_origin(error, to)) })
+    }
+}
+
+impl Net for Relay {
+    fn call(&self, to: &NodeId, server: &ServerName, body: Bytes, timeout: Duration) -> Call {
+        let Some(layer) = self.layer(to, server) else { return self.kernel.call(to, server, body, timeout) };
+        let Departure { relay, lost } = self.routes.for_call(to, layer.resends(&body));
+        let call = match relay {
+            None => self.kernel.call(to, server, body, timeout),
+            Some(relay) => self.call_via(&relay, to, layer, &body, timeout),
+        };
+        let Some(lost) = lost else { return call };
+        Call::from_future(async move {
+            host::select! {
+                biased;
+                outcome = call => outcome,
+                () = lost => Err(CallError::LinkDown),
+            }
+        })
     }
 
     /// Only these casts are relayed, because they promise no order.

@@ -13,7 +13,9 @@ use std::task::Poll;
 use std::time::Duration;
 
 use netkernel::host::{self, Tasks};
-use netkernel::{CallError, Kernel, Net, NodeId, Refusal, Stage};
+use netkernel::{CallError, Kernel, Net, NodeId, Refusal};
+use tokio::sync::Notify;
+use tokio::sync::futures::OwnedNotified;
 use tokio::time::{Instant, sleep};
 
 use super::wire::{Hop, Names};
@@ -42,6 +44,17 @@ struct Route {
     is_used: AtomicBool,
     /// When the task last found it set.
     used: Instant,
+    /// Gives up the calls on the link that their layer resends. Each of them holds a reference.
+    direct: Arc<Notify>,
+    /// The same for the calls that went through a relay.
+    relayed: Arc<Notify>,
+}
+
+/// How a call leaves this node.
+pub(super) struct Departure {
+    pub(super) relay: Option<NodeId>,
+    /// Completes when the call should be resent on another path. `None` if it cannot be resent.
+    pub(super) lost: Option<OwnedNotified>,
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -57,20 +70,18 @@ impl Routes {
         Self { kernel, members, names, tasks, routes: RwLock::default() }
     }
 
-    /// The relay for a call, if it needs one. The link is watched from now on.
-    pub(super) fn for_call(self: &Arc<Self>, to: &NodeId) -> Option<NodeId> {
-        if let Some(path) = self.path_in_use(to) {
-            return path.into_relay();
+    /// The link is watched from now on.
+    pub(super) fn for_call(self: &Arc<Self>, to: &NodeId, is_resent: bool) -> Departure {
+        if let Some(route) = self.read().get(to) {
+            route.is_used.store(true, Ordering::Relaxed);
+            return route.departure(is_resent);
         }
         let mut routes = self.write();
-        if !routes.contains_key(to) {
-            routes.insert(
-                to.clone(),
-                Route { path: Path::Direct, is_used: false.into(), used: Instant::now() },
-            );
+        let route = routes.entry(to.clone()).or_insert_with(|| {
             self.tasks.spawn(Arc::clone(self).watch(to.clone()));
-        }
-        None
+            Route::new()
+        });
+        route.departure(is_resent)
     }
 
     /// A cast follows the calls. It gets no answer, so it cannot reveal a broken link.
@@ -98,7 +109,9 @@ impl Routes {
         loop {
             sleep(CHECKED_EVERY).await;
             let silence = self.kernel.unanswered_for(&to);
-            if silence >= Some(CHECKED_EVERY) || !self.kernel.is_connected(&to) {
+            let is_recent = self.write().get_mut(&to).is_some_and(|route| route.unused_for() < WATCHED_FOR);
+            let patience = if is_recent { CHECKED_EVERY } else { SLOW_CALL_PINGED_AFTER };
+            if silence >= Some(patience) || !self.kernel.is_connected(&to) {
                 host::select! {
                     biased;
                     () = self.link_answers(&to) => self.set_path(&to, Path::Direct),
@@ -133,15 +146,26 @@ impl Routes {
             };
             self.set_path(to, relay.clone().map_or(Path::Missing, Path::Via));
             // The layers retry the failed calls, on the new path.
+            if relay.is_some() || self.members.is_cut_off(&self.kernel, to) {
+                self.kernel.fail_queued_calls(to, &self.names.layers);
+            }
             if relay.is_some() && began.elapsed() >= LOST_AFTER && self.is_silent(to) {
-                self.kernel.fail_calls_to(to, &self.names.layers, Stage::Sent);
-            } else if relay.is_some() || self.members.is_cut_off(&self.kernel, to) {
-                self.kernel.fail_calls_to(to, &self.names.layers, Stage::Queued);
+                self.give_up(to, |route| &route.direct);
             }
             if let Some(before) = before.filter(|before| relay.as_ref() != Some(before)) {
-                let up_to = if self.is_silent(&before) { Stage::Sent } else { Stage::Queued };
-                self.kernel.fail_calls_to(&before, slice::from_ref(&self.names.relay), up_to);
+                self.kernel.fail_queued_calls(&before, slice::from_ref(&self.names.relay));
+                if self.is_silent(&before) {
+                    self.give_up(to, |route| &route.relayed);
+                }
             }
+        }
+    }
+
+    /// Counts as a use, so that the route is still there for the retries.
+    fn give_up(&self, to: &NodeId, calls: fn(&Route) -> &Notify) {
+        if let Some(route) = self.read().get(to) {
+            route.is_used.store(true, Ordering::Relaxed);
+            calls(route).notify_waiters();
         }
     }
 
@@ -199,10 +223,7 @@ impl Routes {
     fn forget_if_unused(&self, to: &NodeId, unused_for: Duration) -> bool {
         let mut routes = self.write();
         let route = routes.get_mut(to).expect("only its task removes a route");
-        if std::mem::take(route.is_used.get_mut()) {
-            route.used = Instant::now();
-        }
-        route.used.elapsed() >= unused_for && routes.remove(to).is_some()
+        route.unused_for() >= unused_for && !route.is_awaited() && routes.remove(to).is_some()
     }
 
     fn read(&self) -> RwLockReadGuard<'_, BTreeMap<NodeId, Route>> {
@@ -211,6 +232,31 @@ impl Routes {
 
     fn write(&self) -> RwLockWriteGuard<'_, BTreeMap<NodeId, Route>> {
         self.routes.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Route {
+    fn new() -> Self {
+        let (direct, relayed) = Default::default();
+        Self { path: Path::Direct, is_used: false.into(), used: Instant::now(), direct, relayed }
+    }
+
+    fn departure(&self, is_resent: bool) -> Departure {
+        let relay = self.path.clone().into_relay();
+        let calls = if relay.is_some() { &self.relayed } else { &self.direct };
+        Departure { relay, lost: is_resent.then(|| Arc::clone(calls).notified_owned()) }
+    }
+
+    fn unused_for(&mut self) -> Duration {
+        if std::mem::take(self.is_used.get_mut()) {
+            self.used = Instant::now();
+        }
+        self.used.elapsed()
+    }
+
+    /// Whether a call waits that may have to be given up.
+    fn is_awaited(&self) -> bool {
+        Arc::strong_count(&self.direct) > 1 || Arc::strong_count(&self.relayed) > 1
     }
 }
 
@@ -227,13 +273,15 @@ impl Path {
 pub(crate) const CANDIDATES: usize = 3;
 /// A link that has been silent for this long while calls wait is pinged.
 const CHECKED_EVERY: Duration = Duration::from_millis(100);
-/// A call that waits longer, such as a watch, causes no more pings.
+/// After this long without a new call, the link is watched only for calls that can be resent.
 const WATCHED_FOR: Duration = Duration::from_secs(1);
+/// Such a call may wait for hours, as a watch does, so it causes fewer pings.
+const SLOW_CALL_PINGED_AFTER: Duration = Duration::from_millis(500);
 /// The head start of the ping, and the pause between two probes. Longer than TCP takes to resend a lost packet.
 const ROUND: Duration = Duration::from_millis(250);
 /// Two round trips between continents, and a queue.
 const PROBE_WITHIN: Duration = Duration::from_secs(2);
-/// Then the calls on a silent link are given up. It leaves time for a retry within a call's default timeout, and within the four
+/// Then a silent link's calls are resent, if they can be. It leaves time for that within a call's default timeout, and within the four
 /// seconds after which a keyed server starts without all members' answers.
 const LOST_AFTER: Duration = Duration::from_secs(1);
 /// By then a silent session has ended, so the next call is queued and not lost.

@@ -24,6 +24,13 @@ pub(super) enum Layer {
     Locks,
 }
 
+impl Layer {
+    /// Whether the layer resends this message when its outcome is unknown. A user's keyed call must not run twice.
+    pub(super) fn resends(self, body: &[u8]) -> bool {
+        self != Self::Keyed || keyed::is_between_keepers(body)
+    }
+}
+
 /// The servers' names. They are spelt out, because a node also relays for features that it was built without.
 #[derive(Clone)]
 pub(super) struct Names {

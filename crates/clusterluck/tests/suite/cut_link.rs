@@ -2,6 +2,7 @@
 
 #[cfg(all(feature = "durable", feature = "locks"))]
 mod quorums;
+mod sent_calls;
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -64,7 +65,9 @@ impl<E: Debug + Clone + Send + 'static> Calls<E> {
         assert!(calls.len() > 60 * callers, "{} calls", calls.len());
         for (began, took, error) in &*calls {
             let is_early = *began < cut_at + SECOND;
-            assert!(*took < if is_early { 3 * SECOND } else { SECOND }, "{took:?} at {began:?}: {error:?}");
+            // A keyed call that is lost on the link waits for its deadline.
+            let early_limit = if error.is_some() { 6 * SECOND } else { 3 * SECOND };
+            assert!(*took < if is_early { early_limit } else { SECOND }, "{took:?} at {began:?}: {error:?}");
             assert!(is_early || error.is_none(), "at {began:?}: {error:?}");
         }
         calls.iter().filter_map(|(.., error)| error.clone()).collect()
@@ -200,7 +203,8 @@ fn another_member_takes_over_from_a_relay_that_dies() {
             call(&nodes, "n1", "n2").await.0?;
             world.crash(relay);
             let (_may_be_lost, took) = call(&nodes, "n1", "n2").await;
-            assert!(took < 4 * SECOND, "{took:?}");
+            // A lost call ends when the relay is declared down, or with its session.
+            assert!(took < 9 * SECOND, "{took:?}");
             call(&nodes, "n1", "n2").await.0?;
             world.restart(relay);
             world.run_for(6 * SECOND).await;

@@ -121,13 +121,13 @@ impl PendingCalls {
         sent.map(|(id, _)| *id).collect()
     }
 
-    /// The calls to these system servers, oldest first.
-    pub(super) fn to(&self, servers: &[ServerName]) -> Vec<(CallId, Stage)> {
+    /// The queued calls to these system servers, oldest first.
+    pub(super) fn queued_for(&self, servers: &[ServerName]) -> Vec<CallId> {
         let is_named = |call: &Pending| call.system.as_ref().is_some_and(|server| servers.contains(server));
-        let named = self.calls.iter().filter(|(_, call)| is_named(call));
-        let mut calls: Vec<_> = named.map(|(id, call)| (*id, call.stage())).collect();
-        calls.sort_unstable_by_key(|(id, _)| *id);
-        calls
+        let named = self.calls.iter().filter(|(_, call)| !call.is_sent && is_named(call));
+        let mut ids: Vec<_> = named.map(|(id, _)| *id).collect();
+        ids.sort_unstable();
+        ids
     }
 
     pub(super) fn len(&self) -> usize {

@@ -269,22 +269,16 @@ impl Outbox {
         failed
     }
 
-    /// Fails and cancels the calls to some system servers that have come no further than `up_to`.
-    pub(super) fn fail_calls_to(&mut self, servers: &[ServerName], up_to: Stage) -> Vec<Ended> {
+    /// Fails the calls to some system servers that have not been sent.
+    pub(super) fn fail_queued_calls(&mut self, servers: &[ServerName]) -> Vec<Ended> {
         let mut failed = Vec::new();
-        for (id, stage) in self.calls.to(servers) {
-            let error = match (stage, up_to) {
-                (Stage::Sent, Stage::Queued) => continue,
-                (Stage::Sent, Stage::Sent) => {
-                    self.control(Control::Cancel(id.0));
-                    CallError::LinkDown
-                }
-                (Stage::Queued, _) => {
-                    self.holds_abandoned = true;
-                    CallError::NotConnected { node: self.peer.clone() }
-                }
-            };
-            failed.extend(self.calls.end(id, false, Err(error)));
+        for id in self.calls.queued_for(servers) {
+            self.holds_abandoned = true;
+            failed.extend(self.calls.end(
+                id,
+                false,
+                Err(CallError::NotConnected { node: self.peer.clone() }),
+            ));
         }
         failed
     }

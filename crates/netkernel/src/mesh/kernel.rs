@@ -11,7 +11,6 @@ use super::refused::RefusedReason;
 use super::registry::Shared;
 use super::{acceptor, dialer, watch};
 use crate::config::Config;
-use crate::error::Stage;
 use crate::net::Dispatch;
 use crate::node::{Address, Node, NodeId, ServerName};
 use crate::security::KeyRing;
@@ -168,12 +167,12 @@ impl Kernel {
         }
     }
 
-    /// Fails the calls to some [system servers](ServerName::system) of a node, so that their callers can take another route. Queued
-    /// calls fail with [`NotConnected`](crate::CallError::NotConnected). If `up_to` is [`Stage::Sent`], sent calls fail too, with
-    /// [`LinkDown`](crate::CallError::LinkDown). The session and later calls are unaffected.
-    pub fn fail_calls_to(&self, id: &NodeId, servers: &[ServerName], up_to: Stage) {
+    /// Fails the queued calls to some [system servers](ServerName::system) of a node with
+    /// [`NotConnected`](crate::CallError::NotConnected), so that their callers can take another route. The session, sent calls and
+    /// later calls are unaffected.
+    pub fn fail_queued_calls(&self, id: &NodeId, servers: &[ServerName]) {
         if let Some(link) = self.shared.link(id) {
-            link.fail_calls_to(servers, up_to);
+            link.fail_queued_calls(servers);
         }
     }
 
