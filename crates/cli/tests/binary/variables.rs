@@ -17,7 +17,6 @@ async fn quoted_values_are_understood_and_data_lands_in_the_volume() {
         ("LISTEN", "127.0.0.1:0"),
         ("DATA_DIR", volume.to_str().unwrap()),
         ("COOKIE", cookie.trim()),
-        ("ZONE", "rack"),
         ("TAGS", "a=1,b=2"),
         ("TABLES", "t"),
         ("TLS", ""),
@@ -31,7 +30,7 @@ async fn quoted_values_are_understood_and_data_lands_in_the_volume() {
     let mut node = place.started("n1", command).await;
     node.change(&["table", "t", "set", "key", "1"]).await;
     let members = node.data(&["members"]).await;
-    assert_eq!([&members[0]["zone"], &members[0]["tags"]], [&json!("rack"), &json!({"a": "1", "b": "2"})]);
+    assert_eq!(members[0]["tags"], json!({"a": "1", "b": "2"}));
     assert!(volume.join("tables/t.table").exists());
     assert_eq!(std::fs::read_dir(&work).unwrap().count(), 0);
     node.end_input();
@@ -45,6 +44,17 @@ async fn data_in_a_directory_with_quotes_is_not_abandoned() {
     std::fs::create_dir(place.path().join("\"data\"")).unwrap();
     let error = rejection(&place, "CLUSTERLUCK_DATA_DIR", "\"data\"").await;
     assert!(error.contains("an earlier start took them for part of the path"), "{error}");
+}
+
+#[tokio::test]
+async fn a_relative_directory_that_exists_may_have_any_name() {
+    let place = Place::new();
+    std::fs::create_dir(place.path().join("=")).unwrap();
+    let mut command = place.binary();
+    command.args(["start", "n1", "--listen", "127.0.0.1:0", "--cookie-file"]).arg(place.cookie());
+    command.env("CLUSTERLUCK_DATA_DIR", "=").current_dir(place.path());
+    let _node = place.started("n1", command).await;
+    assert!(std::fs::read_dir(place.path().join("=")).unwrap().count() > 0);
 }
 
 #[tokio::test]
@@ -66,7 +76,9 @@ async fn the_command_and_a_program_reject_the_same_values_and_show_no_cookie() {
     for (name, value) in [
         ("DATA_DIR", "~/data"),
         ("DATA_DIR", "data # the volume"),
+        ("DATA_DIR", "file:///data"),
         ("RING", "\"shop\""),
+        ("ZONE", "\"rack\""),
         ("LOCKS", "ash birch cedar"),
         ("LEAVE_ON_EXIT", "never"),
         // It also occurs in an argument.

@@ -6,7 +6,7 @@
 //! An error never contains the value, which may be a secret.
 
 use std::ffi::OsStr;
-use std::path::Path;
+use std::path::{Component, Path};
 
 use thiserror::Error;
 
@@ -40,8 +40,16 @@ pub enum Mistake {
     Misplaced,
     #[error("it looks like a cookie, not a path: a cookie belongs in CLUSTERLUCK_COOKIE")]
     CookieAsPath,
-    #[error("it is not a list: separate the items with commas, without brackets")]
+    #[error(
+        "it is not a list: separate the items with commas, without brackets. If it is one `key=value`, put the value \
+         in quotes"
+    )]
     NotList,
+    #[error(
+        "it is a relative path that does not exist, and its first component has unusual or invisible characters: write \
+         the full path, or begin it with `./`"
+    )]
+    UnusualPath,
 }
 
 /// The value of the variable `name`, without surrounding white space and quotes. `None` if that is empty, because a manifest
@@ -72,7 +80,12 @@ pub fn os_value<'a>(name: &str, raw: &'a OsStr) -> Result<Option<&'a OsStr>, Mis
         return Ok(value(name, raw)?.map(OsStr::new));
     }
     let lossy = raw.to_string_lossy();
-    if value(name, OsStr::new(&*lossy))? == Some(&*lossy) { Ok(Some(raw)) } else { Err(Mistake::NotText) }
+    match value(name, OsStr::new(&*lossy)) {
+        Ok(text) if text == Some(&*lossy) => Ok(Some(raw)),
+        Ok(_) => Err(Mistake::NotText),
+        Err(Mistake::UnusualPath) if Path::new(raw).exists() => Ok(Some(raw)),
+        Err(mistake) => Err(mistake),
+    }
 }
 
 /// The items of a list, without the empty ones. Quotes may surround the list, an item, or the value of an item `key=value`.
@@ -84,9 +97,9 @@ pub fn list(name: &str, raw: &OsStr) -> Result<Vec<String>, Mistake> {
     let (raw, kind) = (raw.to_str().ok_or(Mistake::NotText)?, Kind::of(name));
     let (text, is_quoted) = unquoted(raw, kind).unwrap_or((trimmed(raw), false));
     let words: Vec<&str> = text.split([' ', '\t', ';']).filter(|word| !word.is_empty()).collect();
-    // `note=two words` is one item, and `a=1 b=2` is not.
+    // `note=two words` and `dsn=host=db port=5432` are one item each, and `a=1 b=2` is not.
     let has_other_separator =
-        words.len() > 1 && words.iter().all(|word| word.contains('=') == words[0].contains('='));
+        words.len() > 1 && (!text.contains('=') || words.iter().all(|word| is_plain_pair(word)));
     let item = |item| {
         let (item, is_item_quoted) = unquoted(item, kind)?;
         let pair = item.split_once('=').and_then(|(key, value)| Some((key, between_quotes(value)?)));
@@ -126,7 +139,7 @@ pub fn trimmed(text: &str) -> &str {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Path,
-    /// It identifies a node or a ring. Earlier releases kept its quotes, so removing them would split a cluster during an upgrade.
+    /// It identifies a node, a ring or a zone. Earlier releases kept its quotes, so removing them would split that during an upgrade.
     Name,
     Other,
 }
@@ -135,7 +148,7 @@ impl Kind {
     fn of(name: &str) -> Self {
         match name.rsplit('_').next() {
             Some("DIR" | "FILE" | "TLS" | "HTML") => Self::Path,
-            Some("ID" | "RING" | "DURABLE" | "LOCKS") => Self::Name,
+            Some("ID" | "RING" | "ZONE" | "DURABLE" | "LOCKS") => Self::Name,
             _ => Self::Other,
         }
     }
@@ -180,7 +193,27 @@ fn check_path(name: &str, path: &str, is_quoted: bool) -> Result<(), Mistake> {
         let end = path[at..].find(std::path::is_separator).map_or(path.len(), |len| at + len);
         at > 0 && Path::new(&path[..end]).exists()
     };
-    leftovers(path, is_quoted).find(|(at, _)| !is_meant(*at)).map_or(Ok(()), |(_, mistake)| Err(mistake))
+    if let Some((_, mistake)) = leftovers(path, is_quoted).find(|(at, _)| !is_meant(*at)) {
+        return Err(mistake);
+    }
+    // Whatever precedes an absolute path makes it relative, and no list of such leftovers is complete.
+    match Path::new(path).components().next() {
+        Some(Component::Normal(first))
+            if !is_plain(&first.to_string_lossy()) && !Path::new(path).exists() =>
+        {
+            Err(Mistake::UnusualPath)
+        }
+        _ => Ok(()),
+    }
+}
+
+fn is_plain_pair(word: &str) -> bool {
+    word.starts_with(char::is_alphanumeric)
+        && word.split_once('=').is_some_and(|(key, value)| is_plain(key) && is_plain(value))
+}
+
+fn is_plain(text: &str) -> bool {
+    text.chars().all(|letter| letter.is_alphanumeric() || " ._-+@".contains(letter))
 }
 
 /// What a shell would have removed or replaced, and where.
@@ -231,7 +264,7 @@ mod tests {
 
     #[test]
     fn white_space_and_quotes_around_a_value_are_removed() {
-        for name in ["CLUSTERLUCK_DATA_DIR", "CLUSTERLUCK_ZONE"] {
+        for name in ["CLUSTERLUCK_DATA_DIR", "CLUSTERLUCK_HOSTNAME"] {
             for raw in
                 [" /a b\r", "\u{feff}/a b\r\n", "\"/a b\"\r", "'/a b'", "\u{201c}/a b\u{201d}", "\" /a b \""]
             {
@@ -260,9 +293,29 @@ mod tests {
             "C:\\a",
             "{a}",
         ] {
-            for name in ["CLUSTERLUCK_DATA_DIR", "CLUSTERLUCK_ID", "CLUSTERLUCK_ZONE"] {
+            for name in ["CLUSTERLUCK_ID", "CLUSTERLUCK_ZONE"] {
                 assert_eq!(read(name, raw), Ok(Some(raw)), "{name}");
             }
+            let path = format!("./{raw}");
+            assert_eq!(read("CLUSTERLUCK_DATA_DIR", &path), Ok(Some(&*path)));
+        }
+    }
+
+    #[test]
+    fn a_new_relative_path_must_begin_with_a_plain_name() {
+        for raw in [
+            "`pwd`/data",
+            "<no value>",
+            "file:///vol",
+            "=/vol",
+            "\u{201e}/vol\u{201c}",
+            "\u{200b}/vol",
+            "~nobody",
+        ] {
+            assert_eq!(read("CLUSTERLUCK_DATA_DIR", raw), Err(Mistake::UnusualPath), "{raw:?}");
+        }
+        for raw in ["data", "../=", "donn\u{e9}es 2/a=b", ".a_b-c+d@e", "/=", "./<no value>"] {
+            assert_eq!(read("CLUSTERLUCK_DATA_DIR", raw), Ok(Some(raw)));
         }
     }
 
@@ -299,7 +352,9 @@ mod tests {
         for raw in ["~", "~/a", "\"~/a\"", "~ada/a"] {
             assert_eq!(read("CLUSTERLUCK_TLS", raw), Err(Tilde), "{raw:?}");
         }
-        assert_eq!(read("CLUSTERLUCK_RING", "\"a\""), Err(QuotedName));
+        for name in ["CLUSTERLUCK_RING", "CLUSTERLUCK_ZONE"] {
+            assert_eq!(read(name, "\"a\""), Err(QuotedName), "{name}");
+        }
         assert_eq!(read("CLUSTERLUCK_COOKIE_FILE", &"a".repeat(64)), Err(CookieAsPath));
     }
 
@@ -332,7 +387,16 @@ mod tests {
         {
             assert_eq!(tags(raw).unwrap(), ["a=1", "b=x y"], "{raw:?}");
         }
-        for raw in ["note=two words", "json={\"a\":\"b\"}", "size=27\"", "[::1]:7022"] {
+        assert_eq!(tags("a='1 b=2'").unwrap(), ["a=1 b=2"]);
+        for raw in [
+            "dsn=host=db port=5432",
+            "type=text/html;charset=utf-8",
+            "run=make --jobs=2",
+            "note=two words",
+            "json={\"a\":\"b\"}",
+            "size=27\"",
+            "[::1]:7022",
+        ] {
             assert_eq!(tags(raw).unwrap(), [raw]);
         }
         for raw in ["a=1 b=2", "a;b", "[a,b]", "[\"a\"]", "\"a,b", "a=1 # b, c", "a=$B"] {
