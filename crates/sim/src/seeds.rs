@@ -1,12 +1,15 @@
 //! Runs a range of seeds on all cores.
 
 use std::any::Any;
+use std::ffi::OsStr;
 use std::num::NonZeroUsize;
 use std::ops::{AddAssign, Range};
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::{env, fmt, thread};
+
+use netkernel::input::variable;
 
 /// A range of seeds, and how to run them.
 ///
@@ -112,8 +115,12 @@ impl Seeds {
     /// The seed that [`REPLAY`](Self::REPLAY) names, or else these seeds.
     #[track_caller]
     pub(crate) fn or_replay(self) -> Self {
-        let variable = env::var_os(Self::REPLAY);
-        self.replaying(variable.as_deref().map(|seed| seed.to_string_lossy()).as_deref())
+        self.replaying(&env::var_os(Self::REPLAY).unwrap_or_default())
+    }
+
+    /// Whether [`REPLAY`](Self::REPLAY) is set. An empty variable is not.
+    pub(crate) fn is_replay() -> bool {
+        env::var_os(Self::REPLAY).is_some_and(|raw| variable::value(Self::REPLAY, &raw) != Ok(None))
     }
 
     /// The command that runs one seed of the calling test.
@@ -124,8 +131,12 @@ impl Seeds {
     }
 
     #[track_caller]
-    fn replaying(self, variable: Option<&str>) -> Self {
-        let Some(text) = variable else { return self };
+    fn replaying(self, raw: &OsStr) -> Self {
+        let text = match variable::value(Self::REPLAY, raw) {
+            Ok(Some(text)) => text,
+            Ok(None) => return self,
+            Err(mistake) => panic!("{}: {mistake}", Self::REPLAY),
+        };
         match text.parse::<u64>() {
             Ok(seed) if seed < u64::MAX => Self { range: seed..seed + 1, ..self },
             _ => panic!("{} must be a seed, not `{text}`", Self::REPLAY),
@@ -212,12 +223,22 @@ mod tests {
 
     #[test]
     fn a_replay_runs_only_its_seed() {
-        assert_eq!(Seeds::new(0..9).replaying(Some("40")).run(fails_at_multiples_of_seven).passed, [40]);
+        assert_eq!(Seeds::new(0..9).replaying("40".as_ref()).run(fails_at_multiples_of_seven).passed, [40]);
+    }
+
+    #[test]
+    fn an_empty_variable_replays_nothing() {
+        for raw in ["", " ", "\"\""] {
+            assert_eq!(
+                Seeds::new(1..3).replaying(raw.as_ref()).run(fails_at_multiples_of_seven).passed,
+                [1, 2]
+            );
+        }
     }
 
     #[test]
     #[should_panic = "CLUSTERLUCK_SEED must be a seed, not `many`"]
     fn a_replay_of_no_number_is_rejected() {
-        drop(Seeds::new(0..9).replaying(Some("many")));
+        drop(Seeds::new(0..9).replaying("many".as_ref()));
     }
 }

@@ -263,7 +263,8 @@ fn endpoint(at: usize) -> String {
 }
 
 fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(format!("CLUSTERLUCK_{name}")).map_or(default, |value| value.parse().unwrap())
+    let value = std::env::var(format!("CLUSTERLUCK_{name}")).unwrap_or_default();
+    if value.is_empty() { default } else { value.parse().unwrap() }
 }
 
 /// Makes this program a node, and names its log file.

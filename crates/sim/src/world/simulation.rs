@@ -106,7 +106,7 @@ impl Simulation {
     pub fn try_run(&self, seeds: Range<u64>) -> std::result::Result<Summary, Box<Report>> {
         assert!(!seeds.is_empty(), "the range {seeds:?} has no seed, so nothing would be tested");
         let (first, failed) = (seeds.start, Mutex::new(Vec::new()));
-        let is_replay = std::env::var_os(Seeds::REPLAY).is_some();
+        let is_replay = Seeds::is_replay();
         let runs = Seeds::new(seeds).or_replay().run(|seed| {
             self.attempt(seed, if is_replay { 0 } else { seed - first }).map_err(|attempt| {
                 failed.lock().unwrap_or_else(PoisonError::into_inner).push(attempt);
