@@ -3,9 +3,11 @@
 //! Writes block if the reader stalls, as when a log collector hangs or ctrl-s stops the terminal. A node must not block, so a
 //! separate thread writes its lines from a bounded queue. Excess lines are dropped and counted.
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::VecDeque;
 use std::env;
 use std::io::{self, Write};
+use std::panic::{self, PanicHookInfo};
 use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -13,6 +15,7 @@ use std::time::Duration;
 use anstream::{AutoStream, ColorChoice};
 use anyhow::{Context, Result, ensure};
 use clusterluck::netkernel::input::variable;
+use tracing::Level;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -25,6 +28,7 @@ pub(crate) fn begin(unless_told: &str) -> Result<()> {
     let lines = tracing_subscriber::fmt::layer().with_writer(|| Lines).with_ansi(colours);
     // If standard error is closed, the failure cannot be reported.
     tracing_subscriber::registry().with(lines.log_internal_errors(false)).with(filter).init();
+    panic::set_hook(Box::new(report_panic));
     Ok(())
 }
 
@@ -33,14 +37,32 @@ fn filter(wanted: &str) -> Result<Targets> {
     let invalid = || {
         format!("{LOG}=`{wanted}` is not a valid filter: give a level such as `debug`, or `netkernel=trace`")
     };
-    // Any other word would be taken for a target, and `warning` would silence the log.
-    let is_known = |word: &str| {
-        word.contains('=')
-            || word.parse::<LevelFilter>().is_ok()
-            || TARGETS.split(' ').any(|name| word.split("::").next() == Some(name))
+    let targets: Targets = wanted.parse().with_context(invalid)?;
+    // A target matches by prefix. `warning` and `netkernal=debug` match nothing, and would silence the log.
+    let is_known = |target: &str| {
+        let mut paths = TARGETS.split(' ').map(|name| format!("{name}::"));
+        paths.any(|path| path.starts_with(target) || target.starts_with(&path))
     };
-    ensure!(wanted.split(',').all(is_known), invalid());
+    // A filter that is shared with other programs may turn their targets down, as in `info,hyper=warn`.
+    let default = targets.default_level().unwrap_or(LevelFilter::OFF);
+    ensure!(targets.iter().all(|(target, level)| level <= default || is_known(target)), invalid());
     format!("openraft=off,{wanted}").parse().with_context(invalid)
+}
+
+/// The default hook prints the message as it is, so users' text in it could forge a line.
+fn report_panic(info: &PanicHookInfo<'_>) {
+    let panic = info.to_string();
+    if tracing::enabled!(Level::ERROR) {
+        tracing::error!(panic, "a thread panicked");
+    } else {
+        say(&format!("a thread panicked: {panic:?}"));
+    }
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        say(&backtrace.to_string());
+    }
+    // The process may be about to end.
+    finish();
 }
 
 /// Starts logging for a node. From now on, no write to standard error blocks.
@@ -176,9 +198,36 @@ const READ_WITHIN: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
-    use tracing::Level;
+    use std::process::Command;
 
     use super::*;
+
+    #[test]
+    fn a_misspelt_target_is_rejected() {
+        for wanted in ["warning", "netkernal=debug", "info,netkernal=debug", "tables=info"] {
+            assert!(filter(wanted).is_err(), "{wanted}");
+        }
+        for wanted in ["net=debug", "gossip", "netkernel::mesh=trace", "lock[{key}]=info", "info,hyper=warn"]
+        {
+            assert!(filter(wanted).is_ok(), "{wanted}");
+        }
+    }
+
+    /// A hook belongs to its process, so the test runs itself in another.
+    #[test]
+    fn a_panic_is_one_escaped_line_at_any_level() {
+        if env::var_os("IS_CHILD").is_some() {
+            begin_non_blocking("info").unwrap();
+            panic!("key\nERROR forged");
+        }
+        for level in ["info", "off"] {
+            let mut child = Command::new(env::current_exe().unwrap());
+            child.args(["a_panic_is_one_escaped_line", "--nocapture"]);
+            child.envs([("IS_CHILD", "1"), (LOG, level), ("RUST_LIB_BACKTRACE", "0")]);
+            let log = String::from_utf8(child.output().unwrap().stderr).unwrap();
+            assert!(log.contains(r"key\nERROR forged") && log.lines().count() == 1, "{log}");
+        }
+    }
 
     #[test]
     fn openraft_is_silent_unless_it_is_named() {
