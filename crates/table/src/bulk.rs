@@ -8,9 +8,7 @@ use tokio::time::Instant;
 
 use crate::error::TableError;
 use crate::key::Key;
-use crate::proto::{
-    Answer, Context, Copies, Entry, Failure, Found, Request, Select, Stage, Timed, VALUE_BYTES_MAX,
-};
+use crate::proto::{Answer, Context, Copies, Entry, Found, Request, Select, Stage, Timed};
 use crate::scan::{WITHIN, occupied};
 use crate::table::Table;
 
@@ -70,17 +68,14 @@ impl<T: Send + 'static> Table<T> {
 
     /// Sets a key to encoded values, as [`dump`](Self::dump) returns them. Several values become concurrent ones.
     ///
-    /// The values are not checked against the table's type.
+    /// The values are not checked against the table's type. Each is written together with all before it, so the time is quadratic
+    /// in their number.
     ///
     /// # Errors
     ///
-    /// [`TableError::Unwritable`] if [`check_load`] rejects the values; nothing is written then. After another [`TableError`] it is
-    /// safe to retry.
+    /// [`TableError`]. It is safe to retry.
     pub async fn load(&self, key: Key, values: Vec<Timed>) -> Result<(), TableError> {
-        let bytes = values.iter().map(|timed| timed.value.len()).sum();
-        if values.len() > 1 {
-            check_load(values.len(), bytes).map_err(|reason| TableError::Unwritable { reason })?;
-        }
+        let bytes: usize = values.iter().map(|timed| timed.value.len()).sum();
         let mut values = values.into_iter();
         // The first value replaces the old ones, and is the one that `get` returns.
         let Some(first) = values.next() else { return Ok(()) };
@@ -97,6 +92,8 @@ impl<T: Send + 'static> Table<T> {
             written
                 .unwrap_or(Err(TableError::Closed))
                 .map_err(|error| TableError::Partly { rest: Box::new(error) })?;
+            // A table in memory never waits, and a runtime with one thread would not get to its heartbeats.
+            tokio::task::yield_now().await;
         }
     }
 
@@ -125,32 +122,6 @@ impl<T: Send + 'static> Table<T> {
     }
 }
 
-/// Checks that [`Table::load`] accepts this many concurrent values for one key, with this many bytes in total.
-///
-/// Each value is written together with all before it, so the work is quadratic. The limits are 4,096 values, 4 MiB, and 512 MiB for
-/// the product of the two.
-///
-/// # Errors
-///
-/// The text names the limit.
-pub fn check_load(values: usize, bytes: usize) -> Result<(), String> {
-    if bytes > VALUE_BYTES_MAX {
-        return Err(Failure::TooLarge { bytes }.to_string());
-    }
-    match LOAD_VALUES_MAX.min(LOAD_WORK_BYTES_MAX / bytes.max(1)) {
-        limit if values <= limit => Ok(()),
-        LOAD_VALUES_MAX => {
-            Err(format!("the key has {values} concurrent values, and the limit is {LOAD_VALUES_MAX}"))
-        }
-        limit => Err(format!(
-            "the key has {values} concurrent values, and with {bytes} bytes the limit is {limit}"
-        )),
-    }
-}
-
-/// A key that is far beyond these limits would time out half written.
-const LOAD_VALUES_MAX: usize = 4_096;
-const LOAD_WORK_BYTES_MAX: usize = 512 << 20;
 /// Each write in flight carries the whole key, and a replica rejects writes when 64 MiB wait.
 const WINDOW_BYTES: usize = 16 << 20;
 const WINDOW_VALUES: usize = 32;
@@ -176,21 +147,5 @@ mod tests {
         let mut read = table.read("key").await.unwrap().into_values();
         read.sort_unstable();
         assert_eq!(read, texts);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn values_beyond_a_limit_are_rejected_before_the_first_is_written() {
-        let tables = Tables::new(genserver::System::local(), None);
-        let table = tables.table::<String>("t").open().await.unwrap();
-        for (count, bytes) in [(LOAD_VALUES_MAX + 1, 1), (1_000, 1_100), (2, 3 << 20)] {
-            let timed = Timed { value: table.encode(&"x".repeat(bytes)).unwrap(), expires_in: None };
-            let loaded = table.load(crate::IntoKey::into_key("key").unwrap(), vec![timed; count]).await;
-            assert!(matches!(loaded, Err(TableError::Unwritable { .. })), "{count}: {loaded:?}");
-            assert!(table.dump(None).await.unwrap().entries.is_empty());
-        }
-        assert_eq!(
-            [check_load(LOAD_VALUES_MAX, 128 << 10), check_load(128, VALUE_BYTES_MAX)],
-            [Ok(()), Ok(())]
-        );
     }
 }

@@ -85,7 +85,6 @@ mod watchers;
 mod wire;
 
 pub use admin::Resize;
-pub use bulk::check_load;
 pub use claim::Claim;
 pub use codec::{Json, NotJson};
 pub use comparing::{Comparison, Fingerprint};

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use clusterluck::netkernel::Cookie;
 use rustix::process::{Pid, Signal};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
@@ -63,36 +63,19 @@ async fn a_passphrase_that_editors_may_save_differently_causes_a_warning() {
 }
 
 #[tokio::test]
-async fn a_key_with_too_many_concurrent_values_is_rejected_before_anything_is_written() {
+async fn an_import_of_too_many_concurrent_values_is_rejected_before_anything_is_written() {
     let place = Place::new();
     let ash = place.node("ash", &["--table", "t"]).await;
-    let lines = |values: Value| {
-        [json!({"row": "first", "values": ["MQ=="]}), json!({"row": "ids", "values": values})]
-    };
-    let export = |values| lines(values).map(|line| format!("{line}\n")).concat();
-    let backup = |values| {
-        let header = json!({"clusterluck_backup": 1, "table": "t", "type": "json", "created_at_ms": 0});
-        let lines = [&[header][..], &lines(values), &[json!({"end": true})]].concat();
-        let checksummed = lines.iter().map(Value::to_string).scan(0, |checksum, line| {
-            *checksum = xxhash_rust::xxh3::xxh3_64_with_seed(line.as_bytes(), *checksum);
-            Some(format!("{line}\t{checksum:016x}\n"))
-        });
-        checksummed.collect::<String>()
-    };
-    for (command, content, cause) in [
-        (
-            "import",
-            export((0..10_000).collect()),
-            "line 2: the key has 10000 concurrent values, and at this size the limit is 1024; a list",
-        ),
-        ("import", export(json!(vec!["x".repeat(100); 1_000])), "line 2: the key has 1000 concurrent values"),
-        ("restore", backup(json!(vec!["MQ=="; 10_000])), "line 3: the key has 10000 concurrent values"),
-    ] {
-        let failure =
-            given(&place, &ash.port, &["table", "t", command, "input"], content.as_bytes()).await.failure();
-        assert!(failure.starts_with("nothing was written") && failure.contains(cause), "{failure}");
-        assert_eq!(ash.data(&["table", "t", "scan"]).await, json!([]));
+    let lines = [json!({"row": "first", "values": [1]}), json!({"row": "ids", "values": vec![1; 1_025]})];
+    let lines = lines.map(|line| format!("{line}\n")).concat();
+    let failure =
+        given(&place, &ash.port, &["table", "t", "import", "input"], lines.as_bytes()).await.failure();
+    for part in
+        ["nothing was written", "line 2: the key has 1025 concurrent values", "`backup` and `restore`"]
+    {
+        assert!(failure.contains(part), "{failure}");
     }
+    assert_eq!(ash.data(&["table", "t", "scan"]).await, json!([]));
 }
 
 #[tokio::test]

@@ -71,6 +71,37 @@ async fn a_backup_restores_fields_concurrent_values_ttls_and_a_value_that_is_upl
 }
 
 #[tokio::test]
+async fn a_key_with_many_large_values_is_imported_backed_up_and_restored() {
+    let place = Place::new();
+    let ash = place.node("ash", &["--table", "people", "--table", "restored"]).await;
+    let line = json!({"row": "ada", "values": vec!["x".repeat(3_400); 400]}).to_string();
+    let imported = with_input(&place, &ash, &["table", "people", "import", "-"], &line).await;
+    assert!(imported.success, "{imported:?}");
+    let backup = file(&place, "people.backup", "");
+    ash.data(&["table", "people", "backup", &backup]).await;
+    ash.data(&["table", "restored", "restore", &backup]).await;
+    assert_eq!(exported(&ash, "restored").await[0]["values"].as_array().unwrap().len(), 400);
+}
+
+/// Each side of a partition may have filled the key.
+#[tokio::test]
+async fn a_key_that_does_not_fit_is_named_and_all_others_are_loaded() {
+    let place = Place::new();
+    let ash = place.node("ash", &["--table", "people"]).await;
+    let lines = [("before", 1), ("large", (2 << 20) + 1), ("after", 1)]
+        .map(|(row, bytes)| format!("{}\n", json!({"row": row, "values": vec!["x".repeat(bytes); 2]})));
+    let run = with_input(&place, &ash, &["table", "people", "import", "-"], &lines.concat()).await;
+    let data = &run.document()["data"];
+    assert!(!run.success && data["keys"] == 2, "{run:?}");
+    assert_eq!([&data["incomplete"][0]["line"], &data["incomplete"][0]["row"]], [&json!(2), &json!("large")]);
+    let lines = exported(&ash, "people").await;
+    for (row, values) in [("before", 2), ("large", 1), ("after", 2)] {
+        let line = lines.iter().find(|line| line["row"] == row).unwrap();
+        assert_eq!(line["values"].as_array().unwrap().len(), values, "{row}");
+    }
+}
+
+#[tokio::test]
 async fn bad_input_is_rejected_with_its_line_and_changes_nothing() {
     let place = Place::new();
     let ash = place.node("ash", &["--table", "people", "--table", "empty"]).await;

@@ -23,8 +23,13 @@ struct Written<'a> {
     dot: Dot<CopyId>,
     expires_ms: u64,
     order: Option<Order>,
-    #[serde(borrow)]
+    #[serde(borrow, serialize_with = "at_once")]
     bytes: &'a [u8],
+}
+
+/// serde would write a slice byte by byte. The encoding is the same.
+fn at_once<S: serde::Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
 }
 
 impl Record {

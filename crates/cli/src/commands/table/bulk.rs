@@ -6,11 +6,12 @@ use std::io::{self, BufReader, BufWriter, Seek, Write};
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
-use clusterluck::control::{ClearTable, Command, DumpTable, LoadTable, TableKey, TableRecord, UploadValue};
+use anyhow::{Context, Result, bail, ensure};
+use clusterluck::control::{
+    ClearTable, Command, DumpTable, Failure, LoadTable, TableKey, TableRecord, UploadValue,
+};
 use clusterluck::netkernel::host;
-use clusterluck::table::check_load;
-use clusterluck::table::proto::VALUE_BYTES_MAX;
+use serde::Serialize;
 use serde_json::json;
 
 use super::lines::{Encoding, Reader, Writer};
@@ -102,12 +103,20 @@ pub(super) async fn load(
     let loaded =
         pass(false).run(&file).await.with_context(|| format!("only some keys may be written; {again}"))?;
 
-    let Loaded { keys, expired, claimed } = loaded;
+    let Loaded { keys, expired, claimed, incomplete } = loaded;
     let mut text = format!("wrote {} keys to `{}`", count(keys), printable(table));
     for (skipped, reason) in [(expired, "have expired"), (claimed, "are claimed")] {
         text.extend((skipped > 0).then(|| format!("; skipped {} that {reason}", count(skipped))));
     }
-    Ok(Answer::new(json!({"keys": keys, "expired": expired, "claimed": claimed}), text).failing(claimed > 0))
+    text.extend(incomplete.iter().map(|Incomplete { line, row, field, reason }| {
+        let field = field.as_ref().map(|field| format!(", field `{field}`,")).unwrap_or_default();
+        format!("\n{}", printable(&format!("line {line}: the key `{row}`{field} lacks values: {reason}")))
+    }));
+    let mut data = json!({"keys": keys, "expired": expired, "claimed": claimed});
+    if !incomplete.is_empty() {
+        data["incomplete"] = json!(incomplete);
+    }
+    Ok(Answer::new(data, text).failing(claimed > 0 || !incomplete.is_empty()))
 }
 
 /// Opens an input so that it can be read twice: a pipe is copied to a temporary file.
@@ -155,6 +164,16 @@ struct Loaded {
     keys: u64,
     expired: u64,
     claimed: u64,
+    incomplete: Vec<Incomplete>,
+}
+
+/// A key of which not all concurrent values were written.
+#[derive(Serialize)]
+struct Incomplete {
+    line: u64,
+    row: String,
+    field: Option<String>,
+    reason: String,
 }
 
 impl Pass<'_> {
@@ -167,26 +186,58 @@ impl Pass<'_> {
         while let Some(mut record) = reader.next(now_ms())? {
             record.values.retain(|value| value.expires_ms != Some(0));
             if self.batch.values >= BATCH_VALUES || self.batch.bytes >= BATCH_BYTES {
-                self.flush().await?;
+                self.flush(NODE_TIME).await?;
                 let (percent, step) =
                     (file.stream_position()? * 100 / file_bytes.max(1), u64::from(PERCENT_STEP));
                 progress.show(format!("{verb}: {} %", percent / step * step));
             }
-            self.add(record, reader.line).await.with_context(|| format!("line {}", reader.line))?;
+            self.add(record, reader.line, &mut progress).await?;
         }
-        self.flush().await?;
+        self.flush(NODE_TIME).await?;
         Ok(self.loaded)
     }
 
-    async fn add(&mut self, mut record: TableRecord, line: u64) -> Result<()> {
-        if record.values.is_empty() {
+    async fn add(&mut self, record: TableRecord, line: u64, progress: &mut Progress) -> Result<()> {
+        let values = record.values.len();
+        if values == 0 {
             self.loaded.expired += 1;
             return Ok(());
         }
         let names = record.key.row.len() + record.key.field.as_ref().map_or(0, Vec::len);
-        ensure!(names < BATCH_BYTES, "the key has {names} bytes");
+        ensure!(names < BATCH_BYTES, "line {line}: the key has {names} bytes");
+        ensure!(
+            self.encoding == Encoding::Stored || values <= IMPORT_VALUES_MAX,
+            r#"line {line}: the key has {values} concurrent values, and the limit is {IMPORT_VALUES_MAX}. A list is one value: write "values":[[1,2,3]]. To copy a key that has so many, use `backup` and `restore`"#
+        );
         let bytes = names + record.values.iter().map(|value| value.bytes.len()).sum::<usize>();
-        check_values(record.values.len(), bytes, self.encoding)?;
+        if values == 1 || (values <= SHARED_VALUES_MAX && bytes <= SHARED_BYTES_MAX) {
+            return self.push(record, line, bytes).await.with_context(|| format!("line {line}"));
+        }
+        if !self.is_dry_run {
+            progress.show(format!("writing the {values} concurrent values of line {line}"));
+        }
+        self.load_alone(record, line, bytes).await
+    }
+
+    /// Many or large concurrent values are slow to load, and may not fit. In a batch of their own they fail no other key.
+    async fn load_alone(&mut self, record: TableRecord, line: u64, bytes: usize) -> Result<()> {
+        self.flush(NODE_TIME).await?;
+        let (key, writes) = (record.key.clone(), u32::try_from(record.values.len()).unwrap_or(u32::MAX));
+        self.push(record, line, bytes).await.with_context(|| format!("line {line}"))?;
+        // The node reports a write that times out, and a node that hangs loses its connection.
+        match self.flush(NODE_TIME * writes).await {
+            Err(error)
+                if !self.is_dry_run && matches!(error.downcast_ref(), Some(Failure::Failed { .. })) =>
+            {
+                let (row, field) = (lossy(&key.row), key.field.as_deref().map(lossy));
+                self.loaded.incomplete.push(Incomplete { line, row, field, reason: error.to_string() });
+                Ok(())
+            }
+            flushed => flushed,
+        }
+    }
+
+    async fn push(&mut self, mut record: TableRecord, line: u64, bytes: usize) -> Result<()> {
         for value in record.values.iter_mut().filter(|_| bytes > BATCH_BYTES) {
             let id = *value.upload.insert(host::random());
             for (index, part) in std::mem::take(&mut value.bytes).chunks(BATCH_BYTES).enumerate() {
@@ -211,10 +262,10 @@ impl Pass<'_> {
         Ok(())
     }
 
-    async fn flush(&mut self) -> Result<()> {
+    async fn flush(&mut self, node_time: Duration) -> Result<()> {
         let Batch { records, lines, replaced, .. } = std::mem::take(&mut self.batch);
         let batch = LoadTable::new(self.table, self.encoding == Encoding::Json, self.is_dry_run, records);
-        let loaded = ask(self.session, &batch).await?;
+        let loaded = self.session.ask_on_within(None, &batch, node_time).await?;
         if let Some((index, reason)) = loaded.invalid {
             let line = usize::try_from(index)
                 .ok()
@@ -225,19 +276,6 @@ impl Pass<'_> {
         self.loaded.claimed += loaded.claimed;
         self.loaded.keys += (lines.len() as u64).saturating_sub(loaded.claimed) + replaced;
         Ok(())
-    }
-}
-
-/// Loading the concurrent values of a key takes quadratic time. A backup cannot be edited, so only the table's own limits apply to it.
-fn check_values(values: usize, bytes: usize, encoding: Encoding) -> Result<()> {
-    let limit = IMPORT_VALUES_MAX.min(IMPORT_WORK_BYTES_MAX / bytes.clamp(1, VALUE_BYTES_MAX));
-    match encoding {
-        Encoding::Json if values <= limit => Ok(()),
-        Encoding::Json => bail!(
-            r#"the key has {values} concurrent values, and at this size the limit is {limit}; a list is one value: write "values":[[1,2,3]]"#
-        ),
-        // The node checks the size too. One of an earlier release would not check the number.
-        Encoding::Stored => check_load(values, 0).map_err(|reason| anyhow!(reason)),
     }
 }
 
@@ -253,15 +291,20 @@ async fn ask<C: Command>(session: &Session, command: &C) -> Result<C::Answer> {
     session.ask_on_within(None, command, NODE_TIME).await
 }
 
+fn lossy(name: &[u8]) -> String {
+    String::from_utf8_lossy(name).into_owned()
+}
+
 fn now_ms() -> u64 {
     let since_epoch = host::time_of_day().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// With either limit a key takes about a second.
+/// More are probably the items of a list, and take quadratic time to load.
 const IMPORT_VALUES_MAX: usize = 1_024;
-/// For the number of values times their total size.
-const IMPORT_WORK_BYTES_MAX: usize = 64 << 20;
+/// A key with more or larger concurrent values does not share its batch.
+const SHARED_VALUES_MAX: usize = 32;
+const SHARED_BYTES_MAX: usize = 128 << 10;
 /// Each value is one write.
 const BATCH_VALUES: usize = 2_048;
 /// A batch ends with the record that reaches this size, and larger records are uploaded in parts. So it fits into a message.

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use control::{DumpTable, Failure, LoadTable, TableLoaded, TablePage, TableRecord, TableValue, UploadValue};
-use table::proto::{self, Entry, Timed};
+use table::proto::{self, Entry, Timed, VALUE_BYTES_MAX};
 use table::{Json, Key, PARTITIONS, Table, TableError};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -29,12 +29,6 @@ fn record(
     Entry { key, values, .. }: &Entry,
     as_json: bool,
 ) -> Result<TableRecord, Failure> {
-    if !as_json && let Err(reason) = check_size(values) {
-        let reason = format!(
-            "the key `{key}` could not be restored, so replace its concurrent values first: {reason}"
-        );
-        return Err(Failure::Failed { reason });
-    }
     let value = |Timed { value, expires_in }: &Timed| {
         let bytes = if as_json {
             table.decode(key, value).map_err(unread)?.to_string().into_bytes()
@@ -90,12 +84,11 @@ fn validate(table: &Table<Json>, record: TableRecord, as_json: bool) -> Result<(
         Ok(Timed { value: table.encode(&json).map_err(|error| error.to_string())?, expires_in })
     };
     let values: Vec<Timed> = record.values.into_iter().map(value).collect::<Result<_, String>>()?;
-    check_size(&values)?;
-    Ok((key, values))
-}
-
-fn check_size(values: &[Timed]) -> Result<(), String> {
-    table::check_load(values.len(), values.iter().map(|timed| timed.value.len()).sum())
+    // Their sum is not checked: after a partition a key can exceed the limit, and that must not block the rest of its backup.
+    match values.iter().map(|timed| timed.value.len()).find(|bytes| *bytes > VALUE_BYTES_MAX) {
+        Some(bytes) => Err(proto::Failure::TooLarge { bytes }.to_string()),
+        None => Ok((key, values)),
+    }
 }
 
 /// Returns whether the table is cleared. A repetition skips the partitions that are empty by then.
@@ -111,9 +104,15 @@ pub(super) struct Uploads(Mutex<BTreeMap<u64, (Vec<u8>, Instant)>>);
 impl Uploads {
     pub(super) fn add(&self, part: &UploadValue) -> Result<(), Failure> {
         let mut uploads = self.lock();
-        uploads.retain(|_, (_, at)| at.elapsed() < UPLOAD_KEPT_FOR);
-        let kept: usize = uploads.values().map(|(bytes, _)| bytes.len()).sum();
-        if kept + part.bytes.len() > UPLOAD_BYTES_MAX || uploads.len() >= UPLOADS_MAX {
+        let is_full = |uploads: &BTreeMap<u64, (Vec<u8>, Instant)>| {
+            let kept: usize = uploads.values().map(|(bytes, _)| bytes.len()).sum();
+            kept + part.bytes.len() > UPLOAD_BYTES_MAX || uploads.len() >= UPLOADS_MAX
+        };
+        // Only then, because the many values of one key can take longer to arrive.
+        if is_full(&uploads) {
+            uploads.retain(|_, (_, at)| at.elapsed() < UPLOAD_KEPT_FOR);
+        }
+        if is_full(&uploads) {
             return Err(Failure::Failed { reason: "too many large values are being uploaded".to_owned() });
         }
         let mut bytes = uploads.remove(&part.id).map(|(bytes, _)| bytes).unwrap_or_default();
@@ -147,5 +146,22 @@ const WRITES_MAX: usize = 256;
 const CLEAR_FOR: Duration = Duration::from_secs(20);
 /// The JSON of a value of 4 MiB can be several times as large.
 const UPLOAD_BYTES_MAX: usize = 64 << 20;
-const UPLOADS_MAX: usize = 4_096;
+/// Each concurrent value of a large key is one upload.
+const UPLOADS_MAX: usize = 65_536;
 const UPLOAD_KEPT_FOR: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_old_upload_is_kept_until_its_room_is_needed() {
+        let uploads = Uploads::default();
+        uploads.add(&UploadValue::new(1, 0, vec![0])).unwrap();
+        tokio::time::advance(2 * UPLOAD_KEPT_FOR).await;
+        uploads.add(&UploadValue::new(2, 0, vec![0])).unwrap();
+        assert!(uploads.lock().contains_key(&1));
+        uploads.add(&UploadValue::new(3, 0, vec![0; UPLOAD_BYTES_MAX - 1])).unwrap();
+        assert!(uploads.lock().keys().eq(&[2, 3]));
+    }
+}
