@@ -126,6 +126,29 @@ mod durable {
     }
 
     #[test]
+    fn a_watch_that_has_waited_for_seconds_goes_around_a_cut_within_two_seconds() {
+        let simulation = Simulation::new(|world| async move {
+            let clients = start(&world).await?;
+            let operator = world.clone();
+            let watched = clients.on("c1", move |client| async move {
+                let numbers = client.durable_store().registers::<u64>("numbers");
+                let mut watch = numbers.watch("").await?;
+                sleep(5 * SECOND).await;
+                operator.partition_partly(["c1", "n1"]);
+                // No other call has revealed the cut by then.
+                sleep(2 * SECOND).await;
+                let began = Instant::now();
+                numbers.set("one", 1).await?;
+                watch.next().await.map(|_| began.elapsed())
+            });
+            let took = watched.await??;
+            assert!(took < SECOND / 4, "{took:?}");
+            Ok(())
+        });
+        simulation.self_check(0).run(0..1);
+    }
+
+    #[test]
     fn a_durable_call_is_resent_when_its_relay_falls_silent() {
         static WAS_RELAY_CUT: AtomicBool = AtomicBool::new(false);
         // Both runs have one seed, so they choose the same relay.
