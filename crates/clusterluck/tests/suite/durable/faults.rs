@@ -42,10 +42,10 @@ fn failure_without(rule: Rule, fault: fn(&World, &str), pause_ms: u32) -> String
         nodes.on("n1", |store| async move { sim::bank::violation(&store.kind("accounts")).await }).await?
     });
     let simulation = simulation.self_check(0);
-    (0..20)
-        .find_map(|seed| simulation.survey(seed..seed + 1).1.pop())
-        .expect("no seed has failed")
-        .to_string()
+    let mut failures =
+        (0..20).filter_map(|seed| Some(simulation.survey(seed..seed + 1).1.pop()?.to_string()));
+    // One of the store's own assertions may notice first, but the bank's checks have to notice too.
+    failures.find(|failure| !failure.contains("panic at")).expect("no seed has failed")
 }
 
 #[test]
