@@ -55,7 +55,7 @@ impl Seat {
         Ok((voter, tasks))
     }
 
-    /// After a failure nothing in memory is trusted. The voter begins anew from its file, as after a restart of the process.
+    /// After a failure nothing in memory is trusted. The voter restarts from its file, as after a restart of the process.
     async fn supervise(self: Arc<Self>, (mut voter, mut tasks): (Arc<Voter>, Tasks), settings: Settings) {
         let mut why = voter.stopped().await;
         while !voter.has_resigned() {

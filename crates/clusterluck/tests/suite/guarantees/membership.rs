@@ -165,7 +165,7 @@ async fn update(
     spread.await?
 }
 
-/// Waits until all nodes have the same ring of so many members, and consider each other up.
+/// Waits until all nodes have the same ring with this number of members, and consider each other up.
 async fn all_agree(world: &World, nodes: &Nodes<Cluster>, members: usize) -> sim::Result {
     let began = world.elapsed();
     loop {
