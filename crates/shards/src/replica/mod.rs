@@ -2,10 +2,12 @@
 
 mod heartbeat;
 mod hosting;
+mod moves;
 mod peers;
 mod placement;
 mod recovery;
 mod report;
+mod serving;
 mod shard;
 mod transport;
 

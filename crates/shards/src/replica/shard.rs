@@ -5,8 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
-use consensus::{Replica, ReplicaId, Response, Role, Status, Term};
+use consensus::{Replica, Response, Role, Status, Term};
 use netkernel::host::Tasks;
 use netkernel::{NodeId, host};
 use tokio::sync::Notify;
@@ -15,12 +14,10 @@ use tokio::time::Instant;
 use super::Node;
 use super::hosting::Staging;
 use super::peers::SILENCE;
-use super::placement::{Layout, Placement, Step};
-use crate::disk::{Broken, Machine};
+use super::serving::Phase;
+use crate::disk::Machine;
 use crate::format::rows::{self, Counters};
-use crate::format::{Claim, Hosted, Leader, ReplicaRequest, Request, ShardId, StoreInfo, encode};
-use crate::leader::{Leadership, Serving};
-use crate::settings::Rule;
+use crate::format::{Claim, Hosted, Leader, ShardId, StoreInfo};
 use crate::sync::locked;
 
 pub(super) struct Shard {
@@ -32,8 +29,9 @@ pub(super) struct Shard {
     pub(super) since: AtomicU64,
     /// The snapshot that is arriving.
     pub(super) staging: tokio::sync::Mutex<Option<Staging>>,
-    store: StoreInfo,
-    tasks: Tasks,
+    pub(super) store: StoreInfo,
+    pub(super) tasks: Tasks,
+    pub(super) phase: Mutex<Phase>,
     state: Mutex<State>,
     /// The time of the election has moved forward, or followers need a heartbeat.
     alert: Notify,
@@ -42,21 +40,12 @@ pub(super) struct Shard {
 struct State {
     /// As of the last change of role, term or membership.
     status: Status,
-    phase: Phase,
     election_at: Instant,
     /// The term of the last claim that this replica has heard or made, and when. `None` after the leader's session has ended.
     last_claim: Option<(u64, Instant)>,
     needs_heartbeat: bool,
     /// What this replica had applied when it last made its claim, and the time before.
     announced: [u64; 2],
-}
-
-enum Phase {
-    /// It does not lead, or has not applied an entry of its term yet.
-    Following,
-    /// It leads a shard that has never had this many voters.
-    Replicating(usize),
-    Serving(Arc<dyn Serving>),
 }
 
 impl Shard {
@@ -78,9 +67,9 @@ impl Shard {
             staging: tokio::sync::Mutex::new(None),
             store,
             tasks: node.tasks.child(),
+            phase: Mutex::new(Phase::Following),
             state: Mutex::new(State {
                 status,
-                phase: Phase::Following,
                 election_at,
                 last_claim: None,
                 needs_heartbeat: false,
@@ -164,163 +153,6 @@ impl Shard {
         }
     }
 
-    /// Runs the application. After a failed entry it restarts it from the committed rows.
-    async fn serve(&self, node: &Node, term: Term) -> Result<(), Broken> {
-        let (rules, rows) = (node.settings.rules, &self.machine.rows);
-        loop {
-            let is_replicated = rows.read(|view| view.get(&rows::REPLICATED))?.is_some();
-            if !is_replicated && rules.keep(Rule::ReplicateFirst) {
-                self.await_voters(node).await;
-            }
-            // An earlier entry may still commit. Once this one is applied, none can.
-            let barrier = encode(&[(rows::REPLICATED, Some(Bytes::new()))].as_slice());
-            if (is_replicated && !rules.keep(Rule::BarrierEntry))
-                || self.replica.propose(term, barrier).await.is_ok()
-            {
-                let leadership = Leadership {
-                    store: self.store,
-                    shard: self.number,
-                    generation: self.generation,
-                    health: node.disk.health.clone(),
-                    tasks: self.tasks.child(),
-                    clock: Arc::clone(&node.clock),
-                    rows: Arc::clone(rows),
-                    replica: Arc::clone(&self.replica),
-                    term,
-                    rules,
-                };
-                let serving = node.context.application.lead(leadership)?;
-                self.enter(Phase::Serving(Arc::clone(&serving)));
-                node.news.notify_one();
-                serving.commit().await;
-                self.enter(Phase::Following);
-            }
-            tokio::time::sleep(RETRY).await;
-        }
-    }
-
-    /// Waits for a voter on each member, up to the replication factor. Otherwise the first writes would be on one disk alone.
-    async fn await_voters(&self, node: &Node) {
-        loop {
-            let members = node.layout.borrow().preferences.get(usize::from(self.number)).map_or(0, Vec::len);
-            // A restored node may be alone only because it has not met the others. After a recovery its seeds may be gone.
-            let knows_members = members > 0 && (self.generation > 0 || node.context.topology.has_met_seeds());
-            let needed = if knows_members { members } else { usize::MAX }.min(self.store.copies.into());
-            let membership = self.replica.status().committed_membership;
-            if !membership.is_joint() && membership.voter_ids().len() >= needed {
-                return;
-            }
-            self.enter(Phase::Replicating(needed));
-            tokio::time::sleep(RETRY).await;
-        }
-    }
-
-    fn enter(&self, phase: Phase) {
-        let before = std::mem::replace(&mut locked(&self.state).phase, phase);
-        if let Phase::Serving(serving) = before {
-            serving.end();
-        }
-    }
-
-    /// Moves replicas and leadership to where they belong. Returns when it has begun a hand-over.
-    async fn place(&self, node: &Node) {
-        let mut layouts = node.layout.subscribe();
-        loop {
-            let (layout, status) = (Arc::clone(&layouts.borrow_and_update()), self.replica.status());
-            let step = self.placement(&layout, &status).next_step(self.replica.id());
-            let has_progressed = match step {
-                Step::Rest => {
-                    let _never_closed = layouts.changed().await;
-                    continue;
-                }
-                Step::HandOver(successors) => {
-                    if let Some(to) = successors.into_iter().find(|id| is_up_to_date(&status, *id))
-                        && self.replica.hand_over(to).await.is_ok()
-                    {
-                        return;
-                    }
-                    // A voter that has restarted hears nothing from an idle leader.
-                    self.replica.heartbeat().await;
-                    false
-                }
-                Step::SetVoters(voters) => self.replica.set_voters(voters).await.is_ok(),
-                Step::RemoveLearners(learners) => self.replica.remove_learners(learners).await.is_ok(),
-                Step::Add { keep, new } => self.add(node, &status, keep, &new).await.is_some(),
-            };
-            if has_progressed {
-                node.news.notify_one();
-            }
-            tokio::time::sleep(if has_progressed { Duration::from_millis(5) } else { RETRY }).await;
-        }
-    }
-
-    /// Takes one step towards voters on the nodes `new`. `None` if it has to wait.
-    async fn add(
-        &self,
-        node: &Node,
-        status: &Status,
-        mut voters: BTreeSet<ReplicaId>,
-        new: &[NodeId],
-    ) -> Option<()> {
-        let mut is_filled = true;
-        for to in new {
-            let since = self.replica.status().last_index.unwrap_or(0);
-            let request = ReplicaRequest::Host { generation: self.generation, since };
-            let request = Request::Replica { store: self.store.id, shard: self.number, request };
-            let id: ReplicaId = node.ask(to, &request, SILENCE).await.ok()?;
-            // Only the node's own answer shows that a learner is lost. Its last heartbeat may be older than the learner.
-            let is_lost = |(other, at): &(&ReplicaId, &NodeId)| {
-                *at == to && **other != id && !status.membership.is_voter(**other)
-            };
-            if let Some((lost, _)) = status.membership.nodes.iter().find(is_lost) {
-                return self.replica.remove_learners(BTreeSet::from([*lost])).await.ok();
-            }
-            if !status.membership.nodes.contains_key(&id) {
-                self.replica.add_learner(id, to.clone()).await.ok()?;
-            }
-            is_filled &= is_up_to_date(status, id);
-            voters.insert(id);
-        }
-        (is_filled && voters != status.membership.voter_ids()).then_some(())?;
-        self.replica.set_voters(voters).await.ok()
-    }
-
-    pub(super) fn placement<'a>(&self, layout: &'a Layout, status: &'a Status) -> Placement<'a> {
-        Placement {
-            layout,
-            shard: self.number,
-            copies: self.store.copies.into(),
-            membership: &status.membership,
-        }
-    }
-
-    pub(super) fn serving(&self) -> Option<Arc<dyn Serving>> {
-        match &locked(&self.state).phase {
-            Phase::Serving(serving) => Some(Arc::clone(serving)),
-            _ => None,
-        }
-    }
-
-    pub(super) fn awaited_voters(&self) -> Option<usize> {
-        match locked(&self.state).phase {
-            Phase::Replicating(voters) => Some(voters),
-            _ => None,
-        }
-    }
-
-    /// Whether it leads or is handing over, and another voter could lead.
-    pub(super) fn awaits_successor(&self, layout: &Layout) -> bool {
-        let status = self.replica.status();
-        let (placement, me) = (self.placement(layout, &status), self.replica.id());
-        let could_lead = |(id, node): (&ReplicaId, &NodeId)| {
-            let is_staying = layout.present.get(node).is_some_and(|present| !present.is_stopping);
-            *id != me && status.membership.is_voter(*id) && placement.is_alive(*id) && is_staying
-        };
-        // The successor may need this replica's vote, and its first entry.
-        (status.role == Role::Leader || status.leader.is_none())
-            && status.membership.nodes.iter().any(could_lead)
-    }
-
     pub(super) fn hosted(&self) -> Hosted {
         Hosted { shard: self.number, id: self.replica.id(), applied: self.machine.rows.applied_index() }
     }
@@ -339,7 +171,7 @@ impl Shard {
             membership_index: state.status.committed_membership_at.map_or(0, |position| position.index),
             applied,
             keys: counters.map_or(0, |counters| counters.keys),
-            is_serving: matches!(state.phase, Phase::Serving(_)),
+            is_serving: self.serving().is_some(),
         })
     }
 
@@ -416,24 +248,15 @@ impl Shard {
     }
 }
 
-/// Whether a replica has the current membership, and nearly all entries.
-fn is_up_to_date(status: &Status, id: ReplicaId) -> bool {
-    let needed = status.last_index.map(|last| last.saturating_sub(LAG_MAX));
-    let needed = needed.max(status.membership_at.map(|position| position.index));
-    status.matched.get(&id).is_some_and(|matched| matched.is_some() && *matched >= needed)
-}
-
 /// Keeps two voters from campaigning at the same moment.
 fn jitter() -> Duration {
     Duration::from_millis(host::random() % 150)
 }
 
-/// A follower of a busy shard is always a few entries behind.
-const LAG_MAX: u64 = 16;
 /// Time for a pre-vote and a vote with its disk writes.
 const CAMPAIGN_MIN: Duration = Duration::from_millis(200);
 /// Time for a leader whose connection was only reset to make its claim again.
 const RECONNECT: Duration = Duration::from_millis(150);
 /// Shorter than [`SILENCE`], so that it has ended on all replicas when the first one campaigns against a silent leader.
 const CLAIM_LEASE: Duration = SILENCE.saturating_sub(Duration::from_millis(250));
-const RETRY: Duration = Duration::from_millis(50);
+pub(super) const RETRY: Duration = Duration::from_millis(50);

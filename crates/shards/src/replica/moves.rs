@@ -1,0 +1,111 @@
+//! A shard's leader executes the steps of its [`Placement`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus::{ReplicaId, Role, Status};
+use netkernel::NodeId;
+
+use super::Node;
+use super::peers::SILENCE;
+use super::placement::{Layout, Placement, Step};
+use super::shard::{RETRY, Shard};
+use crate::format::{ReplicaRequest, Request};
+
+impl Shard {
+    /// Moves replicas and leadership to where they belong. Returns when it has begun a hand-over.
+    pub(super) async fn place(&self, node: &Node) {
+        let mut layouts = node.layout.subscribe();
+        loop {
+            let (layout, status) = (Arc::clone(&layouts.borrow_and_update()), self.replica.status());
+            let step = self.placement(&layout, &status).next_step(self.replica.id());
+            let has_progressed = match step {
+                Step::Rest => {
+                    let _never_closed = layouts.changed().await;
+                    continue;
+                }
+                Step::HandOver(successors) => {
+                    if let Some(to) = successors.into_iter().find(|id| is_up_to_date(&status, *id))
+                        && self.replica.hand_over(to).await.is_ok()
+                    {
+                        return;
+                    }
+                    // A voter that has restarted hears nothing from an idle leader.
+                    self.replica.heartbeat().await;
+                    false
+                }
+                Step::SetVoters(voters) => self.replica.set_voters(voters).await.is_ok(),
+                Step::RemoveLearners(learners) => self.replica.remove_learners(learners).await.is_ok(),
+                Step::Add { keep, new } => self.add(node, &status, keep, &new).await.is_some(),
+            };
+            if has_progressed {
+                node.news.notify_one();
+            }
+            tokio::time::sleep(if has_progressed { Duration::from_millis(5) } else { RETRY }).await;
+        }
+    }
+
+    /// Takes one step towards voters on the nodes `new`. `None` if it has to wait.
+    async fn add(
+        &self,
+        node: &Node,
+        status: &Status,
+        mut voters: BTreeSet<ReplicaId>,
+        new: &[NodeId],
+    ) -> Option<()> {
+        let mut is_filled = true;
+        for to in new {
+            let since = self.replica.status().last_index.unwrap_or(0);
+            let request = ReplicaRequest::Host { generation: self.generation, since };
+            let request = Request::Replica { store: self.store.id, shard: self.number, request };
+            let id: ReplicaId = node.ask(to, &request, SILENCE).await.ok()?;
+            // Only the node's own answer shows that a learner is lost. Its last heartbeat may be older than the learner.
+            let is_lost = |(other, at): &(&ReplicaId, &NodeId)| {
+                *at == to && **other != id && !status.membership.is_voter(**other)
+            };
+            if let Some((lost, _)) = status.membership.nodes.iter().find(is_lost) {
+                return self.replica.remove_learners(BTreeSet::from([*lost])).await.ok();
+            }
+            if !status.membership.nodes.contains_key(&id) {
+                self.replica.add_learner(id, to.clone()).await.ok()?;
+            }
+            is_filled &= is_up_to_date(status, id);
+            voters.insert(id);
+        }
+        (is_filled && voters != status.membership.voter_ids()).then_some(())?;
+        self.replica.set_voters(voters).await.ok()
+    }
+
+    pub(super) fn placement<'a>(&self, layout: &'a Layout, status: &'a Status) -> Placement<'a> {
+        Placement {
+            layout,
+            shard: self.number,
+            copies: self.store.copies.into(),
+            membership: &status.membership,
+        }
+    }
+
+    /// Whether it leads or is handing over, and another voter could lead.
+    pub(super) fn awaits_successor(&self, layout: &Layout) -> bool {
+        let status = self.replica.status();
+        let (placement, me) = (self.placement(layout, &status), self.replica.id());
+        let could_lead = |(id, node): (&ReplicaId, &NodeId)| {
+            let is_staying = layout.present.get(node).is_some_and(|present| !present.is_stopping);
+            *id != me && status.membership.is_voter(*id) && placement.is_alive(*id) && is_staying
+        };
+        // The successor may need this replica's vote, and its first entry.
+        (status.role == Role::Leader || status.leader.is_none())
+            && status.membership.nodes.iter().any(could_lead)
+    }
+}
+
+/// Whether a replica has the current membership, and nearly all entries.
+fn is_up_to_date(status: &Status, id: ReplicaId) -> bool {
+    let needed = status.last_index.map(|last| last.saturating_sub(LAG_MAX));
+    let needed = needed.max(status.membership_at.map(|position| position.index));
+    status.matched.get(&id).is_some_and(|matched| matched.is_some() && *matched >= needed)
+}
+
+/// A follower of a busy shard is always a few entries behind.
+const LAG_MAX: u64 = 16;
