@@ -22,7 +22,7 @@ pub struct Counter {
 }
 
 /// Each is answered with the total and the delays.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub enum Command {
     Add,
     /// Adds, and grows the state to this many bytes.

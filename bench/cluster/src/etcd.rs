@@ -55,7 +55,9 @@ impl Client {
     async fn connect(port: u16) -> Result<Self, Failure> {
         let stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream.set_nodelay(true)?;
-        let (sender, connection) = h2::client::handshake(stream).await?;
+        // h2 closes a connection whose unread small frames exceed half of its window. The default window is too small for 512 callers.
+        let mut builder = h2::client::Builder::new();
+        let (sender, connection) = builder.initial_connection_window_size(16 << 20).handshake(stream).await?;
         tokio::spawn(connection);
         Ok(Self(sender))
     }

@@ -67,30 +67,47 @@ pub fn print_header() {
     println!("{:<42} {:>10} {:>10} {:>10} {:>10}", "", "rate", "median", "p99", "CPU each");
 }
 
-/// Prints the round with the median rate, of [`ROUNDS`].
+/// Measures one round of load.
+pub async fn round<T: Send + 'static, F: Future<Output = Result<T, Failure>> + Send>(
+    callers: usize,
+    time: Duration,
+    servers: &[Process],
+    work: impl Fn(Call) -> F + Clone + Send + 'static,
+) -> Result<Figures, Failure> {
+    let cpu = || servers.iter().map(Process::cpu).sum::<Duration>();
+    let (began, before) = (Instant::now(), cpu());
+    let calls = run(callers, Until::Elapsed(time), work).await?;
+    let (elapsed, used) = (began.elapsed(), cpu().saturating_sub(before));
+    let mut latencies: Vec<_> = calls.into_iter().map(|(_, latency)| latency).collect();
+    latencies.sort_unstable();
+    Ok(Figures {
+        per_second: latencies.len() as f64 / elapsed.as_secs_f64(),
+        median: latencies[latencies.len() / 2],
+        p99: latencies[latencies.len() * 99 / 100],
+        cpu: used / u32::try_from(latencies.len())?,
+    })
+}
+
+/// Prints the round with the median rate, and returns it.
+pub fn print_median(name: &str, mut rounds: Vec<Figures>) -> Figures {
+    rounds.sort_by(|a, b| a.per_second.total_cmp(&b.per_second));
+    let figures @ Figures { per_second, median, p99, cpu } = rounds[rounds.len() / 2];
+    println!("{name:<42} {per_second:>8.0}/s {median:>10.2?} {p99:>10.2?} {cpu:>10.2?}");
+    figures
+}
+
+/// Prints the median of [`ROUNDS`] rounds.
 pub async fn row<T: Send + 'static, F: Future<Output = Result<T, Failure>> + Send>(
     name: &str,
     callers: usize,
     servers: &[Process],
     work: impl Fn(Call) -> F + Clone + Send + 'static,
 ) -> Result<Figures, Failure> {
-    let (cpu, mut rounds) = (|| servers.iter().map(Process::cpu).sum::<Duration>(), Vec::new());
+    let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
-        let (began, before) = (Instant::now(), cpu());
-        let calls = run(callers, Until::Elapsed(ROUND), work.clone()).await?;
-        let mut latencies: Vec<_> = calls.into_iter().map(|(_, latency)| latency).collect();
-        latencies.sort_unstable();
-        rounds.push(Figures {
-            per_second: latencies.len() as f64 / began.elapsed().as_secs_f64(),
-            median: latencies[latencies.len() / 2],
-            p99: latencies[latencies.len() * 99 / 100],
-            cpu: cpu().saturating_sub(before) / u32::try_from(latencies.len())?,
-        });
+        rounds.push(round(callers, ROUND, servers, work.clone()).await?);
     }
-    rounds.sort_by(|a, b| a.per_second.total_cmp(&b.per_second));
-    let figures @ Figures { per_second, median, p99, cpu } = rounds[ROUNDS / 2];
-    println!("{name:<42} {per_second:>8.0}/s {median:>10.2?} {p99:>10.2?} {cpu:>10.2?}");
-    Ok(figures)
+    Ok(print_median(name, rounds))
 }
 
 /// Prints our latency with one caller and our rate with many, as multiples of a peer's. A peer that failed gets a note instead.
@@ -106,4 +123,4 @@ pub fn compare(peer: &str, ours: [Figures; 2], theirs: Result<[Figures; 2], Fail
 }
 
 pub const ROUND: Duration = Duration::from_secs(2);
-const ROUNDS: usize = 3;
+pub const ROUNDS: usize = 3;

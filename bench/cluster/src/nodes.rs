@@ -29,6 +29,7 @@ pub enum Layer {
 pub struct Nodes {
     pub processes: Vec<Process>,
     addresses: Vec<String>,
+    program: PathBuf,
     layer: Layer,
     folder: TempDir,
 }
@@ -36,8 +37,13 @@ pub struct Nodes {
 impl Nodes {
     /// Returns when all are ready.
     pub fn start(count: usize, layer: Layer) -> Result<Self, Failure> {
-        let mut nodes =
-            Self { processes: Vec::new(), addresses: Vec::new(), layer, folder: tempfile::tempdir()? };
+        Self::start_program(std::env::current_exe()?, count, layer)
+    }
+
+    /// Like [`start`](Self::start), with the nodes of another build of a benchmark.
+    pub fn start_program(program: PathBuf, count: usize, layer: Layer) -> Result<Self, Failure> {
+        let folder = tempfile::tempdir()?;
+        let mut nodes = Self { processes: Vec::new(), addresses: Vec::new(), program, layer, folder };
         Cookie::generate()?.write_new_file(&nodes.cookie())?;
         for index in 0..count {
             let (process, address) = nodes.spawn(index, nodes.addresses.first())?;
@@ -96,7 +102,7 @@ impl Nodes {
             Layer::Locks => "locks".to_owned(),
             Layer::Table => "table".to_owned(),
         };
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = Command::new(&self.program);
         command.args(["node", &format!("n{index}"), &layer]).arg(self.folder.path()).args(seed);
         let mut process = Process(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
         let address = read_line(&mut process)?;

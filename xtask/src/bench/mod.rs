@@ -5,6 +5,7 @@
 
 mod build;
 mod cli;
+mod released_durable;
 mod released_table;
 
 use std::path::Path;
@@ -53,7 +54,15 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         if names.contains(&arguments.name) {
             let mut command = cargo(root);
             command.args(["run", "--release", "--manifest-path", manifest, "--bin", &arguments.name, "--"]);
-            return cargo::run(command.args(&arguments.arguments));
+            for argument in &arguments.arguments {
+                match (arguments.name.as_str(), argument.as_str()) {
+                    ("durable", "--released") => {
+                        command.arg("--released-program").arg(released_durable::build(root)?)
+                    }
+                    _ => command.arg(argument),
+                };
+            }
+            return cargo::run(&mut command);
         }
         known.extend(names);
     }

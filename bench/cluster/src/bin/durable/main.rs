@@ -1,0 +1,106 @@
+//! Measures durable servers: `cargo xtask bench durable [ROW]... [--rounds N] [--seconds S] [--released]`.
+//!
+//! Each node runs in a process of its own, and a client in this process calls them. A figure is that of the median round. There are
+//! 3 rounds of 2 s by default. `--released` adds the nodes of the latest release to the rows that have etcd.
+//!
+//! | row | measures |
+//! |---|---|
+//! | `one`, `64`, `512` | writes by that many callers, beside etcd. `64` also has a store of 4 shards |
+//! | `reads` | reads by 64 callers, beside etcd |
+//! | `state` | writes of a state of 100 kB |
+//! | `idle` | the CPU time and memory of an idle node |
+//! | `faults` | the slowest call during a kill and a rolling restart |
+//! | `million` | the rate and memory with 1,000,000 keys, and the p99 during their checkpoints and scrubs |
+//! | `ten-million` | the same, and then with 10,000,000 keys |
+//! | `nodes` | 32 nodes with 64 shards: the idle cost, and the CPU time of a write |
+//! | `large` | `million`, then `faults` with those keys, then 100,000 reminders |
+//! | `snapshot` | a node loses a shard of more than 1 GiB, and gets it back under load |
+//! | `peers` | Restate and workerd. See [`clusterluck_bench_cluster::objects`] |
+//!
+//! The default is the rows from `one` to `faults`.
+
+mod faults;
+mod rates;
+mod scale;
+mod store;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clusterluck_bench_cluster::{Failure, load, nodes};
+
+use crate::store::Store;
+
+/// The command line.
+struct Options {
+    rows: Vec<String>,
+    rounds: usize,
+    round: Duration,
+    /// This benchmark as the latest release has it. xtask builds it for `--released`.
+    released: Option<PathBuf>,
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Failure> {
+    nodes::serve_if_node().await?;
+    let options = Options::parse(std::env::args().skip(1))?;
+    load::print_header();
+    rates::beside_etcd(&options).await?;
+    for row in &options.rows {
+        match row.as_str() {
+            "state" => scale::large_state(&options).await?,
+            "idle" => Store::start(3, SHARDS).await?.idle().await,
+            "faults" => faults::restarts(&mut Store::start(3, SHARDS).await?).await?,
+            "million" => drop(scale::many_keys(&options, &[1_000_000]).await?),
+            "ten-million" => drop(scale::many_keys(&options, &[1_000_000, 10_000_000]).await?),
+            "nodes" => scale::many_nodes(&options).await?,
+            "large" => {
+                let mut store = scale::many_keys(&options, &[100_000, 1_000_000]).await?;
+                faults::restarts(&mut store).await?;
+                scale::reminders(&store).await?;
+            }
+            "snapshot" => faults::empty_disks(&mut Store::start(3, 1).await?).await?,
+            "peers" => rates::beside_objects().await?,
+            _beside_etcd => {}
+        }
+    }
+    Ok(())
+}
+
+impl Options {
+    fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Self, Failure> {
+        let mut options = Self { rows: Vec::new(), rounds: load::ROUNDS, round: load::ROUND, released: None };
+        while let Some(argument) = arguments.next() {
+            let mut value = || arguments.next().ok_or(format!("`{argument}` needs a value"));
+            match argument.as_str() {
+                "--rounds" => options.rounds = value()?.parse()?,
+                "--seconds" => options.round = Duration::try_from_secs_f64(value()?.parse()?)?,
+                "--released-program" => options.released = Some(value()?.into()),
+                row if DEFAULT_ROWS.contains(&row) || OTHER_ROWS.contains(&row) => {
+                    options.rows.push(argument)
+                }
+                _ => {
+                    let rows = [&DEFAULT_ROWS[..], &OTHER_ROWS].concat().join(", ");
+                    return Err(format!("no row is named `{argument}`; there are: {rows}").into());
+                }
+            }
+        }
+        if options.rounds == 0 || options.round < Duration::from_millis(100) {
+            return Err("a row needs at least one round of 0.1 s".into());
+        }
+        if options.rows.is_empty() {
+            options.rows = DEFAULT_ROWS.map(str::to_owned).to_vec();
+        }
+        Ok(options)
+    }
+
+    fn has(&self, row: &str) -> bool {
+        self.rows.iter().any(|chosen| chosen == row)
+    }
+}
+
+const DEFAULT_ROWS: [&str; 7] = ["one", "64", "512", "reads", "state", "idle", "faults"];
+const OTHER_ROWS: [&str; 6] = ["million", "ten-million", "nodes", "large", "snapshot", "peers"];
+/// The store's default.
+const SHARDS: u16 = 16;
+const KEYS: usize = 4_096;

@@ -1,0 +1,28 @@
+//! `bench durable --released`: the durable benchmark of the latest release, whose nodes run beside today's.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+
+use crate::cargo::{self, cargo};
+use crate::released::LATEST;
+
+/// Builds the program once, and returns its path.
+pub(super) fn build(root: &Path) -> Result<PathBuf> {
+    let program = LATEST.folder(root).join("bench-durable");
+    if !program.exists() {
+        let package = LATEST.tree(root)?.join("bench/cluster");
+        cargo::run(cargo(&package).args([
+            "build",
+            "--release",
+            "--bin",
+            "durable",
+            "--target-dir",
+            "target",
+        ]))?;
+        fs::copy(package.join("target/release/durable"), &program)
+            .with_context(|| format!("creating {}", program.display()))?;
+    }
+    Ok(program)
+}
