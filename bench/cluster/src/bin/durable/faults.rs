@@ -30,8 +30,7 @@ pub async fn restarts(store: &mut Store) -> Result<(), Failure> {
 
 pub async fn empty_disks(store: &mut Store) -> Result<(), Failure> {
     const LARGE_KEYS: usize = 12_000;
-    let (filling, reading, all) =
-        (store.counters.clone(), store.counters.clone(), Until::Calls(LARGE_KEYS));
+    let (filling, reading, all) = (store.counters.clone(), store.counters.clone(), Until::Calls(LARGE_KEYS));
     run(16, all, move |Call { number, .. }| call(&filling, format!("l{number}"), Command::Fill(100_000)))
         .await?;
     for index in [2, 1, 0] {
@@ -39,13 +38,14 @@ pub async fn empty_disks(store: &mut Store) -> Result<(), Failure> {
             nodes.stop(index)?;
             std::fs::remove_dir_all(nodes.data_dir(index).join("durable"))?;
             let (took, peak) = (nodes.restart(index)?, nodes.processes[index].peak_resident_mb());
-            print!("a node with an empty disk has 1.2 GB again after {took:.1?}, with at most {peak} MB resident");
+            print!(
+                "a node with an empty disk has 1.2 GB again after {took:.1?}, with at most {peak} MB resident"
+            );
             Ok(())
         });
         println!("; the slowest call takes {:.0?}", slowest.await?);
     }
-    let totals =
-        run(16, all, move |Call { number, .. }| call(&reading, format!("l{number}"), Command::Read));
+    let totals = run(16, all, move |Call { number, .. }| call(&reading, format!("l{number}"), Command::Read));
     let whole = totals.await?.iter().filter(|((total, _), _)| *total == 1).count();
     println!("after all three disks were replaced, {whole} of {LARGE_KEYS} keys have their state");
     Ok(())
@@ -68,7 +68,7 @@ async fn slowest_call_during(
         Ok(slowest)
     });
     sleep(ROUND / 8).await;
-    fault(store: &mut Store.nodes).await?;
+    fault(&mut store.nodes).await?;
     drop(stop);
     load.await?
 }
