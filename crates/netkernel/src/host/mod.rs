@@ -9,8 +9,10 @@
 //! | [`watch`] | `tokio::sync::watch` | wakes its receivers in a fixed order |
 //! | [`random`], [`try_random`] | `rand`, `getrandom` | follows the seed |
 //! | [`time_of_day`] | `SystemTime::now` | reads the node's simulated clock |
-//! | [`blocking`] | `spawn_blocking` | runs as a task, with seeded delays |
+//! | [`blocking`] | `spawn_blocking` | runs as a task, with seeded delays; waits while the disk is stalled |
 //! | [`values`] | `HashMap::into_values` | sorts by key |
+//! | [`Limit`] | a constant | may shrink |
+//! | [`reached`] | nothing | counts a rare branch |
 //!
 //! ```
 //! use netkernel::host;
@@ -26,6 +28,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod rare;
 #[cfg(feature = "sim")]
 pub mod sim;
 mod tasks;
@@ -43,6 +46,7 @@ use tokio::task::{JoinError, JoinHandle};
 #[doc(inline)]
 pub use crate::host_select as select;
 
+pub use self::rare::{Limit, reached};
 pub use self::tasks::{StopGuard, Tasks};
 #[cfg(feature = "sim")]
 use sim::Seam;
@@ -116,6 +120,7 @@ pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) ->
         )]
         return Blocking(tokio::spawn(async move {
             tokio::time::sleep(before).await;
+            sim::wait_for_disk().await;
             let result = work();
             tokio::time::sleep(after).await;
             result

@@ -4,6 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
+use super::Limit;
+
 /// A simulated machine.
 pub trait Host {
     /// The next number of the machine's seeded sequence.
@@ -17,6 +19,19 @@ pub trait Host {
 
     /// Whether the simulation replaces this seam. A simulator's own tests leave one open, and expect runs to differ.
     fn replaces(&self, seam: Seam) -> bool;
+
+    /// Whether the disk is stalled. Blocking work cannot be suspended on the simulation's thread, so none begins meanwhile.
+    fn is_disk_stalled(&self) -> bool {
+        false
+    }
+
+    /// The value of a limit in this run.
+    fn limit(&self, limit: Limit) -> usize {
+        limit.normal
+    }
+
+    /// Counts a rare branch.
+    fn reached(&self, _branch: &'static str) {}
 }
 
 /// A place where a run would depend on more than its seed.
@@ -58,8 +73,20 @@ pub fn is_replaced(seam: Seam) -> bool {
 }
 
 pub(super) fn host(seam: Seam) -> Option<Rc<dyn Host>> {
-    CURRENT.with_borrow(Clone::clone).filter(|host| host.replaces(seam))
+    current().filter(|host| host.replaces(seam))
 }
+
+pub(super) fn current() -> Option<Rc<dyn Host>> {
+    CURRENT.with_borrow(Clone::clone)
+}
+
+pub(super) async fn wait_for_disk() {
+    while current().is_some_and(|host| host.is_disk_stalled()) {
+        tokio::time::sleep(STALL_POLL_INTERVAL).await;
+    }
+}
+
+const STALL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<dyn Host>>> = const { RefCell::new(None) };

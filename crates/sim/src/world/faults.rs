@@ -1,8 +1,9 @@
 //! The faults that a test injects by hand, and their repairs.
 
+use std::path::Path;
 use std::time::Duration;
 
-use storage::sim::SyncMode;
+use storage::sim::{Damage, Place, SyncMode};
 
 use super::state::{Condition, Cut, Phase, Shape, State};
 use super::timeline::Kind;
@@ -168,10 +169,27 @@ impl World {
         self.with(name, |state, machine| state.break_syncs(machine, SyncMode::Lying));
     }
 
-    /// Makes room on the disk, and lets `fsync` work again.
+    /// Stalls the disk until it is [repaired](Self::repair_disk). All [blocking](netkernel::host::blocking) work of the machine waits,
+    /// also after a restart. Its tasks, timers and connections continue.
+    #[track_caller]
+    pub fn stall_disk(&self, name: &str) {
+        self.with(name, State::stall_disk);
+    }
+
+    /// Makes room on the disk, lets `fsync` work again, and ends a stall. Damage stays.
     #[track_caller]
     pub fn repair_disk(&self, name: &str) {
         self.with(name, State::repair_disk);
+        self.with(name, State::release_disk);
+    }
+
+    /// Silently damages a file, or one file of a folder. The machine may be up or down. A node's data directory is `/data`.
+    ///
+    /// Returns `false`, and damages nothing, if there is no such file or place.
+    #[track_caller]
+    #[must_use = "nothing is damaged if there is no such file or place"]
+    pub fn damage_file(&self, name: &str, path: impl AsRef<Path>, damage: Damage, place: Place) -> bool {
+        self.with(name, |state, machine| state.damage_file(machine, path.as_ref(), damage, place))
     }
 
     /// Crashes the machine and replaces its disk with an empty one. It stays down until it is restarted.
@@ -268,6 +286,26 @@ impl State {
         self.repair(machine, Condition::BadSync, "its disk syncs again");
     }
 
+    pub(super) fn stall_disk(&mut self, machine: usize) {
+        self.begin(machine, Condition::DiskStalled, "its disk stalls");
+    }
+
+    pub(super) fn release_disk(&mut self, machine: usize) {
+        self.repair(machine, Condition::DiskStalled, "its disk continues");
+    }
+
+    pub(super) fn damage_file(&mut self, machine: usize, path: &Path, damage: Damage, place: Place) -> bool {
+        let Some((file, offset)) = self.machines[machine].disk.damage(path, damage, place) else {
+            return false;
+        };
+        let unit = if damage == Damage::Bit { "a bit" } else { "a sector" };
+        let text = format!("{unit} of {} is damaged, at byte {offset}", file.display());
+        let entry = self.record(machine, Kind::Fault, text);
+        self.timeline.close(entry, self.now_ms);
+        self.settled = None;
+        true
+    }
+
     pub(super) fn lose_disk(&mut self, machine: usize) {
         self.crash(machine);
         self.machines[machine].disk.wipe();
@@ -283,6 +321,7 @@ impl State {
             self.set_clock_offset(machine, 0);
             self.set_drift(machine, 0);
             self.repair_disk(machine);
+            self.release_disk(machine);
             self.boot(machine, 1);
         }
     }

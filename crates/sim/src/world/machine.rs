@@ -15,6 +15,9 @@ pub trait Boot: Send + 'static {
     /// Whether such machines form the ring. They are named `n1`, `n2`, …, and all others `c1`, `c2`, ….
     const IS_MEMBER: bool;
 
+    /// The folder that such a machine rebuilds from its peers after damage. The nemesis damages no other.
+    const REBUILT_FOLDER: Option<&'static str> = None;
+
     /// The argument for a program that starts on this machine.
     fn boot(machine: Machine) -> Self;
 }

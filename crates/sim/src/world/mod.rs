@@ -14,6 +14,7 @@ mod clock;
 mod faults;
 mod handle;
 pub mod history;
+mod limits;
 mod machine;
 mod membership;
 mod nemesis;
@@ -38,6 +39,7 @@ pub use netkernel::host::sim::Seam;
 pub use nodes::{Crashed, Nodes};
 pub use report::Report;
 pub use simulation::{Simulation, run};
+pub use storage::sim::{Damage, Place};
 pub use summary::Summary;
 
 /// Any error of a test or a program.

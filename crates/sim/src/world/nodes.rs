@@ -56,7 +56,12 @@ impl World {
         });
         let group = {
             let mut state = self.state();
-            state.groups.push(Group { is_member: B::IS_MEMBER, program, loads: Vec::new() });
+            state.groups.push(Group {
+                is_member: B::IS_MEMBER,
+                rebuilt_folder: B::REBUILT_FOLDER,
+                program,
+                loads: Vec::new(),
+            });
             state.groups.len() - 1
         };
         let add = |_| {

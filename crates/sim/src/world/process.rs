@@ -10,12 +10,13 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
+use netkernel::host::Limit;
 use netkernel::host::sim::{self as host, Host, Seam};
 use storage::sim::Mount;
 use tokio::runtime::Runtime;
 use tokio::time::{self, Instant};
 
-use super::state::ProcessId;
+use super::state::{Condition, ProcessId};
 use super::timeline::digest;
 use super::{World, ms};
 use crate::Random;
@@ -157,6 +158,18 @@ impl Host for SimulatedHost {
 
     fn replaces(&self, seam: Seam) -> bool {
         self.open_seam != Some(seam)
+    }
+
+    fn is_disk_stalled(&self) -> bool {
+        self.world.state().machines[self.id.machine].is(Condition::DiskStalled)
+    }
+
+    fn limit(&self, limit: Limit) -> usize {
+        self.world.state().limit(limit)
+    }
+
+    fn reached(&self, branch: &'static str) {
+        self.world.state().reach(branch);
     }
 }
 

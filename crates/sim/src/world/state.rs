@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::thread::ThreadId;
 
 use netkernel::BoxFuture;
+use netkernel::host::Limit;
 use storage::sim::{Disk, Mount, PowerLoss};
 use tokio_util::sync::CancellationToken;
 
@@ -34,6 +35,8 @@ pub(super) struct State {
     /// What ended processes held. The scheduler drops it.
     pub(super) remains: Vec<(ProcessId, Resident)>,
     pub(super) schedule: Schedule,
+    /// The limits that have been read, if the test shrinks them.
+    pub(super) limits: Option<BTreeMap<Limit, usize>>,
     pub(super) ledger: Ledger,
     /// When the world settled, if no fault has happened since. No later operation may fail.
     pub(super) settled: Option<EntryId>,
@@ -101,6 +104,7 @@ pub(super) enum Condition {
     Drifting,
     DiskFull,
     BadSync,
+    DiskStalled,
     Hanging,
 }
 
@@ -119,6 +123,7 @@ pub(super) struct Resident {
 #[derive(Clone)]
 pub(super) struct Group {
     pub(super) is_member: bool,
+    pub(super) rebuilt_folder: Option<&'static str>,
     pub(super) program: Arc<dyn Fn(Machine) -> BoxFuture<'static, Result<Service>> + Send + Sync>,
     /// Tasks to spawn after each start.
     pub(super) loads: Vec<Load>,
@@ -174,6 +179,7 @@ impl State {
             cuts: BTreeMap::new(),
             remains: Vec::new(),
             schedule,
+            limits: None,
             ledger: Ledger::default(),
             settled: None,
             timeline: Timeline::default(),

@@ -15,6 +15,13 @@ pub(super) struct Content {
     unsynced: Vec<Change>,
     /// The blocks that take no space, because they were added sparsely and never written.
     holes: BTreeSet<usize>,
+    last_write: Option<SyncedWrite>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct SyncedWrite {
+    pub(super) range: Range<usize>,
+    pub(super) synced_at_step: u64,
 }
 
 #[derive(Debug, Clone)]
@@ -54,8 +61,25 @@ impl Content {
         self.holes.split_off(&(self.cached.len() / BLOCK_BYTES));
     }
 
-    pub(super) fn sync(&mut self) {
-        self.unsynced.drain(..).for_each(|change| change.apply(&mut self.durable));
+    pub(super) fn sync(&mut self, step: u64) {
+        for change in self.unsynced.drain(..) {
+            change.apply(&mut self.durable);
+            if let Change::Write { offset, bytes } = change {
+                self.last_write =
+                    Some(SyncedWrite { range: offset..offset + bytes.len(), synced_at_step: step });
+            }
+        }
+    }
+
+    pub(super) fn last_write(&self) -> Option<&SyncedWrite> {
+        self.last_write.as_ref()
+    }
+
+    /// Inverts the bits that are set in `masks`, as far as the file reaches.
+    pub(super) fn flip(&mut self, offset: usize, masks: &[u8]) {
+        for file in [&mut self.cached, &mut self.durable] {
+            file.iter_mut().skip(offset).zip(masks).for_each(|(byte, mask)| *byte ^= mask);
+        }
     }
 
     /// Some writes reach the disk, and the others are forgotten. All stay in the cache.
@@ -152,6 +176,6 @@ fn resize(file: &mut Vec<u8>, len: usize) {
 }
 
 /// The unit that a disk writes atomically.
-const SECTOR_BYTES: usize = 512;
+pub(super) const SECTOR_BYTES: usize = 512;
 /// The unit in which a file system allocates space.
 const BLOCK_BYTES: usize = 4_096;

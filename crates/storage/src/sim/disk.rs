@@ -277,7 +277,7 @@ impl State {
     pub(super) fn sync(&mut self, handle: HandleId) -> io::Result<()> {
         let content = self.volume.content(handle);
         match self.sync_mode {
-            SyncMode::Honest => content.sync(),
+            SyncMode::Honest => content.sync(self.steps),
             SyncMode::Lying => {}
             SyncMode::Failing => {
                 content.fail_sync(&mut self.random);

@@ -30,16 +30,19 @@
 //! - A killed process loses nothing that it wrote. Its writes stay unsynced.
 //! - After a failed sync, the file's unsynced writes stay readable, but any of them may never reach the disk. A later
 //!   successful sync does not write them. Linux behaves like this.
+//! - [Damage](Disk::damage) changes stored bytes, and reads return them without an error.
 //!
 //! Only the root directory exists at first. Relative paths start there. There are no links and no permissions.
 
 mod content;
+mod damage;
 mod disk;
 mod images;
 mod mount;
 mod random;
 mod volume;
 
+pub use damage::{Damage, Place};
 pub use disk::{Disk, Event, PowerLoss, SyncMode};
 pub use images::Recording;
 pub(crate) use mount::entered;

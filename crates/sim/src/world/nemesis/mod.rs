@@ -3,9 +3,10 @@
 mod plan;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
-use storage::sim::SyncMode;
+use storage::sim::{Damage, Place, SyncMode};
 use tokio::task::JoinSet;
 
 pub(super) use plan::Planned;
@@ -24,12 +25,14 @@ pub(super) type FaultId = (u64, usize);
 pub(super) struct Schedule {
     skipped: BTreeSet<FaultId>,
     calls: u64,
+    /// The only machine whose files are damaged.
+    damaged: Option<String>,
     planned: Vec<(FaultId, Planned)>,
 }
 
 impl Schedule {
     pub(super) fn without(skipped: BTreeSet<FaultId>) -> Self {
-        Self { skipped, calls: 0, planned: Vec::new() }
+        Self { skipped, calls: 0, damaged: None, planned: Vec::new() }
     }
 
     /// The faults that were planned and not skipped.
@@ -42,7 +45,8 @@ impl World {
     /// Injects random faults for `duration`. It returns when each of them is repaired, and each change of members has ended.
     ///
     /// Faults overlap, and one in eight hits nearly all machines. One call destroys at most one disk, by
-    /// [`LostDisk`](Fault::LostDisk) or [`Remove`](Fault::Remove), and leaves at least three members.
+    /// [`LostDisk`](Fault::LostDisk) or [`Remove`](Fault::Remove), and leaves at least three members. Damage may stay
+    /// unnoticed for any time, so a damaged disk counts as destroyed for the rest of the run.
     pub async fn nemesis(&self, faults: Faults, duration: Duration) {
         let mut tasks = JoinSet::new();
         let (now_ms, planned) = {
@@ -69,6 +73,7 @@ impl World {
             Fault::PartialPartition => Shape::Partial,
             Fault::LinkCut if fault.seed.is_multiple_of(2) => Shape::Partial,
             Fault::LinkCut => Shape::Refusing,
+            Fault::DamagedLastWrite => return self.damage_last_write(fault).await,
             _ => {
                 let (mut tasks, mut random) = (JoinSet::new(), Random::new(fault.seed));
                 for name in fault.names.clone() {
@@ -92,10 +97,7 @@ impl World {
             return true;
         }
         // Shrinking may have left out the fault that adds this machine.
-        let machine = self.state().find(name);
-        let Some(machine) = machine.filter(|machine| self.state().in_service().contains(machine)) else {
-            return false;
-        };
+        let Some(machine) = self.state().find_in_service(name) else { return false };
         let process = self.state().process(machine);
         let hung_before = self.state().machines[machine].hung_handlers;
         let has_begun = match kind {
@@ -118,6 +120,29 @@ impl World {
             Fault::HungHandler => state.machines[machine].hung_handlers > hung_before,
             _ => true,
         }
+    }
+
+    /// The damaged disk and a lagging replica make a quorum. They must wait for the third, which alone has the last write.
+    async fn damage_last_write(&self, fault: &Planned) -> bool {
+        let [damaged, healthy, lagging] = &fault.names[..] else { return false };
+        let lag_ms = (fault.for_ms / 4).min(LAG_MS_MAX);
+        let cut = self.state().cut(Cut { shape: Shape::Whole, names: vec![lagging.clone()] });
+        self.run_for(Duration::from_millis(lag_ms)).await;
+        let (healthy, is_damaged) = {
+            let mut state = self.state();
+            let [damaged, healthy] = [damaged, healthy].map(|name| state.find_in_service(name));
+            healthy.into_iter().for_each(|machine| _ = state.crash(machine));
+            let is_damaged = damaged.is_some_and(|machine| {
+                state.crash(machine);
+                state.boot(machine, 1);
+                state.damage_rebuilt_folder(machine, Damage::Bit, Place::LastWrite)
+            });
+            state.heal(cut);
+            (healthy, is_damaged)
+        };
+        self.run_for(Duration::from_millis(fault.for_ms - lag_ms)).await;
+        healthy.into_iter().for_each(|machine| self.state().boot(machine, 1));
+        is_damaged
     }
 
     async fn depart(&self, name: &str, machine: usize, kind: Fault) -> bool {
@@ -148,16 +173,28 @@ impl State {
             others: self.names(others),
             unused_names: self.unused_names(true),
             members_min: MEMBERS_MIN,
+            damaged: self.schedule.damaged.clone(),
         };
         self.schedule.calls += 1;
         let call = self.schedule.calls;
         let random = Random::new(digest(self.seed, ("nemesis", call)));
         let planned =
             plan::plan(random, faults, cast, (self.now_ms, self.now_ms.saturating_add(ms(duration))));
+        let damage = planned.iter().find(|fault| Fault::DAMAGE.contains(&fault.kind));
+        self.schedule.damaged = damage.map(|fault| fault.names[0].clone()).or(self.schedule.damaged.take());
         let numbered = planned.into_iter().enumerate().map(|(index, fault)| ((call, index), fault));
         let kept: Vec<_> = numbered.filter(|(id, _)| !self.schedule.skipped.contains(id)).collect();
         self.schedule.planned.extend(kept.clone());
         kept.into_iter().map(|(_, fault)| fault).collect()
+    }
+
+    fn find_in_service(&self, name: &str) -> Option<usize> {
+        self.find(name).filter(|machine| self.machines[*machine].phase != Phase::Retired)
+    }
+
+    fn damage_rebuilt_folder(&mut self, machine: usize, damage: Damage, place: Place) -> bool {
+        let folder = self.machines[machine].group.and_then(|group| self.groups[group].rebuilt_folder);
+        folder.is_some_and(|folder| self.damage_file(machine, Path::new(folder), damage, place))
     }
 
     /// Returns whether there is something to repair.
@@ -178,6 +215,11 @@ impl State {
             Fault::FullDisk => self.fill_disk(machine),
             Fault::FailedSync => self.break_syncs(machine, SyncMode::Failing),
             Fault::LostDisk => self.lose_disk(machine),
+            Fault::StalledDisk => self.stall_disk(machine),
+            Fault::DamagedFile => {
+                let damage = if random.one_in(2) { Damage::Bit } else { Damage::Sector };
+                return self.damage_rebuilt_folder(machine, damage, Place::Random);
+            }
             _ => return false,
         }
         true
@@ -189,17 +231,12 @@ impl State {
         }
         match kind {
             Fault::Pause => self.resume(machine),
-            Fault::Reset => {}
+            Fault::Reset | Fault::DamagedFile => {}
             Fault::ClockJump | Fault::ClockLeap => self.set_clock_offset(machine, 0),
             Fault::HungHandler => self.release_handlers(machine),
             Fault::ClockDrift => self.set_drift(machine, 0),
-            // Lock voters would recover without the restart. It stays, because pinned seeds must replay the same faults.
-            Fault::FullDisk | Fault::FailedSync => {
-                self.repair_disk(machine);
-                if self.stop(machine, "is stopped after its disk was repaired") {
-                    self.boot(machine, 1);
-                }
-            }
+            Fault::FullDisk | Fault::FailedSync => self.repair_disk(machine),
+            Fault::StalledDisk => self.release_disk(machine),
             _ => self.boot(machine, 1),
         }
     }
@@ -214,6 +251,8 @@ fn leap_ms(random: &mut Random) -> i64 {
 
 /// The default number of a table's replicas.
 const MEMBERS_MIN: usize = 3;
+/// Some writes, and too short for the replica to be replaced.
+const LAG_MS_MAX: u64 = 1_000;
 /// A few commits.
 const DISK_STEPS_MAX: u64 = 30;
 const CLOCK_JUMP_MS_MAX: u64 = 60_000;

@@ -31,9 +31,9 @@ pub enum Fault {
     ClockJump,
     /// Clocks run up to 0.45 % fast or slow. Locks tolerate a difference of 1 %.
     ClockDrift,
-    /// Disks are full. Afterwards their processes are restarted.
+    /// Disks are full.
     FullDisk,
-    /// `fsync` fails. Afterwards the processes are restarted.
+    /// `fsync` fails.
     FailedSync,
     /// One of several members restarts with an empty disk.
     LostDisk,
@@ -49,6 +49,13 @@ pub enum Fault {
     ClockLeap,
     /// Handlers hang at [`World::may_hang`](crate::World::may_hang).
     HungHandler,
+    /// Disks stall, and their machines keep running.
+    StalledDisk,
+    /// A bit flips or a sector is ruined, in a file of one member's durable store. It needs three members.
+    DamagedFile,
+    /// One member is cut off, two others lose power, and a bit flips in the last write of one's durable store. That member restarts
+    /// first, and meets the one that lags.
+    DamagedLastWrite,
 }
 
 /// The kinds of faults that a nemesis may inject.
@@ -71,9 +78,13 @@ impl Faults {
         Self { kinds: kinds.into_iter().collect(), kept: BTreeSet::new(), is_each_once: false }
     }
 
-    /// Leaves these kinds out.
+    /// Leaves these kinds out. A damaged disk counts as lost, so [`Fault::LostDisk`] takes [`Fault::DAMAGE`] with it.
     pub fn without(mut self, kinds: impl IntoIterator<Item = Fault>) -> Self {
-        self.kinds = &self.kinds - &kinds.into_iter().collect();
+        let mut kinds: BTreeSet<Fault> = kinds.into_iter().collect();
+        if kinds.contains(&Fault::LostDisk) {
+            kinds.extend(Fault::DAMAGE);
+        }
+        self.kinds = &self.kinds - &kinds;
         self
     }
 
@@ -114,6 +125,9 @@ impl Fault {
         Self::LinkCut,
         Self::ClockLeap,
         Self::HungHandler,
+        Self::StalledDisk,
+        Self::DamagedFile,
+        Self::DamagedLastWrite,
     ];
 
     /// The kinds of release 0.1.2.
@@ -141,6 +155,9 @@ impl Fault {
     /// The kinds that change who is a member.
     pub const MEMBERSHIP: [Self; 3] = [Self::Join, Self::Leave, Self::Remove];
 
+    /// The kinds that damage files.
+    pub const DAMAGE: &[Self] = &[Self::DamagedFile, Self::DamagedLastWrite];
+
     fn destroys_disk(self) -> bool {
         matches!(self, Self::LostDisk | Self::Remove)
     }
@@ -164,6 +181,8 @@ pub(super) struct Cast<N> {
     pub(super) unused_names: N,
     /// Members do not leave below this number.
     pub(super) members_min: usize,
+    /// The machine that an earlier plan has damaged. No other may lose its disk.
+    pub(super) damaged: Option<String>,
 }
 
 /// The faults between two moments.
@@ -177,17 +196,10 @@ pub(super) fn plan(
     let allowed: Vec<Fault> = faults.kinds.iter().copied().collect();
     if faults.is_each_once {
         planner.each_once(allowed, span_ms);
-        return planner.planned;
+    } else {
+        planner.in_layers(allowed, span_ms);
     }
-    // The later kinds are planned last, on top of the others, so that a seed keeps the faults that it had without them.
-    let (first, later): (Vec<_>, Vec<_>) = allowed.into_iter().partition(|kind| *kind < Fault::LinkCut);
-    let needs_later = first.is_empty();
-    planner.swarm(first, span_ms);
-    if needs_later || planner.random.one_in(2) {
-        planner.cast.members.clone_from(&planner.founders);
-        planner.swarm(later, span_ms);
-    }
-    planner.planned.sort_by_key(|fault| fault.at_ms);
+    planner.confine_damage();
     planner.planned
 }
 
@@ -201,6 +213,37 @@ struct Planner<'a, N> {
 }
 
 impl<N: Iterator<Item = String>> Planner<'_, N> {
+    /// Later kinds are planned on top of the earlier ones, so that a seed keeps the faults that it had without them.
+    fn in_layers(&mut self, mut allowed: Vec<Fault>, span_ms: (u64, u64)) {
+        let mut split_off = |first: Fault| allowed.split_off(allowed.partition_point(|kind| *kind < first));
+        let (third, second) = (split_off(Fault::StalledDisk), split_off(Fault::LinkCut));
+        let mut is_needed = allowed.is_empty();
+        self.swarm(allowed, span_ms);
+        for layer in [second, third] {
+            if is_needed || self.random.one_in(2) {
+                is_needed &= layer.is_empty();
+                self.cast.members.clone_from(&self.founders);
+                self.swarm(layer, span_ms);
+            }
+        }
+        self.planned.sort_by_key(|fault| fault.at_ms);
+    }
+
+    /// Aims all damage at one machine: that whose disk is destroyed anyway, if there is one.
+    fn confine_damage(&mut self) {
+        let first = |is: fn(Fault) -> bool| self.planned.iter().find(|fault| is(fault.kind));
+        let first = first(Fault::destroys_disk).or(first(|kind| Fault::DAMAGE.contains(&kind)));
+        let Some(target) = self.cast.damaged.clone().or(first.map(|fault| fault.names[0].clone())) else {
+            return;
+        };
+        for fault in self.planned.iter_mut().filter(|fault| Fault::DAMAGE.contains(&fault.kind)) {
+            match fault.names.iter().position(|name| *name == target) {
+                Some(position) => fault.names.swap(0, position),
+                None => fault.names[0].clone_from(&target),
+            }
+        }
+    }
+
     /// Leaves some kinds out, so that the others go deeper (swarm testing).
     fn swarm(&mut self, allowed: Vec<Fault>, (mut at_ms, end_ms): (u64, u64)) {
         let count = 1 + self.random.index(allowed.len().min(KINDS_MAX));
@@ -243,15 +286,22 @@ impl<N: Iterator<Item = String>> Planner<'_, N> {
     fn victims(&mut self, kind: Fault) -> Vec<String> {
         let Self { random, faults, founders, cast, .. } = self;
         let has_pair = usize::from(cast.members.len() > 1);
+        let has_three = usize::from(cast.members.len() > 2);
+        let damaged = cast.damaged.clone();
+        let may_lose = |name: &String| damaged.as_ref().is_none_or(|damaged| damaged == name);
         match kind {
             Fault::Join => cast.join(random, founders.len() + JOINS_MAX),
             Fault::Leave => cast.depart(random, |name| !faults.kept.contains(name)),
             // The others might hear of a newcomer only after its death.
-            Fault::Remove => {
-                cast.depart(random, |name| !faults.kept.contains(name) && founders.contains(name))
-            }
+            Fault::Remove => cast.depart(random, |name| {
+                !faults.kept.contains(name) && founders.contains(name) && may_lose(name)
+            }),
             // The only member's disk has the only replica.
-            Fault::LostDisk => random.sample(cast.members.clone(), has_pair),
+            Fault::LostDisk => {
+                random.sample(cast.members.iter().filter(|name| may_lose(name)).cloned().collect(), has_pair)
+            }
+            Fault::DamagedFile => random.sample(cast.members.clone(), has_three),
+            Fault::DamagedLastWrite => random.sample(cast.members.clone(), 3 * has_three),
             Fault::LinkCut => random.sample(cast.members.clone(), 2 * has_pair),
             _ => cast.victims(random, kind),
         }
@@ -293,7 +343,7 @@ impl<N: Iterator<Item = String>> Cast<N> {
 impl fmt::Display for Planned {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{:?} of {}", self.kind, self.names.join(", "))?;
-        if self.kind == Fault::Reset || Fault::MEMBERSHIP.contains(&self.kind) {
+        if matches!(self.kind, Fault::Reset | Fault::DamagedFile) || Fault::MEMBERSHIP.contains(&self.kind) {
             return Ok(());
         }
         write!(formatter, " for {}.{:03} s", self.for_ms / 1_000, self.for_ms % 1_000)
@@ -312,10 +362,20 @@ mod tests {
     use super::*;
 
     fn plans(faults: &Faults) -> impl Iterator<Item = Vec<Planned>> {
-        (0..500).map(|seed| {
+        plans_after_damage(faults, None)
+    }
+
+    fn plans_after_damage(faults: &Faults, damaged: Option<&str>) -> impl Iterator<Item = Vec<Planned>> {
+        (0..500).map(move |seed| {
             let mut unused_names = (1..).map(|number| format!("n{number}"));
             let members = unused_names.by_ref().take(4).collect();
-            let cast = Cast { members, others: Vec::new(), unused_names, members_min: 3 };
+            let cast = Cast {
+                members,
+                others: Vec::new(),
+                unused_names,
+                members_min: 3,
+                damaged: damaged.map(str::to_owned),
+            };
             plan(Random::new(seed), faults, cast, (1_000, 31_000))
         })
     }
@@ -331,11 +391,31 @@ mod tests {
 
     #[test]
     fn later_kinds_leave_the_faults_of_a_seed_in_place() {
-        let later = [Fault::LinkCut, Fault::ClockLeap, Fault::HungHandler];
-        for (mut with, without) in plans(&Faults::all()).zip(plans(&Faults::all().without(later))) {
-            with.retain(|fault| !later.contains(&fault.kind));
-            assert_eq!(with, without);
+        for first in [Fault::LinkCut, Fault::StalledDisk] {
+            let earlier = Faults::only(Fault::KINDS.iter().copied().filter(|kind| *kind < first));
+            for (mut with, without) in plans(&Faults::all()).zip(plans(&earlier)) {
+                with.retain(|fault| fault.kind < first);
+                assert_eq!(with, without);
+            }
         }
+    }
+
+    #[test]
+    fn only_one_machine_has_its_disk_damaged_or_destroyed_even_over_several_plans() {
+        for (faults, damaged) in
+            [(Faults::all(), None), (Faults::all().each_once(), None), (Faults::all(), Some("n2"))]
+        {
+            for plan in plans_after_damage(&faults, damaged) {
+                let harmful = plan
+                    .iter()
+                    .filter(|fault| fault.kind.destroys_disk() || Fault::DAMAGE.contains(&fault.kind));
+                let harmed: BTreeSet<&str> =
+                    harmful.map(|fault| fault.names[0].as_str()).chain(damaged).collect();
+                assert!(harmed.len() <= 1, "{plan:?}");
+            }
+        }
+        let keeping_disks = Faults::all().without([Fault::LostDisk]);
+        assert!(plans(&keeping_disks).flatten().all(|fault| !Fault::DAMAGE.contains(&fault.kind)));
     }
 
     #[test]

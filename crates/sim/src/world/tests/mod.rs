@@ -1,6 +1,8 @@
 //! The world by itself, with programs that run no cluster.
 #![expect(clippy::disallowed_methods, reason = "a user's program spawns tasks")]
 
+mod disks;
+mod limits;
 mod machines;
 mod network;
 mod reports;

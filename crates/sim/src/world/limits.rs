@@ -1,0 +1,59 @@
+//! Shrunken limits, and the rare branches that they lead to.
+
+use std::collections::BTreeMap;
+
+use netkernel::host::Limit;
+
+use super::World;
+use super::state::{State, TEST};
+use super::timeline::{Kind, digest};
+use crate::Random;
+
+impl World {
+    /// Shrinks about half of the [limits](Limit), so that a small workload fills queues, turns pages and sees things expire. The seed
+    /// decides which, and how far. The timeline shows each.
+    ///
+    /// # Panics
+    ///
+    /// If a machine was started before, because all must see the same limits.
+    #[track_caller]
+    pub fn shrink_limits(&self) {
+        let mut state = self.state();
+        assert!(state.groups.is_empty(), "limits are shrunk before the first machine starts");
+        state.limits = Some(BTreeMap::new());
+    }
+
+    /// Fails the simulation unless some seed reaches the code that calls [`reached`](netkernel::host::reached) with this name, after
+    /// this call. [`Summary::claims`](super::Summary::claims) has the count.
+    pub fn must_reach(&self, branch: &str) {
+        self.sometimes(false, branch);
+    }
+}
+
+impl State {
+    pub(super) fn limit(&mut self, limit: Limit) -> usize {
+        let Some(limits) = &mut self.limits else { return limit.normal };
+        if let Some(value) = limits.get(&limit) {
+            return *value;
+        }
+        let mut random = Random::new(digest(self.seed, ("limit", limit.name)));
+        let shrunk = limit.smallest.saturating_mul(1 << random.below(DOUBLINGS_MAX + 1)).min(limit.normal);
+        let value = if random.one_in(2) { shrunk } else { limit.normal };
+        limits.insert(limit, value);
+        if value != limit.normal {
+            self.record(TEST, Kind::Event, format!("limit: {} is {value}, not {}", limit.name, limit.normal));
+        }
+        value
+    }
+
+    pub(super) fn reach(&mut self, branch: &str) {
+        if self.live_process().is_some()
+            && let Some(count) = self.summary.claims.get_mut(branch)
+        {
+            *count += 1;
+        }
+    }
+}
+
+/// A limit far above the smallest would be as hard to reach as the normal one.
+const DOUBLINGS_MAX: u64 = 3;
