@@ -6,12 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use redb::{BackendError, Database, StorageBackend};
+use redb::{BackendError, CompactionError, CompactionMode, Database, StorageBackend};
 use thiserror::Error;
 
 use crate::error::{FileError, failed};
 use crate::file_system::{File, Open, current};
 use crate::files::{discard, fill, rename, sync_parent};
+use crate::pages::{ChangedPage, Pages};
+use crate::scrub::Scrubber;
 
 /// The locked file of a redb [`Database`].
 ///
@@ -34,10 +36,13 @@ use crate::files::{discard, fill, rename, sync_parent};
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// # Limits of the verification
+/// # Verification
 ///
-/// Checksums are verified when the database is opened, and not by later reads. After an unclean shutdown, damage to the
-/// pages of the very last commit looks like a torn write, so redb rolls that commit back.
+/// redb's checksums are verified when the database is opened. Every later read from the file is compared with a hash in memory,
+/// and fails with a [`ChangedPage`] if it differs. A [`Scrubber`] checks the pages that nothing reads.
+///
+/// After an unclean shutdown, damage to the pages of the very last commit looks like a torn write, so redb rolls that commit
+/// back. A two-phase commit prevents that.
 #[derive(Debug)]
 pub struct DatabaseFile {
     path: PathBuf,
@@ -75,6 +80,15 @@ pub enum DatabaseError {
     },
 }
 
+impl DatabaseError {
+    /// The page, if this is an I/O error because one has changed on the disk. [Reopen](DatabaseFile::reopen) the database then.
+    #[must_use]
+    pub fn changed_page(&self) -> Option<ChangedPage> {
+        let Self::Io(error) = self else { return None };
+        error.source.get_ref()?.downcast_ref().copied()
+    }
+}
+
 impl DatabaseFile {
     /// Locks a database and verifies the checksum of every page. `cache_bytes` limits the memory of redb's page cache.
     ///
@@ -100,6 +114,8 @@ impl DatabaseFile {
             discard(&temporary.path);
         }
         let file = Self::lock(path, Open::Write, cache_bytes)?;
+        // A replacement that was never finished.
+        discard(&temporary_path(path));
         // The creator may have been killed between its rename and the sync of the directory.
         sync_parent(path)?;
         let database = file.reopen()?;
@@ -136,6 +152,52 @@ impl DatabaseFile {
             .publish(&self.path, initialize)
     }
 
+    /// Creates an empty database under a temporary name, to be filled while this one stays in use. Then let it
+    /// [`replace`](Self::replace) this one, or [remove](crate::remove) its file. After a crash, `open` removes it.
+    ///
+    /// # Errors
+    ///
+    /// [`DatabaseError`]. This database is unchanged.
+    pub fn create_replacement(&self) -> Result<(Self, Database), DatabaseError> {
+        let file = Self::lock(&temporary_path(&self.path), Open::Create, self.cache_bytes)?;
+        file.locked.is_sparse.store(self.locked.is_sparse.load(Ordering::SeqCst), Ordering::SeqCst);
+        let database = file.create().inspect_err(|_| discard(&file.path))?;
+        Ok((file, database))
+    }
+
+    /// Atomically gives this [replacement](Self::create_replacement) the name of `old`, whose database stays readable.
+    ///
+    /// # Errors
+    ///
+    /// [`FileError`]. The name has either database, so write to neither.
+    pub fn replace(self, old: &Self) -> Result<Self, FileError> {
+        rename(&self.path, &old.path)?;
+        Ok(Self { path: old.path.clone(), ..self })
+    }
+
+    /// Moves the pages of this file's database to the front, and truncates the file. It needs almost no free space, and takes
+    /// time in proportion to the data. Returns `false`, and does nothing, while a transaction is open.
+    ///
+    /// # Errors
+    ///
+    /// [`DatabaseError`]. No data has changed. Reopen the database.
+    pub fn compact(&self, database: &mut Database) -> Result<bool, DatabaseError> {
+        match database.compact(CompactionMode::Balanced) {
+            Ok(_) => Ok(true),
+            Err(CompactionError::TransactionInProgress) => Ok(false),
+            Err(error) => Err(self.classify(error.into())),
+        }
+    }
+
+    /// Opens the file a second time, for a scrub.
+    ///
+    /// # Errors
+    ///
+    /// [`FileError`] if it cannot be opened or read.
+    pub fn scrubber(&self) -> Result<Scrubber, FileError> {
+        Scrubber::open(self.path.clone(), Arc::clone(&self.locked.pages))
+    }
+
     /// Lets the file take space only as pages are written.
     ///
     /// redb doubles its file, and by default the new half is allocated at once. That fails with half of the volume free. A sparse
@@ -153,6 +215,21 @@ impl DatabaseFile {
         self.locked.file.len().map_err(failed("read", &self.path))
     }
 
+    /// The space that the file takes on its volume. For a sparse file that is less than its length.
+    ///
+    /// # Errors
+    ///
+    /// [`FileError`] if the operating system does not report it.
+    pub fn used_bytes(&self) -> Result<u64, FileError> {
+        self.locked.file.used_bytes().map_err(failed("read", &self.path))
+    }
+
+    /// The size of the pages that were verified or written since [`open`](Self::open). Right after it, those are the pages in use.
+    #[must_use]
+    pub fn verified_bytes(&self) -> u64 {
+        self.locked.pages.known_bytes()
+    }
+
     /// The path of the file.
     #[must_use]
     pub fn path(&self) -> &Path {
@@ -165,7 +242,8 @@ impl DatabaseFile {
         let io = |source| failed("use", &self.path)(source).into();
         match error {
             redb::Error::Io(error) => io(error),
-            redb::Error::Backend(_) | redb::Error::PreviousIo => io(io::Error::other(error)),
+            redb::Error::Backend(error) => io(io::Error::other(error)),
+            redb::Error::PreviousIo => io(io::Error::other(error)),
             error => self.damaged(&error.to_string()),
         }
     }
@@ -188,6 +266,7 @@ impl DatabaseFile {
         // A sync may have failed in an earlier process.
         let locked = Arc::new(Locked {
             file,
+            pages: Arc::default(),
             is_cache_suspect: AtomicBool::new(true),
             is_sparse: AtomicBool::new(false),
         });
@@ -200,15 +279,27 @@ impl DatabaseFile {
         path: &Path,
         initialize: impl FnOnce(&Database) -> Result<(), redb::Error>,
     ) -> Result<(Self, Database), DatabaseError> {
-        self.locked.file.set_len(0).map_err(failed("truncate", &self.path))?;
-        self.locked.is_cache_suspect.store(false, Ordering::SeqCst);
-        let database = self.verify()?;
+        let database = self.create()?;
         initialize(&database).map_err(|error| self.classify(error))?;
         rename(&self.path, path)?;
         Ok((Self { path: path.to_owned(), ..self }, database))
     }
 
+    fn create(&self) -> Result<Database, DatabaseError> {
+        self.locked.file.set_len(0).map_err(failed("truncate", &self.path))?;
+        self.locked.is_cache_suspect.store(false, Ordering::SeqCst);
+        self.verify()
+    }
+
+    /// The hashes outlive a database. So redb cannot take a page that has changed for a torn write, and roll its commit back.
     fn verify(&self) -> Result<Database, DatabaseError> {
+        match self.locked.pages.verifying(|| self.verify_checksums()) {
+            (_, Some(changed)) => Err(self.damaged(&changed.to_string())),
+            (verified, None) => verified,
+        }
+    }
+
+    fn verify_checksums(&self) -> Result<Database, DatabaseError> {
         let open = || {
             let mut builder = Database::builder();
             builder.set_cache_size(self.cache_bytes).set_check_integrity_on_open(true);
@@ -249,6 +340,7 @@ fn temporary_path(path: &Path) -> PathBuf {
 #[derive(Debug)]
 struct Locked {
     file: Box<dyn File>,
+    pages: Arc<Pages>,
     /// Whether the page cache may hold data that is not on the disk and will never be written.
     is_cache_suspect: AtomicBool,
     is_sparse: AtomicBool,
@@ -258,13 +350,22 @@ impl Locked {
     /// After a failed sync, Linux keeps the unwritten pages in its cache and marks them clean. They would pass
     /// verification, later commits would build on them, and a power loss would destroy those commits.
     fn distrust_cache(&self) -> io::Result<()> {
-        if self.is_cache_suspect.load(Ordering::SeqCst) {
+        // The cache may also hide a page that the scrub has found changed.
+        if self.is_cache_suspect.load(Ordering::SeqCst) || self.pages.has_changed_page() {
             // Only clean pages can be evicted.
-            self.file.sync()?;
+            self.sync()?;
             self.file.evict()?;
             self.is_cache_suspect.store(false, Ordering::SeqCst);
         }
         Ok(())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync().inspect_err(|_| {
+            self.is_cache_suspect.store(true, Ordering::SeqCst);
+            // Any page may have kept its old content.
+            self.pages.truncate(0);
+        })
     }
 }
 
@@ -281,19 +382,20 @@ impl StorageBackend for Backend {
         if fill(&*self.0.file, offset, out)? < out.len() {
             return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
         }
-        Ok(())
+        self.0.pages.check_read(offset, out).map_err(|changed| BackendError::Other(Box::new(changed)))
     }
 
     fn set_len(&self, len: u64) -> Result<(), BackendError> {
-        let Locked { file, is_sparse, .. } = &*self.0;
+        let Locked { file, pages, is_sparse, .. } = &*self.0;
+        pages.truncate(len);
         Ok(if is_sparse.load(Ordering::SeqCst) { file.set_len_sparsely(len) } else { file.set_len(len) }?)
     }
 
     fn sync_data(&self) -> Result<(), BackendError> {
-        Ok(self.0.file.sync().inspect_err(|_| self.0.is_cache_suspect.store(true, Ordering::SeqCst))?)
+        Ok(self.0.sync()?)
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
-        Ok(self.0.file.write_all_at(offset, data)?)
+        Ok(self.0.pages.write(offset, data, || self.0.file.write_all_at(offset, data))?)
     }
 }

@@ -56,6 +56,9 @@ pub(crate) trait FileSystem {
 pub(crate) trait File: Send + Sync + Debug {
     fn len(&self) -> io::Result<u64>;
 
+    /// The space that the file takes on its volume.
+    fn used_bytes(&self) -> io::Result<u64>;
+
     /// Returns the number of bytes read, which is 0 only at the end of the file.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
 
@@ -93,6 +96,9 @@ pub(crate) enum Kind {
 pub(crate) enum Open {
     /// An existing file, for reading.
     Read,
+    /// Like `Read`, past the page cache where the platform can. Offsets, lengths and buffers must be aligned to 4 KiB.
+    #[cfg_attr(not(feature = "redb"), expect(dead_code, reason = "only databases are scrubbed"))]
+    Uncached,
     /// An existing file, for reading and writing.
     #[cfg(feature = "redb")]
     Write,

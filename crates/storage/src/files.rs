@@ -183,8 +183,12 @@ pub fn free_space(path: &Path) -> Result<Space, FileError> {
     current().space(path).map_err(failed("measure the volume of", path))
 }
 
-/// Renames a file within its directory, durably.
-pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), FileError> {
+/// Renames a file within its directory, durably. It replaces a file that has the new name.
+///
+/// # Errors
+///
+/// [`FileError`]. The file has either name.
+pub fn rename(from: &Path, to: &Path) -> Result<(), FileError> {
     current().rename(from, to).map_err(failed("replace", to))?;
     sync_parent(to)
 }

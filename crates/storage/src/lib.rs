@@ -17,7 +17,7 @@
 //!
 //! # Features
 //!
-//! - `redb`: `DatabaseFile`, a redb database that is created atomically, locked, and verified when it is opened, and
+//! - `redb`: `DatabaseFile`, a redb database that is created atomically, locked, and verified on every read, and
 //!   `WriteAheadLog`, which makes small writes to one cheaper.
 //! - `sim`: the module `sim`, a simulated disk. While a thread has entered it, every function of this crate uses that
 //!   disk. Without the feature there is no such lookup.
@@ -28,6 +28,10 @@ mod database;
 mod error;
 mod file_system;
 mod files;
+#[cfg(feature = "redb")]
+mod pages;
+#[cfg(feature = "redb")]
+mod scrub;
 #[cfg(feature = "sim")]
 pub mod sim;
 mod system;
@@ -39,9 +43,13 @@ pub use database::{DatabaseError, DatabaseFile};
 pub use error::FileError;
 pub use file_system::{Permissions, Space};
 pub use files::{
-    FileLock, allocate, create_dir_all, exists, free_space, list, read, read_regular, remove, replace,
-    try_lock, write_new,
+    FileLock, allocate, create_dir_all, exists, free_space, list, read, read_regular, remove, rename,
+    replace, try_lock, write_new,
 };
+#[cfg(feature = "redb")]
+pub use pages::ChangedPage;
+#[cfg(feature = "redb")]
+pub use scrub::Scrubber;
 pub use system::observe_syncs;
 #[cfg(feature = "redb")]
 pub use write_ahead::WriteAheadLog;

@@ -125,6 +125,10 @@ impl File for SimulatedFile {
         Ok(self.mount.access()?.volume.content(self.handle).bytes().len() as u64)
     }
 
+    fn used_bytes(&self) -> io::Result<u64> {
+        Ok(self.mount.access()?.volume.content(self.handle).used_bytes() as u64)
+    }
+
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let mut state = self.mount.access()?;
         let rest = state.volume.content(self.handle).bytes().get(position(offset)?..).unwrap_or_default();

@@ -45,7 +45,10 @@ impl FileSystem for System {
 
     fn open(&self, path: &Path, mode: Open) -> io::Result<Box<dyn File>> {
         let mut options = OpenOptions::new();
-        options.read(true).write(mode != Open::Read);
+        options.read(true).write(!matches!(mode, Open::Read | Open::Uncached));
+        if matches!(mode, Open::Uncached) {
+            platform::bypass_cache(&mut options);
+        }
         options.create(mode == Open::Create).create_new(mode == Open::CreateNew);
         let file = platform::private(&mut options).open(path)?;
         Ok(Box::new(SystemFile { file, path: path.to_owned() }))
@@ -86,6 +89,10 @@ struct SystemFile {
 impl File for SystemFile {
     fn len(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
+    }
+
+    fn used_bytes(&self) -> io::Result<u64> {
+        Ok(platform::used_bytes(&self.file.metadata()?))
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {

@@ -20,6 +20,12 @@ pub(super) fn permissions(_metadata: &Metadata) -> Permissions {
     Permissions::PRIVATE
 }
 
+pub(super) fn used_bytes(metadata: &Metadata) -> u64 {
+    metadata.len()
+}
+
+pub(super) fn bypass_cache(_options: &mut OpenOptions) {}
+
 pub(super) fn read_at(file: &File, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
     at(file, offset, |mut file| file.read(buffer))
 }

@@ -21,6 +21,19 @@ pub(super) fn permissions(metadata: &Metadata) -> Permissions {
     Permissions { owner: metadata.uid(), mode: metadata.mode() & 0o7777 }
 }
 
+pub(super) fn used_bytes(metadata: &Metadata) -> u64 {
+    metadata.blocks().saturating_mul(512)
+}
+
+#[cfg(target_os = "linux")]
+pub(super) fn bypass_cache(options: &mut OpenOptions) {
+    options.custom_flags(rustix::fs::OFlags::DIRECT.bits().cast_signed());
+}
+
+/// There is no portable flag for this.
+#[cfg(not(target_os = "linux"))]
+pub(super) fn bypass_cache(_options: &mut OpenOptions) {}
+
 pub(super) fn read_at(file: &File, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
     file.read_at(buffer, offset)
 }

@@ -165,3 +165,97 @@ fn damage_is_reported_or_changes_no_data() {
     assert!(flips > 100 && zeroed > 3, "{flips} flipped bits and {zeroed} zeroed pages were reported");
     assert!(pages().chain([1, 100]).all(|at| is_reported(&|bytes| bytes.truncate(at))));
 }
+
+/// Flips a bit in every copy of a number's value.
+fn rot(bytes: &mut [u8], number: u64) {
+    let value = value(number);
+    let found: Vec<_> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(&value)).collect();
+    assert!(!found.is_empty(), "{number} is not in the file");
+    found.into_iter().for_each(|at| bytes[at + 600] ^= 1);
+}
+
+fn scrub(file: &DatabaseFile) -> Result<u64, DatabaseError> {
+    let mut scrubber = file.scrubber()?;
+    std::iter::from_fn(|| scrubber.step().transpose()).sum()
+}
+
+#[test]
+fn a_page_that_rots_in_an_open_database_is_never_returned_and_its_commit_is_not_rolled_back() {
+    let disk = Disk::new(1);
+    let _process = disk.mount().enter();
+    let (file, database) = DatabaseFile::open(Path::new(PATH), 0, |new| insert(new, 0..1)).unwrap();
+    insert(&database, 1..10).unwrap();
+    disk.corrupt(Path::new(PATH), |bytes| rot(bytes, 7)).unwrap();
+    let read = database.begin_read().unwrap().open_table(NUMBERS).unwrap().get(7).map(drop);
+    let error = file.classify(read.unwrap_err().into());
+    assert!(error.changed_page().is_some(), "{error:?}");
+    drop(database);
+    for _ in 0..2 {
+        assert!(matches!(file.reopen(), Err(DatabaseError::Damaged { .. })));
+    }
+}
+
+#[test]
+fn the_scrub_finds_rot_and_reopening_tells_a_free_page_from_damage() {
+    for (number, is_free) in [(7, false), (27, true)] {
+        let disk = Disk::new(1);
+        let _process = disk.mount().enter();
+        let (file, database) = open(&disk).unwrap();
+        insert(&database, 1..60).unwrap();
+        let write = database.begin_write().unwrap();
+        write.open_table(NUMBERS).unwrap().retain_in(10..50, |_, _| false).unwrap();
+        write.commit().unwrap();
+        assert_eq!(scrub(&file).unwrap(), file.verified_bytes());
+        disk.corrupt(Path::new(PATH), |bytes| rot(bytes, number)).unwrap();
+        assert!(scrub(&file).unwrap_err().changed_page().is_some());
+        drop(database);
+        let reopened = file.reopen();
+        assert_eq!((reopened.is_ok(), scrub(&file).is_ok()), (is_free, is_free), "{reopened:?}");
+    }
+}
+
+#[test]
+fn the_scrub_reads_a_real_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let (file, database) = open_at(&directory.path().join(PATH)).unwrap();
+    insert(&database, 1..10).unwrap();
+    assert_eq!(scrub(&file).unwrap(), file.verified_bytes());
+    let mut bytes = std::fs::read(file.path()).unwrap();
+    rot(&mut bytes, 7);
+    std::fs::write(file.path(), bytes).unwrap();
+    assert!(scrub(&file).unwrap_err().changed_page().is_some());
+}
+
+#[test]
+fn a_replacement_takes_effect_atomically_and_a_crash_leaves_no_second_file() {
+    let disk = Disk::new(1);
+    let _process = disk.mount().enter();
+    let (old_file, old) = open(&disk).unwrap();
+    let recording = disk.record();
+    let (file, database) = old_file.create_replacement().unwrap();
+    insert(&database, 7..8).unwrap();
+    let _file = file.replace(&old_file).unwrap();
+    assert_eq!(numbers(&old), [0]);
+    for image in recording.crash_images(4) {
+        assert!(matches!(recovered(&image)[..], [0 | 7]));
+        let _process = image.mount().enter();
+        assert_eq!(storage::list(Path::new("/")).unwrap(), [PATH]);
+    }
+    assert!(disk.crash_images(4).all(|image| recovered(&image) == [7]));
+}
+
+#[test]
+fn compacting_returns_the_space_of_removed_rows_unless_a_transaction_is_open() {
+    let disk = Disk::new(1);
+    let (file, mut database) = open(&disk).unwrap();
+    insert(&database, 1..500).unwrap();
+    let write = database.begin_write().unwrap();
+    write.open_table(NUMBERS).unwrap().retain_in(..499, |_, _| false).unwrap();
+    write.commit().unwrap();
+    let (before, read) = (file.used_bytes().unwrap(), database.begin_read().unwrap());
+    assert!(!file.compact(&mut database).unwrap());
+    drop(read);
+    assert!(file.compact(&mut database).unwrap());
+    assert!(file.used_bytes().unwrap() < before / 4);
+    assert_eq!(numbers(&database), [499]);
+}

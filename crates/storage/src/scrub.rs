@@ -1,0 +1,66 @@
+//! Reading a database file in small steps, to find rot in pages that nothing else reads.
+
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::database::DatabaseError;
+use crate::error::{FileError, failed};
+use crate::file_system::{File, Open, current};
+use crate::files::fill;
+use crate::pages::{PAGE_BYTES, Pages, offset_of};
+
+/// Compares a database file with what was written to it, from [`DatabaseFile::scrubber`](crate::DatabaseFile::scrubber).
+///
+/// On Linux it reads past the page cache, if the file system allows that. It delays no transaction, and does not keep the file locked.
+#[derive(Debug)]
+pub struct Scrubber {
+    path: PathBuf,
+    file: Box<dyn File>,
+    pages: Arc<Pages>,
+    next_page: usize,
+}
+
+impl Scrubber {
+    pub(crate) fn open(path: PathBuf, pages: Arc<Pages>) -> Result<Self, FileError> {
+        let uncached = current().open(&path, Open::Uncached).and_then(|file| {
+            // Some file systems accept the flag, and then reject the reads.
+            file.read_at(0, aligned(&mut vec![0; STEP_BYTES + PAGE_BYTES])).map(|_| file)
+        });
+        let file = match uncached {
+            Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => {
+                current().open(&path, Open::Read)
+            }
+            opened => opened,
+        };
+        Ok(Self { file: file.map_err(failed("open", &path))?, path, pages, next_page: 0 })
+    }
+
+    /// Reads at most 512 KiB, and returns the number of bytes verified. `None` ends a pass, and the next step begins another.
+    ///
+    /// # Errors
+    ///
+    /// [`DatabaseError::Io`] if the file cannot be read, or has a [changed page](DatabaseError::changed_page). Reopen the database.
+    pub fn step(&mut self) -> Result<Option<u64>, DatabaseError> {
+        let Some((run, hashes)) = self.pages.next_run(self.next_page, STEP_BYTES / PAGE_BYTES) else {
+            self.next_page = 0;
+            return Ok(None);
+        };
+        let mut memory = vec![0; STEP_BYTES + PAGE_BYTES];
+        let buffer = aligned(&mut memory);
+        let len = fill(&*self.file, offset_of(run.start), buffer).map_err(failed("read", &self.path))?;
+        let verified = self.pages.check_run(run.start, &hashes, &buffer[..len]);
+        let verified = verified.map_err(io::Error::other).map_err(failed("verify", &self.path))?;
+        self.next_page = run.end;
+        Ok(Some(verified))
+    }
+}
+
+/// A read past the page cache needs a buffer that starts on a page.
+fn aligned(memory: &mut [u8]) -> &mut [u8] {
+    let start = memory.as_ptr().addr().wrapping_neg() % PAGE_BYTES;
+    &mut memory[start..start + STEP_BYTES]
+}
+
+/// One request to the device, which takes less time than a sync.
+const STEP_BYTES: usize = 512 << 10;
