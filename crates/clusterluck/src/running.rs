@@ -7,22 +7,22 @@ use std::time::Duration;
 use control::server::{MESSAGE_BYTES_MAX, Server};
 use genserver::System;
 use gossip::Gossip;
+use gossip::discovery::{Search, Wanted};
 use groups::Groups;
+use layers::names::Names;
+use layers::{Base, Layers};
 use netkernel::{Kernel, KeyRing, Net, Stopped};
+use routing::DownMembers;
+use routing::relay::{Members as _, Relay};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-
-use crate::down_members::DownMembers;
-use crate::layers::{Base, Layers};
-use crate::names::Names;
-use crate::relay::Relay;
-use crate::seeds::{Search, Wanted};
 
 /// The state that a node's handles share. Dropping it with the last handle stops the node. The layers reference each
 /// other, so they would otherwise keep running.
 pub(crate) struct Running {
     pub(crate) base: Base,
+    pub(crate) relay: Arc<Relay>,
     pub(crate) layers: Layers,
     pub(crate) control: Server,
     pub(crate) names: OnceLock<Names>,
@@ -54,9 +54,23 @@ impl Running {
             (TaskTracker::new(), CancellationToken::new(), Arc::clone(&wanted.lookup));
         let (searching, search) = Search::new(net, gossip.clone(), wanted);
         let groups = Groups::new(servers.clone());
-        let base = Base { kernel, relay, gossip, servers, groups, tasks, search, lookup, data_dir, pace };
+        let base = Base {
+            kernel,
+            net: relay.clone(),
+            gossip,
+            servers,
+            groups,
+            tasks,
+            search,
+            lookup,
+            data_dir,
+            pace,
+        };
         let layers = Layers::new(&base);
-        layers.keyed.fail_calls_across_cuts(Arc::clone(&away));
+        let (members, kernel, routes) = (Arc::clone(&away), base.kernel.clone(), Arc::clone(&relay));
+        layers.keyed.fail_calls_across_cuts(move |node| {
+            members.is_cut_off(&kernel, node) && routes.has_no_route(node)
+        });
         let Base { kernel, gossip, servers, data_dir, .. } = base.clone();
         let operated = control::server::Parts {
             kernel,
@@ -68,7 +82,7 @@ impl Running {
             data_dir,
         };
         let (control, runtime) = (Server::start(operated).await, tokio::runtime::Handle::current());
-        (Self { base, layers, control, names: OnceLock::new(), stop, runtime }, searching, away)
+        (Self { base, relay, layers, control, names: OnceLock::new(), stop, runtime }, searching, away)
     }
 
     pub(crate) async fn shutdown(&self, within: Duration) -> Stopped {
@@ -92,7 +106,7 @@ impl Running {
         let ended = async { tokio::join!(self.base.tasks.wait(), self.control.stopped()) };
         let commands = tokio::time::timeout(left(), ended).await.is_ok();
         // Before the kernel, which would wait for the calls that other nodes make through this one.
-        self.base.relay.stop().await;
+        self.relay.stop().await;
         match self.base.kernel.shutdown(left()).await {
             Stopped::Drained if is_drained && gossip && commands => Stopped::Drained,
             _ => Stopped::Forced,
@@ -104,7 +118,8 @@ impl Drop for Running {
     fn drop(&mut self) {
         self.stop.cancel();
         self.control.stop();
-        let (Base { kernel, relay, gossip, servers, .. }, layers) = (self.base.clone(), self.layers.all());
+        let Base { kernel, gossip, servers, .. } = self.base.clone();
+        let (relay, layers) = (Arc::clone(&self.relay), self.layers.all());
         let ending = async move {
             kernel.shutdown(Duration::ZERO).await;
             relay.stop().await;

@@ -1,12 +1,13 @@
-//! The error of a node's start.
+//! The errors of a node's start.
 
 use std::io;
+
+use std::time::Duration;
 
 use gossip::RingNameError;
 use netkernel::{AddressError, BindError, CookieError, KeyRingError, NameError};
 use thiserror::Error;
 
-use crate::seeds::NotJoined;
 use crate::user_cookie::UserCookieError;
 
 /// Why a node failed to start. Nothing is left running.
@@ -89,4 +90,15 @@ pub enum StartError {
     #[cfg(feature = "locks")]
     #[error(transparent)]
     Locks(#[from] crate::LocksError),
+}
+
+/// No seed was reached yet. The node runs alone in its ring, and keeps retrying.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error("no other node was reached within {within:?}: {reason}")]
+#[non_exhaustive]
+pub struct NotJoined {
+    /// The timeout.
+    pub within: Duration,
+    /// The result for each address, and the suggested fix.
+    pub reason: String,
 }

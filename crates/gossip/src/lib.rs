@@ -108,6 +108,7 @@
 //! - [`proto`]: the pure core, a state machine without clock, disk, network or randomness.
 #![cfg_attr(feature = "sim", doc = "- [`sim`]: the simulator and its oracle.")]
 #![cfg_attr(not(feature = "sim"), doc = "- `sim`, with that feature: the simulator and its oracle.")]
+//! - `discovery`: seeds, DNS names and rejoining, for the crate `clusterluck`.
 //! - `driver`, `publisher`, `inbox`, `clock`: one task runs the core over a [`netkernel::Net`].
 //!
 //! # Features
@@ -118,6 +119,8 @@
 
 mod clock;
 mod config;
+#[doc(hidden)]
+pub mod discovery;
 mod driver;
 mod error;
 mod event;

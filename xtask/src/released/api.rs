@@ -2,7 +2,7 @@
 //!
 //! The tool does not follow a re-export into another crate. The first releases have the operator's protocol in the umbrella, which
 //! now re-exports it from `control`. So their umbrella is split in two for the comparison, each half with its own exports. The items
-//! that `durable` now re-exports from `shards` are left out, and only the released programs check them.
+//! that `durable` now re-exports from `shards`, and the umbrella from `layers`, are left out, and only the released programs check them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -50,6 +50,8 @@ fn split_tree(root: &Path, release: Release) -> Result<PathBuf> {
     }
     let (umbrella, control) = (tree.join("crates/clusterluck"), tree.join("crates/control"));
     cargo::run(Command::new("cp").arg("-Rp").arg(release.tree(root)?).arg(&tree))?;
+    let is_in_layers = |line: &str| IN_LAYERS.iter().any(|item| line.contains(item));
+    edit(&umbrella.join("src/lib.rs"), |text| hiding(text, is_in_layers))?;
     if control.exists() {
         for file in ["error.rs", "node/recovery.rs", "settings.rs", "status.rs", "wire.rs"] {
             let has_moved = |line: &str| IN_SHARDS.iter().any(|item| line.starts_with(item));
@@ -100,6 +102,8 @@ fn libraries(tree: &Path) -> Result<Vec<String>> {
 const CONTROL: &str = "pub mod control;";
 /// The exports of a released umbrella that now come from `control`.
 const MOVED: [&str; 3] = [CONTROL, "pub mod metrics;", "pub use events::{Event, Events};"];
+/// One item of each export of a released umbrella that now comes from `layers`.
+const IN_LAYERS: [&str; 2] = ["OpenLocks", "RegisterError"];
 /// The items of 0.1.2's `durable` that now come from `shards`.
 const IN_SHARDS: [&str; 10] = [
     "pub enum OpenError",

@@ -57,6 +57,26 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("clusterluck-groups", &["clusterluck-netkernel", "clusterluck-genserver"]),
     (
+        "clusterluck-routing",
+        &["clusterluck-netkernel", "clusterluck-gossip", "clusterluck-keyed", "clusterluck-control"],
+    ),
+    (
+        "clusterluck-layers",
+        &[
+            "clusterluck-hashring",
+            "clusterluck-storage",
+            "clusterluck-netkernel",
+            "clusterluck-gossip",
+            "clusterluck-genserver",
+            "clusterluck-control",
+            "clusterluck-keyed",
+            "clusterluck-groups",
+            "clusterluck-table",
+            "clusterluck-lock",
+            "clusterluck-durable",
+        ],
+    ),
+    (
         "clusterluck-table",
         &[
             "clusterluck-vclock",

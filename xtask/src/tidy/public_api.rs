@@ -21,8 +21,8 @@ const ALLOWED: &[&str] = &[
     "proptest",
 ];
 
-/// A crate whose purpose is to hand out the types of another.
-const WRAPPERS: &[(&str, &str)] = &[("storage", "redb")];
+/// A crate whose purpose is to hand out the types of another, or that takes the umbrella's task tracker.
+const WRAPPERS: &[(&str, &str)] = &[("storage", "redb"), ("layers", "tokio_util"), ("routing", "tokio_util")];
 
 pub(super) fn check(repo: &Repo) -> Vec<Breach> {
     let mut public: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();

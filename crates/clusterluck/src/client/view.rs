@@ -9,9 +9,9 @@ use hashring::{Fingerprint, HashRing, NodeSpec};
 use keyed::Owners;
 use netkernel::host::watch;
 use netkernel::{Address, Kernel, Net, NodeId};
+use routing::relay::{CANDIDATES, Members};
 
 use crate::control::Followed;
-use crate::relay::{CANDIDATES, Members};
 
 /// A ring as one of its members sees it.
 #[derive(Debug, Clone)]

@@ -7,6 +7,7 @@ use std::str::FromStr;
 
 use control::process::duration;
 use gossip::RingName;
+use gossip::discovery::dns;
 use gossip::liveness::{Detector, Pace, RemoveAfter};
 use netkernel::input::variable::{self, Mistake};
 use netkernel::{Address, NodeId};
@@ -14,7 +15,6 @@ use thiserror::Error;
 use zeroize::Zeroizing;
 
 use crate::builder::Builder;
-use crate::dns;
 
 /// An environment variable is missing or invalid. The error never contains a variable's value if that is a cookie.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

@@ -138,7 +138,7 @@ const ALSO: &[(&str, &str, &str)] = &[
     ("durable", "Receipt", "FORMAT"),
     ("durable", "Scheduled", "FORMAT"),
     ("durable", "Record", "FORMAT"),
-    ("clusterluck", "Hop", "PROTOCOL"),
+    ("routing", "Hop", "PROTOCOL"),
     ("lock", "Message", "PROTOCOL"),
     ("lock", "Reply", "PROTOCOL"),
     ("lock", "LogRecord", "FORMAT"),

@@ -1,0 +1,115 @@
+//! Durable servers and registers.
+
+use std::fmt;
+use std::sync::Arc;
+
+use durable::{Caller, Durable, OpenError, Registers, Settings, Store};
+use genserver::Wire;
+use layers::DurableLayer;
+
+use crate::client::Client;
+use crate::cluster::Cluster;
+
+/// The durable store of a node, before it is opened. From [`Cluster::durable`].
+#[must_use = "nothing is opened until `open` is awaited"]
+pub struct OpenDurable {
+    layer: Arc<DurableLayer>,
+    settings: Settings,
+}
+
+impl OpenDurable {
+    /// Names the node that founds the store, the same on every node. It does so once every member and every seed
+    /// has answered that it has no store. Without this, only a node without seeds founds a store.
+    pub fn founder(mut self, id: impl AsRef<str>) -> Self {
+        self.settings = self.settings.founder(self.layer.node().as_str() == id.as_ref());
+        self
+    }
+
+    /// The number of shards, fixed at founding: a power of two from 1 to 256. Default 16. Choose 64 to grow beyond eight nodes.
+    pub fn shards(mut self, shards: u16) -> Self {
+        self.settings = self.settings.shards(shards);
+        self
+    }
+
+    /// The replication factor, fixed at founding: 1, 3 or 5. Default 3.
+    pub fn copies(mut self, copies: u8) -> Self {
+        self.settings = self.settings.copies(copies);
+        self
+    }
+
+    /// Changes any other of the [`Settings`].
+    pub fn settings(mut self, change: impl FnOnce(Settings) -> Settings) -> Self {
+        self.settings = change(self.settings);
+        self
+    }
+
+    /// Opens this node's files, so that it keeps replicas. It does not wait for other nodes: calls do, and so does
+    /// [`ready`](Caller::ready).
+    ///
+    /// # Errors
+    ///
+    /// [`OpenError`]. The node does not retry by itself: call this again, or exit.
+    pub async fn open(self) -> Result<Store, OpenError> {
+        self.layer.service.open(self.settings).await
+    }
+
+    /// Calls the store without opening it here, from a member that keeps no replicas. Give such a member the weight 0.
+    #[must_use]
+    pub fn caller(self) -> Caller {
+        self.layer.service.caller()
+    }
+}
+
+impl Cluster {
+    /// The store of durable servers and registers. It needs the feature `durable` and a [data directory](crate::Builder::data_dir).
+    ///
+    /// ```
+    /// # use clusterluck::{Cluster, netkernel::Cookie};
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let data_dir = tempfile::tempdir()?;
+    /// let cluster = Cluster::builder("ash").cookie(Cookie::generate()?).data_dir(data_dir.path()).start().await?;
+    /// let store = cluster.durable().founder("ash").open().await?;
+    /// # store.ready(std::time::Duration::from_secs(60)).await?;
+    ///
+    /// let flags = store.registers::<String>("flags");
+    /// let read = flags.get("mode").await?;
+    /// flags.set("mode", "strict".into()).if_version(read.version()).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn durable(&self) -> OpenDurable {
+        let layer = Arc::clone(&self.layers().durable);
+        OpenDurable { settings: layer.settings(), layer }
+    }
+
+    /// Opens the store for `clusterluck start`. Unless the arguments are invalid, a failure is retried in the background.
+    #[doc(hidden)]
+    pub async fn open_durable_or_retry(&self, founder: &str) -> Result<(), OpenError> {
+        let OpenDurable { layer, settings } = self.durable().founder(founder);
+        if let Some(retry) = layer.open_or_retry(settings).await? {
+            self.run(retry);
+        }
+        Ok(())
+    }
+}
+
+impl Client {
+    /// The durable servers of a kind that the members have spawned.
+    #[must_use]
+    pub fn durable<S>(&self, kind: &str) -> Durable<S> {
+        self.durable_store().kind(kind)
+    }
+
+    /// The registers of that name in the members' durable store.
+    #[must_use]
+    pub fn registers<T: Wire>(&self, name: &str) -> Registers<T> {
+        self.durable_store().registers(name)
+    }
+}
+
+impl fmt::Debug for OpenDurable {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("OpenDurable").field("settings", &self.settings).finish_non_exhaustive()
+    }
+}

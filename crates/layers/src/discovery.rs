@@ -1,0 +1,52 @@
+//! Reports seed discovery to readiness and to operators.
+
+use std::fmt;
+use std::sync::Arc;
+
+use control::server::{BoxFuture, Commands, Layer};
+use control::{Done, Failure, Finding, Meet, NodeStatus, Severity};
+use gossip::discovery::place_of;
+use netkernel::{Address, NodeId};
+
+use super::Base;
+
+pub(crate) struct Discovery(Base);
+
+impl Discovery {
+    pub(super) fn new(base: &Base) -> Self {
+        Self(base.clone())
+    }
+
+    async fn meet(self: Arc<Self>, Meet { id, host, port, wait_ms }: Meet) -> Result<Done, Failure> {
+        let Base { kernel, gossip, lookup, .. } = &self.0;
+        gossip.view().ring_name().ok_or(Failure::NotInRing)?;
+        let name = Address::new(&host, port).map_err(invalid)?;
+        let id = (!id.is_empty()).then(|| NodeId::new(&id)).transpose().map_err(invalid)?;
+        let address = place_of(kernel, lookup, (&name, id.as_ref())).await?;
+        let operation = match &id {
+            None => gossip.meet(&address).await?,
+            Some(id) => gossip.meet_node(id, &address).await?,
+        };
+        Ok(Done::of(gossip, operation, wait_ms).await)
+    }
+}
+
+impl Layer for Discovery {
+    fn status<'a>(&'a self, status: &'a mut NodeStatus) -> BoxFuture<'a, ()> {
+        let search = self.0.search.borrow();
+        if !search.was_ready {
+            let problem = format!("has not reached any of its seeds: {}", search.reason());
+            let advice = "it keeps trying";
+            status.findings.push(Finding::new("not-joined", Severity::NotReady, "the node", problem, advice));
+        }
+        Box::pin(async {})
+    }
+
+    fn register(self: Arc<Self>, commands: &mut Commands) {
+        commands.add(&self, Self::meet);
+    }
+}
+
+fn invalid(error: impl fmt::Display) -> Failure {
+    Failure::Invalid { reason: error.to_string() }
+}

@@ -1,0 +1,166 @@
+//! Durable servers on the ring.
+
+mod commands;
+mod report;
+mod topology;
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use control::metrics::Metric;
+use control::server::{BoxFuture, Commands, Layer};
+use control::{CallKey, Failure, NodeStatus, Remaining};
+use durable::{Backup, OpenError, Part, Parts, Service, Settings};
+use netkernel::{Dispatch, NodeId, ServerName, host};
+
+use self::topology::Ring;
+use super::{Base, retry};
+
+/// A node's durable store.
+pub struct DurableLayer {
+    /// The store, open or not.
+    pub service: Service,
+    base: Base,
+    server: ServerName,
+    inbox: Arc<dyn Dispatch>,
+    /// The backups that operators are reading, each with the cursor of its next part. The one read last comes first.
+    backups: Mutex<VecDeque<(u64, Backup)>>,
+    /// Whether the node itself retries an `open` that has failed.
+    is_retried: AtomicBool,
+}
+
+impl DurableLayer {
+    pub(super) fn new(base: &Base) -> Self {
+        let ring = Arc::new(Ring::new(base));
+        let service = Service::new(Parts {
+            system: base.servers.clone(),
+            groups: base.groups.clone(),
+            topology: ring.clone(),
+            members: ring,
+            data_dir: base.data_dir.clone(),
+        });
+        Self {
+            base: base.clone(),
+            server: durable::server_name(),
+            inbox: service.dispatch(),
+            service,
+            backups: Mutex::default(),
+            is_retried: AtomicBool::new(false),
+        }
+    }
+
+    /// This node.
+    pub fn node(&self) -> &NodeId {
+        self.base.servers.node()
+    }
+
+    /// The default settings. Only a node without seeds founds a store.
+    pub fn settings(&self) -> Settings {
+        Settings::default().founder(!self.base.search.borrow().has_seeds())
+    }
+
+    /// Opens the store. Unless the settings are invalid, a failure returns the task that retries it.
+    ///
+    /// # Errors
+    ///
+    /// [`OpenError`] for invalid settings, or if the node has no data directory.
+    pub async fn open_or_retry(
+        &self,
+        settings: Settings,
+    ) -> Result<Option<BoxFuture<'static, ()>>, OpenError> {
+        let service = self.service.clone();
+        let open = move || {
+            let (service, settings) = (service.clone(), settings.clone());
+            async move { service.open(settings).await }
+        };
+        match open().await {
+            Ok(_) => Ok(None),
+            Err(error @ (OpenError::NoDataDir | OpenError::Settings { .. })) => Err(error),
+            Err(error) => {
+                self.is_retried.store(true, Ordering::Relaxed);
+                Ok(Some(Box::pin(async move { drop(retry::until_open(report::SUBJECT, error, open).await) })))
+            }
+        }
+    }
+
+    fn backups(&self) -> MutexGuard<'_, VecDeque<(u64, Backup)>> {
+        self.backups.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether this node has store files that are not open, so that it cannot report on them.
+    async fn has_closed_files(&self) -> bool {
+        let service = self.service.clone();
+        self.base.data_dir.is_some() && host::blocking(move || service.has_files()).await.unwrap_or(true)
+    }
+}
+
+impl Layer for DurableLayer {
+    fn status<'a>(&'a self, status: &'a mut NodeStatus) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            match self.service.status() {
+                Some(store) => {
+                    // A store that was open once reopens by itself.
+                    let is_retried =
+                        self.service.store().is_some() || self.is_retried.load(Ordering::Relaxed);
+                    report::open(&store, is_retried, status);
+                }
+                None if self.has_closed_files().await => report::closed(status),
+                None => {}
+            }
+        })
+    }
+
+    fn remaining(&self) -> Vec<Remaining> {
+        let Some(status) = self.service.status() else { return Vec::new() };
+        let shards = status.shards.iter().filter(|shard| shard.here != Part::None).count();
+        // Files that cannot be read may hold any shard.
+        let shards = if report::has_failed(&status) { 1 } else { shards };
+        (shards > 0)
+            .then(|| Remaining::new(report::SUBJECT.to_owned(), shards, "shards"))
+            .into_iter()
+            .collect()
+    }
+
+    fn progress(&self) -> u64 {
+        self.service.status().map_or(0, |status| status.pages_copied)
+    }
+
+    fn hand_over(&self, within: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if !self.service.hand_over(within.min(HAND_OVER_MAX)).await {
+                tracing::info!(target: LOG,
+                    "not all durable shards were handed over; their other replicas elect a leader"
+                );
+            }
+        })
+    }
+
+    fn stop(&self, _within: Duration) -> BoxFuture<'_, bool> {
+        Box::pin(async {
+            self.service.shutdown().await;
+            true
+        })
+    }
+
+    fn dispatch(&self, server: &ServerName) -> Option<Arc<dyn Dispatch>> {
+        (*server == self.server).then(|| Arc::clone(&self.inbox))
+    }
+
+    fn call_key<'a>(&'a self, call: &'a CallKey) -> Option<BoxFuture<'a, Result<String, Failure>>> {
+        self.service.runs(&call.message.server).then(|| Box::pin(self.call(call)) as _)
+    }
+
+    fn register(self: Arc<Self>, commands: &mut Commands) {
+        self.add_commands(commands);
+    }
+
+    fn metrics(&self) -> Vec<Metric> {
+        self.service.status().map(|status| report::metrics(&status, self.node())).unwrap_or_default()
+    }
+}
+
+/// After this an election is faster.
+const HAND_OVER_MAX: Duration = Duration::from_secs(2);
+const LOG: &str = "clusterluck::layers::durable";

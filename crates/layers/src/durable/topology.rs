@@ -1,0 +1,77 @@
+//! The preferred placement of each shard's replicas, derived from the ring.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use durable::{Preferences, Topology};
+use gossip::discovery::Progress;
+use gossip::{Gossip, RingMember};
+use hashring::{Fingerprint, HashRing, LoadFactor};
+use keyed::Owners;
+use netkernel::host::watch;
+use netkernel::{Kernel, Net, NodeId};
+
+use crate::Base;
+
+pub(super) struct Ring {
+    gossip: Gossip,
+    kernel: Kernel,
+    search: watch::Receiver<Progress>,
+    /// The last answer, and the ring that it is for.
+    preferences: Mutex<Option<(Fingerprint, Preferences)>>,
+}
+
+impl Ring {
+    pub(super) fn new(base: &Base) -> Self {
+        let Base { gossip, kernel, search, .. } = base.clone();
+        Self { gossip, kernel, search, preferences: Mutex::default() }
+    }
+}
+
+impl Topology for Ring {
+    fn members(&self) -> Vec<NodeId> {
+        self.gossip.view().members().iter().map(|member| member.id.clone()).collect()
+    }
+
+    fn preferences(&self, shards: u16) -> Preferences {
+        let (view, mut last) =
+            (self.gossip.view(), self.preferences.lock().unwrap_or_else(PoisonError::into_inner));
+        last.take_if(|(ring, preferences)| {
+            ring != view.fingerprint() || preferences.len() != usize::from(shards)
+        });
+        Arc::clone(
+            &last.get_or_insert_with(|| (*view.fingerprint(), Arc::new(preferences(view.ring(), shards)))).1,
+        )
+    }
+
+    fn has_met_seeds(&self) -> bool {
+        self.search.borrow().has_met_all()
+    }
+}
+
+/// The partition table spreads the leaders evenly. The walk of the ring adds the other members, those in other zones first.
+fn preferences(ring: &HashRing<RingMember>, shards: u16) -> Vec<Vec<NodeId>> {
+    let Ok(table) = ring.partition_table(shards.ilog2(), LoadFactor::percent_over(5)) else {
+        return vec![Vec::new(); shards.into()];
+    };
+    let of_shard = |(range, first): (hashring::TokenRange, &RingMember)| {
+        let mut members: Vec<_> =
+            ring.replicas_at(range.through(), ring.len()).filter(|member| *member != first).collect();
+        let zone = ring.zone_of(first);
+        members.sort_by_key(|member| zone.is_some() && ring.zone_of(member) == zone);
+        [first].into_iter().chain(members).map(|member| member.id.clone()).collect()
+    };
+    table.iter().map(of_shard).collect()
+}
+
+/// Every other map comes from this node, which knows the leaders if it has the store open.
+impl Owners for Ring {
+    fn owner(&self, _name: &str, nth: usize) -> Option<NodeId> {
+        let view = self.gossip.view();
+        let other = view.members().get(nth / 2 % view.members().len().max(1)).filter(|_| nth % 2 == 1);
+        Some(other.map_or_else(|| self.kernel.local().id, |member| member.id.clone()))
+    }
+
+    fn is_connected(&self, node: &NodeId) -> bool {
+        *node == self.kernel.local().id || self.kernel.is_connected(node)
+    }
+}
