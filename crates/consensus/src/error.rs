@@ -25,6 +25,9 @@ pub enum Error {
     /// An earlier change of membership is not committed yet. Nothing was appended.
     #[error("another change of membership is under way")]
     ChangeInProgress,
+    /// The replica's disk [has stalled](crate::Pressure::is_stalled). Nothing was changed.
+    #[error("the replica's disk has stalled")]
+    Stalled,
     /// The arguments or the message make no sense, for the given reason. Nothing was changed.
     #[error("{0}")]
     Invalid(String),

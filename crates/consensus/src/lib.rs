@@ -17,7 +17,7 @@
 //!
 //! # What the owner decides
 //!
-//! A replica has no timers, so an idle group sends nothing.
+//! A replica has no timers, so an idle group sends nothing. Its owner makes these decisions, or has a [`Host`] make them.
 //!
 //! | decision | call |
 //! |---|---|
@@ -33,8 +33,10 @@
 //!
 //! - A leader accepts entries only within its [lease](Config::lease). An idle leader confirms itself before it appends.
 //! - A [`ReplicaId`] names one log. A node that loses its log must come back under a new id, because it has forgotten its vote.
+//! - A replica whose log is [in doubt](Log::is_in_doubt) takes no part until its owner calls [`Replica::bound_doubt`].
 //! - A leader that has begun a hand-over never serves again in that term, even if the hand-over is lost.
 //! - A restarted leader must win a new election.
+//! - Followers alone can commit, so a leader could outrun its own disk. [`Pressure`] bounds the memory of every replica.
 //!
 //! The algorithm is Raft with pre-vote, joint consensus and leadership transfer (Ongaro, *Consensus: Bridging Theory and
 //! Practice*, 2014), as implemented by openraft. No type of openraft is public, stored or sent. It logs at `debug` and
@@ -42,7 +44,9 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod config;
+mod doubt;
 mod error;
+mod host;
 mod log;
 mod machine;
 mod outages;
@@ -58,8 +62,9 @@ use std::pin::Pin;
 
 pub use config::Config;
 pub use error::Error;
+pub use host::{Host, Reopening};
 pub use log::{Flushed, Log, LogState, LogWrite, MemoryLog};
-pub use machine::{Applied, Snapshot, StateMachine};
+pub use machine::{Applied, Pressure, Snapshot, StateMachine};
 pub use outages::Outages;
 pub use replica::Replica;
 pub use status::{Role, Status};

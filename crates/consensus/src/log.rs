@@ -21,6 +21,14 @@ pub trait Log: Send + Sync + 'static {
     ///
     /// `flushed` is given for [`LogWrite::Vote`] and [`LogWrite::Append`] only.
     fn write(&self, write: LogWrite, flushed: Option<Flushed>);
+
+    /// Whether the log may have lost its last writes after they were flushed. A replica asks once, when it starts.
+    ///
+    /// It must stay true across restarts, until [`Replica::is_in_doubt`](crate::Replica::is_in_doubt) is false and the writes
+    /// up to then are on disk.
+    fn is_in_doubt(&self) -> bool {
+        false
+    }
 }
 
 /// The vote and the bounds of a log.

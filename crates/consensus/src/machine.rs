@@ -23,6 +23,20 @@ pub trait StateMachine: Send + Sync + 'static {
 
     /// Replaces the state. The new state is on disk when this returns.
     fn install(&self, snapshot: Snapshot<Self::Snapshot>) -> BoxFuture<'_, io::Result<()>>;
+
+    /// The state of the disk that the log and the checkpoints are on. It is called for every entry, and must not block.
+    fn pressure(&self) -> Pressure {
+        Pressure::default()
+    }
+}
+
+/// How far a disk is behind. A disk that stays full must become stalled, because requests wait in memory until then.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Pressure {
+    /// Unwritten data has reached its limit. Proposals and the leader's entries wait.
+    pub is_full: bool,
+    /// A write has waited too long. The replica rejects other replicas, and its [`Host`](crate::Host) gives up leadership.
+    pub is_stalled: bool,
 }
 
 /// The part of the log that a state reflects. A state machine stores it with each checkpoint.

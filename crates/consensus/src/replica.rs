@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use netkernel::NodeId;
 
+use crate::doubt::{Admission, Doubt};
 use crate::raft::{AnyMachine, AnyTransport, Driver};
 use crate::{
-    Config, Error, Log, Position, ReplicaId, Request, Response, Snapshot, StateMachine, Status, Term,
-    Transport, Vote,
+    Config, Error, Log, LogState, Position, Pressure, ReplicaId, Request, Response, Snapshot, StateMachine, Status,
+    Term, Transport, Vote,
 };
 
 /// One member of a Raft group. Clones share it, and dropping the last one stops it.
@@ -19,6 +20,8 @@ use crate::{
 /// Every method is cancel safe. A proposal or a change that is cancelled may still commit.
 pub struct Replica<M: StateMachine> {
     driver: Arc<Driver>,
+    log: Arc<dyn Log>,
+    doubt: Arc<Mutex<Doubt>>,
     machine: PhantomData<fn() -> M>,
 }
 
@@ -38,8 +41,45 @@ impl<M: StateMachine> Replica<M> {
         transport: Arc<dyn Transport<M::Snapshot>>,
     ) -> Result<Self, Error> {
         let (machine, transport) = (Arc::new(AnyMachine(machine)), Arc::new(AnyTransport(transport)));
-        let driver = Driver::start(id, config, log, machine, transport).await?;
-        Ok(Self { driver: Arc::new(driver), machine: PhantomData })
+        let doubt = Arc::new(Mutex::new(if log.is_in_doubt() { Doubt::Unbounded } else { Doubt::None }));
+        let driver = Driver::start(id, config, Arc::clone(&log), machine, transport).await?;
+        Ok(Self { driver: Arc::new(driver), log, doubt, machine: PhantomData })
+    }
+
+    /// Whether its log may lack an entry or a vote that it has acknowledged. Meanwhile it does not campaign.
+    #[must_use]
+    pub fn is_in_doubt(&self) -> bool {
+        *self.doubt() != Doubt::None
+    }
+
+    /// Lets a replica whose log is [in doubt](Log::is_in_doubt) follow a leader again. Until its log reaches `last`, it votes only for
+    /// candidates whose logs do.
+    ///
+    /// Pass the highest term and the latest entry that **all** other voters have reported since this replica started. They report
+    /// both in answer to any [`Request::PreVote`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Stopped`]
+    pub async fn bound_doubt(&self, term: Option<Term>, last: Option<Position>) -> Result<(), Error> {
+        let own = self.log.state();
+        if let Some(term) = term.filter(|term| Some(*term) > own.vote.map(|vote| vote.term)) {
+            // Its own term would make it a candidate. The next one, without a candidate, rejects as much.
+            let nobody = Term { number: term.number + 1, leader: ReplicaId(0) };
+            let vote = Vote { term: if term.leader == self.id() { nobody } else { term }, committed: false };
+            let adopted = self.driver.handle(Request::Vote { vote, last: own.last, hand_over: true }).await?;
+            assert!(matches!(adopted, Response::Voted { granted: true, .. }), "a higher vote with the same log is granted");
+        }
+        *self.doubt() = last.map_or(Doubt::None, Doubt::UpTo);
+        Ok(())
+    }
+
+    fn doubt(&self) -> MutexGuard<'_, Doubt> {
+        let mut doubt = self.doubt.lock().unwrap_or_else(PoisonError::into_inner);
+        if *doubt != Doubt::None {
+            *doubt = doubt.after(self.log.state().last);
+        }
+        doubt
     }
 
     /// Founds a group of these voters, which include this replica, and campaigns. Call it on one replica only.
@@ -71,6 +111,12 @@ impl<M: StateMachine> Replica<M> {
         self.driver.leading()
     }
 
+    /// The state of its disk.
+    #[must_use]
+    pub fn pressure(&self) -> Pressure {
+        self.driver.pressure()
+    }
+
     /// Resolves when the role, term, leader or a membership may differ from `seen`, or the replica has stopped.
     ///
     /// New entries do not wake it.
@@ -80,7 +126,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Appends a command if this replica still leads in `term`, and resolves when it is applied here.
     ///
-    /// If the lease has lapsed, a quorum confirms the leader first. While the term lasts there is no timeout.
+    /// If the lease has lapsed, a quorum confirms the leader first. It waits for room on the [disk](Pressure). While the term lasts there is no timeout.
     ///
     /// # Errors
     ///
@@ -105,7 +151,9 @@ impl<M: StateMachine> Replica<M> {
     /// It does nothing on a leader, on a learner, and within the lease of a leader. Calling it again abandons an election that
     /// is under way, so leave time for a round trip and a disk write.
     pub async fn campaign(&self) {
-        self.driver.campaign().await;
+        if !self.is_in_doubt() {
+            self.driver.campaign().await;
+        }
     }
 
     /// On a follower, ends the lease of its leader, so that it can campaign and vote at once.
@@ -172,17 +220,29 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] for a request that no replica sends, or [`Error::Stopped`].
+    /// [`Error::Invalid`] for a request that no replica sends or that a replica in doubt ignores, [`Error::Stalled`] or [`Error::Stopped`].
     pub async fn handle(&self, request: Request) -> Result<Response, Error> {
-        self.driver.handle(request).await
+        let admission = self.doubt().admit(&request);
+        match admission {
+            Admission::Handle => self.driver.handle(request).await,
+            Admission::Deny => {
+                let LogState { vote, last, .. } = self.log.state();
+                let none = Vote { term: Term { number: 0, leader: ReplicaId(0) }, committed: false };
+                Ok(Response::Voted { vote: vote.unwrap_or(none), granted: false, last })
+            }
+            Admission::Ignore => Err(Error::invalid(IN_DOUBT)),
+        }
     }
 
     /// Handles a snapshot from the leader, and returns this replica's vote. An outdated snapshot is dropped.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] for a snapshot that no leader sends, or [`Error::Stopped`].
+    /// [`Error::Invalid`] for a snapshot that no leader sends, [`Error::Stalled`] or [`Error::Stopped`].
     pub async fn install(&self, vote: Vote, snapshot: Snapshot<M::Snapshot>) -> Result<Vote, Error> {
+        if *self.doubt() == Doubt::Unbounded {
+            return Err(Error::invalid(IN_DOUBT));
+        }
         self.driver.install(vote, snapshot.erase()).await
     }
 
@@ -194,7 +254,7 @@ impl<M: StateMachine> Replica<M> {
 
 impl<M: StateMachine> Clone for Replica<M> {
     fn clone(&self) -> Self {
-        Self { driver: self.driver.clone(), machine: PhantomData }
+        Self { driver: self.driver.clone(), log: self.log.clone(), doubt: self.doubt.clone(), machine: PhantomData }
     }
 }
 
@@ -203,3 +263,5 @@ impl<M: StateMachine> fmt::Debug for Replica<M> {
         f.debug_struct("Replica").field("id", &self.id()).finish_non_exhaustive()
     }
 }
+
+const IN_DOUBT: &str = "the replica may have lost acknowledged writes, and has not recovered them yet";

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use netkernel::NodeId;
@@ -22,8 +23,8 @@ use super::network::{Network, answer};
 use super::quiet::{Quiet, quiet};
 use super::{AnyData, Command, LogStore, MachineStore, Node, Raft, Types, settings};
 use crate::{
-    BoxFuture, Config, Error, Log, Membership, Position, ReplicaId, Request, Response, Role, Snapshot,
-    StateMachine, Status, Term, Transport, Vote,
+    BoxFuture, Config, Error, Log, Membership, Position, Pressure, ReplicaId, Request, Response, Role,
+    Snapshot, StateMachine, Status, Term, Transport, Vote,
 };
 
 pub(crate) struct Driver {
@@ -141,6 +142,10 @@ impl Driver {
         command: Bytes,
     ) -> BoxFuture<'_, Result<(Position, Bytes), Error>> {
         quiet(self.during(term, async move {
+            while self.pressure().is_full {
+                sleep(PRESSURE_POLL_INTERVAL).await;
+                self.leading().filter(|led| *led == term).ok_or_else(|| self.not_leader())?;
+            }
             for _ in 0..LEASE_ATTEMPTS {
                 let (responder, applied) = ProgressResponder::complete_only();
                 let write = self.raft.write(Command(command.clone())).with_leader(term.into_raft());
@@ -256,7 +261,10 @@ impl Driver {
     }
 
     pub(crate) fn handle(&self, request: Request) -> BoxFuture<'_, Result<Response, Error>> {
-        quiet(answer(&self.raft, request))
+        quiet(async {
+            self.admit(matches!(&request, Request::Append { entries, .. } if !entries.is_empty())).await?;
+            answer(&self.raft, request).await
+        })
     }
 
     pub(crate) fn install(
@@ -269,6 +277,7 @@ impl Driver {
             if !vote.committed || vote.term.leader == self.id() || is_from_later_term {
                 return Err(Error::invalid("no leader can have sent this snapshot"));
             }
+            self.admit(false).await?;
             let snapshot = snapshot.into_raft().map_err(Error::invalid)?;
             let response = self.raft.install_full_snapshot(vote.into_raft(), snapshot).await;
             response.map(|response| Vote::from_raft(response.vote)).map_err(Error::stopped)
@@ -282,6 +291,21 @@ impl Driver {
             // Nothing is ever sent, so this waits for the channel to close.
             let _closed = self.storage_in_use.clone().changed().await;
         })
+    }
+
+    pub(crate) fn pressure(&self) -> Pressure {
+        self.machine.pressure()
+    }
+
+    /// openraft queues all requests while it waits for the disk, and their senders retry.
+    async fn admit(&self, needs_room: bool) -> Result<(), Error> {
+        loop {
+            match self.pressure() {
+                Pressure { is_stalled: true, .. } => return Err(Error::Stalled),
+                Pressure { is_full: true, .. } if needs_room => sleep(PRESSURE_POLL_INTERVAL).await,
+                Pressure { .. } => return Ok(()),
+            }
+        }
     }
 
     async fn change(&self, change: ChangeMembers<u64, Node>) -> Result<Position, Error> {
@@ -384,3 +408,5 @@ fn is_lapsed_lease(error: &ClientWriteError<Types>) -> bool {
 
 /// A confirmation that takes longer than the lease does not renew it. If several in a row do, the quorum is too slow.
 const LEASE_ATTEMPTS: usize = 5;
+/// Short next to the time that a disk needs for a full queue.
+const PRESSURE_POLL_INTERVAL: Duration = Duration::from_millis(10);

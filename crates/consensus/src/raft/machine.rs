@@ -10,7 +10,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 
 use super::{AnyData, InUse, Types};
-use crate::{Applied, BoxFuture, Entry, Snapshot, StateMachine};
+use crate::{Applied, BoxFuture, Entry, Pressure, Snapshot, StateMachine};
 
 /// Erases the snapshot type of a state machine.
 pub(crate) struct AnyMachine<M>(pub(crate) Arc<M>);
@@ -32,6 +32,10 @@ impl<M: StateMachine> StateMachine for AnyMachine<M> {
 
     fn install(&self, snapshot: Snapshot<AnyData>) -> BoxFuture<'_, io::Result<()>> {
         self.0.install(snapshot.downcast())
+    }
+
+    fn pressure(&self) -> Pressure {
+        self.0.pressure()
     }
 }
 

@@ -150,32 +150,19 @@ impl Voter {
         if present == target {
             return Ok(());
         }
-        let refusal = |error| self.refusal(&error);
-        let voters: BTreeSet<ReplicaId> = target.values().copied().collect();
-        // Learners of earlier attempts that have failed.
-        let membership = self.replica.status().membership;
-        let left: BTreeSet<ReplicaId> = membership
-            .nodes
-            .keys()
-            .copied()
-            .filter(|id| !membership.is_voter(*id) && !voters.contains(id))
-            .collect();
-        if !left.is_empty() {
-            self.replica.remove_learners(left).await.map_err(refusal)?;
-        }
+        let target = target.iter().map(|(node, id)| (*id, node.clone())).collect();
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
-        for (node, id) in target.iter().filter(|(_, id)| !membership.is_voter(**id)) {
-            let added = self.replica.add_learner(*id, node.clone()).await.map_err(refusal)?;
-            // A voter that no longer leads reports no progress, and its next step fails.
-            while self.replica.status().matched.get(id).is_some_and(|matched| *matched < Some(added.index)) {
-                if Instant::now() >= deadline {
-                    let why = format!("it has not received the log within {CATCH_UP_TIMEOUT:?}");
-                    return Err(Reply::CannotVote { node: node.clone(), why });
-                }
-                sleep(PROGRESS_POLL_INTERVAL).await;
+        // Under load a distant learner is always many entries behind.
+        while let Some(node) =
+            self.host.promote(&target, u64::MAX).await.map_err(|error| self.refusal(&error))?
+        {
+            if Instant::now() >= deadline {
+                let why = format!("it has not received the log within {CATCH_UP_TIMEOUT:?}");
+                return Err(Reply::CannotVote { node, why });
             }
+            sleep(PROGRESS_POLL_INTERVAL).await;
         }
-        self.replica.set_voters(voters).await.map_err(refusal)
+        Ok(())
     }
 
     /// Unless the change is invalid, the caller retries it at the current leader.

@@ -1,15 +1,15 @@
-//! Heartbeats, elections and hand-overs.
+//! A voter's timing, and its view of the connections to the other voters.
 //!
-//! A follower suspects its leader after a silence, or sooner if the connection to it has closed. Then it campaigns, with a
-//! pre-vote. These timers decide only when an election starts. Raft alone decides who wins it.
+//! A follower suspects its leader after a silence, or sooner if the connection to it has closed.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use consensus::{Config, ReplicaId, Role, Status};
-use tokio::time::{Instant, sleep, timeout};
+use consensus::{Config, Host, Replica, ReplicaId, Role, Status};
+use netkernel::NodeId;
+use tokio::time::{sleep, timeout};
 
+use super::state::VoterState;
 use super::voter::Voter;
 use crate::route::connected_nodes;
 
@@ -31,76 +31,31 @@ impl Timing {
     pub(super) fn config(self) -> Config {
         Config::default().lease(self.lease).request_timeout(self.request)
     }
+
+    pub(super) fn host(self, replica: Replica<VoterState>) -> Host<VoterState> {
+        Host::new(replica, self.silence, Some(HEARTBEAT))
+    }
 }
 
 impl Voter {
-    /// Sends heartbeats while this voter leads, and campaigns when it hears no leader.
-    pub(super) async fn run_timers(self: Arc<Self>) {
-        let (mut term, mut next_campaign) = (0, Instant::now());
-        loop {
-            let status = self.replica.status();
-            if std::mem::replace(&mut term, status.term) != status.term || status.role == Role::Leader {
-                self.defer_election();
-            }
-            let pause = match status.role {
-                Role::Stopped => return,
-                Role::Leader => {
-                    self.replica.heartbeat().await;
-                    HEARTBEAT
-                }
-                Role::Follower | Role::Candidate | Role::Learner => {
-                    self.watch_leader(&status, &mut next_campaign).await
-                }
-            };
-            let _changed = timeout(pause, self.replica.changed(&status)).await;
-        }
+    pub(super) fn is_connected(&self, node: &NodeId) -> bool {
+        connected_nodes(&*self.net).contains(node)
     }
 
-    /// Campaigns if the leader seems to be gone. Returns when to check again.
-    async fn watch_leader(&self, status: &Status, next_campaign: &mut Instant) -> Duration {
-        let silence = self.last_heard.lock().unwrap_or_else(PoisonError::into_inner).elapsed();
-        // A voter that has appended its own removal may be the only one that can commit it.
-        let voters: BTreeSet<ReplicaId> =
-            &status.membership.voter_ids() | &status.committed_membership.voter_ids();
-        let Some(rank) = voters.iter().position(|id| *id == self.id) else { return self.timing.silence };
-        let patience = if voters.len() == 1 {
-            Duration::ZERO
-        } else if silence < SILENCE_DISCONNECTED {
-            return SILENCE_DISCONNECTED - silence;
-        } else {
-            let leader = status.leader.and_then(|leader| status.membership.nodes.get(&leader));
-            let is_disconnected = leader.is_some_and(|leader| !connected_nodes(&*self.net).contains(leader));
-            if is_disconnected { SILENCE_DISCONNECTED } else { self.timing.silence }
-        };
-        if silence >= patience {
-            self.replica.suspect_leader().await;
+    /// Starts an election if the leader is silent and disconnected. Returns the time until that silence is reached.
+    pub(super) async fn watch_leader(&self, status: &Status) -> Option<Duration> {
+        let leader = status.membership.nodes.get(&status.leader.filter(|leader| *leader != self.id)?)?;
+        let left = SILENCE_DISCONNECTED.checked_sub(self.host.silence()).filter(|left| !left.is_zero());
+        if left.is_none() && !self.is_connected(leader) {
+            self.host.lose_leader(Duration::ZERO).await;
         }
-        // Voters take turns, and the first waits until the others suspect the leader too.
-        let turn = if voters.len() == 1 { 0 } else { u32::try_from(rank + 1).unwrap_or(1) };
-        if silence >= patience + STAGGER * turn && Instant::now() >= *next_campaign {
-            self.replica.campaign().await;
-            *next_campaign = Instant::now() + (silence / 4).clamp(HEARTBEAT, self.timing.silence);
-        }
-        if silence > 2 * self.timing.silence { HEARTBEAT } else { STAGGER / 2 }
-    }
-
-    /// A leader was heard, or an election has begun.
-    pub(super) fn defer_election(&self) {
-        *self.last_heard.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        left
     }
 
     /// If this voter leads, passes the leadership to the most advanced voter that it reaches, and waits until that one leads.
     pub(crate) async fn hand_over(&self) {
-        let (mut status, connected) = (self.replica.status(), connected_nodes(&*self.net));
-        let is_eligible = |id: &ReplicaId| {
-            *id != self.id
-                && status.membership.voters.last().is_some_and(|voters| voters.contains(id))
-                && status.membership.nodes.get(id).is_some_and(|node| connected.contains(node))
-        };
-        let successor =
-            status.matched.iter().filter(|(id, _)| is_eligible(id)).max_by_key(|(_, matched)| **matched);
-        let Some((&successor, _)) = successor else { return };
-        if self.replica.hand_over(successor).await.is_err() {
+        let mut status = self.replica.status();
+        if !self.host.hand_over(|node| self.is_connected(node)).await {
             return;
         }
         self.redirect_waiters();
@@ -144,4 +99,3 @@ const HEARTBEAT: Duration = Duration::from_millis(200);
 const SILENCE: Duration = Duration::from_millis(800);
 /// One missed heartbeat, from a leader whose connection has closed.
 const SILENCE_DISCONNECTED: Duration = Duration::from_millis(250);
-const STAGGER: Duration = Duration::from_millis(40);

@@ -59,7 +59,6 @@ impl Voter {
     }
 
     async fn commit(&self, commands: Bytes) -> Option<Vec<Outcome>> {
-        self.state.disk.wait_for_queue().await;
         let applied = self.replica.propose(self.replica.leading()?, commands).await;
         let (_, outcomes) = applied
             .inspect_err(|error| tracing::debug!(error = error.to_string(), "commands were not committed"))

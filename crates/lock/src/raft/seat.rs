@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use consensus::Reopening;
 use netkernel::host::{self, Tasks};
 use netkernel::{Net, NodeId};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::{Timing, Voter};
 
@@ -57,25 +58,23 @@ impl Seat {
 
     /// After a failure nothing in memory is trusted. The voter restarts from its file, as after a restart of the process.
     async fn supervise(self: Arc<Self>, (mut voter, mut tasks): (Arc<Voter>, Tasks), settings: Settings) {
-        let mut why = voter.stopped().await;
+        let (mut why, mut reopening) = (voter.stopped().await, Reopening::new(PAUSE_MAX));
         while !voter.has_resigned() {
             tracing::error!(
                 why,
                 "this node has stopped voting on locks; repair its disk or free space, and it resumes"
             );
             // A full disk lets the voter start, and fails its next write. All that is one outage.
-            let mut pause = PAUSE_MIN;
             loop {
                 voter.stop().await;
-                sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
-                if voter.has_resigned() {
-                    return;
-                }
-                let Ok(started) = self.open(&settings).await else { continue };
+                // A voter that has resigned meanwhile stays stopped.
+                let reopen = || async {
+                    if voter.has_resigned() { Some(None) } else { self.open(&settings).await.ok().map(Some) }
+                };
+                let Some(started) = reopening.retry(reopen).await else { return };
                 tasks.stop();
                 (voter, tasks) = started;
-                if timeout(STABLE_AFTER, voter.stopped()).await.is_err() {
+                if timeout(Reopening::STABLE_AFTER, voter.stopped()).await.is_err() {
                     break;
                 }
             }
@@ -85,6 +84,4 @@ impl Seat {
     }
 }
 
-const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-const STABLE_AFTER: Duration = Duration::from_secs(30);

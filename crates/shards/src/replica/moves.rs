@@ -11,22 +11,25 @@ use super::Node;
 use super::peers::SILENCE;
 use super::placement::{Layout, Placement, Step};
 use super::shard::{RETRY, Shard};
-use crate::format::{ReplicaRequest, Request};
+use crate::format::{ReplicaRequest, Request, Trailer};
 
 impl Shard {
     /// Moves replicas and leadership to where they belong. Returns when it has begun a hand-over.
     pub(super) async fn place(&self, node: &Node) {
+        self.load_factor(node).await;
         let mut layouts = node.layout.subscribe();
         loop {
             let (layout, status) = (Arc::clone(&layouts.borrow_and_update()), self.replica.status());
             let step = self.placement(&layout, &status).next_step(self.replica.id());
             let has_progressed = match step {
+                // In this task, so that no replica is added between the check of the versions and their entry.
+                Step::Rest if !self.commit_configuration(&layout, &status).await => false,
                 Step::Rest => {
                     let _never_closed = layouts.changed().await;
                     continue;
                 }
                 Step::HandOver(successors) => {
-                    if let Some(to) = successors.into_iter().find(|id| is_up_to_date(&status, *id))
+                    if let Some(to) = successors.into_iter().find(|id| status.is_caught_up(*id, LAG_MAX))
                         && self.replica.hand_over(to).await.is_ok()
                     {
                         return;
@@ -51,38 +54,39 @@ impl Shard {
         &self,
         node: &Node,
         status: &Status,
-        mut voters: BTreeSet<ReplicaId>,
+        keep: BTreeSet<ReplicaId>,
         new: &[NodeId],
     ) -> Option<()> {
-        let mut is_filled = true;
+        let mut target = status.membership.nodes.clone();
+        target.retain(|id, _| keep.contains(id));
         for to in new {
             let since = self.replica.status().last_index.unwrap_or(0);
             let request = ReplicaRequest::Host { generation: self.generation, since };
             let request = Request::Replica { store: self.store.id, shard: self.number, request };
-            let id: ReplicaId = node.ask(to, &request, SILENCE).await.ok()?;
             // Only the node's own answer shows that a learner is lost. Its last heartbeat may be older than the learner.
-            let is_lost = |(other, at): &(&ReplicaId, &NodeId)| {
-                *at == to && **other != id && !status.membership.is_voter(**other)
-            };
-            if let Some((lost, _)) = status.membership.nodes.iter().find(is_lost) {
-                return self.replica.remove_learners(BTreeSet::from([*lost])).await.ok();
-            }
-            if !status.membership.nodes.contains_key(&id) {
-                self.replica.add_learner(id, to.clone()).await.ok()?;
-            }
-            is_filled &= is_up_to_date(status, id);
-            voters.insert(id);
+            let (id, Trailer(version)) = node.ask(to, &request, SILENCE).await.ok()?;
+            // That heartbeat may even be of an earlier process, with another release.
+            (version.unwrap_or(1_u32) >= node.disk.version()).then_some(())?;
+            target.insert(id, to.clone());
         }
-        (is_filled && voters != status.membership.voter_ids()).then_some(())?;
-        self.replica.set_voters(voters).await.ok()
+        target.keys().ne(&status.membership.voter_ids()).then_some(())?;
+        self.host.promote(&target, LAG_MAX).await.ok()?.is_none().then_some(())
     }
 
     pub(super) fn placement<'a>(&self, layout: &'a Layout, status: &'a Status) -> Placement<'a> {
         Placement {
             layout,
             shard: self.number,
-            copies: self.store.copies.into(),
+            copies: layout.copies(self.store).into(),
             membership: &status.membership,
+        }
+    }
+
+    /// Whether it leads, and all replicas have nearly all entries.
+    pub(super) fn has_no_laggard(&self) -> bool {
+        self.replica.leading().is_some() && {
+            let status = self.replica.status();
+            status.membership.nodes.keys().all(|id| status.is_caught_up(*id, LAG_MAX))
         }
     }
 
@@ -98,13 +102,6 @@ impl Shard {
         (status.role == Role::Leader || status.leader.is_none())
             && status.membership.nodes.iter().any(could_lead)
     }
-}
-
-/// Whether a replica has the current membership, and nearly all entries.
-fn is_up_to_date(status: &Status, id: ReplicaId) -> bool {
-    let needed = status.last_index.map(|last| last.saturating_sub(LAG_MAX));
-    let needed = needed.max(status.membership_at.map(|position| position.index));
-    status.matched.get(&id).is_some_and(|matched| matched.is_some() && *matched >= needed)
 }
 
 /// A follower of a busy shard is always a few entries behind.

@@ -1,14 +1,12 @@
 //! One replica on a node: it campaigns when its shard has no leader, and while it leads it serves and places the other replicas.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consensus::{Replica, Response, Role, Status, Term};
+use consensus::{Host, Replica, Response, Role, Status, Term};
 use netkernel::host::Tasks;
 use netkernel::{NodeId, host};
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::Node;
@@ -24,6 +22,7 @@ pub(super) struct Shard {
     pub(super) number: ShardId,
     pub(super) generation: u64,
     pub(super) replica: Arc<Replica<Machine>>,
+    pub(super) host: Host<Machine>,
     pub(super) machine: Arc<Machine>,
     /// The last membership that does not delete this replica, because a leader is about to add it.
     pub(super) since: AtomicU64,
@@ -33,17 +32,13 @@ pub(super) struct Shard {
     pub(super) tasks: Tasks,
     pub(super) phase: Mutex<Phase>,
     state: Mutex<State>,
-    /// The time of the election has moved forward, or followers need a heartbeat.
-    alert: Notify,
 }
 
 struct State {
     /// As of the last change of role, term or membership.
     status: Status,
-    election_at: Instant,
     /// The term of the last claim that this replica has heard or made, and when. `None` after the leader's session has ended.
     last_claim: Option<(u64, Instant)>,
-    needs_heartbeat: bool,
     /// What this replica had applied when it last made its claim, and the time before.
     announced: [u64; 2],
 }
@@ -56,11 +51,10 @@ impl Shard {
         machine: Arc<Machine>,
     ) -> Arc<Self> {
         let status = replica.status();
-        let is_alone = status.membership.voter_ids() == BTreeSet::from([replica.id()]);
-        let election_at = Instant::now() + if is_alone { Duration::ZERO } else { SILENCE + jitter() };
         let shard = Arc::new(Self {
             number: machine.shard,
             generation: machine.rows.stored().generation,
+            host: Host::new(replica.clone(), SILENCE, None),
             replica: Arc::new(replica),
             machine,
             since: AtomicU64::new(0),
@@ -68,15 +62,9 @@ impl Shard {
             store,
             tasks: node.tasks.child(),
             phase: Mutex::new(Phase::Following),
-            state: Mutex::new(State {
-                status,
-                election_at,
-                last_claim: None,
-                needs_heartbeat: false,
-                announced: [0; 2],
-            }),
-            alert: Notify::new(),
+            state: Mutex::new(State { status, last_claim: None, announced: [0; 2] }),
         });
+        shard.tasks.spawn(Arc::clone(&shard).run_timers(Arc::clone(node)));
         shard.tasks.spawn(Arc::clone(&shard).run(Arc::clone(node)));
         shard
     }
@@ -88,8 +76,11 @@ impl Shard {
         self.replica.shutdown().await;
     }
 
+    async fn run_timers(self: Arc<Self>, node: Arc<Node>) {
+        self.host.run(|at| node.layout.borrow().present.get(at).is_some_and(|at| !at.is_stopping)).await;
+    }
+
     async fn run(self: Arc<Self>, node: Arc<Node>) {
-        let mut campaigns = 0;
         loop {
             let status = self.observe();
             if status.role == Role::Stopped {
@@ -106,26 +97,8 @@ impl Shard {
                     _broken = self.serve(&node, term) => return,
                 }
                 self.enter(Phase::Following);
-                locked(&self.state).election_at = Instant::now() + SILENCE + jitter();
-                continue;
-            }
-            let election_at = locked(&self.state).election_at;
-            if election_at <= Instant::now() {
-                // Later attempts leave more time, for slow networks and for a side without a quorum.
-                let pause = (CAMPAIGN_MIN + CAMPAIGN_MIN / 4 * campaigns).min(SILENCE);
-                locked(&self.state).election_at = Instant::now() + pause + jitter();
-                campaigns = (campaigns + 1).min(100);
-                self.replica.campaign().await;
-                continue;
-            }
-            host::select! {
-                () = self.replica.changed(&status) => {}
-                () = self.alert.notified() => campaigns = 0,
-                () = tokio::time::sleep_until(election_at) => {
-                    if locked(&self.state).election_at > election_at {
-                        campaigns = 0;
-                    }
-                }
+            } else {
+                self.replica.changed(&status).await;
             }
         }
     }
@@ -143,18 +116,13 @@ impl Shard {
             if self.replica.leading() != Some(term) {
                 return;
             }
-            if std::mem::take(&mut locked(&self.state).needs_heartbeat) {
-                self.replica.heartbeat().await;
-            }
-            host::select! {
-                () = self.replica.changed(&status) => {}
-                () = self.alert.notified() => {}
-            }
+            self.host.changed(&status).await;
         }
     }
 
     pub(super) fn hosted(&self) -> Hosted {
-        Hosted { shard: self.number, id: self.replica.id(), applied: self.machine.rows.applied_index() }
+        let applied = self.machine.rows.applied_index().filter(|_| !self.replica.is_in_doubt());
+        Hosted { shard: self.number, id: self.replica.id(), applied }
     }
 
     pub(super) fn claim(&self, me: &NodeId) -> Option<Claim> {
@@ -178,12 +146,11 @@ impl Shard {
     pub(super) fn hear_leader(&self, claim: &Claim) {
         let mut state = locked(&self.state);
         if claim.leader.generation == self.generation && claim.leader.term.number >= state.status.term {
-            state.election_at = Instant::now() + SILENCE + jitter();
+            self.host.hear_leader();
             state.last_claim = Some((claim.leader.term.number, Instant::now()));
             // A leader that was deposed learns it from the answers.
             if state.status.role == Role::Leader && self.replica.leading() < Some(claim.leader.term) {
-                state.needs_heartbeat = true;
-                self.alert.notify_one();
+                self.host.request_heartbeat();
             }
         }
     }
@@ -206,22 +173,18 @@ impl Shard {
 
     /// A follower that has restarted does not know what is committed until its leader sends something.
     pub(super) fn hear_follower(&self, hosted: &Hosted) {
-        let mut state = locked(&self.state);
+        let state = locked(&self.state);
         let is_member =
             state.status.role == Role::Leader && state.status.membership.nodes.contains_key(&hosted.id);
         if is_member && hosted.applied < Some(state.announced[1]) {
-            state.needs_heartbeat = true;
-            self.alert.notify_one();
+            self.host.request_heartbeat();
         }
     }
 
     /// The session with the leader has ended, so the election need not wait for its silence or its lease.
     pub(super) async fn lose_leader(&self) {
         locked(&self.state).last_claim = None;
-        self.replica.suspect_leader().await;
-        let election_at = &mut locked(&self.state).election_at;
-        *election_at = (*election_at).min(Instant::now() + RECONNECT + jitter());
-        self.alert.notify_one();
+        self.host.lose_leader(RECONNECT).await;
     }
 
     /// Stops acknowledging if the claim proves that this replica is no longer part of its group. True the first time.
@@ -238,23 +201,8 @@ impl Shard {
             && claim.membership_index > self.since.load(Ordering::Relaxed)
             && log.close_if_removed_at(claim.membership_index)
     }
-
-    /// Releases the entries that the last checkpoint has made unnecessary.
-    pub(super) async fn compact(&self, budget: u64) {
-        let stored = self.machine.rows.stored().applied.position;
-        if let Some(index) = stored.and_then(|stored| self.machine.log.checkpointed(stored.index, budget)) {
-            self.replica.compact(index).await;
-        }
-    }
 }
 
-/// Keeps two voters from campaigning at the same moment.
-fn jitter() -> Duration {
-    Duration::from_millis(host::random() % 150)
-}
-
-/// Time for a pre-vote and a vote with its disk writes.
-const CAMPAIGN_MIN: Duration = Duration::from_millis(200);
 /// Time for a leader whose connection was only reset to make its claim again.
 const RECONNECT: Duration = Duration::from_millis(150);
 /// Shorter than [`SILENCE`], so that it has ended on all replicas when the first one campaigns against a silent leader.
