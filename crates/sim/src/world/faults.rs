@@ -157,6 +157,15 @@ impl World {
         self.with(name, State::fill_disk);
     }
 
+    /// Gives the disk a capacity of `bytes`, until it is filled or [repaired](Self::repair_disk).
+    #[track_caller]
+    pub fn limit_disk(&self, name: &str, bytes: u64) {
+        self.with(name, |state, machine| {
+            state.machines[machine].disk.set_capacity(Some(bytes));
+            state.begin(machine, Condition::DiskFull, format!("its disk holds {bytes} bytes"));
+        });
+    }
+
     /// Lets each `fsync` fail until the disk is [repaired](Self::repair_disk). What it was to sync may never be stored.
     #[track_caller]
     pub fn fail_syncs(&self, name: &str) {
