@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use genserver::{Callers, System, Tagged};
 use keyed::{Key, Owners};
+use netkernel::host::Limit;
 use netkernel::statistics::Subject;
 use netkernel::{Executed, NodeId, host};
 use serde::de::DeserializeOwned;
@@ -70,7 +71,7 @@ impl Client {
 
     /// When a request that begins now ends.
     pub(crate) fn deadline(&self, timeout: Option<Duration>) -> Instant {
-        Instant::now() + self.system.time_allowed(timeout).min(TIMEOUT_MAX)
+        Instant::now() + self.system.time_allowed(timeout).min(RETRY_TIME_MAX.millis())
     }
 
     /// Sends a message to a key, so that it takes effect at most once.
@@ -210,5 +211,7 @@ impl fmt::Debug for Client {
     }
 }
 
-/// The longest that a call is retried. Its receipt is kept longer.
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(30 * 60);
+/// The longest that a call is retried. Its receipt is kept longer.
+pub(crate) const RETRY_TIME_MAX: Limit =
+    Limit::new("ms of a call's retries", TIMEOUT_MAX.as_millis() as usize, 5_000);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use netkernel::Responder;
+use netkernel::host::Limit;
 use shards::{Broken, Snapshot};
 use tokio::time::Instant;
 
@@ -72,7 +73,7 @@ pub(crate) fn step(leader: &Arc<Leader>, id: u64, step: BackupStep, responder: R
             drop(state);
             leader.spawn(async move {
                 let reply = match snapshot {
-                    Some(snapshot) => Reply::done(&snapshot.scan(from, until, PAGE_ROWS).await?),
+                    Some(snapshot) => Reply::done(&snapshot.scan(from, until, PAGE_ROWS.get()).await?),
                     None => Reply::Failed(Error::unavailable(INTERRUPTED)),
                 };
                 reply.send(responder);
@@ -100,4 +101,4 @@ const BACKUPS_MAX: usize = 4;
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// A reader takes the shards in turn, and renews them all meanwhile.
 const IDLE_MAX: Duration = Duration::from_secs(120);
-const PAGE_ROWS: usize = 4_096;
+const PAGE_ROWS: Limit = Limit::new("rows of a page of a backup", 4_096, 1);

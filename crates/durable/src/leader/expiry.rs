@@ -1,9 +1,9 @@
 //! Deletes receipts and idle keys when their shard time has come.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
+use netkernel::host::{self, Limit};
 use shards::Broken;
 use tokio::time::Instant;
 
@@ -22,14 +22,14 @@ pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
         let next = {
             let mut state = leader.state();
             let until = rows::expiry(state.gate.time_ms(), &[]);
-            let (page, mut writes) = (state.gate.scan(&from, &until, PAGE_ROWS)?, Vec::new());
+            let (page, mut writes) = (state.gate.scan(&from, &until, PAGE_ROWS.get())?, Vec::new());
             for (row, _) in page.rows {
                 expire_row(&leader, &mut state, &row, &mut writes)?;
                 writes.push((row, None));
             }
             failing::review(&leader, &mut state, &mut writes)?;
             // Shard time is stored with each entry. Without one, a shard that often changes its leader would never age.
-            if saved.elapsed() >= TIME_SAVED_EVERY
+            if saved.elapsed() >= TIME_SAVED_EVERY.millis()
                 && state.gate.first(until.clone(), &rows::end_of(b"X"))?.is_some()
             {
                 state.gate.save_time();
@@ -47,7 +47,7 @@ pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
             None => {
                 let abandoned = leader.state().mailboxes.take_abandoned();
                 mailbox::reject_abandoned(abandoned);
-                tokio::time::sleep(EXPIRY_PERIOD).await;
+                tokio::time::sleep(EXPIRY_PERIOD.millis()).await;
             }
         }
     }
@@ -84,12 +84,13 @@ fn expire_row(
         writes.push((rows::expiry(again_ms, &row), Some(Bytes::new())));
     } else if writes.iter().all(|(written, _)| *written != row) {
         state.gate.counters.keys = state.gate.counters.keys.saturating_sub(key.is_some().into());
+        host::reached("a row expires");
         writes.push((row, None));
     }
     Ok(())
 }
 
-const PAGE_ROWS: usize = 256;
-const EXPIRY_PERIOD: Duration = Duration::from_secs(10);
-const TIME_SAVED_EVERY: Duration = Duration::from_secs(600);
+const PAGE_ROWS: Limit = Limit::new("rows of a page of expired rows", 256, 1);
+const EXPIRY_PERIOD: Limit = Limit::new("ms between expiries", 10_000, 250);
+const TIME_SAVED_EVERY: Limit = Limit::new("ms between saves of shard time", 600_000, 1_000);
 const RECHECK_MS_MAX: u64 = 3_600_000;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use genserver::Callers;
 use keyed::Key;
 use netkernel::Responder;
+use netkernel::host::Limit;
 use netkernel::trace::Trace;
 use tokio::time::Instant;
 
@@ -268,7 +269,7 @@ impl Mailboxes {
 
     /// Whether idle keys should leave memory at once.
     pub(crate) fn is_crowded(&self, shards: u16) -> bool {
-        self.active.len() > (RESIDENT_MAX / usize::from(shards)).min(ACTIVE_MAX / 4)
+        self.active.len() > (RESIDENT_MAX.get() / usize::from(shards)).min(ACTIVE_MAX / 4)
     }
 }
 
@@ -302,7 +303,7 @@ const ACTIVE_MAX: usize = 16_384;
 const REMINDED_MAX: usize = ACTIVE_MAX / 2;
 const STALLED: Duration = Duration::from_secs(1);
 /// How many keys of a store stay in memory while they are idle, over all shards. Memory then does not grow with the number of keys.
-const RESIDENT_MAX: usize = 8_192;
+const RESIDENT_MAX: Limit = Limit::new("resident keys", 8_192, 1);
 /// One key can take half of it.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 /// What a waiting call takes besides its message.

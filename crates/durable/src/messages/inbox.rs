@@ -7,6 +7,7 @@ use bytes::Bytes;
 use genserver::Tagged;
 use keyed::Key;
 use netkernel::Responder;
+use netkernel::host::Limit;
 use shards::{Broken, Gate, Rule, ShardId, encode};
 
 use super::rows::received;
@@ -78,7 +79,7 @@ pub(crate) fn is_full(leader: &Leader, state: &mut State, key: &Key, limit: usiz
     // It counts beyond the limit, so that an inbox which is far too long is not counted again for each message.
     let is_enough = |size: Size| size.messages / 2 >= limit || size.bytes / 2 >= INBOX_BYTES_MAX;
     while let Some(from) = next.take_if(|_| !is_enough(size)) {
-        let page = state.gate.scan(&from, &end, PAGE_ROWS)?;
+        let page = state.gate.scan(&from, &end, PAGE_ROWS.get())?;
         for (_, value) in &page.rows {
             size.bytes += leader.term.health.decode::<Scheduled>(value)?.message.body.len();
         }
@@ -149,4 +150,4 @@ fn report(leader: &Leader, state: &mut State, key: &Key) -> Result<Option<FullIn
 const INBOX_BYTES_MAX: usize = 64 << 20;
 const LONG_MESSAGES: usize = 256;
 const LONG_BYTES: usize = 1 << 20;
-const PAGE_ROWS: usize = 1_024;
+const PAGE_ROWS: Limit = Limit::new("rows of a page of an inbox", 1_024, 1);

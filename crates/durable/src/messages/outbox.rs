@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use keyed::Key;
+use netkernel::host::{self, Limit};
 use shards::{Broken, ShardId, encode};
 use tokio::time::Instant;
 
@@ -61,10 +62,13 @@ pub(crate) fn prepare(
         outgoing.writes.push((outbox(target, state.gate.next_number()), Some(value)));
     }
     // A shard that is down can fill the outbox. Those that keep up still get their messages.
-    let is_full = state.gate.counters.outbox_bytes + outgoing.bytes.values().sum::<u64>() > OUTBOX_BYTES_MAX;
-    let lags =
-        |target: &ShardId| state.outbox.queued.get(target).is_some_and(|bytes| *bytes > RESERVED_BYTES);
+    let is_full = state.gate.counters.outbox_bytes + outgoing.bytes.values().sum::<u64>()
+        > OUTBOX_BYTES_MAX.get() as u64;
+    let lags = |target: &ShardId| {
+        state.outbox.queued.get(target).is_some_and(|bytes| *bytes > RESERVED_BYTES.get() as u64)
+    };
     if is_full && outgoing.bytes.keys().any(lags) {
+        host::reached("the outbox is full");
         return Err(Failure::Turn(Error::Overloaded));
     }
     Ok(outgoing)
@@ -105,7 +109,7 @@ async fn deliver_all(leader: Arc<Leader>, target: ShardId) -> Result<(), Broken>
     loop {
         leader.state().outbox.forwarding.insert(target, false);
         // Not through the gate: a message must not leave before its turn is committed.
-        let Page { rows: found, next } = leader.term.scan_committed(&from, &until, PAGE_ROWS)?;
+        let Page { rows: found, next } = leader.term.scan_committed(&from, &until, PAGE_ROWS.get())?;
         if let Some((last, _)) = found.last() {
             from = rows::after(last);
             deliver(&leader, target, found).await?;
@@ -176,12 +180,12 @@ async fn await_room(leader: Arc<Leader>, target: ShardId, key: Key) -> Result<()
     Ok(())
 }
 
-const OUTBOX_BYTES_MAX: u64 = 64 << 20;
+const OUTBOX_BYTES_MAX: Limit = Limit::new("bytes of the outbox", 64 << 20, 32);
 /// What may wait for each shard even while the outbox is full.
-const RESERVED_BYTES: u64 = 256 << 10;
+const RESERVED_BYTES: Limit = Limit::new("bytes of the outbox for each shard", 256 << 10, 16);
 /// A longer cycle of full inboxes is not detected.
 const WAITS_FOR_MAX: usize = 32;
-const PAGE_ROWS: usize = 256;
+const PAGE_ROWS: Limit = Limit::new("rows of a page of the outbox", 256, 1);
 const SEND_WITHIN: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const ROOM_CHECK: Duration = Duration::from_millis(500);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use netkernel::host::Limit;
 use shards::{Broken, Clock, Gate, Time, encode};
 use tokio::time::Instant;
 
@@ -79,7 +80,7 @@ fn is_ahead(set_ms: u64, now: Time) -> bool {
 /// Gives a fallback to those items in the next page of the index that were set in what is now the future.
 fn search(leader: &Leader, state: &mut State, now: Time, writes: &mut Vec<Write>) -> Result<(), Broken> {
     let Some(from) = state.timers.corrections.search.clone() else { return Ok(()) };
-    let (page, health) = (state.gate.scan(&from, &rows::end_of(b"D"), PAGE_ROWS)?, &leader.term.health);
+    let (page, health) = (state.gate.scan(&from, &rows::end_of(b"D"), PAGE_ROWS.get())?, &leader.term.health);
     for (index, value) in page.rows.into_iter().filter(|(_, value)| !value.is_empty()) {
         let (set_ms, (_, row)) = (health.decode(&value)?, health.parsed(rows::parse_index(&index))?);
         let item = if is_ahead(set_ms, now) { state.gate.get(&row)? } else { None };
@@ -128,7 +129,7 @@ fn fire(leader: &Arc<Leader>, state: &mut State, now: Time, writes: &mut Vec<Wri
     let (future, mut next_ms) = (fallback(time_ms + 1, &[]), u64::MAX);
     let mut from = Some(fallback(0, &[]));
     while let Some(first) = from.take_if(|_| writes.is_empty()) {
-        let page = state.gate.scan(&first, &future, PAGE_ROWS)?;
+        let page = state.gate.scan(&first, &future, PAGE_ROWS.get())?;
         for (index, value) in page.rows {
             let ((_, row), Fallback { due_ms, cron }) =
                 (health.parsed(rows::parse_index(&index))?, health.decode(&value)?);
@@ -157,7 +158,7 @@ fn fire(leader: &Arc<Leader>, state: &mut State, now: Time, writes: &mut Vec<Wri
     Ok(())
 }
 
-const PAGE_ROWS: usize = 256;
+const PAGE_ROWS: Limit = Limit::new("rows of a page of rescheduled reminders", 256, 1);
 /// Debian's cron treats a larger change of the clock as a correction.
 const STEP_MS_MAX: u64 = 3 * 3_600_000;
 const RECHECK_MS: u64 = 10_000;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use keyed::Key;
 use netkernel::Responder;
+use netkernel::host::Limit;
 use shards::Broken;
 
 use super::rows::{
@@ -124,7 +125,7 @@ pub(crate) fn trouble(leader: &Leader, state: &State, row: &[u8]) -> Result<Trou
 pub(crate) fn review(leader: &Leader, state: &mut State, writes: &mut Vec<Write>) -> Result<(), Broken> {
     let first = failing(&[]);
     let from = state.failing.next.take().unwrap_or_else(|| first.clone());
-    let page = state.gate.scan(&from, &rows::end_of(&first), PAGE_ROWS)?;
+    let page = state.gate.scan(&from, &rows::end_of(&first), PAGE_ROWS.get())?;
     state.failing.next = page.next;
     for (index, _) in page.rows {
         let row = leader.term.health.parsed(parse_failing(&index))?;
@@ -184,7 +185,8 @@ fn retry_page(
     (from, prefix): (&[u8], &[u8]),
     is_wanted: &(dyn Fn(&Key, &Scheduled, &Trouble) -> bool + Sync),
 ) -> Result<Option<Retried>, Broken> {
-    let (page, health) = (state.gate.scan(from, &rows::end_of(prefix), PAGE_ROWS)?, &leader.term.health);
+    let (page, health) =
+        (state.gate.scan(from, &rows::end_of(prefix), PAGE_ROWS.get())?, &leader.term.health);
     let (now_ms, mut items) = (leader.term.clock.now().earliest_ms, 0);
     for (index, _) in page.rows {
         let row = health.parsed(parse_failing(&index))?;
@@ -203,7 +205,7 @@ fn retry_page(
     Ok(Some(Retried { items, next: page.next }))
 }
 
-const PAGE_ROWS: usize = 256;
+const PAGE_ROWS: Limit = Limit::new("rows of a page of failing reminders", 256, 1);
 const ERROR_CHARACTERS_MAX: usize = 300;
 /// Senders resume this soon after an inbox has room again.
 const FULL_INBOX_PAUSE_MAX: Duration = Duration::from_secs(60);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use keyed::Key;
+use netkernel::host::Limit;
 use shards::{Broken, Gate};
 use tokio::sync::Notify;
 
@@ -80,7 +81,7 @@ fn step(leader: &Arc<Leader>, state: &mut State) -> Result<Option<Duration>, Bro
 
 fn wake_due(leader: &Arc<Leader>, state: &mut State, now_ms: u64) -> Result<Option<Duration>, Broken> {
     let (health, future) = (&leader.term.health, due(now_ms.saturating_add(1), &[]));
-    let page = state.gate.scan(&state.timers.from, &future, PAGE_ROWS)?;
+    let page = state.gate.scan(&state.timers.from, &future, PAGE_ROWS.get())?;
     for (row, _) in page.rows {
         let key =
             health.parsed(rows::parse_index(&row).and_then(|(_, row)| Some(parse_scheduled(&row)?.0)))?;
@@ -108,7 +109,7 @@ fn wake_due(leader: &Arc<Leader>, state: &mut State, now_ms: u64) -> Result<Opti
     Ok(next_ms.map(|next_ms| Duration::from_millis(next_ms - now_ms)))
 }
 
-const PAGE_ROWS: usize = 256;
+const PAGE_ROWS: Limit = Limit::new("rows of a page of due reminders", 256, 1);
 /// The wall clock may jump while the task sleeps.
 pub(super) const CLOCK_CHECK: Duration = Duration::from_secs(5);
 /// How long the leader's tasks wait while many keys that they have woken are still working.

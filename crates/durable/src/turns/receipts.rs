@@ -12,6 +12,7 @@ use serde::Serialize;
 use shards::{Broken, encode};
 
 use super::rows::{Receipt, meaning, named_receipt, slot_receipt};
+use crate::client::RETRY_TIME_MAX;
 use crate::error::Error;
 use crate::leader::State;
 use crate::rows::{self, Expiring, Write};
@@ -103,7 +104,8 @@ pub(super) fn write_receipt(state: &State, answer: &Answer, writes: &mut Vec<Wri
     if is_superseded || reply.as_ref().is_err_and(|error| error.executed() == Executed::No) {
         return Ok(());
     }
-    let life = if request.is_named { IDEMPOTENCY_KEY_LIFE } else { RECEIPT_LIFE };
+    // Twice as long as a caller may retry.
+    let life = if request.is_named { IDEMPOTENCY_KEY_LIFE } else { 2 * RETRY_TIME_MAX.millis() };
     let expires_ms = state.gate.time_ms() + schedule::milliseconds(life);
     let mut write = |row: Bytes, is_new: bool, reply| {
         writes.extend(is_new.then(|| (rows::expiry(expires_ms, &row), Some(Bytes::new()))));
@@ -117,8 +119,6 @@ pub(super) fn write_receipt(state: &State, answer: &Answer, writes: &mut Vec<Wri
     Ok(())
 }
 
-/// Twice as long as a caller may retry.
-const RECEIPT_LIFE: Duration = crate::client::TIMEOUT_MAX.saturating_mul(2);
 const IDEMPOTENCY_KEY_LIFE: Duration = Duration::from_secs(24 * 3_600);
 
 #[cfg(test)]
