@@ -1,0 +1,39 @@
+//! The layout with one checksum for each record.
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{BLOCK_BYTES, CHECKSUM_BYTES, Contents, GAP, HEADER_BYTES, Header, LOST_COMMIT};
+
+pub(super) fn encode(header: Header, record: &[u8], owner: u64) -> Vec<u8> {
+    let mut bytes = [header.encode().as_flattened(), record].concat();
+    let checksum = xxh3_64_with_seed(&bytes[CHECKSUM_BYTES..], owner);
+    bytes[..CHECKSUM_BYTES].copy_from_slice(&checksum.to_le_bytes());
+    bytes
+}
+
+pub(super) fn read(file: &[u8], owner: u64, epoch: u64) -> Result<Contents, &'static str> {
+    let (mut records, mut end) = (Vec::new(), BLOCK_BYTES);
+    for offset in (BLOCK_BYTES..file.len()).step_by(BLOCK_BYTES) {
+        match parse(file, offset, owner) {
+            Some((later, _)) if later > epoch => return Err(LOST_COMMIT),
+            Some((same, _)) if same == epoch && offset != end => return Err(GAP),
+            Some((same, record)) if same == epoch => {
+                end += (HEADER_BYTES + record.len()).next_multiple_of(BLOCK_BYTES);
+                records.push(record.to_vec());
+            }
+            Some(_) | None => {}
+        }
+    }
+    // Anything else may be the middle of an earlier epoch's record, or the remains of one of this epoch.
+    let is_unused = file.get(end..end + BLOCK_BYTES).is_none_or(|block| block == [0; BLOCK_BYTES]);
+    Ok(Contents { records, is_in_doubt: !is_unused && parse(file, end, owner).is_none() })
+}
+
+/// The epoch and the bytes of the record at `offset`, if a whole one starts there.
+fn parse(file: &[u8], offset: usize, owner: u64) -> Option<(u64, &[u8])> {
+    let rest = file.get(offset..)?;
+    let (checksum, header) = Header::decode(rest).filter(|(_, header)| header.offset == offset as u64)?;
+    let end = HEADER_BYTES.checked_add(usize::try_from(header.length).ok()?)?;
+    let is_whole = xxh3_64_with_seed(rest.get(CHECKSUM_BYTES..end)?, owner) == checksum;
+    is_whole.then_some((header.epoch, &rest[HEADER_BYTES..end]))
+}
