@@ -17,6 +17,11 @@ pub struct Status {
     pub store: Option<u64>,
     /// The replication factor.
     pub copies: u8,
+    /// The version of the store that this node's files have: 1 is that of release 0.1.2. 0 while this node knows no store.
+    pub version: u32,
+    /// The nodes that run an earlier release or hold the version. They keep the version from rising, as do nodes with replicas that
+    /// are down. Once it has risen they get no replicas.
+    pub outdated: Vec<NodeId>,
     /// All shards, in order.
     pub shards: Vec<ShardStatus>,
     /// The pages of snapshots that the running members have received. It changes while a replica is being filled.
@@ -72,6 +77,11 @@ pub enum Problem {
         /// The key, with its kind.
         key: String,
     },
+    /// The last record of this node's journal was torn or damaged. These replicas do not vote until all other voters have answered.
+    InDoubt {
+        /// Their shards.
+        shards: Vec<u16>,
+    },
     /// This node's wall clock disagrees with those of the other members. Reminders follow the majority, or wait if there is none.
     WrongClock {
         /// How far it is ahead. Negative if it is behind.
@@ -81,7 +91,7 @@ pub enum Problem {
 
 impl Status {
     pub(crate) fn new(status: shards::Status, counts: Counts) -> Self {
-        let shards::Status { store, copies, shards, pages_copied, problems, .. } = status;
+        let shards::Status { store, copies, version, outdated, shards, pages_copied, problems, .. } = status;
         let problem = |problem| match problem {
             shards::Problem::Disk { reason } => Some(Problem::Disk { reason }),
             shards::Problem::RestoredFolder => Some(Problem::RestoredFolder),
@@ -89,11 +99,12 @@ impl Status {
             shards::Problem::StoreUnknown { node } => Some(Problem::StoreUnknown { node }),
             shards::Problem::OtherStore { nodes } => Some(Problem::OtherStore { nodes }),
             shards::Problem::MissingKind { kind } => Some(Problem::MissingKind { kind }),
+            shards::Problem::InDoubt { shards } => Some(Problem::InDoubt { shards }),
             shards::Problem::WrongClock { ahead_ms } => Some(Problem::WrongClock { ahead_ms }),
             _ => None,
         };
         let problems = problems.into_iter().filter_map(problem).collect();
-        Self { store, copies, shards, pages_copied, problems, counts }
+        Self { store, copies, version, outdated, shards, pages_copied, problems, counts }
     }
 }
 

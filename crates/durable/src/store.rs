@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use genserver::{GenServer, System, Wire};
 use keyed::Owners;
-use shards::{Host, Recovery};
+use shards::{FactorError, Host, Recovery};
 
 use crate::address::Durable;
 use crate::backup::Backup;
@@ -99,6 +99,21 @@ impl Store {
     ) -> Result<Durable<S>, SpawnError> {
         self.node.add_kind(kind, Arc::new(how.into()))?;
         Ok(self.caller.kind(kind))
+    }
+
+    /// Changes the replication factor to 1, 3 or 5, while calls go on. It returns when that is committed, and the replicas then move
+    /// in the background. **With 1, the loss of any node's disk loses data.**
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] for another factor, for one above the number of members, and below version 2 of the store.
+    /// After [`Error::Unknown`] it may still change.
+    pub async fn set_replication_factor(&self, copies: u8) -> Result<(), Error> {
+        let within = self.node.system.time_allowed(None);
+        self.host.set_replication_factor(copies, within).await.map_err(|error| match error {
+            FactorError::Store(error) => error.into(),
+            refusal => Error::invalid(refusal),
+        })
     }
 
     /// The shards that have permanently lost their quorum. A voter is lost if its node was removed from the ring, or answers

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -27,6 +28,38 @@ impl Error {
     pub(crate) fn unavailable(reason: impl fmt::Display) -> Self {
         Self::Unavailable { reason: reason.to_string() }
     }
+}
+
+/// Why the replication factor was not changed. Only after [`Error::Unknown`] may it still change.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum FactorError {
+    /// It is not 1, 3 or 5.
+    #[error("a durable store cannot have {copies} replicas: expected 1, 3 or 5")]
+    Invalid {
+        /// The factor that was asked for.
+        copies: u8,
+    },
+    /// Each replica of a shard needs a member of its own.
+    #[error("{copies} replicas need {copies} members, and the ring has {members}: add members first")]
+    TooFewMembers {
+        /// The factor that was asked for.
+        copies: u8,
+        /// The members that may keep replicas.
+        members: usize,
+    },
+    /// The store is below version 2, and these nodes keep it there.
+    #[error(
+        "this needs version 2 of the durable store, which waits for `{}`: start them with release 0.1.3 or later, without holding the version",
+        nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join("`, `")
+    )]
+    Outdated {
+        /// They run an earlier release, hold the version, or are down.
+        nodes: Vec<NodeId>,
+    },
+    /// The leader of shard 0 has not answered.
+    #[error(transparent)]
+    Store(#[from] Error),
 }
 
 /// Why the store cannot be opened on this node. Its files are unchanged.

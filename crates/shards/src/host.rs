@@ -11,7 +11,7 @@ use netkernel::{Dispatch, Net, NodeId, Peer, Refusal, Responder, Role, ServerNam
 use tokio::sync::OnceCell;
 
 use crate::disk::{self, Disk};
-use crate::error::{Error, OpenError};
+use crate::error::{Error, FactorError, OpenError};
 use crate::format::{Answer, Greeting, Request};
 use crate::leader::Application;
 use crate::replica::{Context, Node, Recovery};
@@ -135,6 +135,15 @@ impl Host {
     /// As for `lost_shards`. Shards that were recovered before the error stay recovered.
     pub async fn recover_accepting_loss(&self) -> Result<Vec<Recovery>, Error> {
         self.0.node()?.recover(false).await
+    }
+
+    /// Changes the replication factor to 1, 3 or 5. It returns when that is committed, and the replicas then move in the background.
+    ///
+    /// # Errors
+    ///
+    /// [`FactorError`]
+    pub async fn set_replication_factor(&self, copies: u8, within: Duration) -> Result<(), FactorError> {
+        self.0.node()?.set_factor(copies, within).await
     }
 
     /// Hands the leadership of all shards to other voters, and stops campaigning. Returns false if it still leads some after
@@ -262,10 +271,7 @@ impl Dispatch for Inbox {
         let heartbeat = postcard::take_from_bytes(&body).ok().filter(|_| from.role == Role::Node);
         let (heartbeat, trailer) = heartbeat.ok_or(Refusal::NoProc)?;
         if let Some(Phase::Running(node)) = self.0.upgrade().map(|shared| shared.phase()) {
-            if let Ok(time_ms) = postcard::from_bytes(trailer) {
-                node.clock.heard(&from.node.id, time_ms);
-            }
-            node.hear(&from.node.id, heartbeat);
+            node.hear(&from.node.id, heartbeat, postcard::from_bytes(trailer).ok());
         }
         Ok(())
     }
@@ -274,7 +280,7 @@ impl Dispatch for Inbox {
         let (Some(shared), Ok((request, rest))) = (self.0.upgrade(), postcard::take_from_bytes(&body)) else {
             return responder.refuse(Refusal::NoProc);
         };
-        if matches!(request, Request::Hello(_) | Request::Replica { .. }) && from.role != Role::Node {
+        if !matches!(request, Request::Lead { .. } | Request::Map) && from.role != Role::Node {
             return responder.refuse(Refusal::NotAllowed);
         }
         match (shared.phase(), request) {

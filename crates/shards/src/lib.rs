@@ -43,7 +43,7 @@ mod sync;
 
 pub use clock::{Clock, Time};
 pub use disk::{Broken, Health, NotFounded, Restoring, found};
-pub use error::{Error, OpenError};
+pub use error::{Error, FactorError, OpenError};
 pub use format::{Leader, Reply, ShardId, StoreInfo, encode, rows, server_name};
 pub use host::Host;
 pub use leader::{Application, Entry, Gate, Leadership, Release, Serving, Snapshot};

@@ -31,6 +31,7 @@ pub struct Settings {
     /// Whether the program has set `shards` or `copies`.
     is_chosen: bool,
     pub(crate) journal_bytes: u64,
+    pub(crate) holds_version: bool,
     pub(crate) rules: Rules,
 }
 
@@ -42,6 +43,7 @@ impl Default for Settings {
             copies: 3,
             is_chosen: false,
             journal_bytes: JOURNAL_BYTES,
+            holds_version: false,
             rules: Rules::default(),
         }
     }
@@ -62,7 +64,7 @@ impl Settings {
         self
     }
 
-    /// The replication factor: 1, 3 or 5. Default 3.
+    /// The replication factor of a new store: 1, 3 or 5. Default 3.
     #[must_use]
     pub fn copies(mut self, copies: u8) -> Self {
         (self.copies, self.is_chosen) = (copies, true);
@@ -73,6 +75,15 @@ impl Settings {
     #[must_use]
     pub fn journal_bytes(mut self, bytes: u64) -> Self {
         self.journal_bytes = bytes;
+        self
+    }
+
+    /// Keeps the store at its version, so that every node can still be rolled back to the release before. One such node is enough.
+    ///
+    /// By default the version rises as soon as all nodes with the store run a release that knows it. That cannot be undone.
+    #[must_use]
+    pub fn hold_version(mut self, holds: bool) -> Self {
+        self.holds_version = holds;
         self
     }
 
@@ -105,7 +116,7 @@ impl Settings {
         let Self { shards, copies, .. } = *self;
         let reason = if !shards.is_power_of_two() || shards > 256 {
             format!("a durable store cannot have {shards} shards: expected a power of two from 1 to 256")
-        } else if ![1, 3, 5].contains(&copies) {
+        } else if !COPIES.contains(&copies) {
             format!("a durable store cannot have {copies} replicas: expected 1, 3 or 5")
         } else {
             return Ok(());
@@ -155,5 +166,7 @@ impl Rules {
     }
 }
 
+/// The replication factors.
+pub(crate) const COPIES: [u8; 3] = [1, 3, 5];
 /// Minutes of writes at full speed. A start verifies the whole journal, so more would slow every restart.
 const JOURNAL_BYTES: u64 = 256 << 20;

@@ -10,6 +10,11 @@ pub struct Status {
     pub store: Option<u64>,
     /// The replication factor.
     pub copies: u8,
+    /// The version of the store that this node's files have: 1 is that of release 0.1.2. 0 while this node knows no store.
+    pub version: u32,
+    /// The nodes that run an earlier release or hold the version. They keep the version from rising, as do nodes with replicas that
+    /// are down. Once it has risen they get no replicas.
+    pub outdated: Vec<NodeId>,
     /// All shards, in order.
     pub shards: Vec<ShardStatus>,
     /// The pages of snapshots that the running members have received. It changes while a replica is being filled.
@@ -94,6 +99,11 @@ pub enum Problem {
     MissingKind {
         /// The kind.
         kind: String,
+    },
+    /// The last record of this node's journal was torn or damaged. These replicas do not vote until all other voters have answered.
+    InDoubt {
+        /// Their shards.
+        shards: Vec<u16>,
     },
     /// This node's wall clock disagrees with those of the other members.
     WrongClock {

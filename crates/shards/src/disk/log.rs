@@ -16,12 +16,13 @@ pub(crate) struct ReplicaLog {
     id: ReplicaId,
     journal: Arc<Journal>,
     tail: Mutex<Tail>,
+    was_in_doubt: bool,
 }
 
 #[derive(Default)]
 struct Tail {
     state: LogState,
-    /// All entries after the last checkpoint. Older ones are committed and on disk, so they never change there.
+    /// At least the entries after the last checkpoint. Older ones are committed and in `journal.redb`, so they never change there.
     entries: BTreeMap<u64, Entry>,
     /// The last entry that was released from `entries`, or that the state on disk ends with.
     before: Option<consensus::Position>,
@@ -40,7 +41,8 @@ impl ReplicaLog {
         let state = journal.state(id)?;
         let tail =
             Tail { state: state.clone(), before: stored.position, membership_index, ..Tail::default() };
-        let log = Self { id, journal: Arc::clone(journal), tail: Mutex::new(tail) };
+        let was_in_doubt = journal.is_in_doubt(id)?;
+        let log = Self { id, journal: Arc::clone(journal), tail: Mutex::new(tail), was_in_doubt };
         if let Some(position) = stored.position.filter(|position| state.purged != Some(*position)) {
             let entry = journal.read(id, position.index..position.index + 1)?.pop();
             if entry.map(|entry| entry.position) != Some(position) {
@@ -58,14 +60,16 @@ impl ReplicaLog {
         Ok(log)
     }
 
-    /// The state on disk now includes the entry `index`. Returns up to where the log exceeds `budget` bytes.
+    /// The state on disk includes the entry `index`, and the journal has been drained since. Returns up to where the log exceeds
+    /// `budget` bytes.
     pub(crate) fn checkpointed(&self, index: u64, budget: u64) -> Option<u64> {
         let mut tail = locked(&self.tail);
         let kept = tail.entries.split_off(&(index + 1));
         let released = std::mem::replace(&mut tail.entries, kept);
-        tail.before = Some(released.values().next_back()?.position);
         // The size of the entries from before a restart is not known.
-        let older = if tail.checkpoints.is_empty() { budget / 2 } else { 0 };
+        let has_older = tail.checkpoints.is_empty() && tail.state.purged < tail.before;
+        let older = if has_older { budget / 2 } else { 0 };
+        tail.before = Some(released.values().next_back()?.position);
         tail.checkpoints.push_back((index, older + released.values().map(size).sum::<usize>() as u64));
         let (mut total, mut purge) = (tail.checkpoints.iter().map(|(_, bytes)| bytes).sum::<u64>(), None);
         while total > budget
@@ -101,7 +105,7 @@ impl ReplicaLog {
         locked(&self.tail).is_closed
     }
 
-    /// The entries after the last checkpoint.
+    /// At least the entries after the last checkpoint.
     pub(crate) fn recent(&self) -> Vec<Entry> {
         locked(&self.tail).entries.values().cloned().collect()
     }
@@ -163,6 +167,7 @@ impl Log for ReplicaLog {
             LogWrite::Purge(position) => {
                 tail.entries = tail.entries.split_off(&(position.index + 1));
                 tail.state.purged = Some(*position);
+                tail.checkpoints.retain(|(index, _)| *index > position.index);
                 if tail.before.is_none_or(|before| before.index <= position.index) {
                     tail.before = Some(*position);
                 }
@@ -172,9 +177,13 @@ impl Log for ReplicaLog {
         }
         self.journal.push(self.id, Some(write), flushed);
     }
+
+    fn is_in_doubt(&self) -> bool {
+        self.was_in_doubt
+    }
 }
 
-fn size(entry: &Entry) -> usize {
+pub(super) fn size(entry: &Entry) -> usize {
     ENTRY_BYTES + if let Payload::Command(command) = &entry.payload { command.len() } else { 0 }
 }
 

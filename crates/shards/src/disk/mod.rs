@@ -18,17 +18,17 @@ mod state;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::Applied;
 use redb::{Database, ReadableDatabase, WriteTransaction};
-use storage::DatabaseFile;
-use tokio::sync::Notify;
+use storage::{Checksums, DatabaseFile};
 
 pub use self::health::{Broken, Health};
+pub(crate) use self::journal::Backlog;
 use self::journal::Journal;
 pub(crate) use self::layers::{Layer, View};
 use self::log::ReplicaLog;
@@ -37,7 +37,7 @@ pub(crate) use self::open::{folder_in, has_files};
 pub use self::restore::{NotFounded, Restoring, found};
 use self::state::Meta;
 pub(crate) use self::state::{FoldersSeen, Head};
-use crate::format::{Folder, ShardId, StoreInfo};
+use crate::format::{Folder, ShardId, StoreInfo, VERSION};
 use crate::sync::locked;
 
 pub(crate) struct Disk {
@@ -53,7 +53,8 @@ pub(crate) struct Disk {
     pub(crate) health: Health,
     /// The bytes applied since the last checkpoint.
     unsaved: AtomicUsize,
-    too_much_unsaved: Notify,
+    /// The version of the store that the files are committed to.
+    version: AtomicU32,
 }
 
 #[derive(Clone)]
@@ -69,6 +70,36 @@ impl Disk {
 
     pub(crate) fn store(&self) -> Option<StoreInfo> {
         locked(&self.identity).1
+    }
+
+    /// No release that lacks this version of the store can open the files.
+    pub(crate) fn version(&self) -> u32 {
+        self.version.load(Ordering::Relaxed)
+    }
+
+    /// Commits the files to the newest version of the store. That cannot be undone.
+    pub(crate) fn upgrade(&self) -> Result<(), Broken> {
+        let contents = locked(&self.contents);
+        self.health.check()?;
+        self.using(|database| {
+            let mut write = database.begin_write()?;
+            write.set_two_phase_commit(true);
+            state::write_format(&write, VERSION + 1)?;
+            Ok(write.commit()?)
+        })?;
+        drop(contents);
+        self.version.store(VERSION, Ordering::Relaxed);
+        self.drain_journal(false).map(drop)
+    }
+
+    /// Drains the journal if that is due, and returns whether it was.
+    pub(crate) fn drain_journal(&self, is_idle: bool) -> Result<bool, Broken> {
+        let checksums = if self.version() > 1 { Checksums::PerSector } else { Checksums::PerRecord };
+        let is_due = self.journal.needs_drain(is_idle) || self.journal.checksums() != checksums;
+        if is_due {
+            self.journal.drain(checksums)?;
+        }
+        Ok(is_due)
     }
 
     /// Makes this node part of a store, with these replicas. It returns none if the node has a store already.
@@ -210,7 +241,7 @@ impl Disk {
         contents: &mut Contents,
         work: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>,
     ) -> Result<(), Broken> {
-        self.journal.flush_to_database()?;
+        self.journal.flush()?;
         let Contents { meta, rows } = contents;
         meta.folder.commits += 1;
         self.using(|database| {
@@ -236,13 +267,14 @@ impl Disk {
 
     fn applied(&self, bytes: usize) {
         if self.unsaved.fetch_add(bytes, Ordering::Relaxed) >= CHECKPOINT_BYTES {
-            self.too_much_unsaved.notify_one();
+            self.journal.checkpoint_wanted.notify_one();
         }
     }
 
     /// Waits until the next checkpoint is due.
     pub(crate) async fn checkpoint_due(&self) {
-        let _elapsed = tokio::time::timeout(CHECKPOINT_PERIOD, self.too_much_unsaved.notified()).await;
+        let _elapsed =
+            tokio::time::timeout(CHECKPOINT_PERIOD, self.journal.checkpoint_wanted.notified()).await;
     }
 }
 

@@ -9,11 +9,11 @@ use redb::{Database, ReadableDatabase};
 use storage::{DatabaseError, DatabaseFile, WriteAheadLog};
 
 use super::health::describe;
-use super::journal::Journal;
+use super::journal::{self, Journal, LOG_BYTES_MIN, LogFile};
 use super::state::{self, CURRENT_FORMAT, Meta};
 use super::{Broken, Contents, Disk, Health, Machine};
 use crate::error::OpenError;
-use crate::format::Folder;
+use crate::format::{Folder, VERSION};
 use crate::sync::locked;
 
 /// The store's folder in a data directory.
@@ -35,12 +35,12 @@ impl Disk {
         let opened =
             DatabaseFile::open(&folder.join(STATE), STATE_CACHE_BYTES, |new| initialize(new, &empty, node));
         let (file, database) = opened.map_err(|error| unusable(folder, &error))?;
-        let meta = read_meta(folder, node, &file, &database)?;
+        let (format, meta) = read_meta(folder, node, &file, &database)?;
         if meta.folder.id != id {
             return Err(damaged(folder, format!("{JOURNAL} is missing, or does not belong to {STATE}")));
         }
         // Only now that the format is known.
-        let journal = journal.replay(folder, &health)?;
+        let journal = journal.replay(folder, &meta, &health)?;
         let disk = Arc::new(Self {
             identity: Mutex::new((meta.folder, meta.store)),
             contents: Mutex::new(Contents { meta, rows: BTreeMap::new() }),
@@ -50,7 +50,7 @@ impl Disk {
             journal: Arc::new(journal),
             health,
             unsaved: 0.into(),
-            too_much_unsaved: tokio::sync::Notify::new(),
+            version: (format - 1).into(),
         });
         let machines = disk.load_all(node).map_err(|Broken| failed(&disk.health))?;
         Ok((disk, machines))
@@ -66,7 +66,7 @@ impl Disk {
         // This does not count as a commit, or restarts would hide that a folder was restored from a copy.
         self.using(|database| {
             let write = database.begin_write()?;
-            state::write_format(&write)?;
+            state::write_format(&write, self.version() + 1)?;
             state::write_owner(&write, node)?;
             state::delete_orphans(&write, &meta)?;
             Ok(write.commit()?)
@@ -87,34 +87,42 @@ impl JournalFile {
     /// Its lock protects the whole folder.
     pub(super) fn open(folder: &Path) -> Result<Self, OpenError> {
         storage::create_dir_all(folder).map_err(|error| unusable(folder, &error.into()))?;
-        let initialize = |database: &Database| Journal::initialize(database, host::random());
+        let initialize = |database: &Database| journal::database::initialize(database, host::random());
         let opened = DatabaseFile::open(&folder.join(JOURNAL), JOURNAL_CACHE_BYTES, initialize);
         let (file, database) = opened.map_err(|error| unusable(folder, &error))?;
-        let (id, epoch) =
-            Journal::identify(&database).map_err(|error| unusable(folder, &file.classify(error)))?;
+        let (id, epoch) = journal::database::identify(&database)
+            .map_err(|error| unusable(folder, &file.classify(error)))?;
         let id = id.ok_or_else(|| damaged(folder, format!("{JOURNAL} has no id")))?;
         Ok(Self { file, database, id, epoch })
     }
 
-    fn replay(self, folder: &Path, health: &Health) -> Result<Journal, OpenError> {
+    fn replay(self, folder: &Path, meta: &Meta, health: &Health) -> Result<Journal, OpenError> {
         let (Self { file, database, id, epoch }, path) = (self, folder.join(LOG));
         if !storage::exists(&path) {
             if epoch > 0 {
                 return Err(damaged(folder, format!("{LOG} is missing")));
             }
-            WriteAheadLog::create(&path, id, LOG_BYTES).map_err(|error| unusable(folder, &error.into()))?;
+            WriteAheadLog::create(&path, id, LOG_BYTES_MIN)
+                .map_err(|error| unusable(folder, &error.into()))?;
         }
         let (log, records) =
             WriteAheadLog::open(&path, id, epoch).map_err(|error| unusable(folder, &error))?;
-        let journal = Journal::new(file, database, log, health.clone());
-        journal.replay(&records).map_err(|Broken| failed(health))?;
+        let journal = Journal::new(file, database, LogFile { path, owner: id, log }, health.clone());
+        let replicas: Vec<_> = meta.heads.values().map(|head| head.id).collect();
+        journal.replay(&records, &replicas).map_err(|Broken| failed(health))?;
+        for head in meta.heads.values() {
+            let purged = journal.state(head.id).map_err(|Broken| failed(health))?.purged;
+            if purged.map(|purged| purged.index) > head.applied.position.map(|stored| stored.index) {
+                return Err(damaged(folder, format!("{STATE} has lost its last checkpoint")));
+            }
+        }
         Ok(journal)
     }
 }
 
 pub(super) fn initialize(database: &Database, meta: &Meta, node: &NodeId) -> Result<(), redb::Error> {
     let write = database.begin_write()?;
-    state::write_format(&write)?;
+    state::write_format(&write, CURRENT_FORMAT)?;
     state::write_owner(&write, node)?;
     state::write_meta(&write, meta)?;
     meta.heads.values().try_for_each(|head| state::write_rows(&write, head.table, []))?;
@@ -126,12 +134,11 @@ fn read_meta(
     node: &NodeId,
     file: &DatabaseFile,
     database: &Database,
-) -> Result<Meta, OpenError> {
+) -> Result<(u32, Meta), OpenError> {
     let unreadable = |error: redb::Error| unusable(folder, &file.classify(error));
     let read = database.begin_read().map_err(|error| unreadable(error.into()))?;
-    if let Some(format) =
-        state::read_format(&read).map_err(unreadable)?.filter(|format| *format > CURRENT_FORMAT)
-    {
+    let format = state::read_format(&read).map_err(unreadable)?.unwrap_or(0).max(CURRENT_FORMAT);
+    if format > VERSION + 1 {
         return Err(OpenError::NewerFormat { folder: folder.to_owned(), format });
     }
     if let Some(owner) = state::read_owner(&read).map_err(unreadable)?.filter(|owner| owner != node.as_str())
@@ -139,7 +146,8 @@ fn read_meta(
         return Err(OpenError::OtherNode { folder: folder.to_owned(), owner });
     }
     let meta = state::read_meta(&read).map_err(unreadable)?;
-    postcard::from_bytes(&meta).map_err(|error| damaged(folder, format!("{STATE} is damaged ({error})")))
+    let malformed = |error| damaged(folder, format!("{STATE} is damaged ({error})"));
+    Ok((format, postcard::from_bytes(&meta).map_err(malformed)?))
 }
 
 pub(super) fn unusable(folder: &Path, error: &DatabaseError) -> OpenError {
@@ -160,8 +168,6 @@ fn failed(health: &Health) -> OpenError {
 const JOURNAL: &str = "journal.redb";
 const LOG: &str = "journal.wal";
 pub(super) const STATE: &str = "state.redb";
-/// Room for 256 flushes. More would lengthen the pause in which the database takes them.
-const LOG_BYTES: usize = 1 << 20;
 /// Only the last pages of each log are read again.
 const JOURNAL_CACHE_BYTES: usize = 2 << 20;
 /// The inner pages of some million keys. The system's page cache has the rest.

@@ -19,8 +19,13 @@ const ROWS_PREFIX: &str = "rows ";
 /// How many folders of one member are remembered. They travel in every heartbeat.
 const FOLDERS_MAX: usize = 4;
 
-/// The format that this release writes. It covers all files of the folder. Format 1 has no
-/// `journal.wal`, and is upgraded when it is opened.
+/// The shape of the rows and heads. The *format* of a folder is one above its store's [version](crate::format::VERSION):
+///
+/// | format | files |
+/// |---|---|
+/// | 1 | no `journal.wal`. It is upgraded when it is opened |
+/// | 2 | those of release 0.1.2 |
+/// | 3 | `journal.wal` has a checksum for each sector |
 pub(super) const CURRENT_FORMAT: u32 = 2;
 const _: () = assert!(CURRENT_FORMAT == crate::format::rows::FORMAT);
 
@@ -130,8 +135,8 @@ pub(super) fn write_seen(write: &WriteTransaction, seen: &mut FoldersSeen) -> Re
     Ok(())
 }
 
-pub(super) fn write_format(write: &WriteTransaction) -> Result<(), redb::Error> {
-    write.open_table(FORMAT)?.insert((), CURRENT_FORMAT)?;
+pub(super) fn write_format(write: &WriteTransaction, format: u32) -> Result<(), redb::Error> {
+    write.open_table(FORMAT)?.insert((), format)?;
     Ok(())
 }
 

@@ -83,6 +83,7 @@ fn a_power_loss_at_any_step_loses_nothing_that_was_flushed() {
     append(&disk, &machine, 2);
     assert_atomic(&volume, 2, Some(2), || {
         disk.checkpoint().unwrap();
+        assert!(disk.drain_journal(true).unwrap());
         assert_eq!(machine.log.checkpointed(2, 0), Some(2));
         machine.log.write(LogWrite::Purge(entry(2).position), None);
         disk.journal.flush().unwrap();

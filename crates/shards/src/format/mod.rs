@@ -7,12 +7,16 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::wire::{
-    Answer, Claim, Greeting, Heartbeat, Hosted, Map, ReplicaRequest, Request, Survivor,
+    Answer, Claim, Greeting, Heartbeat, HeartbeatTrailer, Hosted, Map, ReplicaRequest, Request, Survivor,
+    Trailer,
 };
 pub use self::wire::{Leader, Reply, server_name};
 
 /// The number of a shard.
 pub type ShardId = u16;
+
+/// The newest version of the store that this release knows. Release 0.1.2 has version 1.
+pub(crate) const VERSION: u32 = 2;
 
 /// What is fixed when a store is founded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +25,7 @@ pub struct StoreInfo {
     pub id: u64,
     /// The number of shards.
     pub shards: u16,
-    /// The replication factor.
+    /// The replication factor that it was founded with. An operator may have changed it since.
     pub copies: u8,
 }
 
@@ -39,6 +43,13 @@ impl StoreInfo {
 pub(crate) struct Folder {
     pub(crate) id: u64,
     pub(crate) commits: u64,
+}
+
+/// A replication factor that an operator has set. The greater of two is the newer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Factor {
+    pub(crate) serial: u64,
+    pub(crate) copies: u8,
 }
 
 /// Encodes a row's value or a message.

@@ -1,11 +1,13 @@
 //! The rows of a shard. A shard is one ordered map of bytes, and an entry of its log is a list of [`Write`]s.
 //!
-//! The shard owns two rows. The application owns all others, whose keys begin with an ASCII letter too.
+//! The shard owns these rows. The application owns all others, whose keys begin with another capital letter.
 //!
 //! | key | value |
 //! |---|---|
 //! | `C` | [`Counters`] |
 //! | `Y` | nothing: the shard has been fully replicated once |
+//! | `Y`, `factor` | the replication factor, if an operator has set one |
+//! | `Y`, `version` | the version of the store that all replicas are committed to, unless it is 1 |
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -38,6 +40,8 @@ pub struct Counters {
 /// The key of the [`Counters`].
 pub const COUNTERS: Bytes = Bytes::from_static(b"C");
 pub(crate) const REPLICATED: Bytes = Bytes::from_static(b"Y");
+pub(crate) const FACTOR: Bytes = Bytes::from_static(b"Yfactor");
+pub(crate) const VERSION: Bytes = Bytes::from_static(b"Yversion");
 
 /// The lowest key above `row`.
 #[must_use]
@@ -65,7 +69,7 @@ pub fn size(writes: &[Write]) -> usize {
 /// The most that writes which commit together should take. A page holds as much beyond its last row.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// The format of a node's files. It covers these rows, and those of the application.
+/// The shape of these rows, and of those of the application.
 pub const FORMAT: u32 = 2;
 
 #[cfg(test)]

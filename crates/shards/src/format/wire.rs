@@ -8,9 +8,9 @@ use bytes::Bytes;
 use consensus::{Applied, Membership, Position, ReplicaId, Vote};
 use netkernel::{NodeId, Responder, ServerName};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{Folder, ShardId, StoreInfo, encode};
+use super::{Factor, Folder, ShardId, StoreInfo, encode};
 use crate::error::Error;
 
 /// The name of this layer on every node.
@@ -30,6 +30,8 @@ pub(crate) enum Request {
     Hello(Heartbeat),
     /// For the replica of a shard on this node. Only members send it.
     Replica { store: u64, shard: ShardId, request: ReplicaRequest },
+    /// A [`Factor`]. For the leader of shard 0, which commits a new replication factor. Only members send it.
+    SetFactor { store: u64, copies: u8 },
 }
 
 /// The answer to one attempt of a request. The variants of `E` begin with those of [`Error`].
@@ -65,7 +67,7 @@ pub(crate) struct Map {
 
 /// What each node casts to each other twice a second. It replaces Raft's heartbeats for all shards.
 ///
-/// Since 0.1.3 a cast has a trailer: the sender's wall clock, in milliseconds since 1970.
+/// Since 0.1.3 a [`HeartbeatTrailer`] follows it in every message.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Heartbeat {
     pub(crate) store: Option<StoreInfo>,
@@ -78,6 +80,29 @@ pub(crate) struct Heartbeat {
     pub(crate) folders_seen: Vec<Folder>,
     /// The pages of snapshots that the sender has stored since it opened its files.
     pub(crate) pages_staged: u64,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct HeartbeatTrailer {
+    /// The sender's wall clock, in milliseconds since 1970.
+    pub(crate) time_ms: u64,
+    /// The version of the store that its files are committed to.
+    pub(crate) version: u32,
+    /// The newest version that its release and its settings allow.
+    pub(crate) allowed_version: u32,
+    /// The newest that it knows.
+    pub(crate) factor: Option<Factor>,
+    /// The shards that it leads, and of which no replica lags.
+    pub(crate) caught_up: Vec<ShardId>,
+}
+
+/// Reads a trailer, which an earlier release does not send.
+pub(crate) struct Trailer<T>(pub(crate) Option<T>);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Trailer<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(Self(T::deserialize(deserializer).ok()))
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -110,13 +135,14 @@ pub(crate) struct Claim {
 pub(crate) enum ReplicaRequest {
     /// A `consensus::Response`.
     Raft { to: ReplicaId, request: consensus::Request },
-    /// The id of a replica, which is created if there is none. Memberships up to `since` do not delete it.
+    /// The id of a replica, which is created if there is none. Memberships up to `since` do not delete it. Since 0.1.3 a
+    /// trailer has the version of the store that the node's files are committed to.
     Host { generation: u64, since: u64 },
     /// Nothing. The rows are page number `page` of a snapshot.
     Stage { to: ReplicaId, transfer: u64, page: u64, rows: Vec<(Bytes, Bytes)> },
     /// The receiver's `Vote`.
     Install { to: ReplicaId, transfer: u64, pages: u64, vote: Vote, applied: Applied },
-    /// An `Option` of a [`Survivor`].
+    /// An `Option` of a [`Survivor`]. Since 0.1.3 a trailer says whether the replica is in doubt.
     Describe,
     /// Nothing. Founds the shard again from this replica, or empty.
     Refound { from: Option<ReplicaId>, generation: u64 },

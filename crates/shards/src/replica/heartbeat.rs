@@ -12,7 +12,9 @@ use super::peers::{ROUND, SILENCE, Standing};
 use super::placement::{Layout, Present};
 use crate::clock;
 use crate::disk::{Broken, Head};
-use crate::format::{Answer, Claim, Greeting, Heartbeat, Hosted, Request, ShardId, encode};
+use crate::format::{
+    Answer, Claim, Greeting, Heartbeat, HeartbeatTrailer, Hosted, Request, ShardId, Trailer, encode,
+};
 use crate::sync::locked;
 
 /// Sends this node's heartbeat to the members twice a second, and after each change.
@@ -24,6 +26,9 @@ pub(super) async fn run(node: Arc<Node>) {
         }
         if let Some(store) = node.disk.store() {
             node.context.router.belong_to(store.id);
+        }
+        if node.follow_configuration().is_err() {
+            return;
         }
         node.announce(&members);
         node.update_layout(&members);
@@ -56,9 +61,9 @@ pub(super) async fn follow_sessions(node: Arc<Node>) {
 }
 
 impl Node {
-    pub(super) fn heartbeat(&self) -> Heartbeat {
+    pub(super) fn heartbeat(&self) -> (Heartbeat, HeartbeatTrailer) {
         let shards = self.shards();
-        Heartbeat {
+        let heartbeat = Heartbeat {
             store: self.disk.store(),
             is_stopping: self.is_stopping.load(Ordering::Relaxed),
             kinds: self.context.application.kinds(),
@@ -67,17 +72,28 @@ impl Node {
             folder: self.disk.folder(),
             folders_seen: locked(&self.disk.seen).folders(),
             pages_staged: self.pages_staged.load(Ordering::Relaxed),
-        }
+        };
+        let trailer = HeartbeatTrailer {
+            time_ms: clock::own_ms(),
+            version: self.disk.version(),
+            allowed_version: self.allowed_version(),
+            factor: *locked(&self.factor),
+            caught_up: shards
+                .iter()
+                .filter(|shard| shard.has_no_laggard())
+                .map(|shard| shard.number)
+                .collect(),
+        };
+        (heartbeat, trailer)
     }
 
     fn announce(self: &Arc<Self>, members: &[NodeId]) {
         locked(&self.disk.seen).retain(members);
         self.clock.retain(members);
         let heartbeat = self.heartbeat();
-        let (body, mut peers, mut open) =
-            (encode(&(&heartbeat, clock::own_ms())), locked(&self.peers), Vec::new());
+        let (body, mut peers, mut open) = (encode(&heartbeat), locked(&self.peers), Vec::new());
         peers.retain(members);
-        heartbeat.claims.iter().for_each(|claim| peers.claimed(claim.clone()));
+        heartbeat.0.claims.iter().for_each(|claim| peers.claimed(claim.clone()));
         for member in members.iter().filter(|member| **member != self.context.me) {
             if matches!(peers.standing(member), Some(Standing::Open(_))) {
                 open.push(member);
@@ -93,20 +109,21 @@ impl Node {
     }
 
     /// Asks a member that is not known to have the store open. A cast would be refused there, and count as a dropped message.
-    async fn greet(self: Arc<Self>, member: NodeId, heartbeat: Heartbeat) {
-        let reply =
-            self.context.net.call(&member, &self.layer, encode(&Request::Hello(heartbeat)), SILENCE).await;
-        let greeting = match reply {
+    async fn greet(self: Arc<Self>, member: NodeId, (heartbeat, trailer): (Heartbeat, HeartbeatTrailer)) {
+        let hello = encode(&(Request::Hello(heartbeat), trailer));
+        let greeting = match self.context.net.call(&member, &self.layer, hello, SILENCE).await {
             Ok(reply) => Answer::decode(&reply).ok(),
-            Err(CallError::Refused(Refusal::NoProc)) => Some(Greeting::Closed { has_files: false }),
+            Err(CallError::Refused(Refusal::NoProc)) => {
+                Some((Greeting::Closed { has_files: false }, Trailer(None)))
+            }
             Err(_) => None,
         };
         match greeting {
-            Some(Greeting::Open(heartbeat)) => self.hear(&member, heartbeat),
-            Some(Greeting::Closed { has_files }) => {
+            Some((Greeting::Open(heartbeat), Trailer(trailer))) => self.hear(&member, heartbeat, trailer),
+            Some((Greeting::Closed { has_files }, _)) => {
                 let mut peers = locked(&self.peers);
                 if !matches!(peers.standing(&member), Some(Standing::Open(_))) {
-                    peers.heard(&member, Standing::Closed { has_files });
+                    peers.heard(&member, Standing::Closed { has_files }, None);
                 }
             }
             None => {}
@@ -114,7 +131,13 @@ impl Node {
         locked(&self.peers).greeting.remove(&member);
     }
 
-    pub(crate) fn hear(self: &Arc<Self>, from: &NodeId, mut heartbeat: Heartbeat) {
+    pub(crate) fn hear(
+        self: &Arc<Self>,
+        from: &NodeId,
+        mut heartbeat: Heartbeat,
+        trailer: Option<HeartbeatTrailer>,
+    ) {
+        trailer.iter().for_each(|trailer| self.clock.heard(from, trailer.time_ms));
         let folder = self.disk.folder();
         if heartbeat.folders_seen.iter().any(|seen| seen.id == folder.id && seen.commits > folder.commits) {
             // It has forgotten votes and entries that it has acknowledged.
@@ -126,6 +149,7 @@ impl Node {
         let (claims, store) = (std::mem::take(&mut heartbeat.claims), self.disk.store());
         let is_same_store = store.is_some() && heartbeat.store == store;
         if is_same_store {
+            self.learn_factor(trailer.as_ref().and_then(|trailer| trailer.factor));
             for shard in self.shards() {
                 let hosted = heartbeat.replicas.iter().find(|hosted| hosted.shard == shard.number);
                 hosted.into_iter().for_each(|hosted| shard.hear_follower(hosted));
@@ -137,12 +161,13 @@ impl Node {
                 let ids = |heartbeat: &Heartbeat| {
                     heartbeat.replicas.iter().map(|hosted| hosted.id).collect::<Vec<_>>()
                 };
-                (known.store, known.is_stopping, ids(known))
-                    != (heartbeat.store, heartbeat.is_stopping, ids(&heartbeat))
+                let version = trailer.as_ref().map_or(1, |trailer| trailer.version);
+                (known.store, known.is_stopping, ids(known), peers.version(from))
+                    != (heartbeat.store, heartbeat.is_stopping, ids(&heartbeat), version)
             }
             _ => true,
         };
-        peers.heard(from, Standing::Open(heartbeat));
+        peers.heard(from, Standing::Open(heartbeat), trailer);
         drop(peers);
         if is_news {
             self.news.notify_one();
@@ -222,15 +247,19 @@ impl Node {
         let others: Vec<_> =
             peers.open().filter(|(node, peer)| peer.store == Some(store) && members.contains(node)).collect();
         let kinds: BTreeSet<_> = others.iter().flat_map(|(_, peer)| &peer.kinds).chain(&own_kinds).collect();
-        let present = |is_stopping, own: &[String], replicas: &[Hosted]| Present {
+        let present = |is_stopping, version, own: &[String], replicas: &[Hosted]| Present {
             is_stopping,
+            version,
             lacks_kind: own.len() < kinds.len(),
             replicas: replicas.iter().map(|hosted| (hosted.shard, hosted.id)).collect(),
         };
-        let own = present(self.is_stopping.load(Ordering::Relaxed), &own_kinds, &own_replicas);
-        let mut layout = Layout { preferences, present: BTreeMap::from([(self.context.me.clone(), own)]) };
+        let (version, factor) = (self.disk.version(), *locked(&self.factor));
+        let own = present(self.is_stopping.load(Ordering::Relaxed), version, &own_kinds, &own_replicas);
+        let only_this = BTreeMap::from([(self.context.me.clone(), own)]);
+        let mut layout = Layout { preferences, present: only_this, version, factor };
         for (node, peer) in &others {
-            layout.present.insert((*node).clone(), present(peer.is_stopping, &peer.kinds, &peer.replicas));
+            let peer = present(peer.is_stopping, peers.version(node), &peer.kinds, &peer.replicas);
+            layout.present.insert((*node).clone(), peer);
         }
         drop(peers);
         if **self.layout.borrow() != layout {

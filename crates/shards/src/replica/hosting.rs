@@ -8,11 +8,11 @@ use bytes::Bytes;
 use consensus::{Config, Replica, ReplicaId, Snapshot, Vote};
 use netkernel::{NodeId, Responder, host};
 
-use super::Node;
 use super::shard::Shard;
 use super::transport::Link;
+use super::{Node, doubt};
 use crate::disk::{Broken, Head, Image, Machine};
-use crate::format::{Answer, ReplicaRequest, ShardId};
+use crate::format::{Answer, ReplicaRequest, ShardId, rows};
 use crate::sync::locked;
 
 /// A snapshot that is being written to a table of its own.
@@ -32,6 +32,10 @@ impl Node {
         let replica = Replica::start(id, config, machine.log.clone(), Arc::clone(&machine), link).await;
         let shard =
             Shard::start(self, store, replica.map_err(|error| self.disk.health.fail(error))?, machine);
+        if shard.replica.is_in_doubt() {
+            shard.tasks.spawn(doubt::resolve(Arc::clone(self), Arc::clone(&shard)));
+        }
+        self.learn_factor(shard.read_row(&rows::FACTOR)?);
         locked(&self.shards).insert(shard.number, Arc::clone(&shard));
         self.news.notify_one();
         Ok(shard)
@@ -68,9 +72,9 @@ impl Node {
                 Some(shard) => shard.handle(request).await.map(|response| Answer::done(&response)),
                 None => None,
             },
-            ReplicaRequest::Host { generation, since } => {
-                Box::pin(self.host(number, generation, since)).await?.map(|id| Answer::done(&id))
-            }
+            ReplicaRequest::Host { generation, since } => Box::pin(self.host(number, generation, since))
+                .await?
+                .map(|id| Answer::done(&(id, self.disk.version()))),
             ReplicaRequest::Stage { to, transfer, page, rows } => match named(to) {
                 Some(shard) => self.stage(&shard, (transfer, page), rows).await?.then(|| Answer::done(&())),
                 None => None,
@@ -82,7 +86,10 @@ impl Node {
                 }
                 None => None,
             },
-            ReplicaRequest::Describe => Some(Answer::done(&self.survivor(number))),
+            ReplicaRequest::Describe => {
+                let is_in_doubt = self.shard(number).is_some_and(|shard| shard.replica.is_in_doubt());
+                Some(Answer::done(&(self.survivor(number), is_in_doubt)))
+            }
             ReplicaRequest::Refound { from, generation } => {
                 Box::pin(self.refound(number, from, generation)).await?.then(|| Answer::done(&()))
             }

@@ -1,5 +1,8 @@
 //! The open store on one node: its replicas, and its view of the other nodes.
 
+mod checkpoints;
+mod configuration;
+mod doubt;
 mod heartbeat;
 mod hosting;
 mod moves;
@@ -30,7 +33,7 @@ use self::shard::Shard;
 use crate::clock::Clock;
 use crate::disk::{Broken, Disk, Machine};
 use crate::error::Error;
-use crate::format::{Answer, Greeting, Map, Request, ShardId, encode, server_name};
+use crate::format::{Answer, Factor, Greeting, Map, Request, ShardId, encode, server_name};
 use crate::leader::Application;
 use crate::router::{self, Router};
 use crate::settings::{Settings, Topology};
@@ -56,13 +59,16 @@ pub(crate) struct Node {
     /// Held while a replica is created or deleted.
     hosting: tokio::sync::Mutex<()>,
     peers: Mutex<Peers>,
-    pub(crate) clock: Arc<Clock>,
+    clock: Arc<Clock>,
     /// Shared, so that an unreachable node is logged once and not once for each shard.
     outages: Outages,
     /// What leaders place their replicas by.
     layout: watch::Sender<Arc<Layout>>,
     /// Something has changed that the other nodes should hear at once.
     news: Notify,
+    /// The newest replication factor that an operator is known to have set.
+    factor: Mutex<Option<Factor>>,
+    is_upgrading: AtomicBool,
     is_stopping: AtomicBool,
     is_restored: AtomicBool,
     pages_staged: AtomicU64,
@@ -88,6 +94,8 @@ impl Node {
             outages: Outages::new("the durable store"),
             layout: watch::Sender::new(Arc::default()),
             news: Notify::new(),
+            factor: Mutex::default(),
+            is_upgrading: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             is_restored: AtomicBool::new(false),
             pages_staged: AtomicU64::new(0),
@@ -99,7 +107,7 @@ impl Node {
             // The supervisor finds the failure.
             let _broken = node.start_replica(machine).await;
         }
-        node.spawn(Arc::clone(&node).checkpoint());
+        node.spawn(checkpoints::run(Arc::clone(&node)));
         node.tasks.spawn(heartbeat::run(Arc::clone(&node)));
         node.tasks.spawn(heartbeat::follow_sessions(Arc::clone(&node)));
         unfinished.disarm();
@@ -135,9 +143,11 @@ impl Node {
         for shard in shards.into_values() {
             shard.stop().await;
         }
-        // The checkpoint only shortens the next start. Closing a database writes to it, so that blocks too.
+        // This only shortens the next start. Closing a database writes to it, so that blocks too.
         let health = self.disk.health.clone();
-        let _broken = health.blocking(move || self.disk.checkpoint()).await;
+        let _broken = health
+            .blocking(move || self.disk.checkpoint().and_then(|()| self.disk.drain_journal(true)))
+            .await;
     }
 
     /// `rest` is what follows the request in its message.
@@ -145,8 +155,9 @@ impl Node {
         let (own, from) = (self.disk.store(), &peer.node.id);
         match request {
             Request::Hello(heartbeat) => {
-                self.hear(from, heartbeat);
-                Answer::done(&Greeting::Open(self.heartbeat())).send(responder);
+                self.hear(from, heartbeat, postcard::from_bytes(rest).ok());
+                let (heartbeat, trailer) = self.heartbeat();
+                Answer::done(&(Greeting::Open(heartbeat), trailer)).send(responder);
             }
             Request::Map => match own {
                 Some(store) => {
@@ -164,6 +175,10 @@ impl Node {
                 Answer::retry(format_args!("`{}` is not part of this durable store", self.context.me))
                     .send(responder);
             }
+            Request::SetFactor { store, copies } => match own.is_some_and(|own| own.id == store) {
+                true => self.spawn(Arc::clone(self).commit_factor(copies, responder)),
+                false => Answer::retry("it is not part of this durable store").send(responder),
+            },
             Request::Lead { shard, .. } => self.lead(shard, peer.role, rest, responder),
             Request::Replica { shard, request, .. } => self.replicate(from, shard, request, responder),
         }
@@ -184,24 +199,6 @@ impl Node {
             )),
         };
         Answer::Retry { leader: locked(&self.peers).leader(number), cause }.send(responder);
-    }
-
-    async fn checkpoint(self: Arc<Self>) -> Result<(), Broken> {
-        loop {
-            self.disk.checkpoint_due().await;
-            let shards = self.shards();
-            if shards.iter().any(|shard| shard.machine.rows.has_changes()) {
-                let disk = Arc::clone(&self.disk);
-                self.disk.health.blocking(move || disk.checkpoint()).await?;
-                let budget = self.settings.journal_bytes / shards.len() as u64;
-                for shard in shards {
-                    shard.compact(budget).await;
-                }
-            } else if locked(&self.disk.seen).has_changed {
-                let disk = Arc::clone(&self.disk);
-                self.disk.health.blocking(move || disk.store_seen()).await?;
-            }
-        }
     }
 
     /// Sends one request to a node, which may be this one.

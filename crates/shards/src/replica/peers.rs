@@ -6,7 +6,7 @@ use std::time::Duration;
 use netkernel::NodeId;
 use tokio::time::Instant;
 
-use crate::format::{Claim, Heartbeat, Hosted, Leader, ShardId};
+use crate::format::{Claim, Heartbeat, HeartbeatTrailer, Hosted, Leader, ShardId};
 
 #[derive(Default)]
 pub(super) struct Peers {
@@ -19,6 +19,8 @@ pub(super) struct Peers {
 
 struct Peer {
     standing: Standing,
+    /// `None` from release 0.1.2, and while the store is closed.
+    trailer: Option<HeartbeatTrailer>,
     heard: Instant,
 }
 
@@ -31,8 +33,8 @@ pub(super) enum Standing {
 }
 
 impl Peers {
-    pub(super) fn heard(&mut self, node: &NodeId, standing: Standing) {
-        self.peers.insert(node.clone(), Peer { standing, heard: Instant::now() });
+    pub(super) fn heard(&mut self, node: &NodeId, standing: Standing, trailer: Option<HeartbeatTrailer>) {
+        self.peers.insert(node.clone(), Peer { standing, trailer, heard: Instant::now() });
     }
 
     /// Its session has ended, so what it said may be void.
@@ -47,6 +49,16 @@ impl Peers {
     /// What a node has said recently.
     pub(super) fn standing(&self, node: &NodeId) -> Option<&Standing> {
         self.peers.get(node).filter(|peer| peer.heard.elapsed() < SILENCE).map(|peer| &peer.standing)
+    }
+
+    /// What has followed a node's recent heartbeat.
+    pub(super) fn trailer(&self, node: &NodeId) -> Option<&HeartbeatTrailer> {
+        self.peers.get(node).filter(|peer| peer.heard.elapsed() < SILENCE)?.trailer.as_ref()
+    }
+
+    /// The version of the store that a node's files are known to be committed to.
+    pub(super) fn version(&self, node: &NodeId) -> u32 {
+        self.trailer(node).map_or(1, |trailer| trailer.version)
     }
 
     /// Whether a node has said anything in its current session.

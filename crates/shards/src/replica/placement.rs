@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use consensus::{Membership, ReplicaId};
 use netkernel::NodeId;
 
-use crate::format::ShardId;
+use crate::format::{Factor, ShardId, StoreInfo};
 use crate::settings::Preferences;
 
 /// The cluster, as far as placement depends on it.
@@ -14,11 +14,22 @@ pub(super) struct Layout {
     pub(super) preferences: Preferences,
     /// The members that have this store open and were heard recently, this node included.
     pub(super) present: BTreeMap<NodeId, Present>,
+    /// The version of the store that this node's files are committed to. A node below it gets no new replica.
+    pub(super) version: u32,
+    pub(super) factor: Option<Factor>,
+}
+
+impl Layout {
+    /// The replication factor.
+    pub(super) fn copies(&self, store: StoreInfo) -> u8 {
+        self.factor.map_or(store.copies, |factor| factor.copies)
+    }
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Present {
     pub(super) is_stopping: bool,
+    pub(super) version: u32,
     /// Other members have a kind that this one does not.
     pub(super) lacks_kind: bool,
     pub(super) replicas: BTreeMap<ShardId, ReplicaId>,
@@ -52,7 +63,9 @@ impl Placement<'_> {
     /// The nodes that are to have the voters, the leader's first. A voter on a node that is down keeps its place.
     pub(super) fn wanted(&self) -> impl Iterator<Item = &NodeId> {
         let preferred = self.layout.preferences.get(usize::from(self.shard)).into_iter().flatten();
-        preferred.filter(|node| self.voter_on(node).is_some() || self.is_available(node)).take(self.copies)
+        let can_host =
+            |node| self.is_available(node) && self.layout.present[node].version >= self.layout.version;
+        preferred.filter(move |node| self.voter_on(node).is_some() || can_host(*node)).take(self.copies)
     }
 
     pub(super) fn next_step(&self, leader: ReplicaId) -> Step {
@@ -123,22 +136,28 @@ mod tests {
     use super::*;
 
     /// Nodes are letters, and the replica on `a` has the id 1. In `present`, an upper-case node has no replica, and `!` follows one
-    /// that is stopping, and `?` one that lacks a kind. The leader is `a`.
+    /// that is stopping, `?` one that lacks a kind, and `<` one of an earlier version. The leader is `a`.
     fn step(preferred: &str, present: &str, voters: &str, learners: &str) -> Step {
+        step_to(3, preferred, present, voters, learners)
+    }
+
+    fn step_to(copies: usize, preferred: &str, present: &str, voters: &str, learners: &str) -> Step {
         let node = |letter: char| NodeId::new(letter.to_ascii_lowercase().to_string()).unwrap();
         let mut layout = Layout {
             preferences: Arc::new(vec![preferred.chars().map(node).collect()]),
+            version: 2,
             ..Layout::default()
         };
         for letter in present.chars().filter(char::is_ascii_alphabetic) {
             let replicas = letter.is_lowercase().then(|| (0, id(letter))).into_iter().collect();
             let is_stopping = present.contains(&format!("{letter}!"));
             let lacks_kind = present.contains(&format!("{letter}?"));
-            layout.present.insert(node(letter), Present { is_stopping, lacks_kind, replicas });
+            let version = if present.contains(&format!("{letter}<")) { 1 } else { 2 };
+            layout.present.insert(node(letter), Present { is_stopping, version, lacks_kind, replicas });
         }
         let nodes = voters.chars().chain(learners.chars()).map(|letter| (id(letter), node(letter))).collect();
         let membership = Membership { voters: vec![ids(voters)], nodes };
-        Placement { layout: &layout, shard: 0, copies: 3, membership: &membership }.next_step(id('a'))
+        Placement { layout: &layout, shard: 0, copies, membership: &membership }.next_step(id('a'))
     }
 
     fn id(letter: char) -> ReplicaId {
@@ -204,6 +223,21 @@ mod tests {
         assert_eq!(step("abc", "a?b?c", "abc", ""), Step::HandOver(ids("c")));
         assert_eq!(step("bac", "ab?c", "abc", ""), Step::Rest);
         assert_eq!(step("abc", "a?b?", "abc", ""), Step::Rest);
+    }
+
+    #[test]
+    fn a_node_of_an_earlier_version_keeps_its_replica_and_gets_no_new_one() {
+        assert_eq!(step("abcd", "abC<D", "ab", ""), add("ab", "d"));
+        assert_eq!(step("abcd", "abc<D", "abc", ""), Step::Rest);
+    }
+
+    #[test]
+    fn a_new_replication_factor_adds_or_removes_voters() {
+        assert_eq!(step_to(5, "abcde", "abcDE", "abc", ""), add("abc", "de"));
+        assert_eq!(step_to(3, "abcde", "abcde", "abcde", ""), Step::SetVoters(ids("abc")));
+        assert_eq!(step_to(1, "bac", "abc", "abc", ""), Step::SetVoters(ids("ab")));
+        assert_eq!(step_to(1, "bac", "abc", "ab", ""), Step::HandOver(ids("b")));
+        assert_eq!(step_to(1, "bac", "ac", "abc", ""), Step::Rest, "the only replica to stay is down");
     }
 
     #[test]

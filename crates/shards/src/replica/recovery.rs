@@ -1,6 +1,6 @@
 //! Founding a shard again after the quorum of its voters is lost for good.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::clock;
 use crate::disk::{Broken, Head};
 use crate::error::Error;
 use crate::format::rows::{self, Counters, Write};
-use crate::format::{ReplicaRequest, Request, ShardId, Survivor, encode};
+use crate::format::{ReplicaRequest, Request, ShardId, Survivor, Trailer, encode};
 use crate::sync::locked;
 
 /// A shard that has permanently lost its quorum.
@@ -33,16 +33,19 @@ impl Node {
         let (hosts, mut recoveries) = (self.hosts()?, Vec::new());
         for shard in 0..store.shards {
             let ask = |request| Request::Replica { store: store.id, shard, request };
-            let mut survivors = BTreeMap::new();
+            let (mut survivors, mut doubting) = (BTreeMap::new(), BTreeSet::new());
             for host in &hosts {
-                let survivor: Option<Survivor> =
+                let (survivor, Trailer(is_in_doubt)): (Option<Survivor>, _) =
                     self.ask(host, &ask(ReplicaRequest::Describe), WITHIN).await?;
+                doubting.extend(
+                    survivor.as_ref().filter(|_| is_in_doubt == Some(true)).map(|survivor| survivor.id),
+                );
                 survivors.extend(survivor.map(|survivor| (host, survivor)));
             }
             let best = survivors
                 .iter()
                 .max_by_key(|(_, survivor)| (survivor.last.is_some(), survivor.generation, survivor.last));
-            if best.is_some_and(|(_, best)| has_quorum(best, &survivors)) {
+            if best.is_some_and(|(_, best)| has_quorum(best, &survivors, &doubting)) {
                 continue;
             }
             if !is_dry_run {
@@ -122,12 +125,17 @@ impl Node {
     }
 }
 
-/// Whether the survivors can elect a leader by the membership of the most advanced one.
-fn has_quorum(best: &Survivor, survivors: &BTreeMap<&NodeId, Survivor>) -> bool {
-    let survives = |id: &&ReplicaId| survivors.values().any(|survivor| survivor.id == **id);
+/// Whether the survivors can elect a leader by the membership of the most advanced one. A replica in doubt needs all other voters.
+fn has_quorum(
+    best: &Survivor,
+    survivors: &BTreeMap<&NodeId, Survivor>,
+    doubting: &BTreeSet<ReplicaId>,
+) -> bool {
+    let survives = |id: &ReplicaId| survivors.values().any(|survivor| survivor.id == *id);
+    let all_survive = best.membership.voter_ids().iter().all(survives);
+    let votes = |id: &&ReplicaId| survives(id) && (all_survive || !doubting.contains(id));
     let voters = &best.membership.voters;
-    best.last.is_some()
-        && voters.iter().all(|voters| voters.iter().filter(survives).count() > voters.len() / 2)
+    best.last.is_some() && voters.iter().all(|voters| voters.iter().filter(votes).count() > voters.len() / 2)
 }
 
 const WITHIN: Duration = Duration::from_secs(10);

@@ -20,7 +20,7 @@ impl Node {
             };
             return Status { problems: vec![problem], ..Status::default() };
         };
-        let mut status = Status { store: Some(store.id), copies: store.copies, ..Status::default() };
+        let mut status = Status { store: Some(store.id), version: self.disk.version(), ..Status::default() };
         status.problems.extend(self.clock.error_ms().map(|ahead_ms| Problem::WrongClock { ahead_ms }));
         // A node that has just joined the store must not seem to have nothing to wait for.
         self.update_layout(&self.context.topology.members());
@@ -31,6 +31,11 @@ impl Node {
             self.shard_status((store, *number), local.as_deref(), &peers, &layout)
         };
         status.shards = local.iter().map(shard).collect();
+        (status.copies, status.outdated) = (layout.copies(store), self.outdated(store, &peers));
+        let doubted =
+            local.iter().filter(|(_, local)| local.as_ref().is_some_and(|local| local.replica.is_in_doubt()));
+        let shards: Vec<_> = doubted.map(|(number, _)| *number).collect();
+        status.problems.extend((!shards.is_empty()).then_some(Problem::InDoubt { shards }));
         let (same, other): (Vec<_>, Vec<_>) =
             peers.open().partition(|(_, peer)| peer.store.is_none_or(|other| other == store));
         let own_pages = self.pages_staged.load(Ordering::Relaxed);
@@ -76,10 +81,11 @@ impl Node {
         let lags = replicas
             .iter()
             .any(|replica| replica.node == *me && replica.behind.is_none_or(|behind| behind > BEHIND_MAX));
-        let is_wanted = Placement { layout, shard, copies: store.copies.into(), membership }
+        let is_wanted = Placement { layout, shard, copies: layout.copies(store).into(), membership }
             .wanted()
             .any(|node| node == me);
         let here = match (is_voter, is_wanted) {
+            (true, _) if local.is_some_and(|local| local.replica.is_in_doubt()) => Part::CatchingUp,
             (true, _) if current.is_some() && (lags || membership.is_joint()) => Part::CatchingUp,
             (true, _) => Part::Voter,
             (false, true) => Part::CatchingUp,

@@ -63,7 +63,8 @@ impl Shard {
             let members = node.layout.borrow().preferences.get(usize::from(self.number)).map_or(0, Vec::len);
             // A restored node may be alone only because it has not met the others. After a recovery its seeds may be gone.
             let knows_members = members > 0 && (self.generation > 0 || node.context.topology.has_met_seeds());
-            let needed = if knows_members { members } else { usize::MAX }.min(self.store.copies.into());
+            let needed = if knows_members { members } else { usize::MAX }
+                .min(node.layout.borrow().copies(self.store).into());
             let membership = self.replica.status().committed_membership;
             if !membership.is_joint() && membership.voter_ids().len() >= needed {
                 return;

@@ -122,6 +122,7 @@ const ALSO: &[(&str, &str, &str)] = &[
     ("shards", "Answer", "PROTOCOL"),
     ("shards", "Reply", "PROTOCOL"),
     ("shards", "Greeting", "PROTOCOL"),
+    ("shards", "HeartbeatTrailer", "PROTOCOL"),
     ("shards", "Map", "PROTOCOL"),
     ("shards", "Survivor", "PROTOCOL"),
     ("shards", "Page", "FORMAT"),

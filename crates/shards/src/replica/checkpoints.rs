@@ -1,0 +1,71 @@
+//! The task that stores what the replicas have applied, and then shortens their logs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus::Log;
+
+use super::Node;
+use super::shard::Shard;
+use crate::disk::Broken;
+use crate::sync::locked;
+
+pub(super) async fn run(node: Arc<Node>) -> Result<(), Broken> {
+    let health = &node.disk.health;
+    loop {
+        node.disk.checkpoint_due().await;
+        let (shards, disk) = (node.shards(), Arc::clone(&node.disk));
+        let is_idle = shards.iter().all(|shard| !shard.machine.rows.has_changes());
+        if !is_idle {
+            health.blocking(move || disk.checkpoint()).await?;
+        } else if locked(&node.disk.seen).has_changed {
+            health.blocking(move || disk.store_seen()).await?;
+        }
+        let (mut stored, mut is_purging) = (Vec::new(), false);
+        for shard in &shards {
+            let Some(position) = shard.machine.rows.stored().applied.position else { continue };
+            stored.push((shard, position.index));
+            if shard.machine.log.state().purged < Some(position)
+                && let Some(index) = replicated(&node, shard)
+            {
+                shard.replica.compact(index.min(position.index)).await;
+                is_purging = true;
+            }
+        }
+        if is_purging {
+            tokio::time::sleep(PURGE_TIME).await;
+        }
+        let disk = Arc::clone(&node.disk);
+        if health.blocking(move || disk.drain_journal(is_idle)).await? {
+            let budget = node.settings.journal_bytes / shards.len().max(1) as u64;
+            for (shard, index) in stored {
+                if let Some(index) = shard.machine.log.checkpointed(index, budget) {
+                    shard.replica.compact(index).await;
+                }
+            }
+        }
+    }
+}
+
+/// Up to where no other replica seems to need this one's log. A wrong answer costs a snapshot.
+fn replicated(node: &Node, shard: &Shard) -> Option<u64> {
+    let (status, me) = (shard.replica.status(), shard.replica.id());
+    let others = status.membership.nodes.iter().filter(|(id, _)| **id != me);
+    if shard.replica.leading().is_some() {
+        return others
+            .map(|(id, _)| status.matched.get(id).copied().flatten())
+            .fold(Some(u64::MAX), Option::min);
+    }
+    let peers = locked(&node.peers);
+    let leader = &peers.claim(shard.number)?.0.leader.node;
+    let is_caught_up = peers.trailer(leader).is_some_and(|trailer| trailer.caught_up.contains(&shard.number));
+    // What a heartbeat says of a replica's progress is old, and would keep half a second of entries in every drain.
+    let applied = |(id, at): (&_, _)| {
+        let applied = peers.hosted(at, shard.number).filter(|hosted| hosted.id == *id)?.applied?;
+        Some(if is_caught_up { u64::MAX } else { applied })
+    };
+    others.map(applied).fold(Some(u64::MAX), Option::min)
+}
+
+/// Raft purges a moment after it is asked to. An entry whose purge comes later is only written once more.
+const PURGE_TIME: Duration = Duration::from_millis(5);

@@ -1,0 +1,225 @@
+//! What a running store can change: its version, and its replication factor.
+//!
+//! # Version
+//!
+//! 1. When all nodes that have or may get replicas allow a version, each commits its *files* to it. An earlier release refuses
+//!    them from then on. One node that has done so makes all others follow.
+//! 2. A leader whose replicas are all in such files commits the version to its shard's *log*.
+//! 3. A leader adds no replica whose files are below its own.
+//!
+//! So a shard whose log has a version never gets a replica or a leader that lacks it, even if a node is rolled back at the worst
+//! moment. Heartbeats only decide when the first step is taken.
+//!
+//! # Replication factor
+//!
+//! The leader of shard 0 commits it, heartbeats spread it, and each other leader commits it to its own shard.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use consensus::{ReplicaId, Status};
+use netkernel::{NodeId, Responder};
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use super::Node;
+use super::peers::{Peers, SILENCE};
+use super::placement::Layout;
+use super::shard::{RETRY, Shard};
+use crate::disk::Broken;
+use crate::error::{Error, FactorError};
+use crate::format::rows::{self, Write};
+use crate::format::{Answer, Factor, Request, StoreInfo, VERSION, encode};
+use crate::settings::COPIES;
+use crate::sync::locked;
+
+impl Node {
+    pub(super) fn allowed_version(&self) -> u32 {
+        if self.settings.holds_version { self.disk.version() } else { VERSION }
+    }
+
+    /// Reads the newest replication factor, and begins to upgrade the files if that is due. It runs before each heartbeat.
+    pub(super) fn follow_configuration(self: &Arc<Self>) -> Result<(), Broken> {
+        if let Some(first) = self.shard(0) {
+            self.learn_factor(first.read_row(&rows::FACTOR)?);
+        }
+        let is_due = |store| self.disk.version() < VERSION && self.may_upgrade(store);
+        if self.disk.store().is_some_and(is_due) && !self.is_upgrading.swap(true, Ordering::Relaxed) {
+            let (node, disk) = (Arc::clone(self), Arc::clone(&self.disk));
+            self.spawn(async move {
+                node.disk.health.blocking(move || disk.upgrade()).await?;
+                tracing::info!(
+                    version = VERSION,
+                    "the durable store has a new version; earlier releases can no longer open it"
+                );
+                node.news.notify_one();
+                Ok(())
+            });
+        }
+        Ok(())
+    }
+
+    fn may_upgrade(&self, store: StoreInfo) -> bool {
+        let peers = locked(&self.peers);
+        let has_risen =
+            peers.open().any(|(node, peer)| peer.store == Some(store) && peers.version(node) >= VERSION);
+        // A shard that does not serve may still need an old member for a replica, and its replicas are not known.
+        let serves =
+            |shard| peers.claim(shard).is_some_and(|(claim, is_current)| is_current && claim.is_serving);
+        has_risen || ((0..store.shards).all(serves) && self.outdated(store, &peers).is_empty())
+    }
+
+    /// The nodes that have or may get replicas, and are not known to allow the newest version.
+    pub(super) fn outdated(&self, store: StoreInfo, peers: &Peers) -> Vec<NodeId> {
+        let open = peers.open().filter(|(_, peer)| peer.store.is_none_or(|other| other == store));
+        let mut nodes: BTreeSet<_> = open.map(|(node, _)| node).chain([&self.context.me]).collect();
+        if self.disk.version() < VERSION {
+            let claims = (0..store.shards).filter_map(|shard| peers.claim(shard));
+            nodes.extend(claims.flat_map(|(claim, _)| claim.membership.nodes.values()));
+        }
+        let allowed = |node: &NodeId| match *node == self.context.me {
+            true => self.allowed_version(),
+            false => peers.trailer(node).map_or(1, |trailer| trailer.allowed_version),
+        };
+        nodes.into_iter().filter(|node| allowed(node) < VERSION).cloned().collect()
+    }
+
+    pub(super) fn learn_factor(&self, factor: Option<Factor>) {
+        let mut known = locked(&self.factor);
+        if factor.is_some_and(|factor| COPIES.contains(&factor.copies)) && factor > *known {
+            *known = factor;
+            self.news.notify_one();
+        }
+    }
+
+    /// Has the leader of shard 0 commit a replication factor.
+    pub(crate) async fn set_factor(&self, copies: u8, within: Duration) -> Result<(), FactorError> {
+        let (deadline, mut is_unknown) = (Instant::now() + within, false);
+        loop {
+            let error = match self.try_set_factor(copies).await {
+                Err(error @ (FactorError::Store(_) | FactorError::Outdated { .. })) => error,
+                result => return result,
+            };
+            is_unknown |= matches!(error, FactorError::Store(Error::Unknown { .. }));
+            // A node that has just been upgraded is outdated for a moment.
+            let patience =
+                if matches!(error, FactorError::Store(_)) { deadline } else { deadline - within / 2 };
+            if Instant::now() >= patience {
+                return Err(if is_unknown {
+                    Error::Unknown { reason: error.to_string() }.into()
+                } else {
+                    error
+                });
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    async fn try_set_factor(&self, copies: u8) -> Result<(), FactorError> {
+        if !COPIES.contains(&copies) {
+            return Err(FactorError::Invalid { copies });
+        }
+        let store =
+            self.disk.store().ok_or_else(|| Error::unavailable("this node knows no durable store"))?;
+        let members = self.layout.borrow().preferences.first().map_or(0, Vec::len);
+        if usize::from(copies) > members {
+            return Err(FactorError::TooFewMembers { copies, members });
+        }
+        let nodes = self.outdated(store, &locked(&self.peers));
+        if self.disk.version() < VERSION && !nodes.is_empty() {
+            return Err(FactorError::Outdated { nodes });
+        }
+        let leader =
+            locked(&self.peers).leader(0).ok_or_else(|| Error::unavailable("shard 0 has no leader"))?;
+        let request = encode(&Request::SetFactor { store: store.id, copies });
+        match self.context.net.call(&leader.node, &self.layer, request, SILENCE).await {
+            Ok(reply) => {
+                self.learn_factor(Some(Answer::decode(&reply)?));
+                self.update_layout(&self.context.topology.members());
+                Ok(())
+            }
+            Err(error) if error.executed() == netkernel::Executed::No => {
+                Err(crate::router::unreachable(&leader.node, &error).into())
+            }
+            Err(error) => Err(Error::Unknown { reason: format!("`{}`: {error}", leader.node) }.into()),
+        }
+    }
+
+    /// Answers [`Request::SetFactor`].
+    pub(super) async fn commit_factor(
+        self: Arc<Self>,
+        copies: u8,
+        responder: Responder,
+    ) -> Result<(), Broken> {
+        let leading = self.shard(0).and_then(|shard| Some((shard.replica.leading()?, shard)));
+        let Some((term, shard)) = leading.filter(|_| COPIES.contains(&copies)) else {
+            Answer::retry(format_args!("`{}` does not lead shard 0", self.context.me)).send(responder);
+            return Ok(());
+        };
+        if shard.read_row(&rows::VERSION)? < Some(2_u32) {
+            Answer::retry("shard 0 has not reached version 2 of the store: its replicas must all be up")
+                .send(responder);
+            return Ok(());
+        }
+        // The log's length orders it after a change whose outcome is unknown. The known factor does so after a recovery.
+        let known = locked(&self.factor).map(|factor| factor.serial);
+        let factor = Factor { serial: known.max(shard.replica.status().last_index).unwrap_or(0) + 1, copies };
+        match shard.replica.propose(term, encode(&[(rows::FACTOR, Some(encode(&factor)))].as_slice())).await {
+            Ok(_) => Answer::done(&factor),
+            Err(error) => Answer::Failed(Error::Unknown { reason: error.to_string() }),
+        }
+        .send(responder);
+        Ok(())
+    }
+}
+
+impl Shard {
+    pub(super) fn read_row<T: DeserializeOwned>(&self, row: &[u8]) -> Result<Option<T>, Broken> {
+        let value = self.machine.rows.read(|view| view.get(row))?;
+        value.map(|value| self.machine.disk.health.decode(&value)).transpose()
+    }
+
+    /// Makes sure that a new leader does not remove replicas by a factor that its own log has replaced.
+    pub(super) async fn load_factor(&self, node: &Node) {
+        while let Some(term) = self.replica.leading()
+            && self.replica.confirm(term).await.is_err()
+        {
+            tokio::time::sleep(RETRY).await;
+        }
+        let factor = self.read_row(&rows::FACTOR).unwrap_or_default();
+        node.learn_factor(factor);
+        if factor > node.layout.borrow().factor {
+            node.update_layout(&node.context.topology.members());
+        }
+    }
+
+    /// Brings the version and the replication factor in the leader's log up to date. False if it has to retry.
+    pub(super) async fn commit_configuration(&self, layout: &Layout, status: &Status) -> bool {
+        let (Ok(writes), Some(term)) = (self.configuration(layout, status), self.replica.leading()) else {
+            return false;
+        };
+        writes.is_empty() || self.replica.propose(term, encode(&writes)).await.is_ok()
+    }
+
+    fn configuration(&self, layout: &Layout, status: &Status) -> Result<Vec<Write>, Broken> {
+        // A replica stays in one folder, whose version only rises. So an old heartbeat is proof too.
+        let version_of = |(id, node): (&ReplicaId, &NodeId)| {
+            let present =
+                layout.present.get(node).filter(|present| present.replicas.get(&self.number) == Some(id));
+            present.map_or(1, |present| present.version)
+        };
+        let version = status.membership.nodes.iter().map(version_of).fold(layout.version, u32::min);
+        let mut writes = Vec::new();
+        if version > self.read_row(&rows::VERSION)?.unwrap_or(1) {
+            writes.push((rows::VERSION, Some(encode(&version))));
+        }
+        // A copy in shard 0 could overwrite a newer factor.
+        let stored = self.read_row(&rows::FACTOR)?;
+        if let Some(factor) = layout.factor.filter(|factor| self.number > 0 && Some(*factor) > stored) {
+            writes.push((rows::FACTOR, Some(encode(&factor))));
+        }
+        Ok(writes)
+    }
+}

@@ -1,0 +1,151 @@
+//! A replica that may have lost the last record of its journal asks the other voters how much that can have held.
+//!
+//! [`Replica::bound_doubt`](consensus::Replica::bound_doubt) needs the answers of all of them. The record may also have held a change
+//! of membership, so the voters of each answer are asked too.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use consensus::{Log, Membership, Position, ReplicaId, Response, Term, Vote};
+use netkernel::NodeId;
+
+use super::Node;
+use super::peers::{ROUND, SILENCE};
+use super::shard::{RETRY, Shard};
+use crate::format::{ReplicaRequest, Request, Survivor};
+
+/// What is known of one voter.
+#[derive(Clone)]
+enum Report {
+    Known {
+        term: Option<Term>,
+        last: Option<Position>,
+        membership: Membership,
+    },
+    /// Its node has answered without it, or has left the cluster.
+    Gone,
+    Silent,
+}
+
+pub(super) async fn resolve(node: Arc<Node>, shard: Arc<Shard>) {
+    let mut pause = RETRY;
+    let (term, last) = loop {
+        if let Some(bound) = bound(&survey(&node, &shard).await) {
+            break bound;
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(ROUND);
+    };
+    if shard.replica.bound_doubt(term, last).await.is_err() {
+        return;
+    }
+    while shard.replica.is_in_doubt() {
+        tokio::time::sleep(RETRY).await;
+    }
+    let (disk, id) = (Arc::clone(&node.disk), shard.replica.id());
+    let _broken = node.disk.health.blocking(move || disk.journal.end_doubt(id)).await;
+    node.news.notify_one();
+}
+
+/// The reports of this replica, and of every voter that any report names.
+async fn survey(node: &Node, shard: &Shard) -> BTreeMap<ReplicaId, Report> {
+    let (own, membership) = (shard.machine.log.state(), shard.replica.status().membership);
+    let mut unasked = voters(&membership);
+    let own = Report::Known { term: own.vote.map(|vote| vote.term), last: own.last, membership };
+    let mut reports = BTreeMap::from([(shard.replica.id(), own)]);
+    while let Some((id, at)) = unasked.pop() {
+        if reports.contains_key(&id) {
+            continue;
+        }
+        let report = match ask(node, shard, id, &at).await {
+            Some(report) => report,
+            None if node.context.topology.members().contains(&at) => Report::Silent,
+            None => Report::Gone,
+        };
+        if let Report::Known { membership, .. } = &report {
+            unasked.extend(voters(membership));
+        }
+        reports.insert(id, report);
+    }
+    reports
+}
+
+fn voters(membership: &Membership) -> Vec<(ReplicaId, NodeId)> {
+    let nodes = membership.nodes.iter().filter(|(id, _)| membership.is_voter(**id));
+    nodes.map(|(id, node)| (*id, node.clone())).collect()
+}
+
+async fn ask(node: &Node, shard: &Shard, id: ReplicaId, at: &NodeId) -> Option<Report> {
+    let request = |request| Request::Replica { store: shard.store.id, shard: shard.number, request };
+    let survivor: Option<Survivor> = node.ask(at, &request(ReplicaRequest::Describe), SILENCE).await.ok()?;
+    let Some(Survivor { last, membership, .. }) = survivor.filter(|survivor| survivor.id == id) else {
+        return Some(Report::Gone);
+    };
+    // Every release answers a pre-vote with its vote.
+    let vote = Vote { term: Term { number: 0, leader: shard.replica.id() }, committed: false };
+    let probe = ReplicaRequest::Raft { to: id, request: consensus::Request::PreVote { vote, last: None } };
+    match node.ask(at, &request(probe), SILENCE).await.ok()? {
+        Response::Voted { vote, .. } => Some(Report::Known { term: Some(vote.term), last, membership }),
+        _ => None,
+    }
+}
+
+/// The highest term and the latest entry that the replica can have lost. `None` while a voter's answer is missing.
+fn bound(reports: &BTreeMap<ReplicaId, Report>) -> Option<(Option<Term>, Option<Position>)> {
+    let known = reports.values().filter_map(|report| match report {
+        Report::Known { term, last, membership } => Some((*term, *last, membership)),
+        Report::Gone | Report::Silent => None,
+    });
+    let (_, last, newest) = known.clone().max_by_key(|(_, last, _)| *last)?;
+    // A voter that was lost may have had the only other copy of an entry. One that was removed has passed its entries on.
+    let is_settled = |(id, report): (&ReplicaId, &Report)| match report {
+        Report::Known { .. } => true,
+        Report::Gone => !newest.is_voter(*id),
+        Report::Silent => false,
+    };
+    reports.iter().all(is_settled).then(|| (known.filter_map(|(term, ..)| term).max(), last))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn term(number: u64) -> Term {
+        Term { number, leader: ReplicaId(1) }
+    }
+
+    fn known(number: u64, index: u64, voters: &[u64]) -> Report {
+        let voters = vec![voters.iter().copied().map(ReplicaId).collect()];
+        let membership = Membership { voters, nodes: BTreeMap::new() };
+        Report::Known { term: Some(term(number)), last: Some(Position { term: term(1), index }), membership }
+    }
+
+    fn bound_of(reports: &[Report]) -> Option<(u64, u64)> {
+        let (term, last) = bound(&(1..).map(ReplicaId).zip(reports.iter().cloned()).collect())?;
+        Some((term?.number, last?.index))
+    }
+
+    #[test]
+    fn the_highest_term_and_the_latest_entry_may_come_from_different_voters() {
+        assert_eq!(
+            bound_of(&[known(1, 4, &[1, 2, 3]), known(7, 2, &[1, 2, 3]), known(2, 9, &[1, 2, 3])]),
+            Some((7, 9))
+        );
+    }
+
+    #[test]
+    fn a_quorum_of_answers_is_not_enough() {
+        let answered = known(1, 4, &[1, 2, 3, 4, 5]);
+        for missing in [Report::Silent, Report::Gone] {
+            assert_eq!(bound_of(&[&vec![answered.clone(); 4][..], &[missing]].concat()), None);
+        }
+    }
+
+    #[test]
+    fn a_voter_that_was_replaced_must_be_gone() {
+        let reports =
+            |third| [known(1, 4, &[1, 2, 3]), known(1, 8, &[1, 2, 4]), third, known(1, 8, &[1, 2, 4])];
+        assert_eq!(bound_of(&reports(Report::Gone)), Some((1, 8)));
+        assert_eq!(bound_of(&reports(Report::Silent)), None);
+    }
+}
