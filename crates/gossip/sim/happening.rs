@@ -6,6 +6,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use netkernel::Address;
+use sim::cores::Link;
 
 use crate::message::Frame;
 use crate::proto::{DialId, Protocols};
@@ -13,15 +14,15 @@ use crate::proto::{DialId, Protocols};
 use super::network::Ix;
 
 /// Something that happens at a time.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug)]
 pub(super) enum Happening {
-    Deliver { from: Ix, to: Ix, session: u64, bytes: Bytes },
+    Deliver { from: Ix, to: Ix, session: Link, bytes: Bytes },
     Wake { node: Ix },
     Resume { node: Ix },
     Connect { from: Ix, to: Ix, attempt: u32 },
-    Break { a: Ix, b: Ix, session: u64 },
-    Close { a: Ix, b: Ix, session: u64 },
-    Stored { node: Ix, boot: u64, at: usize },
+    Break { a: Ix, b: Ix, session: Link },
+    Close { a: Ix, b: Ix, session: Link },
+    Stored { node: Ix, boot: u64, at: u64 },
     Dialed { node: Ix, boot: u64, dial: DialId, address: Address },
 }
 

@@ -1,145 +1,96 @@
 //! Links like TCP connections: ordered, delayed, stalled by loss and partitions, and reset with the data in flight.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use sim::Random;
+use sim::cores::Tcp;
+
+use super::happening::Happening;
+use super::report::Fault;
+use super::world::World;
+use crate::proto::Input;
 
 /// A node by its number.
 pub type Ix = usize;
 
-/// One connection between two nodes.
-#[derive(Debug)]
-pub(super) struct Session {
-    pub(super) number: u64,
-    /// When the last frame of each direction arrives: nothing overtakes.
-    arrives: BTreeMap<(Ix, Ix), u64>,
-    /// Frames that wait for a partition to end, by direction.
-    stalled: BTreeMap<(Ix, Ix), VecDeque<Bytes>>,
-}
-
-/// All links.
-#[derive(Debug, Default)]
-pub(super) struct Network {
-    sessions: BTreeMap<(Ix, Ix), Session>,
-    next: u64,
-    /// Frames sent in each direction within the present second.
-    sent: BTreeMap<(Ix, Ix), u32>,
-    second: u64,
-    /// Directions in which nothing passes.
-    blocked: BTreeSet<(Ix, Ix)>,
-    /// Loss in percent: each lost packet delays all behind it by a retransmission.
-    pub(super) loss: u64,
-}
-
-/// The pair as sessions are keyed.
-pub(super) fn pair(a: Ix, b: Ix) -> (Ix, Ix) {
-    (a.min(b), a.max(b))
-}
-
-impl Network {
-    pub(super) fn session(&self, a: Ix, b: Ix) -> Option<u64> {
-        self.sessions.get(&pair(a, b)).map(|session| session.number)
-    }
-
-    /// Makes a connection; gives its number, or that of the one there is.
-    pub(super) fn establish(&mut self, a: Ix, b: Ix) -> (u64, bool) {
-        if let Some(number) = self.session(a, b) {
-            return (number, false);
+impl World {
+    /// Breaks the session of two nodes, if they have one, and drops the messages in flight.
+    pub fn reset(&mut self, a: Ix, b: Ix) {
+        if self.network.set(a, b, false) {
+            self.stalled.retain(|(from, to, _)| ![(a, b), (b, a)].contains(&(*from, *to)));
+            self.down(a, b);
+            self.down(b, a);
         }
-        self.next += 1;
-        let session = Session { number: self.next, arrives: BTreeMap::new(), stalled: BTreeMap::new() };
-        self.sessions.insert(pair(a, b), session);
-        (self.next, true)
     }
 
-    /// Everyone with a connection to this node.
-    pub(super) fn linked(&self, ix: Ix) -> impl Iterator<Item = Ix> + '_ {
-        let of = move |(a, b): &(Ix, Ix)| (*a == ix).then_some(*b).or((*b == ix).then_some(*a));
-        self.sessions.keys().filter_map(of)
+    fn down(&mut self, ix: Ix, other: Ix) {
+        let id = self.nodes[other].id.clone();
+        self.input_later(ix, Input::Down { id });
+        if self.nodes[ix].wished.contains_key(&other) {
+            self.env.within(20, 200, Happening::Connect { from: ix, to: other, attempt: 0 });
+        }
     }
 
-    /// Ends a connection and loses what waits on it.
-    pub(super) fn reset(&mut self, a: Ix, b: Ix) -> bool {
-        self.sessions.remove(&pair(a, b)).is_some()
+    /// Separates some nodes from all others, in both directions or only outbound. Sessions across the cut stall, and
+    /// break after a while.
+    pub fn partition(&mut self, side: &BTreeSet<Ix>, one_way: bool) {
+        let others = (0..self.nodes.len()).filter(|ix| !side.contains(ix));
+        let pairs = others.flat_map(|other| side.iter().map(move |ix| (*ix, other)));
+        let both = pairs.flat_map(|(a, b)| [Some((a, b)), (!one_way).then_some((b, a))]);
+        let directions = both.flatten().collect();
+        self.report.faults.count(if one_way { Fault::OneWay } else { Fault::Partition });
+        self.cut(&directions);
     }
 
-    pub(super) fn sessions(&self) -> Vec<(Ix, Ix)> {
-        self.sessions.keys().copied().collect()
-    }
-
-    pub(super) fn is_blocked(&self, from: Ix, to: Ix) -> bool {
-        self.blocked.contains(&(from, to))
-    }
-
-    /// Whether a connection can be made: it needs both directions.
-    pub(super) fn can_connect(&self, a: Ix, b: Ix) -> bool {
-        !self.is_blocked(a, b) && !self.is_blocked(b, a)
-    }
-
-    pub(super) fn block(&mut self, directions: impl IntoIterator<Item = (Ix, Ix)>) {
-        self.blocked.extend(directions);
-    }
-
-    /// Ends every partition. Gives the frames that were held up, with their sessions and arrival times.
-    pub(super) fn heal(&mut self, now: u64, random: &mut Random) -> Vec<(Ix, Ix, u64, Bytes, u64)> {
-        self.blocked.clear();
-        let mut released = Vec::new();
-        let loss = self.loss;
-        for session in self.sessions.values_mut() {
-            for ((from, to), frames) in std::mem::take(&mut session.stalled) {
-                for frame in frames {
-                    let at = arrival(session, from, to, now, loss, random);
-                    released.push((from, to, session.number, frame, at));
-                }
+    pub(super) fn cut(&mut self, directions: &BTreeSet<(Ix, Ix)>) {
+        self.env.trace(|| format!("cut: {directions:?}"));
+        self.network.blocked.extend(directions);
+        for (a, b) in self.sessions() {
+            if directions.contains(&(a, b)) || directions.contains(&(b, a)) {
+                let session = self.network.link(a, b);
+                self.env.within(1_000, 4_000, Happening::Break { a, b, session });
             }
         }
-        released
     }
 
-    /// Counts a frame, and gives how many were sent in its direction within the present second.
-    pub(super) fn sent_within_second(&mut self, from: Ix, to: Ix, now: u64) -> u32 {
-        let second = now / 1_000;
-        if std::mem::replace(&mut self.second, second) != second {
-            self.sent.clear();
+    /// Ends every partition.
+    pub fn heal(&mut self) {
+        self.env.trace(|| "healed".to_owned());
+        self.network.blocked.clear();
+        // The sort is stable, so each direction keeps its order.
+        self.stalled.sort_by_key(|(from, to, _)| (*from.min(to), *from.max(to), *from));
+        for (from, to, bytes) in std::mem::take(&mut self.stalled) {
+            self.transmit(from, to, bytes);
         }
-        let count = self.sent.entry((from, to)).or_default();
-        *count += 1;
+    }
+
+    /// Sends a frame, if the nodes have a session. Packet loss delays it, but never breaks the session.
+    pub(super) fn transmit(&mut self, from: Ix, to: Ix, bytes: Bytes) {
+        let Some(session) = self.network.session(from, to) else { return };
+        if self.network.blocked.contains(&(from, to)) {
+            return self.stalled.push((from, to, bytes));
+        }
+        let (delay, _) = self.tcp.transmit(Tcp::RETRIES, &mut self.env.random);
+        let at = self.network.in_order(from, to, self.env.now + delay, 0);
+        self.env.at(at, Happening::Deliver { from, to, session, bytes });
+    }
+
+    /// The nodes that have a session with this one.
+    pub(super) fn peers(&self, ix: Ix) -> impl Iterator<Item = Ix> {
+        (0..self.nodes.len()).filter(move |other| self.network.session(ix, *other).is_some())
+    }
+
+    /// The pairs that have a session, the lower node first.
+    pub(super) fn sessions(&self) -> Vec<(Ix, Ix)> {
+        let pairs = (0..self.nodes.len()).flat_map(|a| self.peers(a).map(move |b| (a, b)));
+        pairs.filter(|(a, b)| a <= b).collect()
+    }
+
+    /// Counts a frame, and returns how many were sent in its direction within the present second.
+    pub(super) fn sent_within_second(&mut self, from: Ix, to: Ix) -> u32 {
+        let now = self.env.now / 1_000;
+        let (second, count) = self.sent.entry((from, to)).or_default();
+        *count = if std::mem::replace(second, now) == now { *count + 1 } else { 1 };
         *count
     }
-
-    /// When a frame sent now arrives, and on which session; `None` when it is lost or held up.
-    pub(super) fn send(
-        &mut self,
-        from: Ix,
-        to: Ix,
-        frame: &Bytes,
-        now: u64,
-        random: &mut Random,
-    ) -> Option<(u64, u64)> {
-        let is_blocked = self.is_blocked(from, to);
-        let loss = self.loss;
-        let session = self.sessions.get_mut(&pair(from, to))?;
-        if is_blocked {
-            session.stalled.entry((from, to)).or_default().push_back(frame.clone());
-            return None;
-        }
-        let at = arrival(session, from, to, now, loss, random);
-        Some((at, session.number))
-    }
 }
-
-fn arrival(session: &mut Session, from: Ix, to: Ix, now: u64, loss: u64, random: &mut Random) -> u64 {
-    let mut delay = 1 + random.below(15);
-    let mut timeout = RETRANSMIT_MS;
-    while random.percent(loss) && timeout <= RETRANSMIT_MS << 4 {
-        delay += timeout;
-        timeout *= 2;
-    }
-    let last = session.arrives.entry((from, to)).or_default();
-    *last = (now + delay).max(*last);
-    *last
-}
-
-/// The first retransmission timeout; each further one is twice as long.
-const RETRANSMIT_MS: u64 = 200;

@@ -116,59 +116,41 @@ impl Faults {
     }
 }
 
-/// The statistics of one run, or the sum of several.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Report {
-    /// Runs.
-    pub runs: u64,
-    /// Roster events written.
-    pub events: u64,
-    /// Operations that failed, by the design of the run or of the faults.
-    pub refused: u64,
-    /// Frames sent.
-    pub frames: u64,
-    /// Their bytes.
-    pub bytes: u64,
-    /// Frames that carry rumours.
-    pub rumours: u64,
-    /// Conflicts that were raised.
-    pub conflicts: u64,
-    /// Frames rejected by a full inbox.
-    pub overflows: u64,
-    /// Snapshots that repaired a difference which deltas could not. Expected to stay 0.
-    pub divergences: u64,
-    /// Tombstones collected.
-    pub collected: u64,
-    /// Actors forgotten.
-    pub retired: u64,
-    /// Actors that the largest context counts in the end. For several runs, the maximum.
-    pub actors: u64,
-    /// Answers to nodes that had not seen the tombstone of a floor.
-    pub below_floor: u64,
-    /// Virtual milliseconds from the last write or fault to agreement. For several runs, the maximum.
-    pub settled_ms: u64,
-    /// The faults.
-    pub faults: Faults,
-}
-
-impl AddAssign for Report {
-    fn add_assign(&mut self, other: Self) {
-        self.runs += other.runs;
-        self.events += other.events;
-        self.refused += other.refused;
-        self.frames += other.frames;
-        self.bytes += other.bytes;
-        self.rumours += other.rumours;
-        self.conflicts += other.conflicts;
-        self.overflows += other.overflows;
-        self.divergences += other.divergences;
-        self.collected += other.collected;
-        self.retired += other.retired;
-        self.below_floor += other.below_floor;
-        self.actors = self.actors.max(other.actors);
-        self.settled_ms = self.settled_ms.max(other.settled_ms);
-        self.faults += other.faults;
+sim::report! {
+    /// The statistics of one run, or the sum of several.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct Report {
+        /// Runs.
+        pub runs: u64,
+        /// Roster events written.
+        pub events: u64,
+        /// Operations that failed, by the design of the run or of the faults.
+        pub refused: u64,
+        /// Frames sent.
+        pub frames: u64,
+        /// Their bytes.
+        pub bytes: u64,
+        /// Frames that carry rumours.
+        pub rumours: u64,
+        /// Conflicts that were raised.
+        pub conflicts: u64,
+        /// Frames rejected by a full inbox.
+        pub overflows: u64,
+        /// Snapshots that repaired a difference which deltas could not. Expected to stay 0.
+        pub divergences: u64,
+        /// Tombstones collected.
+        pub collected: u64,
+        /// Actors forgotten.
+        pub retired: u64,
+        /// Actors that the largest context counts in the end. For several runs, the maximum.
+        pub actors: u64 => max,
+        /// Answers to nodes that had not seen the tombstone of a floor.
+        pub below_floor: u64,
+        /// Virtual milliseconds from the last write or fault to agreement. For several runs, the maximum.
+        pub settled_ms: u64 => max,
+        /// The faults.
+        pub faults: Faults,
     }
 }
 

@@ -90,10 +90,8 @@ impl Scenario {
         let mut world = World::new(self.seed);
         world.without = self.without;
         world.rejoins = self.rejoins;
-        if let Some(trace) = self.trace {
-            world.trace(trace);
-        }
-        world.network.loss = world.random.below(4);
+        world.env.tracer = self.trace;
+        world.tcp.loss = world.env.random.below(4);
         match self.story {
             Story::ConcurrentInserts => self.concurrent_inserts(&mut world)?,
             Story::ChainedMeets => self.meets(&mut world, false)?,
@@ -138,12 +136,12 @@ impl Scenario {
             world.add(|settings| settings.ring = Some(ring()))?;
         }
         world.run_for(100)?;
-        let order = world.random.sample((0..self.nodes).collect(), self.nodes);
+        let order = world.env.random.sample((0..self.nodes).collect(), self.nodes);
         for at in 1..order.len() {
-            let before = if at_once { world.random.below(at as u64) as usize } else { at - 1 };
+            let before = if at_once { world.env.random.below(at as u64) as usize } else { at - 1 };
             meet(world, order[at], order[before])?;
             if !at_once {
-                let pause = world.random.below(40);
+                let pause = world.env.random.below(40);
                 world.run_for(pause)?;
             }
         }
@@ -163,11 +161,11 @@ impl Scenario {
         }
         world.run_for(3_000)?;
         for _ in 0..6 {
-            let by = world.random.below(count as u64) as usize;
-            let any = world.random.below(count as u64) as usize;
+            let by = world.env.random.below(count as u64) as usize;
+            let any = world.env.random.below(count as u64) as usize;
             let id = world.nodes[any].id.clone();
-            let weight = world.random.below(300) as u32;
-            match world.random.below(3) {
+            let weight = world.env.random.below(300) as u32;
+            match world.env.random.below(3) {
                 0 => world.command(by, Command::Update { id, weight })?,
                 1 => world.command(by, Command::Remove { ids: vec![id], force: false })?,
                 _ => {
@@ -176,12 +174,12 @@ impl Scenario {
                     world.command(any, Command::Join { ring: ring() })?;
                 }
             }
-            let pause = world.random.below(300);
+            let pause = world.env.random.below(300);
             world.run_for(pause)?;
         }
         let (of_first, of_second) = (
-            world.random.below(count as u64 / 2) as usize,
-            count / 2 + world.random.below((count - count / 2) as u64) as usize,
+            world.env.random.below(count as u64 / 2) as usize,
+            count / 2 + world.env.random.below((count - count / 2) as u64) as usize,
         );
         meet(world, of_first, of_second)?;
         operator::tidy(world)
@@ -201,11 +199,11 @@ impl Scenario {
         world.partition(&side, false);
         world.run_for(6_000)?;
         for spare in spares {
-            let pause = world.random.below(400);
+            let pause = world.env.random.below(400);
             world.run_for(pause)?;
             insert(world, if spare % 2 == 0 { 0 } else { old - 1 }, spare)?;
         }
-        let lasts = 500 + world.random.below(6_000);
+        let lasts = 500 + world.env.random.below(6_000);
         world.run_for(lasts)?;
         world.heal();
         Ok(())
@@ -231,7 +229,7 @@ pub(super) fn form(
 
 /// Waits until every tombstone is collected, which must change nothing.
 fn settle_for_good(world: &mut World) -> Result<(), Violation> {
-    let start = world.now;
+    let start = world.env.now;
     let is_done = |world: &World| {
         let in_ring = world.running().filter(|(_, machine)| machine.affiliation().ring().is_some());
         in_ring.clone().all(|(ix, machine)| {
@@ -241,7 +239,7 @@ fn settle_for_good(world: &mut World) -> Result<(), Violation> {
         })
     };
     while !is_done(world) {
-        if world.now > start + 4 * LIVENESS_MS {
+        if world.env.now > start + 4 * LIVENESS_MS {
             let in_ring = world.running().filter(|(_, machine)| is_in_ring(machine));
             let left = in_ring.map(|(ix, machine)| {
                 let members: BTreeSet<_> = machine.members().map(|member| member.id).collect();

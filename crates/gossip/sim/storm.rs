@@ -20,20 +20,20 @@ pub(super) fn rage(world: &mut World, nodes: usize, for_ms: u64) -> Result<(), V
     let cast = Cast::draw(world, nodes);
     cast.form(world)?;
     cast.add_bystanders(world)?;
-    world.store_failures = [0, 0, 0, 10][world.random.below(4) as usize];
+    world.store_failures = [0, 0, 0, 10][world.env.random.below(4) as usize];
     world.outlives_tombstones = for_ms > TOMBSTONE_MS;
-    let end = world.now + for_ms;
-    while world.now < end {
-        let pause = world.random.below(600);
+    let end = world.env.now + for_ms;
+    while world.env.now < end {
+        let pause = world.env.random.below(600);
         world.run_for(pause)?;
-        match world.random.below(100) {
+        match world.env.random.below(100) {
             0..55 => operate(world)?,
             55..90 => hurt(world)?,
             _ => mislead(world)?,
         }
     }
     world.heal();
-    world.network.loss = 0;
+    world.tcp.loss = 0;
     world.store_failures = 0;
     operator::tidy(world)
 }
@@ -64,11 +64,12 @@ enum Start {
 
 impl Cast {
     fn draw(world: &mut World, nodes: usize) -> Self {
-        let later = world.random.below(8) as usize;
-        let frame_bytes_max = world.random.percent(30).then(|| 1_500 + world.random.below(3_000) as usize);
-        let has_foreign = world.random.percent(40);
-        let detects = world.random.percent(30);
-        let start = match world.random.below(100) {
+        let later = world.env.random.below(8) as usize;
+        let frame_bytes_max =
+            world.env.random.percent(30).then(|| 1_500 + world.env.random.below(3_000) as usize);
+        let has_foreign = world.env.random.percent(40);
+        let detects = world.env.random.percent(30);
+        let start = match world.env.random.below(100) {
             0..50 => Start::Chain,
             50..75 => Start::AtOnce,
             _ => Start::Apart,
@@ -113,7 +114,7 @@ impl Cast {
                 }
                 world.run_for(100)?;
                 for ix in 1..self.old {
-                    let before = world.random.below(ix as u64) as usize;
+                    let before = world.env.random.below(ix as u64) as usize;
                     meet(world, ix, before)?;
                 }
                 world.settle(FORM_MS).map(drop)
@@ -134,7 +135,7 @@ impl Cast {
     /// Founders and loners of the same ring's name, and perhaps a ring of another name.
     fn add_bystanders(&self, world: &mut World) -> Result<(), Violation> {
         for ix in self.old..self.nodes {
-            let inside = world.random.percent(60);
+            let inside = world.env.random.percent(60);
             world.add(|settings| {
                 settings.ring = inside.then(ring);
                 self.tune(ix, settings);
@@ -159,31 +160,31 @@ impl Cast {
 /// One random operation by one random node.
 fn operate(world: &mut World) -> Result<(), Violation> {
     let up: Vec<_> = world.running().map(|(ix, _)| ix).collect();
-    let Some(by) = world.random.pick(&up).copied() else { return Ok(()) };
+    let Some(by) = world.env.random.pick(&up).copied() else { return Ok(()) };
     let any = any(world);
     let id = world.nodes[any].id.clone();
-    match world.random.below(100) {
+    match world.env.random.below(100) {
         0..25 => insert(world, by, any),
         25..50 => {
-            let weight = world.random.below(300) as u32;
+            let weight = world.env.random.below(300) as u32;
             world.command(by, Command::Update { id, weight })
         }
         50..62 => {
-            let force = world.random.percent(30);
+            let force = world.env.random.percent(30);
             world.command(by, Command::Remove { ids: vec![id], force })
         }
         62..70 => {
-            let force = world.random.percent(30);
+            let force = world.env.random.percent(30);
             world.command(by, Command::Leave { force })
         }
         70..85 => {
-            let name = if world.random.percent(10) { other_ring() } else { ring() };
+            let name = if world.env.random.percent(10) { other_ring() } else { ring() };
             world.command(by, Command::Join { ring: name })?;
             world.run_for(60)?;
             meet(world, by, any)
         }
         85..92 => {
-            let draining = Some(world.random.percent(50));
+            let draining = Some(world.env.random.percent(50));
             world.command(by, Command::Announce { draining, tags: None })
         }
         _ => meet(world, by, any),
@@ -193,9 +194,9 @@ fn operate(world: &mut World) -> Result<(), Violation> {
 /// One random fault of the network, a clock, a process or a disk, or the end of one.
 fn hurt(world: &mut World) -> Result<(), Violation> {
     let ix = any(world);
-    match world.random.below(100) {
+    match world.env.random.below(100) {
         0..14 => {
-            let (side, one_way) = (side(world), world.random.percent(40));
+            let (side, one_way) = (side(world), world.env.random.percent(40));
             world.partition(&side, one_way);
         }
         14..20 => {
@@ -203,7 +204,7 @@ fn hurt(world: &mut World) -> Result<(), Violation> {
             world.report.faults.count(Fault::Flapping);
             for _ in 0..3 {
                 world.partition(&side, false);
-                let (down, up) = (world.random.below(700), world.random.below(400));
+                let (down, up) = (world.env.random.below(700), world.env.random.below(400));
                 world.run_for(down)?;
                 world.heal();
                 world.run_for(up)?;
@@ -211,14 +212,14 @@ fn hurt(world: &mut World) -> Result<(), Violation> {
         }
         20..38 => world.heal(),
         38..50 => {
-            let sessions = world.network.sessions();
-            if let Some((a, b)) = world.random.pick(&sessions).copied() {
+            let sessions = world.sessions();
+            if let Some((a, b)) = world.env.random.pick(&sessions).copied() {
                 world.report.faults.count(Fault::Reset);
                 world.reset(a, b);
             }
         }
         50..58 => {
-            let ms = 500 + world.random.below(5_000);
+            let ms = 500 + world.env.random.below(5_000);
             world.report.faults.count(Fault::Pause);
             world.pause(ix, ms);
         }
@@ -234,10 +235,10 @@ fn hurt(world: &mut World) -> Result<(), Violation> {
 
 /// Kills a node and does something to its disk.
 fn crash(world: &mut World, ix: Ix) {
-    let (fault, disk) = match world.random.below(10) {
+    let (fault, disk) = match world.env.random.below(10) {
         0 | 1 => (Fault::Rollback, Disk::RolledBack),
         2 => (Fault::StaleDisk, Disk::Stale),
-        3 => (Fault::CorruptDisk, if world.random.percent(70) { Disk::RolledBack } else { Disk::Lost }),
+        3 => (Fault::CorruptDisk, if world.env.random.percent(70) { Disk::RolledBack } else { Disk::Lost }),
         4 => (Fault::LostDisk, Disk::Lost),
         _ => (Fault::Crash, Disk::Kept),
     };
@@ -259,12 +260,12 @@ fn mislead(world: &mut World) -> Result<(), Violation> {
         return Ok(());
     }
     let ids = [ix, other].map(|ix| world.nodes[ix].id.clone());
-    match world.random.below(7) {
+    match world.env.random.below(7) {
         0 if world.twins.is_empty() => {
-            let with_disk = world.random.percent(60);
+            let with_disk = world.env.random.percent(60);
             world.report.faults.count(if with_disk { Fault::Clone } else { Fault::DuplicateId });
             let twin = world.add_twin(ix, with_disk)?;
-            if world.random.percent(50) {
+            if world.env.random.percent(50) {
                 meet(world, twin, other)?;
             }
         }
@@ -274,7 +275,7 @@ fn mislead(world: &mut World) -> Result<(), Violation> {
             world.run_for(50)?;
             world.command(ix, Command::Leave { force: true })?;
             world.run_for(50)?;
-            if world.random.percent(50) {
+            if world.env.random.percent(50) {
                 world.crash(ix, Disk::Kept);
             }
         }
@@ -290,9 +291,9 @@ fn mislead(world: &mut World) -> Result<(), Violation> {
             world.report.faults.count(Fault::DyingInserter);
             let newcomer = any(world);
             insert(world, ix, newcomer)?;
-            let ms = world.random.below(60);
+            let ms = world.env.random.below(60);
             world.run_for(ms)?;
-            let disk = if world.random.percent(70) { Disk::Kept } else { Disk::Lost };
+            let disk = if world.env.random.percent(70) { Disk::Kept } else { Disk::Lost };
             world.crash(ix, disk);
         }
         _ => {
@@ -315,14 +316,14 @@ fn mislead(world: &mut World) -> Result<(), Violation> {
 }
 
 fn any(world: &mut World) -> Ix {
-    world.random.below(world.nodes.len() as u64) as usize
+    world.env.random.below(world.nodes.len() as u64) as usize
 }
 
 /// Some of the nodes, but not all.
 fn side(world: &mut World) -> BTreeSet<Ix> {
     let all: Vec<Ix> = (0..world.nodes.len()).collect();
-    let count = 1 + world.random.below(all.len() as u64 - 1) as usize;
-    world.random.sample(all, count).into_iter().collect()
+    let count = 1 + world.env.random.below(all.len() as u64 - 1) as usize;
+    world.env.random.sample(all, count).into_iter().collect()
 }
 
 /// How long a ring may take to form.

@@ -1,6 +1,5 @@
 //! The simulation's event loop.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
@@ -19,16 +18,18 @@ use super::world::World;
 
 impl World {
     pub(super) fn run_until(&mut self, end: u64) -> Result<(), Violation> {
-        while self.queue.peek().is_some_and(|Reverse((at, ..))| *at <= end) {
-            let Some(Reverse((at, _, happening))) = self.queue.pop() else { break };
-            self.happened = if at == self.now { self.happened + 1 } else { 0 };
+        let mut before = self.env.now;
+        while let Some(happening) = self.env.next_until(end) {
+            let at = self.env.now;
+            self.happened = if at == before { self.happened + 1 } else { 0 };
             if self.happened > AT_ONCE_MAX {
-                return Err(self.violation(format!("it never stops at {at} ms:{}", self.to_come())));
+                return Err(
+                    self.violation(format!("it never stops at {at} ms:{}", listed(self.env.pending())))
+                );
             }
-            self.now = at;
+            before = at;
             self.happen(happening)?;
         }
-        self.now = end;
         Ok(())
     }
 
@@ -38,7 +39,7 @@ impl World {
                 if self.network.session(from, to) != Some(session) {
                     return Ok(());
                 }
-                self.tell(|| {
+                self.env.trace(|| {
                     format!("{from} -> {to}: {:?}", Frame::decode(&bytes).map(|frame| frame.message))
                 });
                 let from = self.nodes[from].id.clone();
@@ -56,7 +57,7 @@ impl World {
                 machine.wake(now);
                 self.carry_out(node)
             }
-            Happening::Resume { node } if self.nodes[node].paused_until > self.now => Ok(()),
+            Happening::Resume { node } if self.nodes[node].paused_until > self.env.now => Ok(()),
             Happening::Resume { node } => {
                 while let Some(input) = self.nodes[node].inbox.pop_front() {
                     self.take(node, input)?;
@@ -93,8 +94,8 @@ impl World {
                 return Ok(());
             }
         }
-        let delay = (100 << attempt.min(5)) + self.random.below(100);
-        self.at(self.now + delay, Happening::Connect { from, to, attempt: attempt + 1 });
+        let delay = (100 << attempt.min(5)) + self.env.random.below(100);
+        self.env.after(delay, Happening::Connect { from, to, attempt: attempt + 1 });
         Ok(())
     }
 
@@ -107,7 +108,8 @@ impl World {
         if !(self.admits(a, b)? && self.admits(b, a)?) {
             return Ok(());
         }
-        if self.network.establish(a, b).1 {
+        if self.network.session(a, b).is_none() {
+            self.network.replace(a, b, true);
             let (id_a, id_b) = (self.nodes[a].id.clone(), self.nodes[b].id.clone());
             self.input(a, Input::Up { id: id_b })?;
             self.input(b, Input::Up { id: id_a })?;
@@ -168,20 +170,20 @@ impl World {
     }
 
     /// An image has reached the disk, or half way.
-    pub(super) fn stored(&mut self, ix: Ix, boot: u64, at: usize) -> Result<(), Violation> {
+    pub(super) fn stored(&mut self, ix: Ix, boot: u64, at: u64) -> Result<(), Violation> {
         let (image, state) = self.writes.remove(&at).expect("each write ends once");
         if self.nodes[ix].boot != boot || self.nodes[ix].machine.is_none() {
             // The crash came in mid-write: the file was replaced, or was not.
-            if self.nodes[ix].boot == boot && self.random.percent(50) {
+            if self.nodes[ix].boot == boot && self.env.random.percent(50) {
                 self.nodes[ix].keep(state);
                 self.nodes[ix].is_out = !self.nodes[ix].is_in_by_disk();
                 self.count_losses();
             }
             return Ok(());
         }
-        if self.random.percent(self.store_failures) {
+        if self.env.random.percent(self.store_failures) {
             self.report.faults.count(Fault::FailedWrite);
-            if self.random.percent(50) {
+            if self.env.random.percent(50) {
                 self.nodes[ix].keep(state);
             }
             return self.input(ix, Input::Stored { image, result: Err("disk full".to_owned()) });
@@ -200,7 +202,7 @@ impl World {
         if node.machine.is_none() {
             return Ok(());
         }
-        let is_paused = node.paused_until > self.now;
+        let is_paused = node.paused_until > self.env.now;
         if is_paused && matches!(input, Input::Frame { .. }) && node.inbox.len() >= INBOX_MAX {
             self.report.overflows += 1;
         } else if is_paused || !node.inbox.is_empty() {
@@ -216,8 +218,8 @@ impl World {
         let node = &mut self.nodes[ix];
         if node.machine.is_some() {
             node.inbox.push_back(input);
-            let at = self.now.max(node.paused_until);
-            self.at(at, Happening::Resume { node: ix });
+            let at = self.env.now.max(node.paused_until);
+            self.env.at(at, Happening::Resume { node: ix });
         }
     }
 
@@ -243,7 +245,7 @@ impl World {
         for (id, address) in wishes {
             self.wish(ix, &id, address);
         }
-        let up: BTreeSet<_> = self.network.linked(ix).map(|other| self.nodes[other].id.clone()).collect();
+        let up: BTreeSet<_> = self.peers(ix).map(|other| self.nodes[other].id.clone()).collect();
         let told = self.nodes[ix].up.clone();
         told.difference(&up).for_each(|id| self.input_later(ix, Input::Down { id: id.clone() }));
         up.difference(&told).for_each(|id| self.input_later(ix, Input::Up { id: id.clone() }));
@@ -254,8 +256,7 @@ impl World {
         if self.nodes[ix].wished.get(&to) != Some(&address) {
             self.unwish(ix, id);
             self.nodes[ix].wished.insert(to, address);
-            let delay = 1 + self.random.below(10);
-            self.at(self.now + delay, Happening::Connect { from: ix, to, attempt: 0 });
+            self.env.within(1, 10, Happening::Connect { from: ix, to, attempt: 0 });
         }
     }
 
@@ -286,41 +287,36 @@ impl World {
                 }
             }
             Action::Dial { dial, address, .. } => {
-                let delay = 2 + self.random.below(30);
+                let delay = 2 + self.env.random.below(30);
                 let boot = self.nodes[ix].boot;
-                self.at(self.now + delay, Happening::Dialed { node: ix, boot, dial, address });
+                self.env.after(delay, Happening::Dialed { node: ix, boot, dial, address });
             }
             Action::Store { image, state } => {
                 let written = self.oracle.storing(&self.nodes[ix].id, &state);
                 if written.map_err(|what| self.violation(what))? {
                     self.report.faults.count(Fault::ReturnAfterCollection);
                 }
-                let delay = 1 + self.random.below(20);
-                let (boot, at) = (self.nodes[ix].boot, self.next as usize);
+                let delay = 1 + self.env.random.below(20);
+                let (boot, at) = (self.nodes[ix].boot, self.env.number());
                 self.writes.insert(at, (image, state));
-                self.at(self.now + delay, Happening::Stored { node: ix, boot, at });
+                self.env.after(delay, Happening::Stored { node: ix, boot, at });
             }
             Action::Emit(event) => {
                 self.report.conflicts += u64::from(matches!(event, Event::Conflict { .. }));
-                self.tell(|| format!("{ix} tells: {event:?}"));
+                self.env.trace(|| format!("{ix} tells: {event:?}"));
                 self.nodes[ix].events.push(event);
             }
             Action::Complete { outcome, .. } => {
                 if matches!(outcome, Outcome::Leave(Err(LeaveError::NotAcknowledged { .. }))) {
                     self.report.faults.count(Fault::LeaveUndone);
                 }
-                self.tell(|| format!("{ix} answers: {outcome:?}"));
+                self.env.trace(|| format!("{ix} answers: {outcome:?}"));
                 self.outcomes.push((ix, outcome));
             }
             // Sessions here are dead or alive at both ends at once, and need no doubt.
             Action::Doubt { .. } | Action::Stopped | Action::SetIncarnation(_) | Action::Publish(_) => {}
         }
         Ok(())
-    }
-
-    /// What is still to happen, for a violation.
-    fn to_come(&self) -> String {
-        listed(self.queue.iter().map(|Reverse((.., happening))| happening))
     }
 
     fn send(&mut self, from: Ix, to: &NodeId, bytes: Bytes) -> Result<(), Violation> {
@@ -334,21 +330,19 @@ impl World {
         if bytes.len() > most {
             return Err(self.violation(format!("a frame of {} bytes, of {most} at most", bytes.len())));
         }
-        if self.network.sent_within_second(from, to, self.now) > FRAMES_A_SECOND_MAX {
+        if self.sent_within_second(from, to) > FRAMES_A_SECOND_MAX {
             let what =
                 format!("{from} sends {to} more than {FRAMES_A_SECOND_MAX} frames within a second, to come:");
-            return Err(self.violation(what + &self.to_come()));
+            return Err(self.violation(what + &listed(self.env.pending())));
         }
-        if let Some((at, session)) = self.network.send(from, to, &bytes, self.now, &mut self.random) {
-            self.at(at, Happening::Deliver { from, to, session, bytes });
-        }
+        self.transmit(from, to, bytes);
         Ok(())
     }
 
     /// Ends a session once what is on it has arrived.
     pub(super) fn drain(&mut self, a: Ix, b: Ix) {
         if let Some(session) = self.network.session(a, b) {
-            self.at(self.now + DRAIN_MS, Happening::Close { a, b, session });
+            self.env.after(DRAIN_MS, Happening::Close { a, b, session });
         }
     }
 
@@ -356,16 +350,10 @@ impl World {
     pub(super) fn rouse(&mut self, ix: Ix) {
         let node = &mut self.nodes[ix];
         let Some(due) = node.machine.as_ref().and_then(Machine::deadline_ms) else { return };
-        let at = due.max(self.now + 1).max(node.paused_until);
+        let at = due.max(self.env.now + 1).max(node.paused_until);
         if node.wake_at.is_none_or(|wake_at| at < wake_at) {
             node.wake_at = Some(at);
-            self.at(at, Happening::Wake { node: ix });
-        }
-    }
-
-    pub(super) fn tell(&self, what: impl FnOnce() -> String) {
-        if let Some(trace) = self.trace {
-            trace(self.now, &what());
+            self.env.at(at, Happening::Wake { node: ix });
         }
     }
 
@@ -397,12 +385,7 @@ impl World {
     }
 
     pub(super) fn time(&self, ix: Ix) -> Now {
-        self.nodes[ix].time(self.now)
-    }
-
-    pub(super) fn at(&mut self, at: u64, happening: Happening) {
-        self.next += 1;
-        self.queue.push(Reverse((at, self.next, happening)));
+        self.nodes[ix].time(self.env.now)
     }
 }
 

@@ -1,10 +1,10 @@
 //! The interface of a story: it starts nodes, sends commands, injects faults and observes the results.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use netkernel::{Address, NodeId};
-use sim::Random;
+use sim::cores::{Environment, Network, Tcp};
 
 use crate::event::Event;
 use crate::liveness::Detector;
@@ -15,10 +15,10 @@ use crate::ring_name::RingName;
 use crate::view::Status;
 
 use super::happening::Happening;
-use super::network::{Ix, Network};
+use super::network::Ix;
 use super::node::{Disk, Node};
 use super::oracle::{Knowledge, Oracle, Violation};
-use super::report::{Fault, Report};
+use super::report::Report;
 
 /// Receives a run's events, with the virtual time in milliseconds.
 pub type Trace = fn(u64, &str);
@@ -29,8 +29,8 @@ pub type Trace = fn(u64, &str);
 #[derive(Debug)]
 pub struct World {
     seed: u64,
-    pub(super) now: u64,
-    pub(super) random: Random,
+    /// Its time is in milliseconds.
+    pub(super) env: Environment<Happening>,
     pub(super) nodes: Vec<Node>,
     /// The first node of each id.
     pub(super) positions: BTreeMap<NodeId, Ix>,
@@ -39,16 +39,19 @@ pub struct World {
     /// Whether there ever were any.
     pub(super) had_twins: bool,
     pub(super) network: Network,
+    pub(super) tcp: Tcp,
+    /// Frames that wait for a partition to end, with their senders and receivers.
+    pub(super) stalled: Vec<(Ix, Ix, Bytes)>,
+    /// The last second in which each direction was used, and its frames in that second.
+    pub(super) sent: BTreeMap<(Ix, Ix), (u64, u32)>,
     pub(super) oracle: Oracle,
     pub(super) report: Report,
     /// What operations came to, in order.
     pub(super) outcomes: Vec<(Ix, Outcome)>,
     /// In percent.
     pub(super) store_failures: u64,
-    pub(super) queue: BinaryHeap<Reverse<(u64, u64, Happening)>>,
     /// Images on their way to disk.
-    pub(super) writes: BTreeMap<usize, (ImageId, Image)>,
-    pub(super) next: u64,
+    pub(super) writes: BTreeMap<u64, (ImageId, Image)>,
     pub(super) next_token: u64,
     /// Things that happened at the present moment.
     pub(super) happened: u32,
@@ -56,8 +59,6 @@ pub struct World {
     pub(super) outlives_tombstones: bool,
     /// Whether to look into frames for rumours, which costs time.
     pub(super) counts_rumours: bool,
-    /// Whether to print what happens.
-    pub(super) trace: Option<Trace>,
     /// A rule that no node keeps.
     pub(super) without: Option<Rule>,
     /// Every third node rejoins when it is started.
@@ -70,25 +71,24 @@ impl World {
     pub fn new(seed: u64) -> Self {
         Self {
             seed,
-            now: 0,
-            random: Random::new(seed),
+            env: Environment::new(seed, None),
             nodes: Vec::new(),
             positions: BTreeMap::new(),
             twins: Vec::new(),
             had_twins: false,
-            network: Network::default(),
+            network: Network::new(false),
+            tcp: Tcp { least: 1, spread: 15, timeout: 200, loss: 0 },
+            stalled: Vec::new(),
+            sent: BTreeMap::new(),
             oracle: Oracle::default(),
             report: Report { runs: 1, ..Report::default() },
             outcomes: Vec::new(),
             store_failures: 0,
-            queue: BinaryHeap::new(),
             writes: BTreeMap::new(),
-            next: 0,
             next_token: 0,
             happened: 0,
             outlives_tombstones: false,
             counts_rumours: false,
-            trace: None,
             without: None,
             rejoins: false,
         }
@@ -96,7 +96,7 @@ impl World {
 
     /// Reports every event from now on.
     pub fn trace(&mut self, trace: Trace) {
-        self.trace = Some(trace);
+        self.env.tracer = Some(trace);
     }
 
     /// Adds a node and starts it. Its clock is up to an hour off.
@@ -144,7 +144,7 @@ impl World {
 
     /// Up to an hour ahead or behind.
     pub(super) fn random_skew_ms(&mut self) -> i64 {
-        self.random.below(2 * HOUR_MS as u64) as i64 - HOUR_MS
+        self.env.random.below(2 * HOUR_MS as u64) as i64 - HOUR_MS
     }
 
     /// Restarts a crashed node from its disk, optionally with different settings.
@@ -158,9 +158,9 @@ impl World {
     }
 
     pub(super) fn start(&mut self, ix: Ix) -> Result<(), Violation> {
-        self.tell(|| format!("{ix} starts"));
+        self.env.trace(|| format!("{ix} starts"));
         let now = self.time(ix);
-        let seed = self.random.bits();
+        let seed = self.env.random.bits();
         let node = &mut self.nodes[ix];
         node.boot += 1;
         let stored = node.disk.as_ref().and_then(|disk| disk.affiliation().last_ring());
@@ -178,8 +178,8 @@ impl World {
 
     /// Kills a node and all its sessions.
     pub fn crash(&mut self, ix: Ix, disk: Disk) {
-        self.tell(|| format!("{ix} crashes, disk {disk:?}"));
-        for other in self.network.linked(ix).collect::<Vec<_>>() {
+        self.env.trace(|| format!("{ix} crashes, disk {disk:?}"));
+        for other in self.peers(ix).collect::<Vec<_>>() {
             self.reset(ix, other);
         }
         self.nodes[ix].crash(disk);
@@ -203,61 +203,13 @@ impl World {
 
     /// Freezes a node. Its inbox takes 64 frames meanwhile.
     pub fn pause(&mut self, ix: Ix, ms: u64) {
-        self.nodes[ix].paused_until = self.now + ms;
-        self.at(self.now + ms, Happening::Resume { node: ix });
+        self.nodes[ix].paused_until = self.env.now + ms;
+        self.env.after(ms, Happening::Resume { node: ix });
     }
 
     /// Sets the skew of a node's wall clock.
     pub fn set_skew(&mut self, ix: Ix, ahead_ms: i64) {
         self.nodes[ix].skew_ms = ahead_ms;
-    }
-
-    /// Breaks the session of two nodes, if they have one, and drops the messages in flight.
-    pub fn reset(&mut self, a: Ix, b: Ix) {
-        if self.network.reset(a, b) {
-            self.down(a, b);
-            self.down(b, a);
-        }
-    }
-
-    pub(super) fn down(&mut self, ix: Ix, other: Ix) {
-        let id = self.nodes[other].id.clone();
-        self.input_later(ix, Input::Down { id });
-        if self.nodes[ix].wished.contains_key(&other) {
-            let delay = 20 + self.random.below(200);
-            self.at(self.now + delay, Happening::Connect { from: ix, to: other, attempt: 0 });
-        }
-    }
-
-    /// Separates some nodes from all others, in both directions or only outbound. Sessions across the cut stall, and
-    /// break after a while.
-    pub fn partition(&mut self, side: &BTreeSet<Ix>, one_way: bool) {
-        let others = (0..self.nodes.len()).filter(|ix| !side.contains(ix));
-        let pairs = others.flat_map(|other| side.iter().map(move |ix| (*ix, other)));
-        let both = pairs.flat_map(|(a, b)| [Some((a, b)), (!one_way).then_some((b, a))]);
-        let directions = both.flatten().collect();
-        self.report.faults.count(if one_way { Fault::OneWay } else { Fault::Partition });
-        self.cut(&directions);
-    }
-
-    pub(super) fn cut(&mut self, directions: &BTreeSet<(Ix, Ix)>) {
-        self.tell(|| format!("cut: {directions:?}"));
-        self.network.block(directions.iter().copied());
-        for (a, b) in self.network.sessions() {
-            if directions.contains(&(a, b)) || directions.contains(&(b, a)) {
-                let session = self.network.session(a, b).unwrap_or(0);
-                let delay = 1_000 + self.random.below(4_000);
-                self.at(self.now + delay, Happening::Break { a, b, session });
-            }
-        }
-    }
-
-    /// Ends every partition.
-    pub fn heal(&mut self) {
-        self.tell(|| "healed".to_owned());
-        for (from, to, session, bytes, at) in self.network.heal(self.now, &mut self.random) {
-            self.at(at, Happening::Deliver { from, to, session, bytes });
-        }
     }
 
     /// Sends a command to a node. Its result appears in [`outcomes`](Self::outcomes).
@@ -266,7 +218,7 @@ impl World {
     ///
     /// [`Violation`]
     pub fn command(&mut self, ix: Ix, command: Command) -> Result<(), Violation> {
-        self.tell(|| format!("{ix} is asked: {command:?}"));
+        self.env.trace(|| format!("{ix} is asked: {command:?}"));
         let token = Token(self.next_token);
         self.next_token += 1;
         self.input(ix, Input::Command { token, command })
@@ -278,7 +230,7 @@ impl World {
     ///
     /// [`Violation`]
     pub fn run_for(&mut self, ms: u64) -> Result<(), Violation> {
-        self.run_until(self.now + ms)
+        self.run_until(self.env.now + ms)
     }
 
     /// Runs until all nodes in the ring agree, and returns how long that took, in virtual milliseconds.
@@ -287,11 +239,11 @@ impl World {
     ///
     /// [`Violation`], also if they do not within `within_ms`.
     pub fn settle(&mut self, within_ms: u64) -> Result<u64, Violation> {
-        let start = self.now;
-        while self.now < start + within_ms {
+        let start = self.env.now;
+        while self.env.now < start + within_ms {
             self.run_for(25)?;
             if self.is_agreed() {
-                return Ok(self.now - start);
+                return Ok(self.env.now - start);
             }
         }
         let states = self.running().map(|(ix, machine)| {

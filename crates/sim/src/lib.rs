@@ -19,6 +19,8 @@
 //! Programs reach it as `clusterluck::sim`, which knows how to start a node in it.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+#[doc(hidden)]
+pub mod cores;
 mod random;
 mod rules;
 mod seeds;

@@ -20,6 +20,7 @@ impl Random {
     }
 
     /// The next 64 bits.
+    #[inline]
     pub fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -29,22 +30,26 @@ impl Random {
     }
 
     /// A number in `0..bound`, or 0 if `bound` is 0.
+    #[inline]
     pub fn below(&mut self, bound: u64) -> u64 {
         // The high half of the product needs no division. Its bias is at most `bound / 2^64`.
         ((u128::from(self.bits()) * u128::from(bound)) >> 64) as u64
     }
 
     /// An index into a collection of `len` items, or 0 if `len` is 0.
+    #[inline]
     pub fn index(&mut self, len: usize) -> usize {
         self.below(len as u64) as usize
     }
 
     /// True with a probability of `1 / count`.
+    #[inline]
     pub fn one_in(&mut self, count: u64) -> bool {
         self.below(count) == 0
     }
 
     /// True with a probability of `chance / 100`.
+    #[inline]
     pub fn percent(&mut self, chance: u64) -> bool {
         self.below(100) < chance
     }

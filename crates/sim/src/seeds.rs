@@ -119,6 +119,7 @@ impl Seeds {
     }
 
     /// Whether [`REPLAY`](Self::REPLAY) is set. An empty variable is not.
+    #[cfg(feature = "world")]
     pub(crate) fn is_replay() -> bool {
         env::var_os(Self::REPLAY).is_some_and(|raw| variable::value(Self::REPLAY, &raw) != Ok(None))
     }

@@ -1,12 +1,11 @@
 //! The nodes, their links, and how their time passes.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use netkernel::{Address, NodeId};
-use sim::Random;
+use sim::cores::{Environment, Fate, Link, Network, Tcp};
 
 use super::{Spread, Traffic};
 use crate::event::Event;
@@ -15,7 +14,6 @@ use crate::proto::{
     Action, Command, DialError, DialId, ImageId, Input, Insertion, Machine, Now, Settings, SteadyRing, Token,
 };
 use crate::ring_name::RingName;
-use crate::sim::liveness::links::{Fate, Links};
 use crate::view::{Member, Status};
 
 /// A number of nodes, each with its own machine.
@@ -24,11 +22,9 @@ pub struct Fleet {
     pub(super) nodes: Vec<Node>,
     /// Which node is where, by port.
     ports: BTreeMap<u16, usize>,
-    pub(super) links: Links,
-    pub(super) random: Random,
-    pub(super) now_us: u64,
-    queue: BinaryHeap<Reverse<Entry>>,
-    next: u64,
+    pub(super) env: Environment<Happening>,
+    pub(super) network: Network,
+    tcp: Tcp,
     traffic: Traffic,
     /// The node that everyone is to hear of, and when each has.
     awaited: Option<(NodeId, BTreeSet<usize>)>,
@@ -53,31 +49,15 @@ pub(super) struct Node {
 }
 
 /// Something that happens at a time.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) enum Happening {
-    Arrive { from: usize, to: usize, connection: u32, bytes: Bytes },
+    Arrive { from: usize, to: usize, connection: Link, bytes: Bytes },
     Wake { node: usize },
-    Break { a: usize, b: usize, connection: u32 },
+    Break { a: usize, b: usize, connection: Link },
     Connect { from: usize, to: usize },
     Dialed { node: usize, dial: DialId, to: Option<usize> },
     Stored { node: usize, image: ImageId },
     Resume { node: usize },
-}
-
-/// An entry of the queue, ordered by time and then by when it was put there.
-#[derive(Debug, PartialEq, Eq)]
-struct Entry(u64, u64, Happening);
-
-impl PartialOrd for Entry {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Entry {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.0, self.1).cmp(&(other.0, other.1))
-    }
 }
 
 // What can be done with it.
@@ -94,9 +74,9 @@ impl Fleet {
         let settings = |ix| Settings { removal: Arc::clone(policy), ..settings(ix) };
         let settings: Vec<_> = (0..nodes).map(settings).collect();
         let calm = SteadyRing::new(ring(), &settings, time(0));
-        let mut fleet = Self::new(Links::new(nodes, loss, DELAY_MS), seed);
+        let mut fleet = Self::new(loss, seed);
         for settings in settings {
-            let machine = Machine::steady(settings.clone(), &calm, fleet.random.bits(), time(0));
+            let machine = Machine::steady(settings.clone(), &calm, fleet.env.random.bits(), time(0));
             fleet.add(settings, machine);
         }
         for node in 0..nodes {
@@ -109,15 +89,15 @@ impl Fleet {
     /// Newly started nodes that know no peers. Each founds the ring.
     #[must_use]
     pub fn strangers(nodes: usize, loss: u64, seed: u64) -> Self {
-        let mut fleet = Self::new(Links::new(nodes, loss, DELAY_MS), seed);
+        let mut fleet = Self::new(loss, seed);
         for settings in (0..nodes).map(settings) {
             let settings = Settings { ring: Some(ring()), ..settings };
-            let machine = Machine::new(settings.clone(), None, fleet.random.bits(), time(0));
+            let machine = Machine::new(settings.clone(), None, fleet.env.random.bits(), time(0));
             fleet.add(settings, machine.expect("a node without a state starts"));
         }
         for a in 0..nodes {
             for b in a + 1..nodes {
-                fleet.links.set(a, b, false);
+                fleet.network.set(a, b, false);
             }
             fleet.carry_out(a);
         }
@@ -127,22 +107,18 @@ impl Fleet {
 
     /// Advances virtual time.
     pub fn run_for(&mut self, ms: u64) {
-        let end_us = self.now_us + ms * 1_000;
-        while self.queue.peek().is_some_and(|Reverse(entry)| entry.0 <= end_us) {
-            let Some(Reverse(Entry(at_us, _, happening))) = self.queue.pop() else { break };
-            self.now_us = at_us;
+        let end_us = self.env.now + ms * 1_000;
+        while let Some(happening) = self.env.next_until(end_us) {
             self.happen(happening);
         }
-        self.now_us = end_us;
     }
 
     /// Makes a node insert an unreachable member, and waits until every node has it. `None` if that takes over a
     /// minute.
     pub fn insert(&mut self, by: usize) -> Option<Spread> {
         let before = self.traffic;
-        let began_us = self.now_us;
-        self.next += 1;
-        let id = NodeId::new(format!("x{}", self.next)).expect("a short name");
+        let began_us = self.env.now;
+        let id = NodeId::new(format!("x{}", self.env.number())).expect("a short name");
         let insertion = Insertion::new(id.clone(), Address::new("10.9.9.9", 9).expect("a host and a port"));
         self.awaited = Some((id, (0..self.nodes.len()).collect()));
         self.command(by, Command::Insert { nodes: vec![insertion], force: false });
@@ -157,7 +133,7 @@ impl Fleet {
     /// takes over a minute.
     pub fn bootstrap(&mut self) -> Option<Spread> {
         let before = self.traffic;
-        let began_us = self.now_us;
+        let began_us = self.env.now;
         for node in 1..self.nodes.len() {
             self.command(node, Command::Meet { address: address(0), expected: None });
         }
@@ -190,15 +166,13 @@ impl Fleet {
 
 // How its time passes.
 impl Fleet {
-    fn new(links: Links, seed: u64) -> Self {
+    fn new(loss: u64, seed: u64) -> Self {
         Self {
             nodes: Vec::new(),
             ports: BTreeMap::new(),
-            links,
-            random: Random::new(seed),
-            now_us: 0,
-            queue: BinaryHeap::new(),
-            next: 0,
+            env: Environment::new(seed, None),
+            network: Network::new(true),
+            tcp: Tcp::in_microseconds(loss, DELAY_MS),
             traffic: Traffic::default(),
             awaited: None,
             apart: BTreeSet::new(),
@@ -214,27 +188,21 @@ impl Fleet {
     }
 
     fn wait(&mut self, began_us: u64, holds: impl Fn(&Self) -> bool) -> Option<u64> {
-        while self.now_us < began_us + PATIENCE_US {
+        while self.env.now < began_us + PATIENCE_US {
             self.run_for(LOOK_MS);
             if holds(self) {
-                return Some((self.now_us - began_us) / 1_000);
+                return Some((self.env.now - began_us) / 1_000);
             }
         }
         None
     }
 
-    pub(super) fn at(&mut self, at_us: u64, happening: Happening) {
-        self.next += 1;
-        self.queue.push(Reverse(Entry(at_us, self.next, happening)));
-    }
-
     pub(super) fn time(&self) -> Now {
-        time(self.now_us / 1_000)
+        time(self.env.now / 1_000)
     }
 
     fn command(&mut self, node: usize, command: Command) {
-        self.next += 1;
-        let token = Token(self.next);
+        let token = Token(self.env.number());
         self.give(node, Input::Command { token, command });
     }
 
@@ -253,7 +221,7 @@ impl Fleet {
     fn happen(&mut self, happening: Happening) {
         match happening {
             Happening::Arrive { from, to, connection, bytes } => {
-                if self.links.connection(from, to) == Some(connection) {
+                if self.network.session(from, to) == Some(connection) {
                     let from = self.nodes[from].id.clone();
                     self.give(to, Input::Frame { from, bytes });
                 }
@@ -267,7 +235,7 @@ impl Fleet {
                 }
             }
             Happening::Break { a, b, connection } => {
-                if self.links.connection(a, b) == Some(connection) && self.links.set(a, b, false) {
+                if self.network.session(a, b) == Some(connection) && self.network.set(a, b, false) {
                     let (of_a, of_b) = (self.nodes[a].id.clone(), self.nodes[b].id.clone());
                     self.give(a, Input::Down { id: of_b });
                     self.give(b, Input::Down { id: of_a });
@@ -292,12 +260,12 @@ impl Fleet {
     }
 
     pub(super) fn connect(&mut self, from: usize, to: usize) {
-        let took_us = self.links.connect_us(&mut self.random);
-        self.at(self.now_us + took_us, Happening::Connect { from, to });
+        let took_us = self.tcp.connect_us(&mut self.env.random);
+        self.env.after(took_us, Happening::Connect { from, to });
     }
 
     pub(super) fn link(&mut self, a: usize, b: usize) {
-        if self.links.set(a, b, true) {
+        if self.network.set(a, b, true) {
             let (of_a, of_b) = (self.nodes[a].id.clone(), self.nodes[b].id.clone());
             self.give(a, Input::Up { id: of_b });
             self.give(b, Input::Up { id: of_a });
@@ -307,10 +275,10 @@ impl Fleet {
     /// Sees to it that a node is woken when it wants to be.
     pub(super) fn rouse(&mut self, node: usize) {
         let Some(due_ms) = self.nodes[node].machine.deadline_ms() else { return };
-        let at_ms = due_ms.max(self.now_us / 1_000 + 1);
+        let at_ms = due_ms.max(self.env.now / 1_000 + 1);
         if self.nodes[node].wake_ms.is_none_or(|wake_ms| at_ms < wake_ms) {
             self.nodes[node].wake_ms = Some(at_ms);
-            self.at(at_ms * 1_000, Happening::Wake { node });
+            self.env.at(at_ms * 1_000, Happening::Wake { node });
         }
     }
 
@@ -331,19 +299,18 @@ impl Fleet {
             Action::Connect { address, .. } => {
                 if let Some(to) = self.ports.get(&address.port()).copied() {
                     self.nodes[node].wished.insert(to);
-                    if self.links.connection(node, to).is_none() {
+                    if self.network.session(node, to).is_none() {
                         self.connect(node, to);
                     }
                 }
             }
             Action::Dial { dial, address, .. } => {
-                let took_us = self.links.connect_us(&mut self.random);
+                let took_us = self.tcp.connect_us(&mut self.env.random);
                 let to = self.ports.get(&address.port()).copied();
-                self.at(self.now_us + took_us, Happening::Dialed { node, dial, to });
+                self.env.after(took_us, Happening::Dialed { node, dial, to });
             }
             Action::Store { image, .. } => {
-                let took_us = 1_000 + self.random.below(STORE_SPREAD_US);
-                self.at(self.now_us + took_us, Happening::Stored { node, image });
+                self.env.within(1_000, STORE_SPREAD_US, Happening::Stored { node, image });
             }
             Action::Disconnect { id, .. } => {
                 if let Some(to) = self.index(&id) {
@@ -363,24 +330,16 @@ impl Fleet {
     }
 
     fn send(&mut self, from: usize, to: usize, bytes: Bytes) {
-        if self.links.connection(from, to).is_none() {
-            return;
-        }
+        let Some(connection) = self.network.session(from, to) else { return };
         self.traffic.count(&bytes);
         if self.is_cut(from, to) {
             return;
         }
         let sender = &mut self.nodes[from];
-        sender.sending_until_us = sender.sending_until_us.max(self.now_us) + bytes.len() as u64 / BYTES_A_US;
-        match self.links.send(from, to, sender.sending_until_us, &mut self.random) {
-            Fate::Arrives { at_us, connection } => {
-                self.at(at_us, Happening::Arrive { from, to, connection, bytes });
-            }
-            Fate::Breaks { at_us } => {
-                let connection = self.links.connection(from, to).unwrap_or(0);
-                self.at(at_us, Happening::Break { a: from, b: to, connection });
-            }
-            Fate::Lost => {}
+        sender.sending_until_us = sender.sending_until_us.max(self.env.now) + bytes.len() as u64 / BYTES_A_US;
+        match self.tcp.send(&mut self.network, from, to, sender.sending_until_us, &mut self.env.random) {
+            Fate::Arrives(at_us) => self.env.at(at_us, Happening::Arrive { from, to, connection, bytes }),
+            Fate::Breaks(at_us) => self.env.at(at_us, Happening::Break { a: from, b: to, connection }),
         }
     }
 

@@ -12,14 +12,14 @@ impl Fleet {
     pub fn pause(&mut self, node: usize, ms: u64) {
         if self.nodes[node].waiting.is_none() {
             self.nodes[node].waiting = Some(VecDeque::new());
-            self.at(self.now_us + ms * 1_000, Happening::Resume { node });
+            self.env.after(ms * 1_000, Happening::Resume { node });
         }
     }
 
     /// Pauses a random node for 1 to 10 s.
     pub fn pause_one(&mut self) {
-        let node = self.random.below(self.nodes.len() as u64) as usize;
-        let ms = 1_000 + self.random.below(9_000);
+        let node = self.env.random.below(self.nodes.len() as u64) as usize;
+        let ms = 1_000 + self.env.random.below(9_000);
         self.pause(node, ms);
     }
 
@@ -27,9 +27,8 @@ impl Fleet {
     pub fn part(&mut self, side: BTreeSet<usize>) {
         let others: Vec<_> = (0..self.nodes.len()).filter(|node| !side.contains(node)).collect();
         for (a, b) in side.iter().flat_map(|a| others.iter().map(move |b| (*a, *b))) {
-            if let Some(connection) = self.links.connection(a, b) {
-                let silent_us = SILENT_US + self.random.below(SILENT_US);
-                self.at(self.now_us + silent_us, Happening::Break { a, b, connection });
+            if let Some(connection) = self.network.session(a, b) {
+                self.env.within(SILENT_US, SILENT_US, Happening::Break { a, b, connection });
             }
         }
         self.apart = side;
@@ -38,7 +37,7 @@ impl Fleet {
     /// Partitions this number of random running nodes from the others.
     pub fn part_some(&mut self, count: usize) {
         let living = self.living();
-        let side = self.random.sample(living, count).into_iter().collect();
+        let side = self.env.random.sample(living, count).into_iter().collect();
         self.part(side);
     }
 
@@ -49,11 +48,11 @@ impl Fleet {
     /// Permanently kills a random node. Its sessions break, and its host refuses connections.
     pub fn kill_one(&mut self) -> NodeId {
         let living = self.living();
-        let victim = self.random.sample(living, 1)[0];
+        let victim = self.env.random.sample(living, 1)[0];
         let id = self.nodes[victim].id.clone();
         self.dead.insert(victim);
         for other in self.living() {
-            if self.links.set(victim, other, false) {
+            if self.network.set(victim, other, false) {
                 self.give(other, Input::Down { id: id.clone() });
                 self.connect(other, victim);
             }
@@ -77,7 +76,7 @@ impl Fleet {
         }
         let (is_cut, is_dead) = (self.is_cut(from, to), self.dead.contains(&to));
         if is_cut || is_dead {
-            self.at(self.now_us + REDIAL_US, Happening::Connect { from, to });
+            self.env.after(REDIAL_US, Happening::Connect { from, to });
         } else {
             self.link(from, to);
         }

@@ -1,13 +1,11 @@
 //! The nodes, and how their time passes.
 
-use std::cmp::Reverse;
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use netkernel::{Incarnation, NodeId};
-use sim::Random;
+use sim::cores::{Environment, Fate, Link, Network, Tcp};
 
-use super::links::{Fate, Links};
 use super::{Measured, Trial};
 use crate::liveness::{FailureDetector, Input, Liveness, Output, Signal, Swim};
 use crate::message::{Frame, Header, Message};
@@ -34,30 +32,14 @@ struct Node {
 }
 
 /// Something that happens at a time.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 enum Happening {
-    Arrive { from: usize, to: usize, connection: u32, signal: Signal },
+    Arrive { from: usize, to: usize, connection: Link, signal: Signal },
     Turn { node: usize },
-    Break { a: usize, b: usize, connection: u32 },
+    Break { a: usize, b: usize, connection: Link },
     Connect { a: usize, b: usize },
     Pause,
     Consider,
-}
-
-/// An entry of the queue, ordered by time and then by when it was put there.
-#[derive(Debug, PartialEq, Eq)]
-struct Entry(u64, u64, Happening);
-
-impl PartialOrd for Entry {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Entry {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.0, self.1).cmp(&(other.0, other.1))
-    }
 }
 
 /// All of it.
@@ -66,11 +48,9 @@ pub(super) struct Cluster {
     trial: Trial,
     ids: Vec<NodeId>,
     nodes: Vec<Node>,
-    links: Links,
-    random: Random,
-    now_us: u64,
-    queue: BinaryHeap<Reverse<Entry>>,
-    next: u64,
+    env: Environment<Happening>,
+    network: Network,
+    tcp: Tcp,
     is_calm: bool,
     header_bytes: u64,
     pub(super) measured: Measured,
@@ -79,21 +59,20 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Nodes that all know each other and are connected.
     pub(super) fn new(trial: Trial, seed: u64) -> Self {
-        let mut random = Random::new(seed);
+        let mut env = Environment::new(seed, None);
         let ids: Vec<_> =
             (0..trial.nodes).map(|ix| NodeId::new(format!("n{ix}")).expect("a short name")).collect();
         let slow_nodes = trial.nodes * trial.slow as usize / 100;
-        let mut nodes: Vec<_> =
-            (0..trial.nodes).map(|ix| Node::new(&ids, ix, &trial, ix < slow_nodes, random.bits())).collect();
+        let mut nodes: Vec<_> = (0..trial.nodes)
+            .map(|ix| Node::new(&ids, ix, &trial, ix < slow_nodes, env.random.bits()))
+            .collect();
         nodes.iter_mut().for_each(|node| while node.detector.poll().is_some() {});
         let mut cluster = Self {
-            links: Links::new(trial.nodes, trial.loss, trial.delay_ms),
+            env,
+            network: Network::new(true),
+            tcp: Tcp::in_microseconds(trial.loss, trial.delay_ms),
             ids,
             nodes,
-            random,
-            now_us: 0,
-            queue: BinaryHeap::new(),
-            next: 0,
             is_calm: false,
             header_bytes: header_bytes(),
             measured: Measured::default(),
@@ -101,10 +80,10 @@ impl Cluster {
         };
         (0..cluster.nodes.len()).for_each(|ix| cluster.rouse(ix));
         if cluster.trial.pause_every_ms > 0 {
-            cluster.at(0, Happening::Pause);
+            cluster.env.at(0, Happening::Pause);
         }
         if cluster.trial.policy.is_some() {
-            cluster.at(0, Happening::Consider);
+            cluster.env.at(0, Happening::Consider);
         }
         cluster
     }
@@ -112,21 +91,21 @@ impl Cluster {
     /// Lets time pass in which nobody is frozen.
     pub(super) fn calm(&mut self, ms: u64) {
         self.is_calm = true;
-        self.run_until(self.now_us + ms * 1_000);
+        self.run_until(self.env.now + ms * 1_000);
         self.measured.calm_ms += ms;
         self.is_calm = false;
     }
 
     /// Freezes a node until all know, thaws it and waits until all know that.
     pub(super) fn freeze_one(&mut self) {
-        let victim = self.random.below(self.nodes.len() as u64) as usize;
+        let victim = self.env.random.below(self.nodes.len() as u64) as usize;
         let others = self.nodes.len() - 1;
         self.nodes[victim].still_until_us = u64::MAX;
         match self.wait(|cluster| cluster.nodes[victim].down_by == others) {
             Some(ms) => self.measured.known_ms.push(ms),
             None => self.measured.missed += 1,
         }
-        self.run_until(self.now_us + 5_000_000);
+        self.run_until(self.env.now + 5_000_000);
         self.nodes[victim].still_until_us = 0;
         self.rouse(victim);
         let is_back = |cluster: &Self| {
@@ -138,53 +117,45 @@ impl Cluster {
             None => self.measured.missed += 1,
         }
         // What is still told of it dies down.
-        self.run_until(self.now_us + 10_000_000);
+        self.run_until(self.env.now + 10_000_000);
     }
 
     fn wait(&mut self, holds: impl Fn(&Self) -> bool) -> Option<u64> {
-        let start_us = self.now_us;
-        while self.now_us < start_us + PATIENCE_US {
+        let start_us = self.env.now;
+        while self.env.now < start_us + PATIENCE_US {
             if holds(self) {
-                return Some((self.now_us - start_us) / 1_000);
+                return Some((self.env.now - start_us) / 1_000);
             }
-            self.run_until(self.now_us + LOOK_US);
+            self.run_until(self.env.now + LOOK_US);
         }
         None
     }
 
     fn run_until(&mut self, end_us: u64) {
-        while self.queue.peek().is_some_and(|Reverse(entry)| entry.0 <= end_us) {
-            let Some(Reverse(Entry(at_us, _, happening))) = self.queue.pop() else { break };
-            self.now_us = at_us;
+        while let Some(happening) = self.env.next_until(end_us) {
             self.happen(happening);
         }
-        self.now_us = end_us;
-    }
-
-    fn at(&mut self, at_us: u64, happening: Happening) {
-        self.next += 1;
-        self.queue.push(Reverse(Entry(at_us, self.next, happening)));
     }
 
     fn happen(&mut self, happening: Happening) {
         match happening {
             Happening::Arrive { from, to, connection, signal } => {
-                if self.links.connection(from, to) == Some(connection) {
+                if self.network.session(from, to) == Some(connection) {
                     let from = self.ids[from].clone();
                     self.put(to, Input::Signal { from, signal });
                 }
             }
             Happening::Turn { node } => self.turn(node),
             Happening::Break { a, b, connection } => {
-                if self.links.connection(a, b) == Some(connection) && self.links.set(a, b, false) {
+                if self.network.session(a, b) == Some(connection) && self.network.set(a, b, false) {
                     self.measured.resets += 1;
                     self.tell_both(a, b, |id| Input::Down { id });
-                    let took_us = self.links.connect_us(&mut self.random);
-                    self.at(self.now_us + took_us, Happening::Connect { a, b });
+                    let took_us = self.tcp.connect_us(&mut self.env.random);
+                    self.env.after(took_us, Happening::Connect { a, b });
                 }
             }
             Happening::Connect { a, b } => {
-                if self.links.set(a, b, true) {
+                if self.network.set(a, b, true) {
                     self.tell_both(a, b, |id| Input::Up { id });
                 }
             }
@@ -217,18 +188,18 @@ impl Cluster {
             return;
         }
         let timer_us = node.detector.deadline_ms().map(|ms| ms * 1_000);
-        let wanted_us = if node.inbox.is_empty() { timer_us } else { Some(self.now_us) };
+        let wanted_us = if node.inbox.is_empty() { timer_us } else { Some(self.env.now) };
         let Some(wanted_us) = wanted_us else { return };
-        let at_us = wanted_us.max(node.busy_until_us).max(node.still_until_us).max(self.now_us);
+        let at_us = wanted_us.max(node.busy_until_us).max(node.still_until_us).max(self.env.now);
         if node.turn_us.is_none_or(|turn_us| at_us < turn_us) {
             self.nodes[ix].turn_us = Some(at_us);
-            self.at(at_us, Happening::Turn { node: ix });
+            self.env.at(at_us, Happening::Turn { node: ix });
         }
     }
 
     /// A node does one thing: what is due, or else what waits.
     fn turn(&mut self, ix: usize) {
-        let (now_us, now_ms) = (self.now_us, self.now_us / 1_000);
+        let (now_us, now_ms) = (self.env.now, self.env.now / 1_000);
         let node = &mut self.nodes[ix];
         if node.turn_us != Some(now_us) {
             return;
@@ -263,20 +234,15 @@ impl Cluster {
             let size = postcard::experimental::serialized_size(&signal).unwrap_or(0) as u64;
             self.measured.bytes += self.header_bytes + size;
         }
-        match self.links.send(from, to, self.now_us, &mut self.random) {
-            Fate::Arrives { at_us, connection } => {
-                self.at(at_us, Happening::Arrive { from, to, connection, signal });
-            }
-            Fate::Breaks { at_us } => {
-                let connection = self.links.connection(from, to).unwrap_or(0);
-                self.at(at_us, Happening::Break { a: from, b: to, connection });
-            }
-            Fate::Lost => {}
+        let Some(connection) = self.network.session(from, to) else { return };
+        match self.tcp.send(&mut self.network, from, to, self.env.now, &mut self.env.random) {
+            Fate::Arrives(at_us) => self.env.at(at_us, Happening::Arrive { from, to, connection, signal }),
+            Fate::Breaks(at_us) => self.env.at(at_us, Happening::Break { a: from, b: to, connection }),
         }
     }
 
     fn changed(&mut self, by: usize, of: usize, was: Liveness, now: Liveness) {
-        let is_running = self.nodes[of].still_until_us <= self.now_us;
+        let is_running = self.nodes[of].still_until_us <= self.env.now;
         let subject = &mut self.nodes[of];
         match was {
             Liveness::Suspect => subject.suspected_by -= 1,
@@ -308,27 +274,27 @@ impl Cluster {
     }
 
     fn pause_one(&mut self) {
-        let ix = self.random.below(self.nodes.len() as u64) as usize;
-        let pause_us = 1_000_000 + self.random.below(9_000_000);
-        if self.is_calm && self.now_us > 0 && self.nodes[ix].still_until_us <= self.now_us {
-            self.nodes[ix].still_until_us = self.now_us + pause_us;
+        let ix = self.env.random.below(self.nodes.len() as u64) as usize;
+        let pause_us = 1_000_000 + self.env.random.below(9_000_000);
+        if self.is_calm && self.env.now > 0 && self.nodes[ix].still_until_us <= self.env.now {
+            self.nodes[ix].still_until_us = self.env.now + pause_us;
             // Its turn is looked for anew when it runs again.
             self.nodes[ix].turn_us = None;
             self.measured.pauses += 1;
             self.rouse(ix);
         }
         let every_us = self.trial.pause_every_ms * 1_000;
-        let wait_us = every_us / 2 + self.random.below(every_us + 1);
-        self.at(self.now_us + wait_us, Happening::Pause);
+        let wait_us = every_us / 2 + self.env.random.below(every_us + 1);
+        self.env.after(wait_us, Happening::Pause);
     }
 
     /// Once a second every node asks its policy, while it holds anyone for down.
     fn consider(&mut self) {
-        let now_ms = self.now_us / 1_000;
+        let now_ms = self.env.now / 1_000;
         let Some(policy) = self.trial.policy.clone() else { return };
         for ix in 0..self.nodes.len() {
             let node = &mut self.nodes[ix];
-            if node.still_until_us > self.now_us {
+            if node.still_until_us > self.env.now {
                 continue;
             }
             node.outages.count(now_ms, GAP_MS, 0);
@@ -337,7 +303,7 @@ impl Cluster {
                 self.measured.removals += policy.remove(&outage).len() as u64;
             }
         }
-        self.at(self.now_us + 1_000_000, Happening::Consider);
+        self.env.after(1_000_000, Happening::Consider);
     }
 }
 

@@ -1,37 +1,39 @@
 //! What a trial came to.
 
-/// The results of a trial.
-#[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
-pub struct Measured {
-    /// The duration of the calm phase, in which no node was frozen, in virtual milliseconds.
-    pub calm_ms: u64,
-    /// How often a running node became suspect in that phase.
-    pub false_suspicions: u64,
-    /// How often a running node was declared down in that phase, by any number of peers.
-    pub false_downs: u64,
-    /// Those of them that concern slow nodes.
-    pub false_downs_of_slow: u64,
-    /// Pauses of 1 to 10 s.
-    pub pauses: u64,
-    /// How often a paused node was declared down.
-    pub downs_in_pauses: u64,
-    /// Members a policy would have removed.
-    pub removals: u64,
-    /// Connections that broke.
-    pub resets: u64,
-    /// Messages that did not fit into an inbox.
-    pub overflows: u64,
-    /// Messages of the calm time.
-    pub messages: u64,
-    /// Their bytes, as gossip frames.
-    pub bytes: u64,
-    /// From each freeze until every other node had detected it, in milliseconds.
-    pub known_ms: Vec<u64>,
-    /// From each thaw until every other node had detected it, in milliseconds.
-    pub back_ms: Vec<u64>,
-    /// Freezes or thaws that some node had not detected after two minutes.
-    pub missed: u64,
+sim::report! {
+    /// The results of a trial.
+    #[derive(Debug, Clone, Default, PartialEq)]
+    #[non_exhaustive]
+    pub struct Measured {
+        /// The duration of the calm phase, in which no node was frozen, in virtual milliseconds.
+        pub calm_ms: u64,
+        /// How often a running node became suspect in that phase.
+        pub false_suspicions: u64,
+        /// How often a running node was declared down in that phase, by any number of peers.
+        pub false_downs: u64,
+        /// Those of them that concern slow nodes.
+        pub false_downs_of_slow: u64,
+        /// Pauses of 1 to 10 s.
+        pub pauses: u64,
+        /// How often a paused node was declared down.
+        pub downs_in_pauses: u64,
+        /// Members a policy would have removed.
+        pub removals: u64,
+        /// Connections that broke.
+        pub resets: u64,
+        /// Messages that did not fit into an inbox.
+        pub overflows: u64,
+        /// Messages of the calm time.
+        pub messages: u64,
+        /// Their bytes, as gossip frames.
+        pub bytes: u64,
+        /// From each freeze until every other node had detected it, in milliseconds.
+        pub known_ms: Vec<u64> => extend,
+        /// From each thaw until every other node had detected it, in milliseconds.
+        pub back_ms: Vec<u64> => extend,
+        /// Freezes or thaws that some node had not detected after two minutes.
+        pub missed: u64,
+    }
 }
 
 impl Measured {
@@ -61,20 +63,7 @@ impl Measured {
 
     /// Adds another trial's results.
     pub fn add(&mut self, other: Self) {
-        self.calm_ms += other.calm_ms;
-        self.false_suspicions += other.false_suspicions;
-        self.false_downs += other.false_downs;
-        self.false_downs_of_slow += other.false_downs_of_slow;
-        self.pauses += other.pauses;
-        self.downs_in_pauses += other.downs_in_pauses;
-        self.removals += other.removals;
-        self.resets += other.resets;
-        self.overflows += other.overflows;
-        self.messages += other.messages;
-        self.bytes += other.bytes;
-        self.known_ms.extend(other.known_ms);
-        self.back_ms.extend(other.back_ms);
-        self.missed += other.missed;
+        *self += other;
     }
 }
 

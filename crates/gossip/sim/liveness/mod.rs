@@ -14,7 +14,6 @@
 //! ```
 
 mod cluster;
-pub(super) mod links;
 mod measured;
 
 pub use measured::Measured;

@@ -1,10 +1,11 @@
 //! Updates are lost, delayed and duplicated while sessions break and nodes restart. All nodes must converge.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 
-use netkernel::{Incarnation, NodeId, ServerName};
-use sim::{Random, Seeds};
+use netkernel::{Incarnation, ServerName};
+use sim::Seeds;
+use sim::cores::{Environment, Link, Network, id};
 
 use super::{Delivery, Instance, Machine, News};
 
@@ -22,18 +23,10 @@ fn all_lists_are_equal_in_the_end_without_members_of_dead_nodes() {
     });
 }
 
-/// A pair of nodes, the lower first.
-type Pair = (usize, usize);
-
 struct World {
-    random: Random,
-    now: u64,
+    env: Environment<SimEvent>,
+    network: Network,
     nodes: Vec<Node>,
-    /// The pairs that have a session, and its number.
-    sessions: BTreeMap<Pair, u64>,
-    /// Scheduled events. The second number distinguishes simultaneous ones.
-    events: BTreeMap<(u64, u64), SimEvent>,
-    numbers: u64,
     /// Fault injection has stopped.
     is_calm: bool,
 }
@@ -52,71 +45,49 @@ enum SimEvent {
     /// A node learns that its sessions with another have changed.
     Look { at: usize, run: u64, peer: usize },
     /// An update arrives, unless its session has ended.
-    Arrive { from: usize, to: usize, session: u64, number: u64, news: News },
+    Arrive { from: usize, to: usize, session: Link, number: u64, news: News },
     /// The sender receives the outcome.
     Answer { at: usize, run: u64, peer: usize, number: u64, delivery: Delivery },
 }
 
-fn id(node: usize) -> NodeId {
-    NodeId::new(format!("n{node}")).unwrap()
+fn pairs() -> impl Iterator<Item = (usize, usize)> {
+    (0..NODES).flat_map(|one| (one + 1..NODES).map(move |other| (one, other)))
 }
 
-fn pair(one: usize, other: usize) -> Pair {
-    (one.min(other), one.max(other))
+impl Node {
+    fn new(run: u64) -> Self {
+        Self { machine: Machine::new(run), run, is_up: true, servers: Vec::new(), watched: BTreeSet::new() }
+    }
 }
 
 impl World {
     fn new(seed: u64) -> Self {
-        let node = |run| Node {
-            machine: Machine::new(run),
-            run,
-            is_up: true,
-            servers: Vec::new(),
-            watched: BTreeSet::new(),
-        };
-        let mut world = Self {
-            random: Random::new(seed),
-            now: 0,
-            nodes: (1..=NODES as u64).map(node).collect(),
-            sessions: BTreeMap::new(),
-            events: BTreeMap::new(),
-            numbers: 100,
-            is_calm: false,
-        };
+        let mut env = Environment::new(seed, None);
+        let nodes = (0..NODES).map(|_| Node::new(env.number())).collect();
+        let mut world = Self { env, network: Network::new(false), nodes, is_calm: false };
         world.connect_all();
         world
     }
 
-    fn number(&mut self) -> u64 {
-        self.numbers += 1;
-        self.numbers
-    }
-
     /// A message delay, which occasionally exceeds the sender's timeout.
     fn delay(&mut self) -> u64 {
-        let is_late = !self.is_calm && self.random.below(8) == 0;
-        1 + self.random.below(if is_late { 4 * RETRY } else { 20 })
-    }
-
-    fn after(&mut self, delay: u64, happening: SimEvent) {
-        let number = self.number();
-        self.events.insert((self.now + delay, number), happening);
+        let is_late = !self.is_calm && self.env.random.below(8) == 0;
+        1 + self.env.random.below(if is_late { 4 * RETRY } else { 20 })
     }
 
     /// Runs a random operation or injects a fault.
     fn disturb(&mut self) {
-        let node = self.random.index(NODES);
-        let other = self.random.index(NODES);
-        match self.random.below(20) {
+        let node = self.env.random.index(NODES);
+        let other = self.env.random.index(NODES);
+        match self.env.random.below(20) {
             0 => self.restart(node),
             1 => self.stop(node),
-            2..5 if node != other => self.cut(pair(node, other)),
+            2..5 if node != other => self.set(node, other, false),
             5 => {
                 // A partition.
-                let side = self.random.below(1 << NODES);
-                let across = |(one, other): &Pair| (side >> one ^ side >> other) & 1 == 1;
-                let cut: Vec<Pair> = self.sessions.keys().copied().filter(across).collect();
-                cut.into_iter().for_each(|pair| self.cut(pair));
+                let side = self.env.random.below(1 << NODES);
+                let across = |(one, other): &(usize, usize)| (side >> one ^ side >> other) & 1 == 1;
+                pairs().filter(across).for_each(|(one, other)| self.set(one, other, false));
             }
             6..9 => self.connect_all(),
             _ => self.change(node),
@@ -125,8 +96,8 @@ impl World {
 
     /// A server of the node joins or leaves a group, or ends.
     fn change(&mut self, at: usize) {
-        let (choice, group) = (self.random.below(8), self.random.below(GROUPS));
-        let (fresh, chosen) = (self.number(), self.random.index(SERVERS));
+        let (choice, group) = (self.env.random.below(8), self.env.random.below(GROUPS));
+        let (fresh, chosen) = (self.env.number(), self.env.random.index(SERVERS));
         let node = &mut self.nodes[at];
         if !node.is_up {
             return;
@@ -162,46 +133,28 @@ impl World {
 
     fn stop(&mut self, node: usize) {
         self.nodes[node].is_up = false;
-        (0..NODES).for_each(|other| self.cut(pair(node, other)));
+        (0..NODES).for_each(|other| self.set(node, other, false));
     }
 
     fn restart(&mut self, node: usize) {
         self.stop(node);
-        let run = self.number();
-        self.nodes[node] = Node {
-            machine: Machine::new(run),
-            run,
-            is_up: true,
-            servers: Vec::new(),
-            watched: BTreeSet::new(),
-        };
+        self.nodes[node] = Node::new(self.env.number());
         self.connect_all();
     }
 
-    fn cut(&mut self, pair: Pair) {
-        if self.sessions.remove(&pair).is_some() {
-            self.look(pair);
-        }
-    }
-
     fn connect_all(&mut self) {
-        for one in 0..NODES {
-            for other in one + 1..NODES {
-                let are_up = self.nodes[one].is_up && self.nodes[other].is_up;
-                if are_up && !self.sessions.contains_key(&(one, other)) {
-                    let session = self.number();
-                    self.sessions.insert((one, other), session);
-                    self.look((one, other));
-                }
-            }
+        for (one, other) in pairs() {
+            self.set(one, other, self.nodes[one].is_up && self.nodes[other].is_up);
         }
     }
 
-    /// Notifies both nodes of a change, with independent delays.
-    fn look(&mut self, (one, other): Pair) {
-        for (at, peer) in [(one, other), (other, one)] {
-            let (delay, run) = (self.delay(), self.nodes[at].run);
-            self.after(delay, SimEvent::Look { at, run, peer });
+    /// Connects or disconnects two nodes, and notifies both of a change with independent delays.
+    fn set(&mut self, one: usize, other: usize, is_up: bool) {
+        if self.network.set(one, other, is_up) {
+            for (at, peer) in [(one, other), (other, one)] {
+                let (delay, run) = (self.delay(), self.nodes[at].run);
+                self.env.after(delay, SimEvent::Look { at, run, peer });
+            }
         }
     }
 
@@ -210,23 +163,23 @@ impl World {
         let run = self.nodes[from].run;
         for publication in self.nodes[from].machine.publish() {
             for to in (0..NODES).filter(|to| publication.to.contains(&id(*to))) {
-                let Some(&session) = self.sessions.get(&pair(from, to)) else {
+                let Some(session) = self.network.session(from, to) else {
                     let delivery = Delivery::Failed;
                     let answer =
                         SimEvent::Answer { at: from, run, peer: to, number: publication.number, delivery };
-                    self.after(RETRY, answer);
+                    self.env.after(RETRY, answer);
                     continue;
                 };
-                let copies = if self.is_calm { 1 } else { self.random.below(3) };
+                let copies = if self.is_calm { 1 } else { self.env.random.below(3) };
                 let number = publication.number;
                 for _ in 0..copies {
                     let delay = self.delay();
                     let news = publication.news.clone();
-                    self.after(delay, SimEvent::Arrive { from, to, session, number, news });
+                    self.env.after(delay, SimEvent::Arrive { from, to, session, number, news });
                 }
                 // The sender times out.
                 let delivery = Delivery::Failed;
-                self.after(RETRY, SimEvent::Answer { at: from, run, peer: to, number, delivery });
+                self.env.after(RETRY, SimEvent::Answer { at: from, run, peer: to, number, delivery });
             }
         }
     }
@@ -234,21 +187,21 @@ impl World {
     fn happen(&mut self, happening: SimEvent) {
         match happening {
             SimEvent::Look { at, run, peer } if self.nodes[at].run == run => {
-                let session = self.sessions.get(&pair(at, peer));
+                let session = self.network.session(at, peer);
                 let now = session.map(|_| Incarnation(self.nodes[peer].run));
                 let events = self.nodes[at].machine.session(&id(peer), now);
                 self.watch(at, events);
                 self.publish(at);
             }
             SimEvent::Arrive { from, to, session, number, news }
-                if self.sessions.get(&pair(from, to)) == Some(&session) =>
+                if self.network.session(from, to) == Some(session) =>
             {
                 let run = self.nodes[from].run;
                 let received = self.nodes[to].machine.receive(&id(from), Incarnation(run), news);
                 self.watch(to, received.events);
-                if self.is_calm || self.random.below(4) > 0 {
+                if self.is_calm || self.env.random.below(4) > 0 {
                     let (delay, delivery) = (self.delay(), Delivery::Has(received.has));
-                    self.after(delay, SimEvent::Answer { at: from, run, peer: to, number, delivery });
+                    self.env.after(delay, SimEvent::Answer { at: from, run, peer: to, number, delivery });
                 }
             }
             SimEvent::Answer { at, run, peer, number, delivery } if self.nodes[at].run == run => {
@@ -260,9 +213,8 @@ impl World {
     }
 
     fn pass(&mut self, time: u64) {
-        self.now += time;
-        while let Some(entry) = self.events.first_entry().filter(|entry| entry.key().0 <= self.now) {
-            let happening = entry.remove();
+        let end = self.env.now + time;
+        while let Some(happening) = self.env.next_until(end) {
             self.happen(happening);
         }
     }
@@ -273,7 +225,7 @@ impl World {
         self.connect_all();
         for _ in 0..SETTLED_WITHIN {
             self.pass(1);
-            if self.events.is_empty() {
+            if self.env.pending().next().is_none() {
                 return;
             }
         }

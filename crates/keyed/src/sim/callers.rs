@@ -1,8 +1,9 @@
 //! Simulated callers. Each has only the view of its own node.
 
+use sim::cores::ix;
+
 use super::host::Parcel;
 use super::oracle::CallId;
-use super::owners::ix;
 use super::world::{Happening, Ix, NODES, QUIET_AT_US, World};
 use crate::key::Key;
 use crate::proto::Input;
@@ -30,12 +31,12 @@ impl Call {
 impl World {
     pub(super) fn begin_calls(&mut self) {
         for call in 0..CALLS {
-            let key = Key::new("key", &self.random.below(KEYS).to_string()).expect("a well-formed key");
+            let key = Key::new("key", &self.env.random.below(KEYS).to_string()).expect("a well-formed key");
             let (home, begun_us) =
-                (self.random.index(NODES), FIRST_US + self.random.below(QUIET_AT_US - FIRST_US));
+                (self.env.random.index(NODES), FIRST_US + self.env.random.below(QUIET_AT_US - FIRST_US));
             let tries = 0;
             self.calls.push(Call { key, home, at: None, tries, begun_us, is_over: false, is_handled: false });
-            self.after(begun_us, Happening::Try { call, to: None });
+            self.env.after(begun_us, Happening::Try { call, to: None });
         }
     }
 
@@ -45,7 +46,7 @@ impl World {
 
     /// Sends a call to the node that it was redirected to, or else to the owner by its own node's view.
     pub(super) fn try_call(&mut self, number: CallId, to: Option<Ix>) {
-        let now_us = self.now_us;
+        let now_us = self.env.now;
         if self.call(number).is_over {
             return;
         }
@@ -56,7 +57,7 @@ impl World {
         }
         if self.hosts[self.calls[number as usize].home].is_none() {
             let running = (0..NODES).filter(|node| self.hosts[*node].is_some()).collect::<Vec<_>>();
-            let home = running[self.random.index(running.len())];
+            let home = running[self.env.random.index(running.len())];
             self.call(number).home = home;
         }
         let Call { home, ref key, tries, .. } = self.calls[number as usize];
@@ -85,13 +86,12 @@ impl World {
             0..=3 if to.is_some() => 100,
             tries => 1_000 << tries.min(5),
         };
-        let wait_us = wait_us + self.random.below(1_000);
-        self.after(wait_us, Happening::Try { call: number, to });
+        self.env.within(wait_us, 1_000, Happening::Try { call: number, to });
     }
 
     /// A server has handled a call, and answers.
     pub(super) fn answer(&mut self, number: CallId) {
-        let now_us = self.now_us;
+        let now_us = self.env.now;
         let call = self.call(number);
         if std::mem::replace(&mut call.is_handled, true) {
             return self.oracle.violated(format!("call {number} was handled twice"));
@@ -105,7 +105,7 @@ impl World {
 
     /// Calls in flight are lost with a session or a node.
     pub(super) fn lose_calls(&mut self, is_lost: impl Fn(&Call) -> bool) {
-        let now_us = self.now_us;
+        let now_us = self.env.now;
         for call in &mut self.calls {
             if !call.is_over && call.begun_us <= now_us && is_lost(call) {
                 call.is_over = true;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use netkernel::NodeId;
+use sim::cores::{Link, id, ix};
 
 use super::oracle::{CallId, Done, decode, encode};
-use super::owners::{id, ix};
 use super::world::{Happening, Ix, World};
 use super::{Scenario, Story};
 use crate::key::Key;
@@ -27,7 +27,7 @@ pub(super) struct Host {
 pub(super) struct Reply {
     to: Ix,
     request: u64,
-    link: u64,
+    link: Link,
 }
 
 /// A message on a session.
@@ -68,8 +68,8 @@ impl Host {
 impl World {
     /// Passes an input to a node's machine, and executes its actions.
     pub(super) fn input(&mut self, node: Ix, input: Input<CallId, Reply>) {
-        self.trace(|| format!("n{node} {input:?}"));
-        let now = Duration::from_micros(self.now_us);
+        self.env.trace(|| format!("n{node} {input:?}"));
+        let now = Duration::from_micros(self.env.now);
         let Some(host) = &mut self.hosts[node] else { return };
         let actions = host.machine.handle(now, input);
         // While all nodes are connected, no key may start because of the timeout.
@@ -77,7 +77,7 @@ impl World {
             host.machine.given_up_on().for_each(|other| self.oracle.suspects(node, ix(other)));
         }
         for action in actions {
-            self.trace(|| format!("n{node}   → {action:?}"));
+            self.env.trace(|| format!("n{node}   → {action:?}"));
             self.act(node, action);
         }
     }
@@ -86,7 +86,9 @@ impl World {
         match action {
             Action::Request { to, request } => self.request(node, ix(&to), request),
             Action::Answer(Reply { to, request, link }, answer) => {
-                if self.link(node, to) == link && !self.send(node, to, Parcel::Answer(request, answer)) {
+                if self.network.link(node, to) == link
+                    && !self.send(node, to, Parcel::Answer(request, answer))
+                {
                     self.fail(to, request);
                 }
             }
@@ -109,7 +111,7 @@ impl World {
 
     fn request(&mut self, node: Ix, to: Ix, request: Request) {
         self.report.requests += 1;
-        let number = self.number();
+        let number = self.env.number();
         let Some(host) = &mut self.hosts[node] else { return };
         host.requests.insert(number, (to, request.clone()));
         if !self.send(node, to, Parcel::Request(number, request)) {
@@ -120,11 +122,11 @@ impl World {
     /// A node's request fails without an answer.
     fn fail(&mut self, node: Ix, request: u64) {
         if let Some(run) = self.hosts[node].as_ref().map(|host| host.run) {
-            self.after(200, Happening::Failure { node, run, request });
+            self.env.after(200, Happening::Failure { node, run, request });
         }
     }
 
-    pub(super) fn arrive(&mut self, from: Ix, to: Ix, link: u64, parcel: Parcel) {
+    pub(super) fn arrive(&mut self, from: Ix, to: Ix, link: Link, parcel: Parcel) {
         match parcel {
             Parcel::Request(number, request) => {
                 let reply = Reply { to: from, request: number, link };
@@ -161,7 +163,7 @@ impl World {
     fn deliver(&mut self, node: Ix, key: &Key, call: CallId) {
         if self.server(node, key).is_none() {
             self.start(node, key.clone(), Done::new());
-            let waited_us = self.now_us - self.call(call).begun_us;
+            let waited_us = self.env.now - self.call(call).begun_us;
             self.report.first_waits_us.push(waited_us);
         }
         let Some(server) = self.server(node, key) else { return };
@@ -185,18 +187,18 @@ impl World {
 
     /// Schedules a server's next message, or its exit.
     fn work(&mut self, node: Ix, key: &Key) {
-        let takes_us = self.random.below(300);
+        let takes_us = self.env.random.below(300);
         let Some(host) = &mut self.hosts[node] else { return };
         let run = host.run;
         let Some(server) = host.servers.get_mut(key).filter(|server| !server.is_busy) else { return };
         if !server.queue.is_empty() || server.is_draining {
             server.is_busy = true;
-            self.after(takes_us, Happening::Handled { node, run, key: key.clone() });
+            self.env.after(takes_us, Happening::Handled { node, run, key: key.clone() });
         }
     }
 
     pub(super) fn handled(&mut self, node: Ix, key: &Key) {
-        let is_last = self.random.one_in(SERVERS_END);
+        let is_last = self.env.random.one_in(SERVERS_END);
         let Some(server) = self.server(node, key) else { return };
         server.is_busy = false;
         if let Some(call) = server.queue.pop_front() {

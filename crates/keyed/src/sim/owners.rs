@@ -1,9 +1,9 @@
-//! The ids of the simulated nodes, and the keys that each owns.
+//! The keys that each simulated node owns.
 
 use netkernel::NodeId;
 use sim::Random;
+use sim::cores::ix;
 
-use super::world::Ix;
 use crate::placement::{Placement, PlacementId};
 
 /// Places keys by rendezvous hashing.
@@ -24,12 +24,4 @@ impl Placement for Owners {
     fn includes(&self, node: &NodeId) -> bool {
         self.0.contains(node)
     }
-}
-
-pub(super) fn id(node: Ix) -> NodeId {
-    NodeId::new(node.to_string()).expect("a number is a name")
-}
-
-pub(super) fn ix(id: &NodeId) -> Ix {
-    id.as_str().parse().expect("nodes are named by their numbers")
 }

@@ -1,52 +1,53 @@
 //! Statistics of simulated runs.
 
 use std::fmt;
-use std::ops::AddAssign;
 
 use super::oracle::Excused;
 
-/// Statistics of one run, or the sum of many.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Report {
-    /// Runs.
-    pub runs: u64,
-    /// Calls that were answered.
-    pub answered: u64,
-    /// Calls that may have been executed: a node or link was lost with them in flight.
-    pub maybe: u64,
-    /// Calls that got no answer within five seconds.
-    pub late: u64,
-    /// Redirects of callers.
-    pub redirects: u64,
-    /// Membership changes.
-    pub changes: u64,
-    /// Requests among nodes.
-    pub requests: u64,
-    /// Servers that started empty.
-    pub begun: u64,
-    /// Servers that resumed from a state.
-    pub moved: u64,
-    /// Servers that started although the key had another state, because one node considered another down.
-    pub doubles: u64,
-    /// States of two servers that were merged.
-    pub merges: u64,
-    /// Keys that started although members did not agree.
-    pub unagreed: u64,
-    /// Keys that lost state with a node.
-    pub lost: u64,
-    /// Keys that restarted from an earlier state after a node was killed.
-    pub rolled_back: u64,
-    /// States that were lost in transit, because one node considered another down.
-    pub stranded: u64,
-    /// Nodes that left.
-    pub left: u64,
-    /// How long the answered calls took, in microseconds.
-    pub waits_us: Vec<u64>,
-    /// How long the first calls of new keys waited for their server to start, in microseconds.
-    pub first_waits_us: Vec<u64>,
-    /// The longest time to converge after the last change, in microseconds.
-    pub settled_us: u64,
+sim::report! {
+    /// Statistics of one run, or the sum of many.
+    #[derive(Debug, Clone, Default, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct Report {
+        /// Runs.
+        pub runs: u64,
+        /// Calls that were answered.
+        pub answered: u64,
+        /// Calls that may have been executed: a node or link was lost with them in flight.
+        pub maybe: u64,
+        /// Calls that got no answer within five seconds.
+        pub late: u64,
+        /// Redirects of callers.
+        pub redirects: u64,
+        /// Membership changes.
+        pub changes: u64,
+        /// Requests among nodes.
+        pub requests: u64,
+        /// Servers that started empty.
+        pub begun: u64,
+        /// Servers that resumed from a state.
+        pub moved: u64,
+        /// Servers that started although the key had another state, because one node considered another down.
+        pub doubles: u64,
+        /// States of two servers that were merged.
+        pub merges: u64,
+        /// Keys that started although members did not agree.
+        pub unagreed: u64,
+        /// Keys that lost state with a node.
+        pub lost: u64,
+        /// Keys that restarted from an earlier state after a node was killed.
+        pub rolled_back: u64,
+        /// States that were lost in transit, because one node considered another down.
+        pub stranded: u64,
+        /// Nodes that left.
+        pub left: u64,
+        /// How long the answered calls took, in microseconds.
+        pub waits_us: Vec<u64> => extend,
+        /// How long the first calls of new keys waited for their server to start, in microseconds.
+        pub first_waits_us: Vec<u64> => extend,
+        /// The longest time to converge after the last change, in microseconds.
+        pub settled_us: u64 => max,
+    }
 }
 
 /// A percentile of the durations.
@@ -62,30 +63,6 @@ impl Report {
     pub(super) fn with_exceptions(self, excused: &Excused) -> Self {
         let Excused { forks, killed, rolled_back, stranded } = *excused;
         Self { doubles: forks, lost: killed, rolled_back, stranded, ..self }
-    }
-}
-
-impl AddAssign for Report {
-    fn add_assign(&mut self, other: Self) {
-        self.runs += other.runs;
-        self.answered += other.answered;
-        self.maybe += other.maybe;
-        self.late += other.late;
-        self.redirects += other.redirects;
-        self.changes += other.changes;
-        self.requests += other.requests;
-        self.begun += other.begun;
-        self.moved += other.moved;
-        self.doubles += other.doubles;
-        self.merges += other.merges;
-        self.unagreed += other.unagreed;
-        self.lost += other.lost;
-        self.rolled_back += other.rolled_back;
-        self.stranded += other.stranded;
-        self.left += other.left;
-        self.waits_us.extend(other.waits_us);
-        self.first_waits_us.extend(other.first_waits_us);
-        self.settled_us = self.settled_us.max(other.settled_us);
     }
 }
 

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use sim::Random;
+use sim::cores::{Environment, Link, Network, id};
 
 use super::callers::Call;
 use super::host::{Host, Parcel};
 use super::oracle::{CallId, Oracle, Violation};
-use super::owners::{Owners, id};
+use super::owners::Owners;
 use super::report::Report;
 use super::{Scenario, Story};
 use crate::key::Key;
@@ -33,7 +33,7 @@ pub(super) enum Happening {
         from: Ix,
         to: Ix,
         run: u64,
-        link: u64,
+        link: Link,
         parcel: Parcel,
     },
     /// A request gets no answer.
@@ -67,29 +67,17 @@ pub(super) enum Happening {
     Look,
 }
 
-/// One direction of a session between two nodes.
-#[derive(Clone, Copy, Default)]
-struct Link {
-    number: u64,
-    /// When the last message arrives. Messages stay in order.
-    last_us: u64,
-}
-
 pub(super) struct World {
     pub(super) scenario: Scenario,
-    pub(super) random: Random,
-    pub(super) now_us: u64,
-    agenda: BTreeMap<(u64, u64), Happening>,
-    next: u64,
+    pub(super) env: Environment<Happening>,
     pub(super) hosts: Vec<Option<Host>>,
-    links: BTreeMap<(Ix, Ix), Link>,
+    /// A node wrongly considers another down while the direction towards it is blocked.
+    pub(super) network: Network,
     members: BTreeSet<Ix>,
     draining: BTreeSet<Ix>,
     /// The update in which each node cancelled its drain. A node decides that itself, so it does not leave on an older update.
     stays_since: BTreeMap<Ix, u64>,
     down: BTreeSet<Ix>,
-    /// The members that each node wrongly considers down.
-    doubts: BTreeMap<Ix, BTreeSet<Ix>>,
     pub(super) calls: Vec<Call>,
     pub(super) oracle: Oracle,
     pub(super) report: Report,
@@ -102,17 +90,13 @@ impl World {
     pub(super) fn new(scenario: Scenario) -> Self {
         let mut world = Self {
             scenario,
-            random: Random::new(scenario.seed),
-            now_us: 0,
-            agenda: BTreeMap::new(),
-            next: 0,
+            env: Environment::new(scenario.seed, scenario.trace),
             hosts: std::iter::repeat_with(|| None).take(NODES).collect(),
-            links: BTreeMap::new(),
+            network: Network::new(true),
             members: (0..MEMBERS).collect(),
             draining: BTreeSet::new(),
             stays_since: BTreeMap::new(),
             down: BTreeSet::new(),
-            doubts: BTreeMap::new(),
             calls: Vec::new(),
             oracle: Oracle::default(),
             report: Report { runs: 1, ..Report::default() },
@@ -126,16 +110,14 @@ impl World {
 
     pub(super) fn run(mut self) -> Result<Report, Violation> {
         self.begin_calls();
-        self.after(150_000, Happening::Change);
+        self.env.after(150_000, Happening::Change);
         for _ in 0..CUTS {
-            let at = self.random.below(QUIET_AT_US);
-            self.after(at, Happening::Cut);
+            self.env.within(0, QUIET_AT_US, Happening::Cut);
         }
-        self.after(QUIET_AT_US, Happening::Quiet);
-        while let Some(((at, _), happening)) = self.agenda.pop_first() {
-            self.now_us = at;
+        self.env.after(QUIET_AT_US, Happening::Quiet);
+        while let Some(happening) = self.env.next_until(u64::MAX) {
             self.happen(happening);
-            let is_over = self.settled_us.is_some_and(|since| at > since + SETTLED_US);
+            let is_over = self.settled_us.is_some_and(|since| self.env.now > since + SETTLED_US);
             if is_over || self.oracle.found.is_some() {
                 break;
             }
@@ -143,22 +125,6 @@ impl World {
         match self.oracle.found {
             None => Ok(self.report.with_exceptions(&self.oracle.excused)),
             Some(what) => Err(Violation { seed: self.scenario.seed, what }),
-        }
-    }
-
-    pub(super) fn after(&mut self, delay_us: u64, happening: Happening) {
-        let number = self.number();
-        self.agenda.insert((self.now_us + delay_us, number), happening);
-    }
-
-    pub(super) fn number(&mut self) -> u64 {
-        self.next += 1;
-        self.next
-    }
-
-    pub(super) fn trace(&self, what: impl FnOnce() -> String) {
-        if let Some(trace) = self.scenario.trace {
-            trace(self.now_us, &what());
         }
     }
 
@@ -176,7 +142,7 @@ impl World {
                 }
             }
             Happening::Arrival { from, to, run, link, parcel } => {
-                if self.host(to, run).is_some() && self.link(from, to) == link {
+                if self.host(to, run).is_some() && self.network.link(from, to) == link {
                     self.arrive(from, to, link, parcel);
                 }
             }
@@ -194,13 +160,13 @@ impl World {
             Happening::Tick { node, run } => {
                 if self.host(node, run).is_some() {
                     self.input(node, Input::Tick);
-                    self.after(micros(TICK), Happening::Tick { node, run });
+                    self.env.after(micros(TICK), Happening::Tick { node, run });
                 }
             }
             Happening::Try { call, to } => self.try_call(call, to),
             Happening::Change => self.change(),
             Happening::Cut => {
-                let (one, other) = (self.random.index(NODES), self.random.index(NODES));
+                let (one, other) = (self.env.random.index(NODES), self.env.random.index(NODES));
                 self.cut(one, other);
             }
             Happening::Kill(node) => self.kill(node),
@@ -213,7 +179,7 @@ impl World {
             }
             Happening::Quiet => {
                 self.is_quiet = true;
-                self.doubts.clear();
+                self.network.blocked.clear();
                 self.publish();
                 self.look();
             }
@@ -223,13 +189,13 @@ impl World {
 
     pub(super) fn look(&mut self) {
         self.note_agreement();
-        self.settled_us = if self.is_settled() { self.settled_us.or(Some(self.now_us)) } else { None };
+        self.settled_us = if self.is_settled() { self.settled_us.or(Some(self.env.now)) } else { None };
         self.report.settled_us = self.settled_us.unwrap_or_default().saturating_sub(QUIET_AT_US);
-        if self.now_us > QUIET_AT_US + SETTLES_WITHIN_US {
+        if self.env.now > QUIET_AT_US + SETTLES_WITHIN_US {
             let open = self.calls.iter().find(|call| call.is_open());
             self.oracle.violated(format!("keys are not each at its owner alone in the end; open: {open:?}"));
         }
-        self.after(LOOK_EVERY_US, Happening::Look);
+        self.env.after(LOOK_EVERY_US, Happening::Look);
     }
 
     /// The node, if it is still in that run.
@@ -237,25 +203,17 @@ impl World {
         self.hosts[node].as_mut().filter(|host| host.run == run)
     }
 
-    /// The number of the session from one node to another.
-    pub(super) fn link(&self, from: Ix, to: Ix) -> u64 {
-        self.links.get(&(from, to)).map_or(0, |link| link.number)
-    }
-
     /// Sends over the session, unless the nodes have none.
     pub(super) fn send(&mut self, from: Ix, to: Ix, parcel: Parcel) -> bool {
-        let doubts =
-            |one: Ix, other: Ix| self.doubts.get(&one).is_some_and(|doubted| doubted.contains(&other));
         let Some(run) = self.hosts[to].as_ref().map(|host| host.run) else { return false };
-        if doubts(from, to) || doubts(to, from) {
+        if !self.network.can_connect(from, to) {
             return false;
         }
-        let delay_us =
-            40 + self.random.below(200) + if self.random.one_in(50) { self.random.below(20_000) } else { 0 };
-        let link = self.links.entry((from, to)).or_default();
-        link.last_us = (self.now_us + delay_us).max(link.last_us + 1);
-        let (link, delay_us) = (link.number, link.last_us - self.now_us);
-        self.after(delay_us, Happening::Arrival { from, to, run, link, parcel });
+        let delay_us = 40
+            + self.env.random.below(200)
+            + if self.env.random.one_in(50) { self.env.random.below(20_000) } else { 0 };
+        let at_us = self.network.in_order(from, to, self.env.now + delay_us, 1);
+        self.env.at(at_us, Happening::Arrival { from, to, run, link: self.network.link(from, to), parcel });
         true
     }
 
@@ -264,45 +222,42 @@ impl World {
         if one == other {
             return;
         }
-        let number = self.number();
+        self.network.replace(one, other, true);
         for (node, peer) in [(one, other), (other, one)] {
-            self.links.insert((node, peer), Link { number, last_us: 0 });
             let Some(host) = &self.hosts[node] else { continue };
             let run = host.run;
             let lost = host.requests.iter().filter(|(_, (to, _))| *to == peer);
             for request in lost.map(|(request, _)| *request).collect::<Vec<_>>() {
-                let delay_us = self.random.below(300);
-                self.after(delay_us, Happening::Failure { node, run, request });
+                self.env.within(0, 300, Happening::Failure { node, run, request });
             }
             self.lose_calls(|call| call.home == node && call.at == Some(peer));
         }
     }
 
     fn boot(&mut self, node: Ix) {
-        let run = self.number();
+        let run = self.env.number();
         self.hosts[node] = Some(Host::new(id(node), run, self.scenario));
         (0..NODES).for_each(|other| self.cut(node, other));
-        let tick_us = self.random.below(micros(TICK));
-        self.after(tick_us, Happening::Tick { node, run });
+        self.env.within(0, micros(TICK), Happening::Tick { node, run });
     }
 
     fn kill(&mut self, node: Ix) {
         if self.hosts[node].take().is_none() {
             return;
         }
-        self.trace(|| format!("n{node} is killed"));
+        self.env.trace(|| format!("n{node} is killed"));
         self.oracle.killed(node);
         (0..NODES).for_each(|other| self.cut(node, other));
         self.lose_calls(|call| call.home == node || call.at == Some(node));
         // Some nodes restart before their crash is detected.
-        let back_us = if self.random.one_in(3) {
-            self.random.below(3_000)
+        let back_us = if self.env.random.one_in(3) {
+            self.env.random.below(3_000)
         } else {
             self.down.insert(node);
             self.publish();
-            50_000 + self.random.below(900_000)
+            50_000 + self.env.random.below(900_000)
         };
-        self.after(back_us, Happening::Boot(node));
+        self.env.after(back_us, Happening::Boot(node));
     }
 
     /// Changes the membership, as operators, policies and partitions do.
@@ -311,9 +266,9 @@ impl World {
             return;
         }
         self.note_agreement();
-        let node = self.random.index(NODES);
+        let node = self.env.random.index(NODES);
         let is_member = self.members.contains(&node);
-        match self.random.below(4) {
+        match self.env.random.below(4) {
             0 => {
                 self.members.insert(node);
             }
@@ -331,27 +286,26 @@ impl World {
             }
             _ => {}
         }
-        if self.scenario.story == Story::Crashes && self.random.one_in(3) && self.down.len() < 2 {
-            let node = self.random.index(NODES);
-            self.after(0, Happening::Kill(node));
+        if self.scenario.story == Story::Crashes && self.env.random.one_in(3) && self.down.len() < 2 {
+            let node = self.env.random.index(NODES);
+            self.env.after(0, Happening::Kill(node));
         }
         if self.scenario.story == Story::Opinions {
             self.change_doubts();
         }
         self.publish();
-        let span_us = [3_000, 60_000, 900_000][self.random.index(3)];
-        let after_us = self.random.below(span_us);
-        self.after(after_us, Happening::Change);
+        let span_us = [3_000, 60_000, 900_000][self.env.random.index(3)];
+        self.env.within(0, span_us, Happening::Change);
     }
 
     fn change_doubts(&mut self) {
-        let (one, other) = (self.random.index(NODES), self.random.index(NODES));
-        if self.random.one_in(2) {
-            self.doubts.clear();
+        let (one, other) = (self.env.random.index(NODES), self.env.random.index(NODES));
+        if self.env.random.one_in(2) {
+            self.network.blocked.clear();
         } else if one != other {
-            self.doubts.entry(one).or_default().insert(other);
-            if self.random.one_in(2) {
-                self.doubts.entry(other).or_default().insert(one);
+            self.network.blocked.insert((one, other));
+            if self.env.random.one_in(2) {
+                self.network.blocked.insert((other, one));
             }
         }
     }
@@ -371,23 +325,23 @@ impl World {
         let version = self.report.changes;
         for node in 0..NODES {
             let Some(run) = self.hosts[node].as_ref().map(|host| host.run) else { continue };
-            let delay_us = if self.random.one_in(8) {
-                self.random.below(400_000)
+            let delay_us = if self.env.random.one_in(8) {
+                self.env.random.below(400_000)
             } else {
-                500 + self.random.below(30_000)
+                500 + self.env.random.below(30_000)
             };
             let members = self.seen_by(Some(node));
             let absent =
                 self.members.iter().copied().filter(|other| !members.present.contains(&id(*other))).collect();
-            self.after(delay_us, Happening::News { node, run, version, members, absent });
+            self.env.after(delay_us, Happening::News { node, run, version, members, absent });
         }
     }
 
     /// The members as a node sees them, or the true membership.
     fn seen_by(&self, node: Option<Ix>) -> Members {
-        let doubted = node.and_then(|node| self.doubts.get(&node));
         let is_up = |other: &&Ix| {
-            !self.down.contains(*other) && !doubted.is_some_and(|doubted| doubted.contains(*other))
+            !self.down.contains(*other)
+                && !node.is_some_and(|node| self.network.blocked.contains(&(node, **other)))
         };
         let present: BTreeSet<Ix> = self.members.iter().filter(is_up).copied().collect();
         let owners = present.difference(&self.draining).copied().map(id).collect();
@@ -411,7 +365,7 @@ impl World {
     fn note_agreement(&mut self) {
         let is_informed =
             |host: &Option<Host>| host.as_ref().is_some_and(|host| host.version == self.report.changes);
-        if self.doubts.is_empty() && self.hosts.iter().all(is_informed) && self.are_keys_placed() {
+        if self.network.blocked.is_empty() && self.hosts.iter().all(is_informed) && self.are_keys_placed() {
             self.oracle.agreed();
         }
     }

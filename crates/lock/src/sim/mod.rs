@@ -15,7 +15,6 @@ mod oracle;
 mod world;
 
 use std::fmt;
-use std::ops::AddAssign;
 
 use crate::proto::Rule;
 
@@ -78,35 +77,25 @@ impl fmt::Display for Violation {
 
 impl std::error::Error for Violation {}
 
-/// The statistics of one run, or the sum of several.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Report {
-    /// Runs.
-    pub runs: u64,
-    /// Locks that were granted.
-    pub granted: u64,
-    /// Locks that their holders lost.
-    pub lost: u64,
-    /// Writes under a lock that were accepted.
-    pub written: u64,
-    /// Writes that were rejected because of a higher fencing token.
-    pub refused: u64,
-    /// Changes of the leader.
-    pub elections: u64,
-    /// Sessions that a leader has ended.
-    pub expired: u64,
-}
-
-impl AddAssign for Report {
-    fn add_assign(&mut self, other: Self) {
-        self.runs += other.runs;
-        self.granted += other.granted;
-        self.lost += other.lost;
-        self.written += other.written;
-        self.refused += other.refused;
-        self.elections += other.elections;
-        self.expired += other.expired;
+sim::report! {
+    /// The statistics of one run, or the sum of several.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct Report {
+        /// Runs.
+        pub runs: u64,
+        /// Locks that were granted.
+        pub granted: u64,
+        /// Locks that their holders lost.
+        pub lost: u64,
+        /// Writes under a lock that were accepted.
+        pub written: u64,
+        /// Writes that were rejected because of a higher fencing token.
+        pub refused: u64,
+        /// Changes of the leader.
+        pub elections: u64,
+        /// Sessions that a leader has ended.
+        pub expired: u64,
     }
 }
 

@@ -1,22 +1,19 @@
 //! The simulated network, voters and faults.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use netkernel::ServerName;
 use sim::Random;
+use sim::cores::Environment;
 
 use super::holder::{Action, Answer, Drifting, Holder, Job, Query};
 use super::oracle::{Oracle, check_end, check_holders};
-use super::{Report, Scenario, Trace, Violation};
+use super::{Report, Scenario, Violation};
 use crate::proto::{Command, Leases, Outcome, Renewal, Rules, SessionId, Settled, State};
 
 pub(super) struct World {
     seed: u64,
-    now: u64,
-    random: Random,
-    trace: Option<Trace>,
-    events: BTreeMap<(u64, u64), SimEvent>,
-    numbers: u64,
+    env: Environment<SimEvent>,
     voters: Vec<Voter>,
     /// The actual leader.
     leader: usize,
@@ -95,22 +92,18 @@ enum SimEvent {
 
 impl World {
     pub(super) fn new(Scenario { seed, without, trace }: Scenario) -> Self {
-        let (mut random, rules) = (Random::new(seed), Rules::without(without));
+        let (mut env, rules) = (Environment::new(seed, trace), Rules::without(without));
         let voter = |random: &mut Random| Voter {
             clock: Drifting::new(random),
             leads: None,
             leases: Leases::with_rules(rules),
             copy: State::default(),
         };
-        let voters = (0..VOTERS).map(|_| voter(&mut random)).collect();
-        let holders = (0..HOLDERS).map(|_| Holder::new(&mut random, rules)).collect();
+        let voters = (0..VOTERS).map(|_| voter(&mut env.random)).collect();
+        let holders = (0..HOLDERS).map(|_| Holder::new(&mut env.random, rules)).collect();
         Self {
             seed,
-            now: 0,
-            random,
-            trace,
-            events: BTreeMap::new(),
-            numbers: 0,
+            env,
             voters,
             leader: 0,
             term: 0,
@@ -128,23 +121,18 @@ impl World {
                 Ok(Report { written: self.oracle.accepted, refused: self.oracle.refused, ..self.report })
             }
             Err(what) => {
-                Err(Violation { seed: self.seed, what: format!("after {} ms: {what}", self.now / 1_000) })
+                Err(Violation { seed: self.seed, what: format!("after {} ms: {what}", self.env.now / 1_000) })
             }
         }
     }
 
     fn play(&mut self) -> Result<(), String> {
-        self.after(0, SimEvent::Elect);
-        (0..VOTERS).for_each(|voter| self.after(1, SimEvent::Tick(voter)));
-        (0..HOLDERS).for_each(|holder| self.after(2, SimEvent::Step(holder)));
-        while let Some(((now, _), happening)) = self.events.pop_first() {
-            if now > ENDS_AT {
-                break;
-            }
-            self.now = now;
-            if let Some(trace) = self.trace {
-                trace(now, &format!("{happening:?}"));
-            }
+        self.env.after(0, SimEvent::Elect);
+        (0..VOTERS).for_each(|voter| self.env.after(1, SimEvent::Tick(voter)));
+        (0..HOLDERS).for_each(|holder| self.env.after(2, SimEvent::Step(holder)));
+        while let Some(happening) = self.env.next_until(ENDS_AT) {
+            let now = self.env.now;
+            self.env.trace(|| format!("{happening:?}"));
             self.happen(happening)?;
             check_holders(
                 &self.holders.iter().filter_map(|holder| holder.believes(now)).collect::<Vec<_>>(),
@@ -153,19 +141,20 @@ impl World {
         check_end(&self.state)
     }
 
-    fn after(&mut self, delay: u64, happening: SimEvent) {
-        self.numbers += 1;
-        self.events.insert((self.now + delay, self.numbers), happening);
-    }
-
     fn is_calm(&self) -> bool {
-        self.now > CALM_AT
+        self.env.now > CALM_AT
     }
 
-    /// A message's delay, which occasionally is seconds.
-    fn delay(&mut self) -> u64 {
-        let is_late = !self.is_calm() && self.random.one_in(40);
-        200 + self.random.below(if is_late { 4_000_000 } else { 20_000 })
+    /// Delays a message, occasionally by seconds.
+    fn deliver(&mut self, message: SimEvent) {
+        let is_late = !self.is_calm() && self.env.random.one_in(40);
+        self.env.within(200, if is_late { 4_000_000 } else { 20_000 }, message);
+    }
+
+    fn deliver_or_lose(&mut self, message: SimEvent) {
+        if self.is_calm() || !self.env.random.one_in(30) {
+            self.deliver(message);
+        }
     }
 
     fn happen(&mut self, happening: SimEvent) -> Result<(), String> {
@@ -186,11 +175,11 @@ impl World {
             }
             SimEvent::Answer { to, answer } => {
                 let paused_until = self.holders[to].paused_until;
-                if paused_until > self.now {
-                    self.after(paused_until - self.now, SimEvent::Answer { to, answer });
+                if paused_until > self.env.now {
+                    self.env.after(paused_until - self.env.now, SimEvent::Answer { to, answer });
                     return Ok(());
                 }
-                let (is_granted, deeds) = self.holders[to].receive(self.now, answer);
+                let (is_granted, deeds) = self.holders[to].receive(self.env.now, answer);
                 self.report.granted += u64::from(is_granted);
                 self.do_all(to, deeds);
             }
@@ -205,30 +194,28 @@ impl World {
     }
 
     fn step(&mut self, at: usize) {
-        let (now, is_calm) = (self.now, self.is_calm());
+        let (now, is_calm) = (self.env.now, self.is_calm());
         let holder = &mut self.holders[at];
         if holder.paused_until > now {
             let delay = holder.paused_until - now;
-            return self.after(delay, SimEvent::Step(at));
+            return self.env.after(delay, SimEvent::Step(at));
         }
         if holder.side.is_some_and(|(_, until)| until < now || is_calm) {
             holder.side = None;
         }
-        self.numbers += 1;
-        let fresh = SessionId(self.numbers);
-        let deeds = self.holders[at].step(now, fresh, is_calm, &mut self.random);
+        let fresh = SessionId(self.env.number());
+        let deeds = self.holders[at].step(now, fresh, is_calm, &mut self.env.random);
         // A pause does most harm to a holder whose renewal is on its way.
         let is_renewing = deeds.iter().any(|deed| matches!(deed, Action::Send(Query::Renew(..))));
         let is_exposed = is_renewing && self.holders[at].believes(now).is_some();
         self.do_all(at, deeds);
-        if !is_calm && self.random.one_in(if is_exposed { 3 } else { 100 }) {
-            self.holders[at].paused_until = now + self.random.below(15_000_000);
+        if !is_calm && self.env.random.one_in(if is_exposed { 3 } else { 100 }) {
+            self.holders[at].paused_until = now + self.env.random.below(15_000_000);
         }
-        if !is_calm && self.random.one_in(150) {
-            self.holders[at].side = Some((None, now + self.random.below(15_000_000)));
+        if !is_calm && self.env.random.one_in(150) {
+            self.holders[at].side = Some((None, now + self.env.random.below(15_000_000)));
         }
-        let pause = 20_000 + self.random.below(150_000);
-        self.after(pause, SimEvent::Step(at));
+        self.env.within(20_000, 150_000, SimEvent::Step(at));
     }
 
     fn do_all(&mut self, at: usize, deeds: Vec<Action>) {
@@ -237,8 +224,7 @@ impl World {
                 Action::Send(question) => self.send(at, question),
                 Action::SendTwice(question) => {
                     self.send(at, question.clone());
-                    let (delay, to) = (self.random.below(1_000_000), self.leader);
-                    self.after(delay, SimEvent::Arrive { from: at, to, question });
+                    self.env.within(0, 1_000_000, SimEvent::Arrive { from: at, to: self.leader, question });
                 }
                 Action::Claim(name, token) => {
                     let value = self.oracle.claim(name, token);
@@ -247,10 +233,7 @@ impl World {
                         (*read, *is_written) = (value.or(Some(0)), value.is_none());
                     }
                 }
-                Action::Write { name, token, value } => {
-                    let delay = self.delay();
-                    self.after(delay, SimEvent::Write { name, token, value });
-                }
+                Action::Write { name, token, value } => self.deliver(SimEvent::Write { name, token, value }),
                 Action::Lost => self.report.lost += 1,
             }
         }
@@ -262,10 +245,7 @@ impl World {
             Some((Some(voter), _)) => voter,
             None => self.leader,
         };
-        if self.is_calm() || !self.random.one_in(30) {
-            let delay = self.delay();
-            self.after(delay, SimEvent::Arrive { from, to, question });
-        }
+        self.deliver_or_lose(SimEvent::Arrive { from, to, question });
     }
 
     fn arrive(&mut self, from: usize, to: usize, question: Query) {
@@ -276,12 +256,11 @@ impl World {
             Query::Do(..) => {}
             Query::Renew(session, _) => {
                 let voter = &mut self.voters[to];
-                let now = voter.clock.at(self.now);
+                let now = voter.clock.at(self.env.now);
                 if !voter.leases.renew(term, now, session, super::holder::LEASE) {
                     return;
                 }
-                let delay = 500 + self.random.below(5_000);
-                self.after(delay, SimEvent::Confirmed { voter: to, term, from, question });
+                self.env.within(500, 5_000, SimEvent::Confirmed { voter: to, term, from, question });
             }
         }
     }
@@ -295,14 +274,12 @@ impl World {
             Renewal::NoSession => None,
             Renewal::Renewed(grants) => Some(grants),
         };
-        let delay = self.delay();
-        self.after(delay, SimEvent::Answer { to: from, answer: Answer::Renewed { session, asked, grants } });
+        self.deliver(SimEvent::Answer { to: from, answer: Answer::Renewed { session, asked, grants } });
     }
 
     fn write(&mut self, command: Command, from: Option<(usize, std::time::Duration)>) {
         self.pending.push_back(Entry { term: self.term, command, from });
-        let (delay, term) = (1_000 + self.random.below(5_000), self.term);
-        self.after(delay, SimEvent::Commit { term });
+        self.env.within(1_000, 5_000, SimEvent::Commit { term: self.term });
     }
 
     fn apply(&mut self, Entry { term, command, from }: Entry) -> Result<(), String> {
@@ -334,24 +311,21 @@ impl World {
     }
 
     fn answer(&mut self, to: usize, answer: Answer) {
-        if self.is_calm() || !self.random.one_in(30) {
-            let delay = self.delay();
-            self.after(delay, SimEvent::Answer { to, answer });
-        }
+        self.deliver_or_lose(SimEvent::Answer { to, answer });
     }
 
     fn tick(&mut self, at: usize) {
-        self.after(100_000, SimEvent::Tick(at));
+        self.env.after(100_000, SimEvent::Tick(at));
         let Some(term) = self.voters[at].leads else { return };
         let state = if at == self.leader { &self.state } else { &self.voters[at].copy };
         let sessions: Vec<_> = state.sessions().collect();
         let voter = &mut self.voters[at];
-        let expired = voter.leases.expired(term, voter.clock.at(self.now), sessions.into_iter());
+        let expired = voter.leases.expired(term, voter.clock.at(self.env.now), sessions.into_iter());
         for session in expired {
             self.report.expired += 1;
             // A busy process may take seconds from a decision to the log.
-            let delay = if self.random.one_in(10) { self.random.below(5_000_000) } else { 0 };
-            self.after(delay, SimEvent::Expire { voter: at, command: Command::Expire { session, term } });
+            let delay = if self.env.random.one_in(10) { self.env.random.below(5_000_000) } else { 0 };
+            self.env.after(delay, SimEvent::Expire { voter: at, command: Command::Expire { session, term } });
         }
     }
 
@@ -361,28 +335,27 @@ impl World {
             self.voters[before].copy = self.state.clone();
         }
         // The new leader has some of the old leader's entries, and applies them first.
-        let kept = self.random.index(self.pending.len() + 1);
+        let kept = self.env.random.index(self.pending.len() + 1);
         let entries: Vec<Entry> = self.pending.drain(..).take(kept).collect();
         for entry in entries {
             self.apply(entry)?;
         }
         if let Some(term) = self.voters[before].leads {
-            let learns = self.random.below(12_000_000);
-            self.after(learns, SimEvent::Depose { voter: before, term });
+            let learns = self.env.random.below(12_000_000);
+            self.env.after(learns, SimEvent::Depose { voter: before, term });
             // Some processes are on the old leader's side.
             for holder in &mut self.holders {
-                if self.random.one_in(3) {
-                    holder.side = Some((Some(before), self.now + learns));
+                if self.env.random.one_in(3) {
+                    holder.side = Some((Some(before), self.env.now + learns));
                 }
             }
         }
-        self.leader = (before + 1 + self.random.index(VOTERS - 1)) % VOTERS;
+        self.leader = (before + 1 + self.env.random.index(VOTERS - 1)) % VOTERS;
         self.term += 1;
         self.voters[self.leader].leads = Some(self.term);
         self.report.elections += 1;
         if !self.is_calm() {
-            let next = 1_000_000 + self.random.below(15_000_000);
-            self.after(next, SimEvent::Elect);
+            self.env.within(1_000_000, 15_000_000, SimEvent::Elect);
         }
         Ok(())
     }

@@ -36,39 +36,41 @@ pub(super) type Memory = BTreeMap<(usize, Key), (Context, BTreeSet<ValueId>)>;
 impl World {
     pub(super) fn begin_calls(&mut self) {
         for _ in 0..CALLS {
-            let at_us = self.random.below(QUIET_AT_US);
-            self.after(at_us, Happening::Call);
+            self.env.within(0, QUIET_AT_US, Happening::Call);
         }
     }
 
     /// A client sends a request.
     pub(super) fn call(&mut self) {
-        let client = self.random.index(CLIENTS);
-        let row = self.random.index(ROWS.len());
-        let key = self.keys[row][self.random.index(FIELDS.len())].clone();
+        let client = self.env.random.index(CLIENTS);
+        let row = self.env.random.index(ROWS.len());
+        let key = self.keys[row][self.env.random.index(FIELDS.len())].clone();
         let holders = self.rings.last().expect("there is a ring")[row].clone();
-        let at = if self.random.one_in(20) {
-            self.random.index(NODES)
+        let at = if self.env.random.one_in(20) {
+            self.env.random.index(NODES)
         } else {
-            holders[self.random.index(holders.len())]
+            holders[self.env.random.index(holders.len())]
         };
-        let copies = match self.random.below(16) {
+        let copies = match self.env.random.below(16) {
             0 => Copies::One,
             // A node that is alone guarantees only one replica, even if it counts that as a quorum.
             _ if self.alone.contains(&at) => Copies::One,
             1 | 2 => Copies::All,
             _ => Copies::Majority,
         };
-        let memory = self.memory.get(&(client, key.clone())).cloned().filter(|_| self.random.one_in(2));
+        let memory = self.memory.get(&(client, key.clone())).cloned().filter(|_| self.env.random.one_in(2));
         let (replaces, replaced) = memory.unzip();
         let row_key = Select::Row { from: self.keys[row][0].to_row(), is_next: false };
-        let (request, keys) = match self.random.below(20) {
+        let (request, keys) = match self.env.random.below(20) {
             0..8 => (Request::Read { what: Select::Key(key.clone()), copies }, vec![key.clone()]),
             8 => (Request::Read { what: row_key, copies }, self.keys[row].clone()),
             9..16 => {
                 let value = ValueId::try_from(self.oracle.writes.len()).expect("few writes");
-                let expires_in =
-                    self.random.one_in(6).then(|| Duration::from_millis(100 + self.random.below(1_000)));
+                let expires_in = self
+                    .env
+                    .random
+                    .one_in(6)
+                    .then(|| Duration::from_millis(100 + self.env.random.below(1_000)));
                 let value = Bytes::copy_from_slice(&value.to_le_bytes());
                 (Request::Set { key: key.clone(), value, expires_in, replaces, copies }, vec![key.clone()])
             }
@@ -107,7 +109,7 @@ impl World {
                 let left_us = expires_in.map(|left| u64::try_from(left.as_micros()).expect("a short time"));
                 (
                     ValueId::try_from(first).ok(),
-                    left_us.map(|left_us| self.now_us + left_us.saturating_sub(ROUNDED_US)),
+                    left_us.map(|left_us| self.env.now + left_us.saturating_sub(ROUNDED_US)),
                 )
             }
             Request::Remove { .. } | Request::Claim { .. } | Request::Put { .. } => (None, None),
@@ -132,7 +134,7 @@ impl World {
     }
 
     pub(super) fn replied(&mut self, number: CallId, outcome: Result<Answer, Failure>) {
-        let now_us = self.now_us;
+        let now_us = self.env.now;
         let call = &mut self.calls[number];
         if std::mem::replace(&mut call.is_over, true) {
             return self.oracle.violated(format!("call {number} was answered twice"));
@@ -166,7 +168,7 @@ impl World {
 
     fn have_read(&mut self, number: CallId, Found { entries, next }: Found) {
         self.report.reads += 1;
-        let ended_us = self.now_us;
+        let ended_us = self.env.now;
         let Call { client, copies, origin, is_final, .. } = self.calls[number];
         let keys = std::mem::take(&mut self.calls[number].keys);
         let last = next.as_ref().map_or(Bound::Unbounded, Bound::Included);
@@ -195,7 +197,7 @@ impl World {
         for call in self.calls.iter_mut().filter(|call| call.at == node) {
             call.is_over = true;
             for write in std::mem::take(&mut call.writes) {
-                self.oracle.writes[write].ended_us = Some(self.now_us);
+                self.oracle.writes[write].ended_us = Some(self.env.now);
             }
         }
     }

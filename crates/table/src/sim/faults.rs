@@ -14,10 +14,10 @@ impl World {
         if self.is_quiet {
             return;
         }
-        let (node, peer) = (self.random.index(NODES), self.random.index(NODES));
+        let (node, peer) = (self.env.random.index(NODES), self.env.random.index(NODES));
         let (breaks, moves) = match self.scenario.story {
             Story::Crashes => (true, false),
-            Story::Disks => (self.random.one_in(2), false),
+            Story::Disks => (self.env.random.one_in(2), false),
             Story::Moves | Story::Deaths => (false, true),
             Story::Storms => (true, true),
         };
@@ -26,11 +26,10 @@ impl World {
             self.note_lost_disk(node);
             self.dead = Some(node);
         }
-        match self.random.below(8) {
+        match self.env.random.below(8) {
             0 | 1 if breaks && node != peer => {
                 self.relink(node, peer, false);
-                let heals_us = self.random.below(800_000);
-                self.after(heals_us, Happening::Heal(node, peer));
+                self.env.within(0, 800_000, Happening::Heal(node, peer));
             }
             2 | 3 if breaks && self.hosts[node].is_some() => {
                 // A crash does most harm in the middle of a commit.
@@ -39,30 +38,27 @@ impl World {
             }
             4 if breaks => {
                 self.full.insert(node);
-                let empty_us = self.random.below(200_000);
-                self.after(empty_us, Happening::Empty(node));
+                self.env.within(0, 200_000, Happening::Empty(node));
             }
             5..=7 if self.scenario.is_resizing => self.resize(),
             5 | 6 if moves => self.change_ring(),
             _ if self.scenario.story == Story::Disks => self.hurt_disk(node),
             _ => {}
         }
-        let span_us = [50_000, 200_000, 1_000_000][self.random.index(3)];
-        let after_us = self.random.below(span_us);
-        self.after(after_us, Happening::Trouble);
+        let span_us = [50_000, 200_000, 1_000_000][self.env.random.index(3)];
+        self.env.within(0, span_us, Happening::Trouble);
     }
 
     fn restart(&mut self, node: Ix) {
         self.report.kills += 1;
         self.kill(node);
         (0..NODES).filter(|peer| *peer != node).for_each(|peer| self.relink(node, peer, false));
-        let back_us = 1_000 + self.random.below(600_000);
-        self.after(back_us, Happening::Boot(node));
+        self.env.within(1_000, 600_000, Happening::Boot(node));
     }
 
     fn note_lost_disk(&mut self, node: Ix) {
         for row in (0..ROWS.len()).filter(|row| self.rings.iter().any(|ring| ring[*row].contains(&node))) {
-            self.oracle.lost_disks.insert(self.keys[row][0].partition(), self.now_us);
+            self.oracle.lost_disks.insert(self.keys[row][0].partition(), self.env.now);
         }
     }
 
@@ -72,7 +68,7 @@ impl World {
             let counts = host.as_ref().map(|host| host.machine.counts());
             counts.is_some_and(|counts| counts.behind == 0 && counts.leaving == 0)
         };
-        if self.random.one_in(2) {
+        if self.env.random.one_in(2) {
             self.backups[node] = self.disks[node].clone();
             return;
         }
@@ -83,26 +79,26 @@ impl World {
         self.report.disks += 1;
         self.note_lost_disk(node);
         self.restart(node);
-        let other = self.random.index(NODES);
-        if other != node && self.random.one_in(4) {
+        let other = self.env.random.index(NODES);
+        if other != node && self.env.random.one_in(4) {
             // This node keeps its disk, and may be down when the first one returns.
             self.restart(other);
         }
-        match self.random.below(5) {
+        match self.env.random.below(5) {
             0 => {
                 self.disks[node].clear();
-                if self.random.one_in(2) {
+                if self.env.random.one_in(2) {
                     self.alone.insert(node);
                 }
             }
             3 => drop(self.misled.insert(node)),
             1 | 2 => self.disks[node] = self.backups[node].clone(),
             _ => {
-                let at = self.random.index(self.disks[node].len());
+                let at = self.env.random.index(self.disks[node].len());
                 if let Some(value) = self.disks[node].values_mut().nth(at) {
                     let mut bytes = value.to_vec();
-                    let at = self.random.index(bytes.len());
-                    bytes[at] ^= 1 << self.random.below(8);
+                    let at = self.env.random.index(bytes.len());
+                    bytes[at] ^= 1 << self.env.random.below(8);
                     *value = bytes.into();
                 }
             }
@@ -112,13 +108,13 @@ impl World {
     /// Changes the replica set of a row.
     fn change_ring(&mut self) {
         let mut ring = self.rings.last().expect("there is a ring").clone();
-        let row = self.random.index(ROWS.len());
+        let row = self.env.random.index(ROWS.len());
         let replicas = &mut ring[row];
         let others: Vec<Ix> = (0..NODES).filter(|node| !replicas.contains(node)).collect();
-        let new = others[self.random.index(others.len())];
-        let at = self.random.index(replicas.len());
+        let new = others[self.env.random.index(others.len())];
+        let at = self.env.random.index(replicas.len());
         // With fewer replicas a quorum might be one node, and its death would lose acknowledged writes.
-        let kind = if self.scenario.story == Story::Deaths { 4 } else { self.random.below(6) };
+        let kind = if self.scenario.story == Story::Deaths { 4 } else { self.env.random.below(6) };
         match kind {
             0 if replicas.len() > 1 => drop(replicas.remove(at)),
             1 | 2 if replicas.len() < 4 => replicas.push(new),
@@ -162,10 +158,10 @@ impl World {
             return;
         }
         let mut ring = self.rings.last().expect("there is a ring").clone();
-        let row = self.random.index(ROWS.len());
+        let row = self.env.random.index(ROWS.len());
         let replicas = &mut ring[row];
         let other = (0..NODES).find(|node| !replicas.contains(node));
-        match other.filter(|_| replicas.len() == 1 || self.random.one_in(2)) {
+        match other.filter(|_| replicas.len() == 1 || self.env.random.one_in(2)) {
             Some(other) => replicas.push(other),
             None => drop(replicas.pop()),
         }
@@ -181,12 +177,12 @@ impl World {
         self.eras.push(eras);
         self.report.changes += 1;
         for node in 0..NODES {
-            let delay_us = if self.random.one_in(6) {
-                self.random.below(500_000)
+            let delay_us = if self.env.random.one_in(6) {
+                self.env.random.below(500_000)
             } else {
-                500 + self.random.below(20_000)
+                500 + self.env.random.below(20_000)
             };
-            self.after(delay_us, Happening::News { node, version: self.rings.len() - 1 });
+            self.env.after(delay_us, Happening::News { node, version: self.rings.len() - 1 });
         }
     }
 }

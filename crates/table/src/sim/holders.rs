@@ -45,17 +45,16 @@ pub(super) struct Guarded {
 impl World {
     pub(super) fn begin_holders(&mut self) {
         for _ in 0..ACTS {
-            let at_us = self.random.below(QUIET_AT_US);
-            self.after(at_us, Happening::Act);
+            self.env.within(0, QUIET_AT_US, Happening::Act);
         }
     }
 
     /// Runs a step of a holder: usually the latest, sometimes a paused one, and sometimes a new one.
     pub(super) fn act(&mut self) {
         let count = self.guarded.holders.len();
-        let holder = match self.random.below(12) {
+        let holder = match self.env.random.below(12) {
             0 => count,
-            1 | 2 => self.random.index(count),
+            1 | 2 => self.env.random.index(count),
             _ => count.saturating_sub(1),
         };
         if holder == count {
@@ -73,7 +72,7 @@ impl World {
         let ring = if self.is_quiet { self.rings.len() - 1 } else { self.known[number % self.known.len()] };
         let replicas: Vec<Ix> =
             self.rings[ring][0].iter().copied().filter(|node| self.dead != Some(*node)).collect();
-        let at = replicas[self.random.index(replicas.len())];
+        let at = replicas[self.env.random.index(replicas.len())];
         let holder = &self.guarded.holders[number];
         if holder.doing.is_some() || holder.is_fenced || self.hosts[at].is_none() || self.alone.contains(&at)
         {
@@ -84,7 +83,7 @@ impl World {
         let Guarded { holders, appends, fencing } = &mut self.guarded;
         let holder = &mut holders[number];
         let (doing, request) = match &holder.claimed {
-            Some(_) if self.random.one_in(3) => {
+            Some(_) if self.env.random.one_in(3) => {
                 (Doing::Reading, Request::Read { what: Select::Key(key), copies: Copies::Majority })
             }
             Some(written) => {

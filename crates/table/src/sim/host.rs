@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use sim::cores::{id, ix};
 
 use super::clients::CallId;
 use super::holders::HOLDERS;
-use super::world::{Happening, Ix, World, id, ix};
+use super::world::{Happening, Ix, World};
 use crate::proto::{Action, Batch, Input, Limits, Machine, NotStored, Notice, Rules, Stored};
 
 /// The contents of a disk.
@@ -36,7 +37,7 @@ impl World {
         if self.dead == Some(node) {
             return;
         }
-        let run = self.number();
+        let run = self.env.number();
         let mut stored = Stored::default();
         for ((partition, key), value) in &self.disks[node] {
             stored.add(*partition, key, value);
@@ -49,12 +50,12 @@ impl World {
             silent_after: Duration::from_millis(100),
         };
         let ahead = if self.misled.remove(&node) { WRONG_BY } else { Duration::ZERO };
-        self.booted_us[node] = self.now_us;
+        self.booted_us[node] = self.env.now;
         if !ahead.is_zero() {
-            self.undetected.insert(run, (node, self.now_us));
+            self.undetected.insert(run, (node, self.env.now));
         }
         self.excuse_wrong_clocks();
-        let (seed, rules) = (self.random.bits(), Rules::without(self.scenario.without));
+        let (seed, rules) = (self.env.random.bits(), Rules::without(self.scenario.without));
         let machine = Machine::with_rules(id(node), seed, stored, limits, rules);
         let machine = machine.expect("no later release has written to the disk");
         self.hosts[node] = Some(Host { run, machine, batch: None, tick_us: u64::MAX, ahead });
@@ -76,9 +77,9 @@ impl World {
 
     pub(super) fn kill(&mut self, node: Ix) {
         let Some(host) = self.hosts[node].take() else { return };
-        self.trace(|| format!("n{node} is killed"));
+        self.env.trace(|| format!("n{node} is killed"));
         // Some batches are stored without being acknowledged.
-        if let Some(batch) = host.batch.filter(|_| self.random.one_in(2)) {
+        if let Some(batch) = host.batch.filter(|_| self.env.random.one_in(2)) {
             write(&mut self.disks[node], batch);
         }
         self.lose_calls(node);
@@ -87,19 +88,19 @@ impl World {
 
     /// Passes an input to a node's machine, and executes its actions.
     pub(super) fn input(&mut self, node: Ix, input: Input<CallId>) {
-        self.trace(|| format!("n{node} {input:?}"));
+        self.env.trace(|| format!("n{node} {input:?}"));
         let now = self.clock(node);
         let Some(host) = &mut self.hosts[node] else { return };
         let actions = host.machine.handle(now, input);
         let in_us =
             u64::try_from(host.machine.deadline().saturating_sub(now).as_micros()).unwrap_or(u64::MAX);
-        let (at_us, run) = (self.now_us.saturating_add(in_us), host.run);
+        let (at_us, run) = (self.env.now.saturating_add(in_us), host.run);
         if at_us < host.tick_us {
             host.tick_us = at_us;
-            self.after(in_us, Happening::Tick { node, run });
+            self.env.after(in_us, Happening::Tick { node, run });
         }
         for action in actions {
-            self.trace(|| format!("n{node}   → {action:?}"));
+            self.env.trace(|| format!("n{node}   → {action:?}"));
             match action {
                 Action::Send { to, message } => self.send(node, ix(&to), message),
                 Action::Reply(call, outcome) if call >= HOLDERS => {
@@ -117,7 +118,7 @@ impl World {
     }
 
     pub(super) fn ticked(&mut self, node: Ix) {
-        let now_us = self.now_us;
+        let now_us = self.env.now;
         if let Some(host) = self.hosts[node].as_mut().filter(|host| host.tick_us <= now_us) {
             host.tick_us = u64::MAX;
             self.input(node, Input::Tick);
@@ -126,14 +127,17 @@ impl World {
 
     pub(super) fn commit(&mut self, node: Ix, batch: Batch) {
         self.report.batches += 1;
-        let takes_us =
-            if self.random.one_in(20) { self.random.below(50_000) } else { 100 + self.random.below(2_000) };
+        let takes_us = if self.env.random.one_in(20) {
+            self.env.random.below(50_000)
+        } else {
+            100 + self.env.random.below(2_000)
+        };
         let Some(host) = &mut self.hosts[node] else { return };
         let run = host.run;
         if host.batch.replace(batch).is_some() {
             self.oracle.violated(format!("node {node} stores two batches at once"));
         }
-        self.after(takes_us, Happening::Stored { node, run });
+        self.env.after(takes_us, Happening::Stored { node, run });
     }
 
     /// A disk has completed a commit.
@@ -149,7 +153,7 @@ impl World {
     /// The time by a node's clock. The clocks of different nodes are days apart.
     fn clock(&self, node: Ix) -> Duration {
         let ahead = self.hosts[node].as_ref().map_or(Duration::ZERO, |host| host.ahead);
-        Duration::from_secs(86_400 * (1 + node as u64)) + Duration::from_micros(self.now_us) + ahead
+        Duration::from_secs(86_400 * (1 + node as u64)) + Duration::from_micros(self.env.now) + ahead
     }
 }
 

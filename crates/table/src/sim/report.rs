@@ -1,49 +1,50 @@
 //! Statistics of simulated runs.
 
 use std::fmt;
-use std::ops::AddAssign;
 
 use super::fencing::Fencing;
 use super::oracle::Excused;
 
-/// Statistics of one run, or the sum of many.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Report {
-    /// Runs.
-    pub runs: u64,
-    /// Reads that were answered.
-    pub reads: u64,
-    /// Writes that were acknowledged.
-    pub acknowledged: u64,
-    /// Writes that failed, and may have taken effect.
-    pub unsure: u64,
-    /// Requests that failed and changed nothing.
-    pub refused: u64,
-    /// Reads that found several values.
-    pub concurrent: u64,
-    /// Quorum reads that missed an acknowledged write during rebalancing.
-    pub stale: u64,
-    /// Values that outlived a later `set` or `remove`, which missed them during rebalancing.
-    pub survived: u64,
-    /// Acknowledged writes of a claimed key that were lost during rebalancing.
-    pub claimed_lost: u64,
-    /// Values that were read after their row was removed, because an earlier removal had reached only one replica.
-    pub skipped_fields: u64,
-    /// Values that expired early, because a node could not detect that its clock was wrong.
-    pub expired_early: u64,
-    /// Messages among nodes.
-    pub messages: u64,
-    /// Batches that were stored.
-    pub batches: u64,
-    /// Changes of replica sets.
-    pub changes: u64,
-    /// Nodes that were killed.
-    pub kills: u64,
-    /// Disks that were lost, restored to an earlier state, or corrupted.
-    pub disks: u64,
-    /// The longest time until all replicas were equal after the last fault, in microseconds.
-    pub settled_us: u64,
+sim::report! {
+    /// Statistics of one run, or the sum of many.
+    #[derive(Debug, Clone, Default, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct Report {
+        /// Runs.
+        pub runs: u64,
+        /// Reads that were answered.
+        pub reads: u64,
+        /// Writes that were acknowledged.
+        pub acknowledged: u64,
+        /// Writes that failed, and may have taken effect.
+        pub unsure: u64,
+        /// Requests that failed and changed nothing.
+        pub refused: u64,
+        /// Reads that found several values.
+        pub concurrent: u64,
+        /// Quorum reads that missed an acknowledged write during rebalancing.
+        pub stale: u64,
+        /// Values that outlived a later `set` or `remove`, which missed them during rebalancing.
+        pub survived: u64,
+        /// Acknowledged writes of a claimed key that were lost during rebalancing.
+        pub claimed_lost: u64,
+        /// Values that were read after their row was removed, because an earlier removal had reached only one replica.
+        pub skipped_fields: u64,
+        /// Values that expired early, because a node could not detect that its clock was wrong.
+        pub expired_early: u64,
+        /// Messages among nodes.
+        pub messages: u64,
+        /// Batches that were stored.
+        pub batches: u64,
+        /// Changes of replica sets.
+        pub changes: u64,
+        /// Nodes that were killed.
+        pub kills: u64,
+        /// Disks that were lost, restored to an earlier state, or corrupted.
+        pub disks: u64,
+        /// The longest time until all replicas were equal after the last fault, in microseconds.
+        pub settled_us: u64 => max,
+    }
 }
 
 impl Report {
@@ -57,28 +58,6 @@ impl Report {
             expired_early: excused.expired_early.len() as u64,
             ..self
         }
-    }
-}
-
-impl AddAssign for Report {
-    fn add_assign(&mut self, other: Self) {
-        self.runs += other.runs;
-        self.reads += other.reads;
-        self.acknowledged += other.acknowledged;
-        self.unsure += other.unsure;
-        self.refused += other.refused;
-        self.concurrent += other.concurrent;
-        self.stale += other.stale;
-        self.survived += other.survived;
-        self.claimed_lost += other.claimed_lost;
-        self.skipped_fields += other.skipped_fields;
-        self.expired_early += other.expired_early;
-        self.messages += other.messages;
-        self.batches += other.batches;
-        self.changes += other.changes;
-        self.kills += other.kills;
-        self.disks += other.disks;
-        self.settled_us = self.settled_us.max(other.settled_us);
     }
 }
 

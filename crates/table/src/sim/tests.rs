@@ -44,7 +44,7 @@ fn two_batches_at_once_are_rejected() {
 #[test]
 fn replicas_must_converge() {
     let fault = |world: &mut World| {
-        world.now_us = 100 * QUIET_AT_US;
+        world.env.now = 100 * QUIET_AT_US;
         world.look();
     };
     rejects(fault, "not equal and readable in the end");

@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use netkernel::NodeId;
-use sim::Random;
+use sim::cores::{Environment, Link, Network, id};
 
 use super::clients::{Call, FIELDS, Memory, ROWS};
 use super::holders::Guarded;
 use super::host::{Disk, Host};
-use super::network::{Network, Sent};
+use super::network::Sent;
 use super::oracle::{Oracle, Violation};
 use super::rebalancing::Origin;
 use super::report::Report;
@@ -33,14 +32,13 @@ pub(super) enum Happening {
     /// A message arrives, if its session still exists.
     Arrival {
         sent: Sent,
-        link: u64,
+        link: Link,
     },
     /// A node notices that a session has begun or ended.
     Link {
         node: Ix,
         peer: Ix,
-        link: u64,
-        is_up: bool,
+        link: Link,
     },
     Stored {
         node: Ix,
@@ -64,10 +62,7 @@ pub(super) enum Happening {
 
 pub(super) struct World {
     pub(super) scenario: Scenario,
-    pub(super) random: Random,
-    pub(super) now_us: u64,
-    agenda: BTreeMap<(u64, u64), Happening>,
-    next: u64,
+    pub(super) env: Environment<Happening>,
     pub(super) hosts: Vec<Option<Host>>,
     pub(super) disks: Vec<Disk>,
     /// Earlier states of the disks.
@@ -85,6 +80,8 @@ pub(super) struct World {
     /// The node that is permanently dead.
     pub(super) dead: Option<Ix>,
     pub(super) network: Network,
+    /// Messages that wait at their senders for the next session. Their receiver may have been restarted by then.
+    pub(super) unsent: Vec<Sent>,
     /// The history of each row's replica set.
     pub(super) rings: Vec<[Vec<Ix>; 2]>,
     pub(super) placements: Vec<Placement>,
@@ -111,10 +108,7 @@ impl World {
         let keys = ROWS.map(key);
         let mut world = Self {
             scenario,
-            random: Random::new(scenario.seed),
-            now_us: 0,
-            agenda: BTreeMap::new(),
-            next: 0,
+            env: Environment::new(scenario.seed, scenario.trace),
             hosts: std::iter::repeat_with(|| None).take(NODES).collect(),
             disks: vec![Disk::new(); NODES],
             backups: vec![Disk::new(); NODES],
@@ -124,7 +118,8 @@ impl World {
             booted_us: [0; NODES],
             alone: BTreeSet::new(),
             dead: None,
-            network: Network::default(),
+            network: Network::new(true),
+            unsent: Vec::new(),
             rings: vec![FIRST_RING.map(Vec::from)],
             placements: vec![place(&keys, &FIRST_RING.map(Vec::from))],
             eras: vec![[0, 0]],
@@ -141,7 +136,7 @@ impl World {
         };
         world.oracle.rebalancing.has_faults = scenario.story == Story::Storms;
         if scenario.is_resizing {
-            let copies = 1 + world.random.index(5);
+            let copies = 1 + world.env.random.index(5);
             let ring = [(0..copies).collect(), (1..=copies).collect()];
             (world.placements, world.rings) = (vec![place(&world.keys, &ring)], vec![ring]);
         }
@@ -152,10 +147,9 @@ impl World {
     pub(super) fn run(mut self) -> Result<Report, Violation> {
         self.begin_calls();
         self.begin_holders();
-        self.after(100_000, Happening::Trouble);
-        self.after(QUIET_AT_US, Happening::Quiet);
-        while let Some(((at_us, _), happening)) = self.agenda.pop_first() {
-            self.now_us = at_us;
+        self.env.after(100_000, Happening::Trouble);
+        self.env.after(QUIET_AT_US, Happening::Quiet);
+        while let Some(happening) = self.env.next_until(u64::MAX) {
             self.happen(happening);
             if self.oracle.found.is_some() || (self.is_settled && self.are_answered()) {
                 break;
@@ -164,22 +158,6 @@ impl World {
         match self.oracle.found {
             None => Ok(self.report.with_exceptions(&self.oracle.excused, &self.guarded.fencing)),
             Some(what) => Err(Violation { seed: self.scenario.seed, what }),
-        }
-    }
-
-    pub(super) fn after(&mut self, delay_us: u64, happening: Happening) {
-        let number = self.number();
-        self.agenda.insert((self.now_us.saturating_add(delay_us), number), happening);
-    }
-
-    pub(super) fn number(&mut self) -> u64 {
-        self.next += 1;
-        self.next
-    }
-
-    pub(super) fn trace(&self, what: impl FnOnce() -> String) {
-        if let Some(trace) = self.scenario.trace {
-            trace(self.now_us, &what());
         }
     }
 
@@ -194,7 +172,7 @@ impl World {
                 }
             }
             Happening::Arrival { sent, link } => self.arrive(sent, link),
-            Happening::Link { node, peer, link, is_up } => self.notice(node, peer, link, is_up),
+            Happening::Link { node, peer, link } => self.notice(node, peer, link),
             Happening::Stored { node, run } if self.is_running(node, run) => self.stored(node),
             Happening::Tick { node, run } if self.is_running(node, run) => self.ticked(node),
             Happening::Stored { .. } | Happening::Tick { .. } => {}
@@ -203,8 +181,7 @@ impl World {
                 if self.hosts[node].is_none() {
                     self.boot(node);
                     if self.alone.contains(&node) {
-                        let alone_us = self.random.below(400_000);
-                        self.after(alone_us, Happening::Company(node));
+                        self.env.within(0, 400_000, Happening::Company(node));
                     } else {
                         (0..NODES).filter(|peer| *peer != node).for_each(|peer| self.connect(node, peer));
                     }
@@ -215,8 +192,7 @@ impl World {
                     self.input(node, Input::Place(self.placement(self.known[node])));
                     // It connects to its peers one by one.
                     for peer in (0..NODES).filter(|peer| *peer != node) {
-                        let met_us = self.random.below(400_000);
-                        self.after(met_us, Happening::Heal(node, peer));
+                        self.env.within(0, 400_000, Happening::Heal(node, peer));
                     }
                 }
             }
@@ -251,7 +227,7 @@ impl World {
         };
         self.rebalancing_from = self.rebalancing_from.filter(|_| !(0..NODES).all(is_done));
         let (partition, era) = (self.keys[row][0].partition(), self.eras[self.known[node]][row]);
-        Origin { begun_us: self.now_us, partition, era, is_rebalancing: self.rebalancing_from.is_some() }
+        Origin { begun_us: self.env.now, partition, era, is_rebalancing: self.rebalancing_from.is_some() }
     }
 
     pub(super) fn is_running(&self, node: Ix, run: u64) -> bool {
@@ -275,13 +251,13 @@ impl World {
         self.is_quiet = true;
         self.full.clear();
         for node in 0..NODES {
-            self.after(0, Happening::Boot(node));
-            self.after(1_000, Happening::News { node, version: self.rings.len() - 1 });
+            self.env.after(0, Happening::Boot(node));
+            self.env.after(1_000, Happening::News { node, version: self.rings.len() - 1 });
             for peer in 0..node {
-                self.after(2_000, Happening::Heal(node, peer));
+                self.env.after(2_000, Happening::Heal(node, peer));
             }
         }
-        self.after(10_000, Happening::Look);
+        self.env.after(10_000, Happening::Look);
     }
 
     /// The final replicas of a row, without the dead node.
@@ -309,17 +285,17 @@ impl World {
         });
         let settles_within_us = if self.dead.is_some() { DEAD_WITHIN_US } else { SETTLES_WITHIN_US };
         let is_ready = machines().all(|(_, machine)| machine.counts().behind == 0);
-        if self.now_us > QUIET_AT_US + settles_within_us {
+        if self.env.now > QUIET_AT_US + settles_within_us {
             let what =
                 format!("replicas are not equal and readable in the end: equal {is_equal}, ready {is_ready}");
             self.oracle.violated(what);
         } else if is_equal && is_ready && self.are_answered() && !self.is_settled {
             self.is_settled = true;
-            self.report.settled_us = self.now_us - QUIET_AT_US;
+            self.report.settled_us = self.env.now - QUIET_AT_US;
             self.read_all();
             self.last_claim();
         }
-        self.after(LOOK_EVERY_US, Happening::Look);
+        self.env.after(LOOK_EVERY_US, Happening::Look);
     }
 }
 
@@ -329,14 +305,6 @@ pub(super) fn place(keys: &[Vec<Key>; 2], ring: &[Vec<Ix>; 2]) -> Placement {
         let row = partitions.iter().position(|known| *known == partition);
         row.into_iter().flat_map(|row| ring[row].iter().copied().map(id)).collect()
     })
-}
-
-pub(super) fn id(node: Ix) -> NodeId {
-    NodeId::new(node.to_string()).expect("a number is a name")
-}
-
-pub(super) fn ix(id: &NodeId) -> Ix {
-    id.as_str().parse().expect("nodes are named by their numbers")
 }
 
 /// Few nodes, so that an event often interrupts an operation in progress.

@@ -156,7 +156,7 @@ fn world_rejects(fault: impl FnOnce(&mut World), reason: &str) {
 #[test]
 fn a_call_is_handled_at_most_once() {
     let fault = |world: &mut World| {
-        world.now_us = QUIET_AT_US;
+        world.env.now = QUIET_AT_US;
         (0..2).for_each(|_| world.answer(0));
     };
     world_rejects(fault, "handled twice");
@@ -170,7 +170,7 @@ fn a_call_is_not_refused_while_there_is_room() {
 #[test]
 fn a_server_that_drains_gets_no_message() {
     let fault = |world: &mut World| {
-        world.now_us = QUIET_AT_US;
+        world.env.now = QUIET_AT_US;
         for action in [Action::Deliver(key(), 0), Action::Drain(key()), Action::Deliver(key(), 1)] {
             world.act(0, action);
         }
@@ -181,7 +181,7 @@ fn a_server_that_drains_gets_no_message() {
 #[test]
 fn all_calls_must_end_and_all_keys_must_settle() {
     let fault = |world: &mut World| {
-        world.now_us = 10 * QUIET_AT_US;
+        world.env.now = 10 * QUIET_AT_US;
         world.look();
     };
     world_rejects(fault, "not each at its owner alone");
