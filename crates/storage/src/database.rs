@@ -12,6 +12,7 @@ use thiserror::Error;
 use crate::error::{FileError, failed};
 use crate::file_system::{File, Open, current};
 use crate::files::{discard, fill, rename, sync_parent};
+use crate::notes;
 use crate::pages::{ChangedPage, Pages};
 use crate::scrub::Scrubber;
 
@@ -204,6 +205,32 @@ impl DatabaseFile {
     /// file can fill its volume, but its owner should check [`free_space`](crate::free_space) before each commit.
     pub fn grow_sparsely(&self) {
         self.locked.is_sparse.store(true, Ordering::SeqCst);
+    }
+
+    /// Writes a note that becomes durable with the next commit, and survives if redb rolls that commit back. So the owner can
+    /// repeat a damaged commit. It replaces the note `number - 2`. Returns `false`, and writes nothing, above 1,782 bytes.
+    ///
+    /// # Errors
+    ///
+    /// [`FileError`]. The note `number - 1` is unchanged.
+    pub fn write_note(&self, number: u64, note: &[u8]) -> Result<bool, FileError> {
+        let Some((offset, bytes)) = notes::frame(number, note) else { return Ok(false) };
+        let Locked { file, pages, .. } = &*self.locked;
+        pages
+            .write(offset, &bytes, || file.write_all_at(offset, &bytes))
+            .map_err(failed("write", &self.path))?;
+        Ok(true)
+    }
+
+    /// The last two [notes](Self::write_note) in any order, without those that are torn or damaged.
+    ///
+    /// # Errors
+    ///
+    /// [`FileError`]
+    pub fn notes(&self) -> Result<Vec<Vec<u8>>, FileError> {
+        let mut slots = [0; 2 * notes::SLOT_BYTES];
+        fill(&*self.locked.file, notes::OFFSET, &mut slots).map_err(failed("read", &self.path))?;
+        Ok(notes::parse(&slots))
     }
 
     /// The length of the file in bytes.

@@ -29,6 +29,8 @@ mod error;
 mod file_system;
 mod files;
 #[cfg(feature = "redb")]
+mod notes;
+#[cfg(feature = "redb")]
 mod pages;
 #[cfg(feature = "redb")]
 mod scrub;
@@ -52,7 +54,7 @@ pub use pages::ChangedPage;
 pub use scrub::Scrubber;
 pub use system::observe_syncs;
 #[cfg(feature = "redb")]
-pub use write_ahead::WriteAheadLog;
+pub use write_ahead::{Checksums, WriteAheadLog};
 
 /// Compiles the example of the README.
 #[cfg(doctest)]
