@@ -14,7 +14,7 @@ use crate::registers::Version;
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Error {
-    /// No leader accepted the request before its deadline. It did not take effect.
+    /// No leader accepted the request before its deadline, or the [disks are full](Self::is_disk_full). It did not take effect.
     #[error("not executed: {reason}")]
     Unavailable {
         /// Why the last attempt failed.
@@ -95,6 +95,7 @@ impl Error {
     /// Its name in metrics.
     pub(crate) fn name(&self) -> &'static str {
         match self {
+            _ if self.is_disk_full() => "disk_full",
             Self::Unavailable { .. } => "unavailable",
             Self::Unknown { .. } => "unknown",
             Self::Overloaded => "overloaded",
@@ -115,6 +116,16 @@ impl Error {
             Self::UnreadableReply => Executed::Yes,
             _ => Executed::No,
         }
+    }
+
+    /// Whether the request was rejected because it adds data and its shard's disks are nearly full. Reads and deletes still work.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        matches!(self, Self::Unavailable { reason } if reason.starts_with(DISK_FULL))
+    }
+
+    pub(crate) fn disk_full() -> Self {
+        Self::unavailable(format_args!("{DISK_FULL}: delete data, or enlarge the volumes"))
     }
 
     pub(crate) fn invalid(reason: impl fmt::Display) -> Self {
@@ -181,3 +192,6 @@ pub enum SpawnError {
         kind: String,
     },
 }
+
+/// Part of the protocol. A variant of its own could not be decoded by the callers of 0.1.2.
+const DISK_FULL: &str = "the disks of the shard are full";

@@ -57,7 +57,8 @@ pub use scan::Keys;
 pub use schedule::{Schedule, ScheduleError};
 pub use service::{Parts, Service};
 pub use shards::{
-    OpenError, Part, Preferences, Recovery, ReplicaStatus, Rule, Settings, ShardStatus, Topology, server_name,
+    DiskStatus, OpenError, Part, Preferences, Recovery, ReplicaStatus, Rule, Settings, ShardStatus, Topology,
+    server_name,
 };
 pub use status::{Counts, Failing, Inspected, Pending, Problem, Status, StoredState};
 pub use store::{Caller, Store};

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
-use shards::ShardStatus;
+use shards::{DiskStatus, ShardStatus};
 
 use crate::reminders::rows::{NEVER_MS, SET_ASIDE};
 use crate::schedule::since_1970;
@@ -26,6 +26,8 @@ pub struct Status {
     pub shards: Vec<ShardStatus>,
     /// The pages of snapshots that the running members have received. It changes while a replica is being filled.
     pub pages_copied: u64,
+    /// This node's files.
+    pub disk: DiskStatus,
     /// The store's problems.
     pub problems: Vec<Problem>,
     /// This node's counters since it started.
@@ -40,6 +42,25 @@ pub enum Problem {
     Disk {
         /// The cause.
         reason: String,
+    },
+    /// A file is damaged or missing, so this node keeps no replicas now. It sets its files aside and is rebuilt as soon as every
+    /// shard has a quorum without it. Until then they are unchanged, and may hold the only replica of some writes.
+    Damaged {
+        /// The file and its fault.
+        reason: String,
+        /// Why the rebuild has to wait. Start the missing members. If their files are lost too, recover the store on a healthy
+        /// member, or restore a backup.
+        obstacle: Option<String>,
+    },
+    /// The volume will soon be full.
+    DiskLow {
+        /// Its free space.
+        available_bytes: u64,
+    },
+    /// The volume is nearly full. A shard whose quorum needs this node rejects writes that add data. Reads and deletes work.
+    DiskFull {
+        /// Its free space.
+        available_bytes: u64,
     },
     /// The folder was rolled back: other nodes remember a later state. The node does not participate until the folder is deleted.
     RestoredFolder,
@@ -91,9 +112,13 @@ pub enum Problem {
 
 impl Status {
     pub(crate) fn new(status: shards::Status, counts: Counts) -> Self {
-        let shards::Status { store, copies, version, outdated, shards, pages_copied, problems, .. } = status;
+        let shards::Status { store, copies, version, outdated, shards, pages_copied, disk, problems, .. } =
+            status;
         let problem = |problem| match problem {
             shards::Problem::Disk { reason } => Some(Problem::Disk { reason }),
+            shards::Problem::Damaged { reason, obstacle } => Some(Problem::Damaged { reason, obstacle }),
+            shards::Problem::DiskLow { available_bytes } => Some(Problem::DiskLow { available_bytes }),
+            shards::Problem::DiskFull { available_bytes } => Some(Problem::DiskFull { available_bytes }),
             shards::Problem::RestoredFolder => Some(Problem::RestoredFolder),
             shards::Problem::NotFounded { reason } => Some(Problem::NotFounded { reason }),
             shards::Problem::StoreUnknown { node } => Some(Problem::StoreUnknown { node }),
@@ -104,7 +129,7 @@ impl Status {
             _ => None,
         };
         let problems = problems.into_iter().filter_map(problem).collect();
-        Self { store, copies, version, outdated, shards, pages_copied, problems, counts }
+        Self { store, copies, version, outdated, shards, pages_copied, disk, problems, counts }
     }
 }
 

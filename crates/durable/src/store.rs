@@ -15,6 +15,7 @@ use crate::kind::Kind;
 use crate::node::Node;
 use crate::registers::Registers;
 use crate::rows::Page;
+use crate::status::Status;
 use crate::wire::Operation;
 
 /// Calls a cluster's durable store, from a member or from outside. Cloning is cheap.
@@ -114,6 +115,12 @@ impl Store {
             FactorError::Store(error) => error.into(),
             refusal => Error::invalid(refusal),
         })
+    }
+
+    /// The store as this node sees it, without the problems of single keys. `None` after the node has stopped.
+    #[must_use]
+    pub fn status(&self) -> Option<Status> {
+        Some(Status::new(self.host.status()?, self.node.counts()))
     }
 
     /// The shards that have permanently lost their quorum. A voter is lost if its node was removed from the ring, or answers

@@ -84,8 +84,12 @@ pub enum OpenError {
         /// The file and the system's error.
         reason: String,
     },
-    /// A file is damaged or missing.
-    #[error("{reason}: delete the folder {} and restart, and the other replicas rebuild it", folder.display())]
+    /// A file is damaged or missing, and this node is the only member. In a cluster the store opens, and is rebuilt.
+    #[error(
+        "{reason}, and no other member can rebuild it: keep the folder {}, which is unchanged. Start the members that have \
+         its other replicas, or else stop the node, move the folder away and restore a backup",
+        folder.display()
+    )]
     Damaged {
         /// The store's folder on this node.
         folder: PathBuf,

@@ -1,19 +1,22 @@
-//! The store as a layer of a node: it opens the files, reopens them after a failure, and stops.
+//! The store as a layer of a node: it opens the files, reopens or replaces them after a failure, and stops.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus::Reopening;
 use netkernel::host::Tasks;
 use netkernel::{Dispatch, Net, NodeId, Peer, Refusal, Responder, Role, ServerName};
 use tokio::sync::OnceCell;
 
 use crate::disk::{self, Disk};
 use crate::error::{Error, FactorError, OpenError};
-use crate::format::{Answer, Greeting, Request};
+use crate::format::{Answer, Greeting, ReplicaRequest, Request, Survivor};
 use crate::leader::Application;
+use crate::rebuild;
 use crate::replica::{Context, Node, Recovery};
 use crate::router::Router;
 use crate::settings::{Settings, Topology};
@@ -36,6 +39,7 @@ struct Shared {
     /// Those of the first `open` that succeeds.
     settings: OnceCell<Settings>,
     tasks: Tasks,
+    rebuilds: AtomicU64,
 }
 
 #[derive(Clone)]
@@ -68,6 +72,7 @@ impl Host {
             phase: Mutex::new(Phase::Closed),
             settings: OnceCell::new(),
             tasks: Tasks::on_current_runtime(),
+            rebuilds: AtomicU64::new(0),
         }))
     }
 
@@ -80,6 +85,8 @@ impl Host {
     /// Opens this node's files, so that it keeps replicas. It does not wait for other nodes. If the store is open already, the
     /// arguments of that call stay, and other shards or another replication factor are an error.
     ///
+    /// Damaged files are an error only on the sole member of a cluster. Otherwise they are a [`Problem::Damaged`] until they are rebuilt.
+    ///
     /// # Errors
     ///
     /// [`OpenError`]
@@ -90,7 +97,11 @@ impl Host {
             return Err(OpenError::Stopped);
         }
         let start = || async {
-            let node = shared.start(&settings, &application).await?;
+            let node = match shared.start(&settings, &application).await {
+                Ok(node) => Some(node),
+                Err(OpenError::Damaged { .. }) if !shared.is_alone() => None,
+                Err(error) => return Err(error),
+            };
             shared.tasks.spawn(Arc::clone(shared).supervise(node, settings.clone(), application));
             Ok::<_, OpenError>(settings.clone())
         };
@@ -106,17 +117,23 @@ impl Host {
     /// The store as this node sees it. `None` if no program has opened it here.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
-        match self.0.phase() {
-            Phase::Closed => None,
-            Phase::Running(node) => Some(node.status()),
-            Phase::Failed(problem) => Some(Status { problems: vec![problem], ..Status::default() }),
-        }
+        let mut status = match self.0.phase() {
+            Phase::Closed => return None,
+            Phase::Running(node) => {
+                let mut status = node.status();
+                node.describe_disk(&mut status);
+                status
+            }
+            Phase::Failed(problem) => Status { problems: vec![problem], ..Status::default() },
+        };
+        status.disk.rebuilds = self.0.rebuilds.load(Ordering::Relaxed);
+        Some(status)
     }
 
     /// Whether the data directory has files of a store, open or not. It blocks.
     #[must_use]
     pub fn has_files(&self) -> bool {
-        self.0.folder.as_deref().is_some_and(disk::has_files)
+        self.0.has_files()
     }
 
     /// The shards that have permanently lost their quorum.
@@ -183,7 +200,13 @@ impl Shared {
         let opened = netkernel::host::blocking(move || Disk::open(&folder, &me)).await;
         let opened = opened.unwrap_or_else(|error| Err(OpenError::Disk { reason: error.to_string() }));
         let (disk, machines) = opened.inspect_err(|error| {
-            *locked(&self.phase) = Phase::Failed(Problem::Disk { reason: error.to_string() });
+            *locked(&self.phase) = Phase::Failed(match error {
+                OpenError::Damaged { reason, .. } => Problem::Damaged {
+                    reason: reason.clone(),
+                    obstacle: self.is_alone().then(|| rebuild::ALONE.to_owned()),
+                },
+                error => Problem::Disk { reason: error.to_string() },
+            });
         })?;
         let context = Context {
             me: self.me.clone(),
@@ -205,37 +228,97 @@ impl Shared {
     }
 
     /// After a failure of the files nothing in memory is trusted. The node stops its replicas, and restarts them from the disk.
+    ///
+    /// `running` is `None` if the files were damaged at the start.
     async fn supervise(
         self: Arc<Self>,
-        mut node: Arc<Node>,
+        mut running: Option<Arc<Node>>,
         settings: Settings,
         application: Arc<dyn Application>,
     ) {
-        let mut pause = REOPEN_MIN;
+        let mut reopening = Reopening::new(REOPEN_MAX);
         loop {
-            let started = tokio::time::Instant::now();
-            let problem = node.failure().await;
-            tracing::error!(
-                ?problem,
-                "the durable store has stopped on this node; the other replicas continue to serve"
-            );
-            *locked(&self.phase) = Phase::Failed(problem.clone());
-            node.stop().await;
-            if problem == Problem::RestoredFolder {
-                return;
-            }
-            if started.elapsed() > REOPEN_MAX {
-                pause = REOPEN_MIN;
-            }
-            node = loop {
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(REOPEN_MAX);
-                if let Ok(node) = self.start(&settings, &application).await {
-                    break node;
+            // Files that were condemned would pass their verification, so they never get one.
+            let mut checks = CHECKS_PER_VERIFICATION;
+            if let Some(node) = running {
+                let problem = node.failure().await;
+                tracing::error!(
+                    ?problem,
+                    "the durable store has stopped on this node; the other replicas continue to serve"
+                );
+                *locked(&self.phase) = Phase::Failed(problem.clone());
+                node.stop().await;
+                if problem == Problem::RestoredFolder {
+                    return;
                 }
-            };
+                checks = u64::MAX;
+            }
+            self.discard_if_damaged(checks).await;
+            running = Some(reopening.retry(|| self.reopen(&settings, &application)).await);
             tracing::info!("the durable store is open again");
         }
+    }
+
+    async fn reopen(&self, settings: &Settings, application: &Arc<dyn Application>) -> Option<Arc<Node>> {
+        match self.start(settings, application).await {
+            Err(_) if self.discard_if_damaged(CHECKS_PER_VERIFICATION).await => {
+                self.start(settings, application).await.ok()
+            }
+            started => started.ok(),
+        }
+    }
+
+    /// Sets damaged files aside as soon as the other members can rebuild them. True if they are gone, also by an operator's hand.
+    async fn discard_if_damaged(&self, checks: u64) -> bool {
+        let (Phase::Failed(Problem::Damaged { reason, .. }), Some(folder)) = (self.phase(), &self.folder)
+        else {
+            return false;
+        };
+        let mut logged = None;
+        for _ in 0..checks {
+            let Err(obstacle) = self.set_aside(folder).await else {
+                tracing::error!(
+                    reason,
+                    "set the durable store's damaged files aside; the other members rebuild it"
+                );
+                self.rebuilds.fetch_add(1, Ordering::Relaxed);
+                return true;
+            };
+            if logged.replace(obstacle.clone()).as_ref() != Some(&obstacle) {
+                tracing::error!(
+                    reason,
+                    obstacle,
+                    "the durable store is damaged, and cannot be rebuilt yet; keep its files"
+                );
+            }
+            *locked(&self.phase) =
+                Phase::Failed(Problem::Damaged { reason: reason.clone(), obstacle: Some(obstacle) });
+            tokio::time::sleep(REBUILD_CHECK).await;
+            if !self.has_files() {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// The error is the obstacle.
+    async fn set_aside(&self, folder: &Path) -> Result<(), String> {
+        rebuild::obstacle(&*self.net, &self.others()).await.map_or(Ok(()), Err)?;
+        let folder = folder.to_owned();
+        let moved = netkernel::host::blocking(move || disk::set_aside(&folder)).await;
+        moved.map_err(|error| error.to_string())?.map_err(|error| format!("{error}: {}", error.source))
+    }
+
+    fn others(&self) -> Vec<NodeId> {
+        self.topology.members().into_iter().filter(|member| *member != self.me).collect()
+    }
+
+    fn is_alone(&self) -> bool {
+        self.topology.has_met_seeds() && self.others().is_empty()
+    }
+
+    fn has_files(&self) -> bool {
+        self.folder.as_deref().is_some_and(disk::has_files)
     }
 
     /// Returns the phase before.
@@ -286,8 +369,14 @@ impl Dispatch for Inbox {
         match (shared.phase(), request) {
             (Phase::Running(node), request) => node.handle(from, request, rest, responder),
             (_, Request::Hello(_)) => {
-                let has_files = shared.folder.as_deref().is_some_and(disk::has_files);
-                Answer::done(&Greeting::Closed { has_files }).send(responder);
+                Answer::done(&Greeting::Closed { has_files: shared.has_files() }).send(responder);
+            }
+            // A recovery need not wait for replicas that will never start again.
+            (
+                Phase::Failed(Problem::Damaged { .. }),
+                Request::Replica { request: ReplicaRequest::Describe, .. },
+            ) => {
+                Answer::done(&None::<Survivor>).send(responder);
             }
             _ => Answer::Retry { leader: None, cause: shared.closed() }.send(responder),
         }
@@ -300,5 +389,7 @@ impl fmt::Debug for Host {
     }
 }
 
-const REOPEN_MIN: Duration = Duration::from_secs(1);
-const REOPEN_MAX: Duration = Duration::from_secs(30);
+const REOPEN_MAX: Duration = Duration::from_secs(8);
+const REBUILD_CHECK: Duration = Duration::from_secs(1);
+/// A verification reads all files, so damaged ones get another only after this many checks.
+const CHECKS_PER_VERIFICATION: u64 = 300;

@@ -21,11 +21,12 @@
 //! | module | contents |
 //! |---|---|
 //! | `host` | [`Host`]: opens a node's files, reopens them after a failure, and receives messages |
+//! | `rebuild` | whether damaged files may be set aside |
 //! | `replica` | elections, heartbeats, placement, snapshots and recovery |
 //! | `leader` | [`Application`], [`Leadership`] and the output [`Gate`] |
 //! | `router` | [`Router`]: finds leaders, and retries |
 //! | `clock` | [`Clock`]: the time of day by the majority |
-//! | `disk` | the journal and checkpoints, and [`found`] for a restore |
+//! | `disk` | the journal, checkpoints, the scrub, free space, and [`found`] for a restore |
 //! | `format` | [`rows`], and the messages between nodes |
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -35,6 +36,7 @@ mod error;
 mod format;
 mod host;
 mod leader;
+mod rebuild;
 mod replica;
 mod router;
 mod settings;
@@ -50,4 +52,4 @@ pub use leader::{Application, Entry, Gate, Leadership, Release, Serving, Snapsho
 pub use replica::Recovery;
 pub use router::{Failed, Members, Router};
 pub use settings::{Preferences, Rule, Settings, Topology};
-pub use status::{Part, Problem, ReplicaStatus, ShardStatus, Status};
+pub use status::{DiskStatus, Part, Problem, ReplicaStatus, ShardStatus, Status};

@@ -19,8 +19,26 @@ pub struct Status {
     pub shards: Vec<ShardStatus>,
     /// The pages of snapshots that the running members have received. It changes while a replica is being filled.
     pub pages_copied: u64,
+    /// This node's files.
+    pub disk: DiskStatus,
     /// The store's problems.
     pub problems: Vec<Problem>,
+}
+
+/// The files of one node.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct DiskStatus {
+    /// The space that `state.redb` takes.
+    pub used_bytes: u64,
+    /// An estimate of the part of it that is free for new rows.
+    pub reusable_bytes: u64,
+    /// How often the scrub has read all files since they were opened.
+    pub scrub_passes: u64,
+    /// The bytes that the scrub has verified since the files were opened.
+    pub scrubbed_bytes: u64,
+    /// How often this process has set damaged files aside.
+    pub rebuilds: u64,
 }
 
 /// One shard.
@@ -77,6 +95,25 @@ pub enum Problem {
     Disk {
         /// The cause.
         reason: String,
+    },
+    /// A file is damaged or missing, so this node keeps no replicas now. It sets its files aside and is rebuilt as soon as every
+    /// shard has a quorum without it. Until then they are unchanged, and may hold the only replica of some writes.
+    Damaged {
+        /// The file and its fault.
+        reason: String,
+        /// Why the rebuild has to wait. Start the missing members. If their files are lost too, recover the store on a healthy
+        /// member, or restore a backup.
+        obstacle: Option<String>,
+    },
+    /// The volume will soon be full.
+    DiskLow {
+        /// Its free space.
+        available_bytes: u64,
+    },
+    /// The volume is nearly full. A shard whose quorum needs this node rejects writes that add data. Reads and deletes work.
+    DiskFull {
+        /// Its free space.
+        available_bytes: u64,
     },
     /// The folder was rolled back: other nodes remember a later state. The node does not participate until the folder is deleted.
     RestoredFolder,

@@ -68,6 +68,7 @@ impl Failure {
     /// False if the item only waits for room.
     pub(super) fn is_own_fault(&self) -> bool {
         !matches!(self, Self::FullInbox(_) | Self::Turn(Error::Overloaded | Error::UnknownKind { .. }))
+            && !self.error().is_disk_full()
     }
 
     /// `before` is what was known of the item.

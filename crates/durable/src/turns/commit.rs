@@ -141,6 +141,10 @@ impl Active {
     ) -> Result<Result<(), Failure>, Broken> {
         let (Changes { state: new_state, mut reminders, messages, publications }, mut plan) =
             (changes, Plan::default());
+        let is_scheduling = !is_init && (!messages.is_empty() || reminders.values().any(Option::is_some));
+        if self.lacks_room(new_state.as_ref(), is_scheduling) {
+            return Ok(Err(Failure::Turn(Error::disk_full())));
+        }
         if is_init {
             self.items.protect_from_init(&mut reminders, &mut plan)?;
         }
@@ -182,6 +186,15 @@ impl Active {
             _ => self.loaded = None,
         }
         Ok(Ok(()))
+    }
+
+    /// Full disks admit only turns that change nothing, or that shrink their state. Every other turn adds at least its receipt.
+    fn lacks_room(&self, new: Option<&Tagged>, is_scheduling: bool) -> bool {
+        let (term, Some((new, loaded))) = (&self.leader.term, new.zip(self.loaded.as_ref())) else {
+            return false;
+        };
+        let shrinks = || loaded.stored.is_some() && new.body.len() < loaded.state.body.len();
+        !term.health.has_room(term.shard) && !shrinks() && (is_scheduling || *new != loaded.state)
     }
 
     /// Adds the write of the state, if it has changed or would expire too early. Returns what is stored after it.
@@ -238,6 +251,10 @@ impl Active {
         let capacity = self.loaded.as_ref().expect("its server has checked the cast").kind.options().mailbox;
         let (leader, mut writes) = (Arc::clone(&self.leader), Vec::new());
         let mut state = leader.state();
+        if !leader.term.health.has_room(leader.term.shard) {
+            leader.reply(&mut state, responder, wire::reply(Err(Error::disk_full())));
+            return Ok(());
+        }
         if inbox::is_full(&leader, &mut state, &self.key, capacity)? {
             leader.reply(&mut state, responder, wire::reply(Err(Error::Overloaded)));
             return Ok(());

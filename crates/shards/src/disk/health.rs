@@ -2,10 +2,15 @@
 
 use std::fmt;
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use netkernel::host::watch;
 use serde::de::DeserializeOwned;
 use storage::DatabaseError;
+
+use crate::format::ShardId;
+use crate::status::Problem;
 
 /// The node's files have failed. The node stops its replicas, reports the cause and reopens the files, so a task just ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,17 +22,40 @@ impl From<Broken> for io::Error {
     }
 }
 
-/// Records the first failure of a node's files. Clones share it.
+/// Records the first failure of a node's files, and which shards have no room. Clones share it.
 #[derive(Debug, Clone)]
-pub struct Health(watch::Sender<Option<String>>);
+pub struct Health {
+    failure: watch::Sender<Option<Failure>>,
+    /// By shard. Every write reads it, so it takes no lock.
+    is_full: Arc<[AtomicBool; SHARDS_MAX]>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Failure {
+    cause: String,
+    is_condemned: bool,
+}
 
 impl Health {
     pub(crate) fn new() -> Self {
-        Self(watch::Sender::new(None))
+        Self {
+            failure: watch::Sender::new(None),
+            is_full: Arc::new([const { AtomicBool::new(false) }; SHARDS_MAX]),
+        }
     }
 
+    /// The node reopens its files, and their verification decides whether they are damaged.
     pub(crate) fn fail(&self, cause: impl fmt::Display) -> Broken {
-        self.0.send_if_modified(|first| first.is_none() && first.replace(cause.to_string()).is_none());
+        self.record(Failure { cause: cause.to_string(), is_condemned: false })
+    }
+
+    /// The files are wrong, even if they pass their verification. The node sets them aside, once every shard has a quorum without it.
+    pub(crate) fn condemn(&self, cause: impl fmt::Display) -> Broken {
+        self.record(Failure { cause: cause.to_string(), is_condemned: true })
+    }
+
+    fn record(&self, failure: Failure) -> Broken {
+        self.failure.send_if_modified(|first| first.is_none() && first.replace(failure).is_none());
         Broken
     }
 
@@ -36,17 +64,35 @@ impl Health {
     }
 
     pub(crate) fn check(&self) -> Result<(), Broken> {
-        if self.0.borrow().is_some() { Err(Broken) } else { Ok(()) }
+        if self.failure.borrow().is_some() { Err(Broken) } else { Ok(()) }
     }
 
     /// Empty while nothing has failed.
     pub(crate) fn cause(&self) -> String {
-        self.0.borrow().clone().unwrap_or_default()
+        self.failure.borrow().clone().unwrap_or_default().cause
+    }
+
+    /// The failure, for an operator.
+    pub(crate) fn problem(&self) -> Problem {
+        match self.failure.borrow().clone().unwrap_or_default() {
+            Failure { cause, is_condemned: true } => Problem::Damaged { reason: cause, obstacle: None },
+            Failure { cause, is_condemned: false } => Problem::Disk { reason: cause },
+        }
     }
 
     pub(crate) async fn failed(&self) {
-        let mut receiver = self.0.subscribe();
+        let mut receiver = self.failure.subscribe();
         let _never_closed = receiver.wait_for(Option::is_some).await.is_ok();
+    }
+
+    /// Whether a quorum of a shard's voters has disk space. If not, its leader must reject writes that add data.
+    #[must_use]
+    pub fn has_room(&self, shard: ShardId) -> bool {
+        self.is_full.get(usize::from(shard)).is_none_or(|is_full| !is_full.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_room(&self, shard: ShardId, has_room: bool) {
+        self.is_full[usize::from(shard)].store(!has_room, Ordering::Relaxed);
     }
 
     /// Decodes something that was stored.
@@ -84,3 +130,5 @@ pub(super) fn describe(error: &DatabaseError) -> String {
         error => error.to_string(),
     }
 }
+
+const SHARDS_MAX: usize = 256;

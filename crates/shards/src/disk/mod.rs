@@ -6,6 +6,7 @@
 //!
 //! The methods of [`Disk`] block, unless they only read memory.
 
+mod aside;
 mod health;
 mod journal;
 mod layers;
@@ -13,20 +14,28 @@ mod log;
 mod machine;
 mod open;
 mod restore;
+mod room;
+mod scrub;
+mod space;
 mod state;
+mod state_file;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod upkeep_tests;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::Applied;
-use redb::{Database, ReadableDatabase, WriteTransaction};
-use storage::{Checksums, DatabaseFile};
+use redb::WriteTransaction;
+use storage::Checksums;
 
+pub(crate) use self::aside::set_aside;
 pub use self::health::{Broken, Health};
 pub(crate) use self::journal::Backlog;
 use self::journal::Journal;
@@ -35,8 +44,12 @@ use self::log::ReplicaLog;
 pub(crate) use self::machine::{Image, Machine, Rows};
 pub(crate) use self::open::{folder_in, has_files};
 pub use self::restore::{NotFounded, Restoring, found};
-use self::state::Meta;
+use self::room::Room;
+use self::scrub::Scrub;
 pub(crate) use self::state::{FoldersSeen, Head};
+use self::state::{Growth, Meta};
+pub(crate) use self::state_file::Rewrite;
+use self::state_file::StateFile;
 use crate::format::{Folder, ShardId, StoreInfo, VERSION};
 use crate::sync::locked;
 
@@ -47,8 +60,11 @@ pub(crate) struct Disk {
     identity: Mutex<(Folder, Option<StoreInfo>)>,
     /// The newest folder that each member has shown. It is stored with each commit.
     pub(crate) seen: Mutex<FoldersSeen>,
-    database: Database,
-    file: DatabaseFile,
+    path: PathBuf,
+    pub(crate) room: Arc<Room>,
+    pub(crate) scrub: Arc<Scrub>,
+    /// Whether the folder may still hold files that were set aside.
+    may_have_aside: AtomicBool,
     pub(crate) journal: Arc<Journal>,
     pub(crate) health: Health,
     /// The bytes applied since the last checkpoint.
@@ -57,10 +73,21 @@ pub(crate) struct Disk {
     version: AtomicU32,
 }
 
-#[derive(Clone)]
 struct Contents {
     meta: Meta,
     rows: BTreeMap<ShardId, Arc<Rows>>,
+    file: StateFile,
+}
+
+impl Contents {
+    /// Follows every commit. While a replica reads an older one, redb reuses no page, and the file grows.
+    fn move_readers(&mut self) -> Result<(), Broken> {
+        for (shard, rows) in &self.rows {
+            let head = &self.meta.heads[shard];
+            rows.thaw(head.clone(), self.file.table(head.table)?);
+        }
+        Ok(())
+    }
 }
 
 impl Disk {
@@ -79,14 +106,10 @@ impl Disk {
 
     /// Commits the files to the newest version of the store. That cannot be undone.
     pub(crate) fn upgrade(&self) -> Result<(), Broken> {
-        let contents = locked(&self.contents);
+        let mut contents = locked(&self.contents);
         self.health.check()?;
-        self.using(|database| {
-            let mut write = database.begin_write()?;
-            write.set_two_phase_commit(true);
-            state::write_format(&write, VERSION + 1)?;
-            Ok(write.commit()?)
-        })?;
+        contents.file.commit(|write| state::write_format(write, VERSION + 1).map(|()| Growth(0)))?;
+        contents.move_readers()?;
         drop(contents);
         self.version.store(VERSION, Ordering::Relaxed);
         self.drain_journal(false).map(drop)
@@ -134,7 +157,7 @@ impl Disk {
             );
         }
         self.commit(contents, |write| {
-            heads.values().try_for_each(|head| state::write_rows(write, head.table, []))
+            heads.values().map(|head| state::write_rows(write, head.table, [])).sum()
         })?;
         heads.into_iter().map(|(shard, head)| self.load(contents, shard, head)).collect()
     }
@@ -145,7 +168,7 @@ impl Disk {
         shard: ShardId,
         head: Head,
     ) -> Result<Machine, Broken> {
-        let table = self.using(|database| state::read_rows(&database.begin_read()?, head.table))?;
+        let table = contents.file.table(head.table)?;
         let log = Arc::new(ReplicaLog::load(&self.journal, head.id, &head.applied)?);
         let rows = Arc::new(Rows::new(head, table, self.health.clone()));
         contents.rows.insert(shard, Arc::clone(&rows));
@@ -177,7 +200,7 @@ impl Disk {
     /// Adds rows to the table of a snapshot that is arriving.
     pub(crate) fn stage(&self, table: u64, rows: &[(Bytes, Bytes)]) -> Result<(), Broken> {
         let rows = rows.iter().map(|(key, value)| (&key[..], Some(&value[..])));
-        self.commit(&mut locked(&self.contents), |write| state::write_rows(write, table, rows))
+        self.commit(&mut locked(&self.contents), |write| state::write_rows(write, table, rows.clone()))
     }
 
     /// Deletes a staged table, unless it was installed.
@@ -195,7 +218,7 @@ impl Disk {
         if !contents.rows.get(&shard).is_some_and(|current| Arc::ptr_eq(current, rows)) {
             return Err(Broken);
         }
-        let staged = self.using(|database| state::read_rows(&database.begin_read()?, table))?;
+        let staged = contents.file.table(table)?;
         let old = rows.stored();
         let head = Head { table, applied, ..old };
         contents.meta.heads.insert(shard, head.clone());
@@ -220,53 +243,42 @@ impl Disk {
         self.commit(&mut contents, |write| {
             frozen
                 .iter()
-                .try_for_each(|(_, (head, changes))| state::write_rows(write, head.table, borrowed(changes)))
+                .map(|(_, (head, changes))| state::write_rows(write, head.table, borrowed(changes)))
+                .sum()
         })
     }
 
     /// Stores [`seen`](Self::seen) on an idle node. It does not count as a commit, or two nodes would answer each other's for ever.
     pub(crate) fn store_seen(&self) -> Result<(), Broken> {
-        let _contents = locked(&self.contents);
+        let mut contents = locked(&self.contents);
         self.health.check()?;
-        self.using(|database| {
-            let write = database.begin_write()?;
-            state::write_seen(&write, &mut locked(&self.seen))?;
-            Ok(write.commit()?)
-        })
+        contents
+            .file
+            .commit(|write| state::write_seen(write, &mut locked(&self.seen)).map(|()| Growth(0)))?;
+        contents.move_readers()
     }
 
     /// Commits `work` together with the meta data, and moves all readers to the new transaction.
     fn commit(
         &self,
         contents: &mut Contents,
-        work: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>,
+        work: impl Fn(&WriteTransaction) -> Result<Growth, redb::Error>,
     ) -> Result<(), Broken> {
         self.journal.flush()?;
-        let Contents { meta, rows } = contents;
-        meta.folder.commits += 1;
-        self.using(|database| {
-            let write = database.begin_write()?;
-            work(&write)?;
-            state::write_meta(&write, meta)?;
-            state::write_seen(&write, &mut locked(&self.seen))?;
-            write.commit()?;
-            let read = database.begin_read()?;
-            for (shard, rows) in rows {
-                let head = &meta.heads[shard];
-                rows.thaw(head.clone(), state::read_rows(&read, head.table)?);
-            }
-            Ok(())
+        contents.meta.folder.commits += 1;
+        contents.file.commit(|write| {
+            state::write_meta(write, &contents.meta)?;
+            state::write_seen(write, &mut locked(&self.seen))?;
+            work(write)
         })?;
-        *locked(&self.identity) = (meta.folder, meta.store);
+        contents.move_readers()?;
+        *locked(&self.identity) = (contents.meta.folder, contents.meta.store);
         Ok(())
     }
 
-    fn using<T>(&self, work: impl FnOnce(&Database) -> Result<T, redb::Error>) -> Result<T, Broken> {
-        work(&self.database).map_err(|error| self.health.fail_file(&self.file.classify(error)))
-    }
-
     fn applied(&self, bytes: usize) {
-        if self.unsaved.fetch_add(bytes, Ordering::Relaxed) >= CHECKPOINT_BYTES {
+        if self.unsaved.fetch_add(bytes, Ordering::Relaxed) + bytes >= self.room.checkpoint_bytes() {
+            self.room.changed.notify_one();
             self.journal.checkpoint_wanted.notify_one();
         }
     }
@@ -284,5 +296,3 @@ fn borrowed(layer: &Layer) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
 
 /// A restart replays at most this much.
 const CHECKPOINT_PERIOD: Duration = Duration::from_secs(5);
-/// Applied changes stay in memory until a checkpoint, once as entries and once as rows.
-const CHECKPOINT_BYTES: usize = 16 << 20;

@@ -1,6 +1,7 @@
 //! Opening a node's files.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -11,9 +12,10 @@ use storage::{DatabaseError, DatabaseFile, WriteAheadLog};
 use super::health::describe;
 use super::journal::{self, Journal, LOG_BYTES_MIN, LogFile};
 use super::state::{self, CURRENT_FORMAT, Meta};
-use super::{Broken, Contents, Disk, Health, Machine};
+use super::{Broken, Contents, Disk, Health, Machine, Room, Scrub, StateFile, aside};
 use crate::error::OpenError;
 use crate::format::{Folder, VERSION};
+use crate::status::Problem;
 use crate::sync::locked;
 
 /// The store's folder in a data directory.
@@ -21,58 +23,124 @@ pub(crate) fn folder_in(data_dir: &Path) -> PathBuf {
     data_dir.join("durable")
 }
 
+/// The log is created last, and shows that there was a state even if that file is lost.
 pub(crate) fn has_files(folder: &Path) -> bool {
-    storage::exists(&folder.join(STATE))
+    [STATE, LOG].iter().any(|name| storage::exists(&folder.join(name)))
 }
 
 impl Disk {
     /// Verifies the files, or creates them, and loads every replica.
     pub(crate) fn open(folder: &Path, node: &NodeId) -> Result<(Arc<Self>, Vec<Machine>), OpenError> {
-        let health = Health::new();
-        let journal = JournalFile::open(folder)?;
-        let id = journal.id;
-        let empty = Meta { folder: Folder { id, commits: 0 }, store: None, heads: BTreeMap::new() };
-        let opened =
-            DatabaseFile::open(&folder.join(STATE), STATE_CACHE_BYTES, |new| initialize(new, &empty, node));
-        let (file, database) = opened.map_err(|error| unusable(folder, &error))?;
-        let (format, meta) = read_meta(folder, node, &file, &database)?;
-        if meta.folder.id != id {
-            return Err(damaged(folder, format!("{JOURNAL} is missing, or does not belong to {STATE}")));
+        let (health, room) = (Health::new(), Arc::new(Room::new()));
+        room.measured(storage::free_space(folder).ok(), 0);
+        if room.is_low() {
+            aside::remove(folder);
         }
+        let Databases { journal, file, database, format, meta } = open_databases(folder, node)?;
+        let database = make_room(folder, &room, &file, database).map_err(|error| unusable(folder, &error))?;
+        let scrubber = |file: &DatabaseFile| {
+            file.grow_sparsely();
+            file.scrubber().map_err(|error| unusable(folder, &error.into()))
+        };
+        let scrub = Scrub::new(scrubber(&journal.file)?, scrubber(&file)?, health.clone());
         // Only now that the format is known.
         let journal = journal.replay(folder, &meta, &health)?;
+        let file = StateFile::new(file, database, health.clone(), Arc::clone(&room));
         let disk = Arc::new(Self {
             identity: Mutex::new((meta.folder, meta.store)),
-            contents: Mutex::new(Contents { meta, rows: BTreeMap::new() }),
+            contents: Mutex::new(Contents { meta, rows: BTreeMap::new(), file }),
             seen: Mutex::default(),
-            database,
-            file,
+            path: folder.to_owned(),
+            room,
+            scrub: Arc::new(scrub),
+            may_have_aside: true.into(),
             journal: Arc::new(journal),
             health,
             unsaved: 0.into(),
             version: (format - 1).into(),
         });
-        let machines = disk.load_all(node).map_err(|Broken| failed(&disk.health))?;
+        let machines = disk.load_all(node).map_err(|Broken| failed(folder, &disk.health))?;
         Ok((disk, machines))
     }
 
     fn load_all(self: &Arc<Self>, node: &NodeId) -> Result<Vec<Machine>, Broken> {
         let mut contents = locked(&self.contents);
         let meta = contents.meta.clone();
-        if let Some(seen) = self.using(|database| state::read_seen(&database.begin_read()?))? {
+        if let Some(seen) = contents.file.read(state::read_seen)? {
             *locked(&self.seen) = self.health.decode(&seen)?;
         }
         self.journal.retain(&meta.heads.values().map(|head| head.id).collect::<Vec<_>>())?;
         // This does not count as a commit, or restarts would hide that a folder was restored from a copy.
-        self.using(|database| {
-            let write = database.begin_write()?;
-            state::write_format(&write, self.version() + 1)?;
-            state::write_owner(&write, node)?;
-            state::delete_orphans(&write, &meta)?;
-            Ok(write.commit()?)
+        contents.file.commit(|write| {
+            state::write_format(write, self.version() + 1)?;
+            state::write_owner(write, node)?;
+            state::delete_orphans(write, &meta)
         })?;
         meta.heads.into_iter().map(|(shard, head)| self.load(&mut contents, shard, head)).collect()
     }
+}
+
+struct Databases {
+    journal: JournalFile,
+    file: DatabaseFile,
+    database: Database,
+    format: u32,
+    meta: Meta,
+}
+
+/// Creates files only in a folder that has never had a state. An existing state comes first: a newer format is not damage.
+fn open_databases(folder: &Path, node: &NodeId) -> Result<Databases, OpenError> {
+    let names = match storage::list(folder) {
+        Err(error) if error.source.kind() == ErrorKind::NotFound => Vec::new(),
+        names => names.map_err(|error| unusable(folder, &error.into()))?,
+    };
+    let has = |name: &str| names.iter().any(|found| found == name);
+    let missing = |name: &str| damaged(folder, format!("{name} is missing"));
+    let new_journal = match has(STATE) {
+        true => None,
+        false if has(LOG) => return Err(missing(STATE)),
+        false => Some(JournalFile::open(folder)?),
+    };
+    let opened = DatabaseFile::open(&folder.join(STATE), STATE_CACHE_BYTES, |new| {
+        let id = new_journal.as_ref().ok_or_else(|| redb::Error::Io(ErrorKind::NotFound.into()))?.id;
+        initialize(
+            new,
+            &Meta { folder: Folder { id, commits: 0 }, store: None, heads: BTreeMap::new() },
+            node,
+        )
+    });
+    let (file, database) = opened.map_err(|error| unusable(folder, &error))?;
+    let (format, meta) = read_meta(folder, node, &file, &database)?;
+    let journal = match new_journal {
+        Some(journal) => journal,
+        None if has(JOURNAL) => JournalFile::open(folder)?,
+        None => return Err(missing(JOURNAL)),
+    };
+    if meta.folder.id != journal.id {
+        return Err(damaged(folder, format!("{JOURNAL} does not belong to {STATE}")));
+    }
+    Ok(Databases { journal, file, database, format, meta })
+}
+
+/// Compacts the state if its free pages are the only space that is left. No replica reads it yet.
+fn make_room(
+    folder: &Path,
+    room: &Room,
+    file: &DatabaseFile,
+    mut database: Database,
+) -> Result<Database, DatabaseError> {
+    room.counted(file.used_bytes()?, file.verified_bytes());
+    if room.usage().needs_compaction() {
+        file.grow_sparsely();
+        if let Err(error) = file.compact(&mut database) {
+            tracing::warn!(error = describe(&error), "cannot compact the durable store");
+            drop(database);
+            return file.reopen();
+        }
+        room.counted(file.used_bytes()?, file.used_bytes()?);
+    }
+    room.measured(storage::free_space(folder).ok(), 0);
+    Ok(database)
 }
 
 /// The journal is created first. So a state file without its journal is damage, and a journal alone is no more than an empty folder.
@@ -109,9 +177,9 @@ impl JournalFile {
             WriteAheadLog::open(&path, id, epoch).map_err(|error| unusable(folder, &error))?;
         let journal = Journal::new(file, database, LogFile { path, owner: id, log }, health.clone());
         let replicas: Vec<_> = meta.heads.values().map(|head| head.id).collect();
-        journal.replay(&records, &replicas).map_err(|Broken| failed(health))?;
+        journal.replay(&records, &replicas).map_err(|Broken| failed(folder, health))?;
         for head in meta.heads.values() {
-            let purged = journal.state(head.id).map_err(|Broken| failed(health))?.purged;
+            let purged = journal.state(head.id).map_err(|Broken| failed(folder, health))?.purged;
             if purged.map(|purged| purged.index) > head.applied.position.map(|stored| stored.index) {
                 return Err(damaged(folder, format!("{STATE} has lost its last checkpoint")));
             }
@@ -125,7 +193,7 @@ pub(super) fn initialize(database: &Database, meta: &Meta, node: &NodeId) -> Res
     state::write_format(&write, CURRENT_FORMAT)?;
     state::write_owner(&write, node)?;
     state::write_meta(&write, meta)?;
-    meta.heads.values().try_for_each(|head| state::write_rows(&write, head.table, []))?;
+    meta.heads.values().try_for_each(|head| state::write_rows(&write, head.table, []).map(drop))?;
     Ok(write.commit()?)
 }
 
@@ -161,12 +229,15 @@ fn damaged(folder: &Path, reason: String) -> OpenError {
     OpenError::Damaged { folder: folder.to_owned(), reason }
 }
 
-fn failed(health: &Health) -> OpenError {
-    OpenError::Disk { reason: health.cause() }
+fn failed(folder: &Path, health: &Health) -> OpenError {
+    match health.problem() {
+        Problem::Damaged { reason, .. } => damaged(folder, reason),
+        _ => OpenError::Disk { reason: health.cause() },
+    }
 }
 
 const JOURNAL: &str = "journal.redb";
-const LOG: &str = "journal.wal";
+pub(super) const LOG: &str = "journal.wal";
 pub(super) const STATE: &str = "state.redb";
 /// Only the last pages of each log are read again.
 const JOURNAL_CACHE_BYTES: usize = 2 << 20;

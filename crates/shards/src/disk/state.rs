@@ -1,14 +1,19 @@
 //! The format of `state.redb`: one table of rows for each replica, and the heads that name those tables.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::Sum;
 use std::sync::Arc;
 
 use consensus::{Applied, Membership, Position, ReplicaId, Term};
 use netkernel::{NodeId, host};
-use redb::{ReadTransaction, ReadableTable, TableDefinition, TableError, TableHandle, WriteTransaction};
+use redb::{
+    ReadTransaction, ReadableTable, ReadableTableMetadata, TableDefinition, TableError, TableHandle,
+    TableStats, WriteTransaction,
+};
 use serde::{Deserialize, Serialize};
 
 use super::layers::Table;
+use crate::format::rows::BATCH_BYTES_MAX;
 use crate::format::{Folder, ShardId, StoreInfo, encode};
 
 const FORMAT: TableDefinition<'_, (), u32> = TableDefinition::new("format");
@@ -101,6 +106,112 @@ impl Head {
     }
 }
 
+/// By how many bytes a transaction has changed the size of the rows.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Growth(pub(super) i64);
+
+impl Sum for Growth {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        Self(all.map(|Self(bytes)| bytes).sum())
+    }
+}
+
+/// The next row that a rewrite copies.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Cursor {
+    table: u64,
+    row: Vec<u8>,
+}
+
+/// What one step of a rewrite copies.
+pub(super) struct Part {
+    content: Content,
+    pub(super) next: Option<Cursor>,
+}
+
+enum Content {
+    Rows(u64, Vec<(Vec<u8>, Vec<u8>)>),
+    /// The last part: all other tables.
+    Rest {
+        format: u32,
+        meta: Vec<u8>,
+        seen: Option<Vec<u8>>,
+        owner: Option<String>,
+    },
+}
+
+impl Part {
+    pub(super) fn read(read: &ReadTransaction, cursor: &Cursor) -> Result<Self, redb::Error> {
+        let Some(table) = tables(read)?.into_iter().find(|table| *table >= cursor.table) else {
+            let format = read_format(read)?.unwrap_or(CURRENT_FORMAT);
+            let content = Content::Rest {
+                format,
+                meta: read_meta(read)?,
+                seen: read_seen(read)?,
+                owner: read_owner(read)?,
+            };
+            return Ok(Self { content, next: None });
+        };
+        let first = if table == cursor.table { &cursor.row[..] } else { &[] };
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut next = Cursor { table: table.saturating_add(1), row: Vec::new() };
+        for row in read.open_table(definition(&name(table)))?.range(first..)? {
+            let (key, value) = row?;
+            if bytes >= BATCH_BYTES_MAX {
+                next = Cursor { table, row: key.value().to_vec() };
+                break;
+            }
+            bytes += key.value().len() + value.value().len();
+            rows.push((key.value().to_vec(), value.value().to_vec()));
+        }
+        Ok(Self { content: Content::Rows(table, rows), next: Some(next) })
+    }
+
+    pub(super) fn write(&self, write: &WriteTransaction) -> Result<(), redb::Error> {
+        match &self.content {
+            Content::Rows(table, rows) => {
+                write_rows(write, *table, rows.iter().map(|(key, value)| (&key[..], Some(&value[..]))))?;
+            }
+            Content::Rest { format, meta, seen, owner } => {
+                write_format(write, *format)?;
+                write.open_table(META)?.insert((), &meta[..])?;
+                if let Some(seen) = seen {
+                    write.open_table(SEEN)?.insert((), &seen[..])?;
+                }
+                if let Some(owner) = owner {
+                    write.open_table(OWNER)?.insert((), owner.as_str())?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The number of rows of every table, by its name.
+pub(super) fn sizes(read: &ReadTransaction) -> Result<BTreeMap<String, u64>, redb::Error> {
+    read.list_tables()?
+        .map(|table| Ok((table.name().to_owned(), read.open_untyped_table(table)?.len()?)))
+        .collect()
+}
+
+/// The numbers of the tables of rows, in order.
+pub(super) fn tables(read: &ReadTransaction) -> Result<Vec<u64>, redb::Error> {
+    let number = |name: &str| u64::from_str_radix(name.strip_prefix(ROWS_PREFIX)?, 16).ok();
+    Ok(read.list_tables()?.filter_map(|table| number(table.name())).collect())
+}
+
+/// The size of a table's pages. It reads all of them.
+pub(super) fn page_bytes(read: &ReadTransaction, table: u64) -> Result<u64, redb::Error> {
+    match read.open_table(definition(&name(table))) {
+        Err(TableError::TableDoesNotExist(_)) => Ok(0),
+        table => Ok(total_bytes(&table?.stats()?)),
+    }
+}
+
+pub(super) fn total_bytes(stats: &TableStats) -> u64 {
+    stats.stored_bytes() + stats.metadata_bytes() + stats.fragmented_bytes()
+}
+
 pub(super) fn read_format(read: &ReadTransaction) -> Result<Option<u32>, redb::Error> {
     Ok(read.open_table(FORMAT)?.get(())?.map(|format| format.value()))
 }
@@ -154,30 +265,35 @@ pub(super) fn write_rows<'a>(
     write: &WriteTransaction,
     table: u64,
     rows: impl IntoIterator<Item = (&'a [u8], Option<&'a [u8]>)>,
-) -> Result<(), redb::Error> {
-    let mut table = write.open_table(definition(&name(table)))?;
+) -> Result<Growth, redb::Error> {
+    let (mut table, mut growth) = (write.open_table(definition(&name(table)))?, 0);
     for (key, value) in rows {
-        match value {
+        let size = |value: &[u8]| (key.len() + value.len()).cast_signed() as i64;
+        let old = match value {
             Some(value) => table.insert(key, value)?,
             None => table.remove(key)?,
         };
+        growth += value.map_or(0, size) - old.map_or(0, |old| size(old.value()));
     }
-    Ok(())
+    Ok(Growth(growth))
 }
 
-pub(super) fn delete_rows(write: &WriteTransaction, table: u64) -> Result<(), redb::Error> {
-    write.delete_table(definition(&name(table)))?;
-    Ok(())
+pub(super) fn delete_rows(write: &WriteTransaction, table: u64) -> Result<Growth, redb::Error> {
+    delete(write, &name(table))
 }
 
 /// Deletes the tables of snapshots that were never installed.
-pub(super) fn delete_orphans(write: &WriteTransaction, meta: &Meta) -> Result<(), redb::Error> {
+pub(super) fn delete_orphans(write: &WriteTransaction, meta: &Meta) -> Result<Growth, redb::Error> {
     let used: BTreeSet<String> = meta.heads.values().map(|head| name(head.table)).collect();
     let names: Vec<String> = write.list_tables()?.map(|table| table.name().to_owned()).collect();
-    for name in names.iter().filter(|name| name.starts_with(ROWS_PREFIX) && !used.contains(*name)) {
-        write.delete_table(definition(name))?;
-    }
-    Ok(())
+    let orphans = names.iter().filter(|name| name.starts_with(ROWS_PREFIX) && !used.contains(*name));
+    orphans.map(|name| delete(write, name)).sum()
+}
+
+fn delete(write: &WriteTransaction, name: &str) -> Result<Growth, redb::Error> {
+    let bytes = total_bytes(&write.open_table(definition(name))?.stats()?);
+    write.delete_table(definition(name))?;
+    Ok(Growth(-bytes.cast_signed()))
 }
 
 fn name(table: u64) -> String {

@@ -16,15 +16,15 @@ use super::*;
 use crate::error::OpenError;
 use crate::format::encode;
 
-const FOLDER: &str = "/durable";
+pub(super) const FOLDER: &str = "/durable";
 const STORE: StoreInfo = StoreInfo { id: 7, shards: 1, copies: 1 };
 const TERM: Term = Term { number: 1, leader: ReplicaId(1) };
 
-fn open_as(node: &str) -> Result<(Arc<Disk>, Vec<Machine>), OpenError> {
+pub(super) fn open_as(node: &str) -> Result<(Arc<Disk>, Vec<Machine>), OpenError> {
     Disk::open(Path::new(FOLDER), &node.parse().unwrap())
 }
 
-fn found() -> (Arc<Disk>, Machine) {
+pub(super) fn found() -> (Arc<Disk>, Machine) {
     let (disk, _) = open_as("a").unwrap();
     let heads = BTreeMap::from([(0, Head::founding(0, &"a".parse().unwrap()))]);
     let machine = disk.join(STORE, heads).unwrap().remove(0);
@@ -155,7 +155,7 @@ fn a_missing_journal_and_a_flipped_bit_are_errors_that_name_the_cure() {
         }
         for _ in 0..2 {
             let Err(error @ OpenError::Damaged { .. }) = open_as("a") else { panic!("{file:?} has passed") };
-            assert!(error.to_string().contains("delete the folder /durable and restart"), "{error}");
+            assert!(error.to_string().contains("keep the folder /durable"), "{error}");
         }
     }
 }
@@ -185,11 +185,14 @@ fn a_newer_format_is_reported_before_its_log_is_read() {
     let volume = Volume::new(9);
     let _process = volume.mount().enter();
     let (disk, machine) = found();
-    let write = disk.database.begin_write().unwrap();
-    write.open_table(redb::TableDefinition::<(), u32>::new("format")).unwrap().insert((), 99).unwrap();
-    write.commit().unwrap();
+    let upgrade = |write: &WriteTransaction| {
+        write.open_table(redb::TableDefinition::<(), u32>::new("format"))?.insert((), 99)?;
+        Ok(Growth(0))
+    };
+    locked(&disk.contents).file.commit(upgrade).unwrap();
     drop((disk, machine));
     storage::replace(&Path::new(FOLDER).join("journal.wal"), b"unknown").unwrap();
+    storage::remove(&Path::new(FOLDER).join("journal.redb")).unwrap();
     assert!(matches!(open_as("a"), Err(OpenError::NewerFormat { format: 99, .. })));
 }
 

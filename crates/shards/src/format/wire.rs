@@ -32,6 +32,8 @@ pub(crate) enum Request {
     Replica { store: u64, shard: ShardId, request: ReplicaRequest },
     /// A [`Factor`]. For the leader of shard 0, which commits a new replication factor. Only members send it.
     SetFactor { store: u64, copies: u8 },
+    /// Nothing. The sender's disk is full, which it repeats every few seconds, or it has room again. Only members send it.
+    Room { is_full: bool },
 }
 
 /// The answer to one attempt of a request. The variants of `E` begin with those of [`Error`].

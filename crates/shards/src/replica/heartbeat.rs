@@ -247,18 +247,25 @@ impl Node {
         let others: Vec<_> =
             peers.open().filter(|(node, peer)| peer.store == Some(store) && members.contains(node)).collect();
         let kinds: BTreeSet<_> = others.iter().flat_map(|(_, peer)| &peer.kinds).chain(&own_kinds).collect();
-        let present = |is_stopping, version, own: &[String], replicas: &[Hosted]| Present {
+        let present = |node, is_stopping, version, own: &[String], replicas: &[Hosted]| Present {
+            is_full: self.is_full(node),
             is_stopping,
             version,
             lacks_kind: own.len() < kinds.len(),
             replicas: replicas.iter().map(|hosted| (hosted.shard, hosted.id)).collect(),
         };
         let (version, factor) = (self.disk.version(), *locked(&self.factor));
-        let own = present(self.is_stopping.load(Ordering::Relaxed), version, &own_kinds, &own_replicas);
+        let own = present(
+            &self.context.me,
+            self.is_stopping.load(Ordering::Relaxed),
+            version,
+            &own_kinds,
+            &own_replicas,
+        );
         let only_this = BTreeMap::from([(self.context.me.clone(), own)]);
         let mut layout = Layout { preferences, present: only_this, version, factor };
         for (node, peer) in &others {
-            let peer = present(peer.is_stopping, peers.version(node), &peer.kinds, &peer.replicas);
+            let peer = present(node, peer.is_stopping, peers.version(node), &peer.kinds, &peer.replicas);
             layout.present.insert((*node).clone(), peer);
         }
         drop(peers);

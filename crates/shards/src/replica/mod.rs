@@ -13,6 +13,7 @@ mod report;
 mod serving;
 mod shard;
 mod transport;
+mod upkeep;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -29,7 +30,9 @@ use tokio::sync::Notify;
 use self::peers::Peers;
 use self::placement::Layout;
 pub use self::recovery::Recovery;
+pub(crate) use self::recovery::has_quorum;
 use self::shard::Shard;
+use self::upkeep::FullPeers;
 use crate::clock::Clock;
 use crate::disk::{Broken, Disk, Machine};
 use crate::error::Error;
@@ -59,6 +62,7 @@ pub(crate) struct Node {
     /// Held while a replica is created or deleted.
     hosting: tokio::sync::Mutex<()>,
     peers: Mutex<Peers>,
+    full_peers: Mutex<FullPeers>,
     clock: Arc<Clock>,
     /// Shared, so that an unreachable node is logged once and not once for each shard.
     outages: Outages,
@@ -90,6 +94,7 @@ impl Node {
             shards: Mutex::default(),
             hosting: tokio::sync::Mutex::new(()),
             peers: Mutex::default(),
+            full_peers: Mutex::default(),
             clock: Arc::default(),
             outages: Outages::new("the durable store"),
             layout: watch::Sender::new(Arc::default()),
@@ -108,6 +113,9 @@ impl Node {
             let _broken = node.start_replica(machine).await;
         }
         node.spawn(checkpoints::run(Arc::clone(&node)));
+        node.spawn(Arc::clone(&node).watch_room());
+        node.spawn(Arc::clone(&node).scrub());
+        node.spawn(Arc::clone(&node).return_space());
         node.tasks.spawn(heartbeat::run(Arc::clone(&node)));
         node.tasks.spawn(heartbeat::follow_sessions(Arc::clone(&node)));
         unfinished.disarm();
@@ -119,7 +127,7 @@ impl Node {
         self.disk.health.failed().await;
         match self.is_restored.load(Ordering::Relaxed) {
             true => Problem::RestoredFolder,
-            false => Problem::Disk { reason: self.disk.health.cause() },
+            false => self.disk.health.problem(),
         }
     }
 
@@ -158,6 +166,10 @@ impl Node {
                 self.hear(from, heartbeat, postcard::from_bytes(rest).ok());
                 let (heartbeat, trailer) = self.heartbeat();
                 Answer::done(&(Greeting::Open(heartbeat), trailer)).send(responder);
+            }
+            Request::Room { is_full } => {
+                self.hear_room(from, is_full);
+                Answer::done(&()).send(responder);
             }
             Request::Map => match own {
                 Some(store) => {

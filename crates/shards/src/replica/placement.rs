@@ -32,6 +32,8 @@ pub(super) struct Present {
     pub(super) version: u32,
     /// Other members have a kind that this one does not.
     pub(super) lacks_kind: bool,
+    /// Its disk is about to fail a write, which would stop its replicas.
+    pub(super) is_full: bool,
     pub(super) replicas: BTreeMap<ShardId, ReplicaId>,
 }
 
@@ -82,7 +84,9 @@ impl Placement<'_> {
         keep.extend(others.drain(..missing.min(others.len())));
         // Any node can store a kind's keys, but only one that runs it can serve them.
         let present = |id: &ReplicaId| self.layout.present.get(&self.membership.nodes[id]);
-        keep.sort_by_key(|id| present(id).is_some_and(|present| present.lacks_kind));
+        keep.sort_by_key(|id| {
+            present(id).map_or((false, false), |present| (present.lacks_kind, present.is_full))
+        });
 
         let is_fit = |id: &ReplicaId| self.is_alive(*id) && self.is_available(&self.membership.nodes[id]);
         if !is_fit(&leader) {
@@ -153,7 +157,9 @@ mod tests {
             let is_stopping = present.contains(&format!("{letter}!"));
             let lacks_kind = present.contains(&format!("{letter}?"));
             let version = if present.contains(&format!("{letter}<")) { 1 } else { 2 };
-            layout.present.insert(node(letter), Present { is_stopping, version, lacks_kind, replicas });
+            layout
+                .present
+                .insert(node(letter), Present { is_stopping, version, lacks_kind, is_full: false, replicas });
         }
         let nodes = voters.chars().chain(learners.chars()).map(|letter| (id(letter), node(letter))).collect();
         let membership = Membership { voters: vec![ids(voters)], nodes };

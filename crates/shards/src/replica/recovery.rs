@@ -36,27 +36,25 @@ impl Node {
             let (mut survivors, mut doubting) = (BTreeMap::new(), BTreeSet::new());
             for host in &hosts {
                 let (survivor, Trailer(is_in_doubt)): (Option<Survivor>, _) =
-                    self.ask(host, &ask(ReplicaRequest::Describe), WITHIN).await?;
+                    self.ask(host, &ask(ReplicaRequest::Describe), WITHIN).await.map_err(|_| silent(host))?;
                 doubting.extend(
                     survivor.as_ref().filter(|_| is_in_doubt == Some(true)).map(|survivor| survivor.id),
                 );
                 survivors.extend(survivor.map(|survivor| (host, survivor)));
             }
-            let best = survivors
-                .iter()
-                .max_by_key(|(_, survivor)| (survivor.last.is_some(), survivor.generation, survivor.last));
-            if best.is_some_and(|(_, best)| has_quorum(best, &survivors, &doubting)) {
+            if has_quorum(&survivors, &doubting) {
                 continue;
             }
+            let best = most_advanced(&survivors);
             if !is_dry_run {
                 // The clock keeps generations apart even if no replica is left to remember the last one.
                 let known = survivors.values().map(|survivor| survivor.generation).max().unwrap_or(0);
                 let generation = known.max(clock::own_ms() << 16) + 1 + host::random() % (1 << 16);
                 let (node, from) =
-                    best.map_or((&self.context.me, None), |(node, best)| (*node, Some(best.id)));
+                    best.map_or((&self.context.me, None), |(node, best)| (node, Some(best.id)));
                 self.ask::<()>(node, &ask(ReplicaRequest::Refound { from, generation }), WITHIN).await?;
             }
-            let survivor = best.filter(|(_, best)| best.last.is_some()).map(|(node, _)| (*node).clone());
+            let survivor = best.filter(|(_, best)| best.last.is_some()).map(|(node, _)| node.clone());
             recoveries.push(Recovery { shard, survivor });
         }
         Ok(recoveries)
@@ -70,11 +68,9 @@ impl Node {
                 _ if member == self.context.me => hosts.push(member),
                 Some(Standing::Open(heartbeat)) if heartbeat.store == self.disk.store() => hosts.push(member),
                 Some(Standing::Open(_) | Standing::Closed { has_files: false }) => {}
-                Some(Standing::Closed { has_files: true }) | None => {
-                    return Err(Error::unavailable(format_args!(
-                        "`{member}` may have replicas and does not answer: start it with the store open, or remove it if it is gone"
-                    )));
-                }
+                // It answers only if its files are damaged.
+                Some(Standing::Closed { has_files: true }) => hosts.push(member),
+                None => return Err(silent(&member)),
             }
         }
         Ok(hosts)
@@ -125,12 +121,20 @@ impl Node {
     }
 }
 
+fn silent(member: &NodeId) -> Error {
+    Error::unavailable(format_args!(
+        "`{member}` may have replicas and does not answer: start it with the store open, or remove it if it is gone"
+    ))
+}
+
+fn most_advanced<'a>(survivors: &'a BTreeMap<&NodeId, Survivor>) -> Option<(&'a NodeId, &'a Survivor)> {
+    let survivors = survivors.iter().map(|(node, survivor)| (*node, survivor));
+    survivors.max_by_key(|(_, survivor)| (survivor.last.is_some(), survivor.generation, survivor.last))
+}
+
 /// Whether the survivors can elect a leader by the membership of the most advanced one. A replica in doubt needs all other voters.
-fn has_quorum(
-    best: &Survivor,
-    survivors: &BTreeMap<&NodeId, Survivor>,
-    doubting: &BTreeSet<ReplicaId>,
-) -> bool {
+pub(crate) fn has_quorum(survivors: &BTreeMap<&NodeId, Survivor>, doubting: &BTreeSet<ReplicaId>) -> bool {
+    let Some((_, best)) = most_advanced(survivors) else { return false };
     let survives = |id: &ReplicaId| survivors.values().any(|survivor| survivor.id == *id);
     let all_survive = best.membership.voter_ids().iter().all(survives);
     let votes = |id: &&ReplicaId| survives(id) && (all_survive || !doubting.contains(id));

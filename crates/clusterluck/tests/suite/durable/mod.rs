@@ -6,6 +6,7 @@ mod bank;
 mod calls;
 mod clocks;
 mod crashes;
+mod disks;
 mod failing;
 mod faults;
 mod golden;

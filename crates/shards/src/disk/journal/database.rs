@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use consensus::{LogWrite, ReplicaId};
-use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, TableError, WriteTransaction};
+use redb::{
+    Database, ReadableDatabase, ReadableTable, ReadableTableMetadata, TableDefinition, TableError,
+    WriteTransaction,
+};
 
 use super::Change;
 use crate::format::encode;
@@ -49,6 +52,12 @@ pub(super) fn begin_write(database: &Database) -> Result<WriteTransaction, redb:
     let mut write = database.begin_write()?;
     write.set_two_phase_commit(true);
     Ok(write)
+}
+
+/// Whether the pages of the entries take less than `bytes`. It reads them only if there are few.
+pub(super) fn holds_less(database: &Database, bytes: u64) -> Result<bool, redb::Error> {
+    let entries = database.begin_read()?.open_table(ENTRIES)?;
+    Ok(entries.len()? < 256 && crate::disk::state::total_bytes(&entries.stats()?) < bytes)
 }
 
 pub(super) fn write_epoch(write: &WriteTransaction, epoch: u64) -> Result<(), redb::Error> {

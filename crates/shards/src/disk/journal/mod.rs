@@ -9,7 +9,7 @@ mod queue;
 
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use consensus::{Entry, Flushed, LogState, LogWrite, Position, ReplicaId, Vote};
 use redb::{Database, WriteTransaction};
@@ -23,7 +23,8 @@ use crate::format::encode;
 use crate::sync::locked;
 
 pub(crate) struct Journal {
-    database: Database,
+    /// Only a compaction takes it exclusively.
+    database: RwLock<Database>,
     file: DatabaseFile,
     pub(super) health: Health,
     queue: Mutex<Queue>,
@@ -65,7 +66,7 @@ impl Journal {
     pub(super) fn new(file: DatabaseFile, database: Database, log: LogFile, health: Health) -> Self {
         let writer = Mutex::new(Writer { file: log, logged: Vec::new(), has_filled: false });
         let (queue, queued, checkpoint_wanted) = Default::default();
-        Self { database, file, health, queue, queued, checkpoint_wanted, writer }
+        Self { database: database.into(), file, health, queue, queued, checkpoint_wanted, writer }
     }
 
     /// Commits the records that the log held when it was opened. If more may have followed, all `replicas` are in doubt. It blocks.
@@ -157,6 +158,19 @@ impl Journal {
         writer.has_filled = false;
         if (capacity, checksums) != (writer.file.log.capacity_bytes(), writer.file.log.checksums()) {
             self.replace_log(&mut writer, capacity, checksums)?;
+        }
+        drop(writer);
+        self.shrink()
+    }
+
+    /// Returns the space that a lagging replica has needed. It waits until few entries are left, so it is quick, and flushes go on.
+    fn shrink(&self) -> Result<(), Broken> {
+        let used_bytes = self.file.used_bytes().map_err(|error| self.health.fail_file(&error.into()))?;
+        if used_bytes >= SHRINK_BYTES_MIN
+            && self.using(|database| database::holds_less(database, SHRINK_BYTES_MIN / 4))?
+            && let Ok(mut database) = self.database.try_write()
+        {
+            self.file.compact(&mut database).map_err(|error| self.health.fail_file(&error))?;
         }
         Ok(())
     }
@@ -256,7 +270,8 @@ impl Journal {
     }
 
     fn using<T>(&self, work: impl FnOnce(&Database) -> Result<T, redb::Error>) -> Result<T, Broken> {
-        work(&self.database).map_err(|error| self.health.fail_file(&self.file.classify(error)))
+        let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
+        work(&database).map_err(|error| self.health.fail_file(&self.file.classify(error)))
     }
 }
 
@@ -281,3 +296,5 @@ impl Writer {
 pub(super) const LOG_BYTES_MIN: usize = 1 << 20;
 /// Twice what may be applied between two checkpoints.
 const LOG_BYTES_MAX: u64 = 32 << 20;
+/// A smaller database is not worth compacting.
+const SHRINK_BYTES_MIN: u64 = 4 << 20;

@@ -1,0 +1,260 @@
+//! Rot, damaged files and full disks.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use clusterluck::Builder;
+use clusterluck::durable::{Error, OpenError, Problem, Status};
+use clusterluck::sim::{self, Damage, Place, SECOND};
+
+use super::notebook::Step::Write;
+use super::notebook::{App, Site, in_a_world, on_nodes};
+
+const STATE: &str = "/data/durable/state.redb";
+const SECRET: &str = "the only line of ada";
+const CAPACITY_BYTES: u64 = 32 << 20;
+const VALUE_BYTES: usize = 250_000;
+
+/// Stores a line, and waits for the checkpoint.
+async fn store_secret(site: &Site) -> sim::Result {
+    site.call("n1", "ada", [Write(SECRET.into())]).await?;
+    site.world.run_for(6 * SECOND).await;
+    Ok(())
+}
+
+async fn state_file(site: &Site, node: &str) -> sim::Result<Vec<u8>> {
+    Ok(site.on(node, |_| async { storage::read(Path::new(STATE)).unwrap() }).await?)
+}
+
+/// Flips a bit of the line in a node's state.
+async fn rot(site: &Site, node: &str) -> sim::Result {
+    let file = state_file(site, node).await?;
+    let places: Vec<_> = (0..file.len()).filter(|at| file[*at..].starts_with(SECRET.as_bytes())).collect();
+    assert!(!places.is_empty(), "{node} has not stored the line");
+    for at in places {
+        assert!(site.world.damage_file(node, STATE, Damage::Bit, Place::Offset(at as u64)));
+    }
+    Ok(())
+}
+
+async fn status(site: &Site, node: &str) -> Option<Status> {
+    site.on(node, |app| async move { app.store.status() }).await.ok().flatten()
+}
+
+async fn until(site: &Site, node: &str, seconds: u32, holds: impl Fn(&Status) -> bool) {
+    for _ in 0..2 * seconds {
+        if status(site, node).await.is_some_and(|status| holds(&status)) {
+            return;
+        }
+        site.world.run_for(SECOND / 2).await;
+    }
+    panic!("{node} after {seconds} s: {:?}", status(site, node).await);
+}
+
+fn is_rebuilt(status: &Status) -> bool {
+    let is_whole = |shard: &clusterluck::durable::ShardStatus| {
+        shard.is_serving
+            && shard.replicas.len() == 3
+            && shard.replicas.iter().all(|replica| replica.behind == Some(0))
+    };
+    status.disk.rebuilds == 1 && status.problems.is_empty() && status.shards.iter().all(is_whole)
+}
+
+fn is_refused(status: &Status) -> bool {
+    matches!(status.problems[..], [Problem::Damaged { obstacle: Some(_), .. }]) && status.disk.rebuilds == 0
+}
+
+fn is_full(status: &Status) -> bool {
+    status.problems.iter().any(|problem| matches!(problem, Problem::DiskFull { .. }))
+}
+
+async fn set(site: &Site, number: usize) -> Result<(), Error> {
+    let set = move |app: Arc<App>| async move {
+        app.store.registers("files").set(&number.to_string(), "x".repeat(VALUE_BYTES)).await.map(drop)
+    };
+    site.on("n1", set).await.unwrap()
+}
+
+async fn remove(site: &Site, numbers: impl Iterator<Item = usize>) -> sim::Result {
+    for number in numbers {
+        let remove = move |app: Arc<App>| async move {
+            app.store.registers::<String>("files").remove(&number.to_string()).await
+        };
+        site.on("n1", remove).await??;
+    }
+    Ok(())
+}
+
+async fn available_bytes(site: &Site, node: &str) -> u64 {
+    site.on(node, |_| async { storage::free_space(Path::new("/data")).unwrap().available_bytes })
+        .await
+        .unwrap()
+}
+
+#[test]
+fn the_scrub_finds_a_byte_that_rots_on_a_running_leader_and_the_node_is_rebuilt() {
+    on_nodes(3, |site| async move {
+        store_secret(&site).await?;
+        let (leader, other) = site.leader("n1", "ada").await;
+        rot(&site, &leader).await?;
+        until(&site, &leader, 90, is_rebuilt).await;
+        until(&site, &other, 10, |status| status.disk.scrub_passes > 0 && status.disk.rebuilds == 0).await;
+        let names =
+            site.on(&leader, |_| async { storage::list(Path::new("/data/durable")).unwrap() }).await?;
+        assert!(names.contains(&"state.redb.damaged".to_owned()), "{names:?}");
+        site.world.kill(&other);
+        assert_eq!(site.lines(&leader, "ada").await, [SECRET]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_founder_that_starts_damaged_keeps_its_files_until_the_others_have_a_quorum() {
+    on_nodes(3, |site| async move {
+        store_secret(&site).await?;
+        rot(&site, "n1").await?;
+        ["n1", "n2"].iter().for_each(|node| site.world.kill(node));
+        site.world.restart("n1");
+        site.world.run_for(8 * SECOND).await;
+        until(&site, "n1", 1, is_refused).await;
+        site.world.restart("n2");
+        until(&site, "n1", 20, is_rebuilt).await;
+        assert_eq!(site.lines("n1", "ada").await, [SECRET]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_damaged_majority_keeps_its_files_until_an_operator_recovers_the_store() {
+    on_nodes(3, |site| async move {
+        store_secret(&site).await?;
+        for node in ["n1", "n2"] {
+            rot(&site, node).await?;
+        }
+        ["n1", "n2"].iter().for_each(|node| site.world.kill(node));
+        ["n1", "n2"].iter().for_each(|node| site.world.restart(node));
+        until(&site, "n1", 10, is_refused).await;
+        let before = state_file(&site, "n1").await?;
+        site.world.run_for(10 * SECOND).await;
+        until(&site, "n1", 1, is_refused).await;
+        until(&site, "n2", 1, is_refused).await;
+        assert!(state_file(&site, "n1").await? == before);
+        let recovered =
+            site.on("n3", |app| async move { app.store.recover_accepting_loss().await }).await??;
+        assert!(recovered.len() == 4 && recovered.iter().all(|shard| shard.survivor == "n3".parse().ok()));
+        for node in ["n1", "n2"] {
+            until(&site, node, 20, is_rebuilt).await;
+        }
+        assert_eq!(site.lines("n1", "ada").await, [SECRET]);
+        Ok(())
+    });
+}
+
+#[test]
+fn the_only_replica_of_a_shard_is_never_given_up() {
+    in_a_world(|world| async move {
+        let service = |builder: Builder| async {
+            let cluster = builder.start().await?;
+            let store = cluster.durable().founder("n1").shards(8).copies(1).open().await?;
+            let notes = store.spawn(super::notebook::KIND, |_: &str| super::notebook::Notebook::default())?;
+            Ok(App { cluster, store, notes })
+        };
+        let site = Site::of(&world, world.start(2, service).await?).await?;
+        store_secret(&site).await?;
+        let (leader, _) = site.leader("n1", "ada").await;
+        rot(&site, &leader).await?;
+        world.kill(&leader);
+        world.restart(&leader);
+        world.run_for(8 * SECOND).await;
+        until(&site, &leader, 1, is_refused).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_single_node_that_has_lost_its_state_founds_no_new_store() {
+    in_a_world(|world| async move {
+        let service = |builder: Builder| async {
+            let cluster = builder.start().await?;
+            let has_state = storage::remove(Path::new(STATE)).is_ok();
+            let opened = cluster.durable().shards(1).open().await;
+            assert_eq!(matches!(opened, Err(OpenError::Damaged { .. })), has_state, "{opened:?}");
+            Ok((cluster, opened.err()))
+        };
+        let nodes = world.start(1, service).await?;
+        world.run_for(SECOND).await;
+        world.kill("n1");
+        world.restart("n1");
+        world.run_for(SECOND).await;
+        let error = nodes.on("n1", |node| async move { node.1.as_ref().unwrap().to_string() }).await?;
+        assert!(error.contains("state.redb is missing") && error.contains("keep the folder"), "{error}");
+        Ok(())
+    });
+}
+
+#[test]
+fn disks_that_fill_together_warn_and_then_reject_only_writes_that_add_data() {
+    on_nodes(3, |site| async move {
+        site.world.members().iter().for_each(|node| site.world.limit_disk(node, CAPACITY_BYTES));
+        let (mut stored, mut has_warned) = (0, false);
+        let error = loop {
+            match set(&site, stored).await {
+                Ok(()) => stored += 1,
+                Err(error) => break error,
+            }
+            site.world.run_for(SECOND / 50).await;
+            let problems = status(&site, "n1").await.unwrap().problems;
+            has_warned |= matches!(problems[..], [Problem::DiskLow { .. }]);
+        };
+        assert!(error.is_disk_full() && has_warned, "{error}");
+        for node in site.world.members() {
+            assert!(available_bytes(&site, &node).await < CAPACITY_BYTES / 5);
+        }
+        assert!(stored * VALUE_BYTES > 18 << 20, "{stored} values");
+        let read = site.on("n2", |app| async move { app.store.registers::<String>("files").get("0").await });
+        assert_eq!(read.await??.value().map(String::len), Some(VALUE_BYTES));
+
+        remove(&site, (0..stored).step_by(4)).await?;
+        for node in site.world.members() {
+            until(&site, &node, 30, |status| status.store.is_some() && !is_full(status)).await;
+        }
+        set(&site, 0).await?;
+
+        remove(&site, 1..stored).await?;
+        for node in site.world.members() {
+            until(&site, &node, 30, |status| status.problems.is_empty() && status.disk.used_bytes < 4 << 20)
+                .await;
+        }
+        site.world.run_for(SECOND).await;
+        assert!(available_bytes(&site, "n1").await > CAPACITY_BYTES * 2 / 3);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_full_node_hands_over_and_its_shards_stop_growing_only_when_a_quorum_needs_it() {
+    on_nodes(3, |site| async move {
+        let (leader, _) = site.leader("n1", "ada").await;
+        let others: Vec<_> = site.world.members().into_iter().filter(|node| *node != leader).collect();
+        let fill = async |node: &str| {
+            let total_bytes =
+                site.on(node, |_| async { storage::free_space(Path::new("/data")).unwrap().total_bytes });
+            let used_bytes = total_bytes.await.unwrap() - available_bytes(&site, node).await;
+            site.world.limit_disk(node, used_bytes + (1 << 20));
+            until(&site, node, 5, is_full).await;
+            site.world.run_for(SECOND).await;
+        };
+        fill(&leader).await;
+        assert_ne!(site.leader("n1", "ada").await.0, leader);
+        site.call("n1", "ada", [Write("one".into())]).await?;
+        fill(&others[0]).await;
+        assert_eq!(site.leader("n1", "ada").await.0, others[1]);
+        assert!(site.call("n1", "ada", [Write("two".into())]).await.unwrap_err().is_disk_full());
+        assert!(site.cast("n1", "ada", [Write("two".into())]).await.unwrap_err().is_disk_full());
+        assert_eq!(site.lines("n1", "ada").await, ["one"]);
+        site.world.repair_disk(&leader);
+        site.world.run_for(3 * SECOND).await;
+        assert_eq!(site.call("n1", "ada", [Write("three".into())]).await?, ["one", "three"]);
+        Ok(())
+    });
+}

@@ -1,0 +1,194 @@
+//! The space on a node's volume. A commit that runs out of it stops the node's replicas, so the store stops growing earlier.
+//!
+//! ```text
+//! 0        floor      reserve             warning                     total
+//! |----------|-----------|-------------------|--------------------------|  available
+//!     Full    Full, unless state.redb has      Enough
+//!             free pages; then Low
+//! ```
+//!
+//! Deletes work in the reserve: redb copies a page before it frees one.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use storage::Space;
+use tokio::sync::Notify;
+
+use crate::status::Problem;
+use crate::sync::locked;
+
+pub(crate) struct Room {
+    usage: Mutex<Usage>,
+    checkpoint_bytes: AtomicUsize,
+    /// The last measurement may be out of date.
+    pub(crate) changed: Notify,
+}
+
+/// The volume, and `state.redb` on it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Usage {
+    /// `None` where it cannot be measured. Commits then find out by failing.
+    volume: Option<Volume>,
+    is_full: bool,
+    pub(crate) used_bytes: u64,
+    /// The free pages within `used_bytes`. Between two counts the sizes of rows stand in for those of pages.
+    pub(crate) reusable_bytes: u64,
+    /// What the rows have lost since the pages were last counted.
+    uncounted_bytes: u64,
+    /// Whether rows were deleted since the file was opened.
+    has_shrunk: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Volume {
+    available_bytes: u64,
+    total_bytes: u64,
+}
+
+impl Room {
+    pub(super) fn new() -> Self {
+        Self {
+            usage: Mutex::default(),
+            checkpoint_bytes: CHECKPOINT_BYTES_MAX.into(),
+            changed: Notify::new(),
+        }
+    }
+
+    pub(crate) fn usage(&self) -> Usage {
+        *locked(&self.usage)
+    }
+
+    /// Whether the node should give up all space that it can do without.
+    pub(super) fn is_low(&self) -> bool {
+        self.usage().volume.is_some_and(|volume| volume.available_bytes < volume.warning_bytes())
+    }
+
+    /// How much may be applied before a checkpoint. It falls with the free space, because a small row can copy a whole page.
+    pub(super) fn checkpoint_bytes(&self) -> usize {
+        self.checkpoint_bytes.load(Ordering::Relaxed)
+    }
+
+    /// `unsaved_bytes` are applied, and still need their pages.
+    pub(super) fn measured(&self, space: Option<Space>, unsaved_bytes: u64) {
+        let volume = space.map(|space| Volume {
+            // redb rounds a page up to a power of two.
+            available_bytes: space.available_bytes.saturating_sub(2 * unsaved_bytes),
+            total_bytes: space.total_bytes,
+        });
+        let bytes = volume.and_then(|volume| usize::try_from(volume.available_bytes / 128).ok());
+        let bytes = bytes.unwrap_or(usize::MAX).clamp(CHECKPOINT_BYTES_MIN, CHECKPOINT_BYTES_MAX);
+        self.checkpoint_bytes.store(bytes, Ordering::Relaxed);
+        locked(&self.usage).set_volume(volume);
+    }
+
+    /// A commit has changed the size of the rows by `growth_bytes`.
+    pub(super) fn committed(&self, used_bytes: u64, growth_bytes: i64) {
+        let mut usage = locked(&self.usage);
+        let truncated = usage.used_bytes.saturating_sub(used_bytes);
+        usage.used_bytes = used_bytes;
+        usage.reusable_bytes = usage
+            .reusable_bytes
+            .saturating_sub_signed(growth_bytes)
+            .saturating_sub(truncated)
+            .min(used_bytes);
+        usage.uncounted_bytes = usage.uncounted_bytes.saturating_sub_signed(growth_bytes);
+        usage.has_shrunk |= usage.uncounted_bytes >= COUNT_BYTES_MIN;
+        self.changed.notify_one();
+    }
+
+    /// The pages in use take `live_bytes`.
+    pub(super) fn counted(&self, used_bytes: u64, live_bytes: u64) {
+        let mut usage = locked(&self.usage);
+        (usage.used_bytes, usage.uncounted_bytes) = (used_bytes, 0);
+        usage.reusable_bytes = used_bytes.saturating_sub(live_bytes);
+        self.changed.notify_one();
+    }
+}
+
+impl Usage {
+    /// Whether this node asks its shards to stop growing.
+    pub(crate) fn is_full(self) -> bool {
+        self.is_full
+    }
+
+    pub(crate) fn problem(self) -> Option<Problem> {
+        let volume @ Volume { available_bytes, .. } = self.volume?;
+        if self.is_full {
+            return Some(Problem::DiskFull { available_bytes });
+        }
+        let is_low = available_bytes + self.reusable_bytes < volume.warning_bytes();
+        is_low.then_some(Problem::DiskLow { available_bytes })
+    }
+
+    /// How much of the volume the entries for lagging replicas may take. With none, a short lag would cost a snapshot.
+    pub(crate) fn spare_bytes(self) -> u64 {
+        self.volume.map_or(u64::MAX, |volume| volume.available_bytes / 8)
+    }
+
+    /// A count reads all rows, so it waits until a part of them has been deleted.
+    pub(crate) fn needs_count(self) -> bool {
+        self.uncounted_bytes >= (self.live_bytes() / 8).max(COUNT_BYTES_MIN)
+    }
+
+    /// Whether copying the rows to a new file is worth it, and the copy fits.
+    pub(crate) fn needs_rewrite(self) -> bool {
+        self.reusable_bytes >= self.live_bytes().max(REWRITE_BYTES_MIN) && self.fits(self.live_bytes())
+    }
+
+    /// Whether the volume takes `bytes` above its floor.
+    pub(super) fn fits(self, bytes: u64) -> bool {
+        self.volume.is_none_or(|volume| volume.available_bytes >= bytes + volume.floor_bytes())
+    }
+
+    /// Whether only compaction can end the shortage. The free pages do not help: redb may prefer the holes of a sparse file.
+    pub(super) fn needs_compaction(self) -> bool {
+        !self.fits(0) && self.volume.is_some_and(|volume| self.reusable_bytes >= volume.floor_bytes())
+    }
+
+    /// Whether the files should be reopened, which compacts them. Only new deletes are a reason to try that again.
+    pub(crate) fn needs_reopening(self) -> bool {
+        self.has_shrunk && self.needs_compaction()
+    }
+
+    fn live_bytes(self) -> u64 {
+        self.used_bytes - self.reusable_bytes
+    }
+
+    fn set_volume(&mut self, volume: Option<Volume>) {
+        self.volume = volume;
+        self.is_full = volume.is_some_and(|volume| {
+            // A node at the limit would otherwise take and hand over its shards all the time.
+            let margin_bytes = if self.is_full { volume.reserve_bytes() / 8 } else { 0 };
+            !self.fits(margin_bytes)
+                || volume.available_bytes + self.reusable_bytes < volume.reserve_bytes() + margin_bytes
+        });
+    }
+}
+
+impl Volume {
+    fn warning_bytes(self) -> u64 {
+        (self.total_bytes / 5).clamp(2 * RESERVE_BYTES_MIN, WARNING_BYTES_MAX)
+    }
+
+    fn reserve_bytes(self) -> u64 {
+        (self.total_bytes / 10).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX)
+    }
+
+    fn floor_bytes(self) -> u64 {
+        self.reserve_bytes() / 2
+    }
+}
+
+/// Applied changes stay in memory until a checkpoint, once as entries and once as rows.
+const CHECKPOINT_BYTES_MAX: usize = 16 << 20;
+/// Less would make a checkpoint of every entry.
+const CHECKPOINT_BYTES_MIN: usize = 64 << 10;
+/// Room for one batch, in the journal and in the state.
+const RESERVE_BYTES_MIN: u64 = 2 << 20;
+/// Several checkpoints at full speed.
+const RESERVE_BYTES_MAX: u64 = 256 << 20;
+const WARNING_BYTES_MAX: u64 = 4 << 30;
+const COUNT_BYTES_MIN: u64 = 512 << 10;
+/// Less is not worth a new file.
+const REWRITE_BYTES_MIN: u64 = 2 << 20;

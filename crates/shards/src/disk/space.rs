@@ -1,0 +1,55 @@
+//! What a [`Disk`] does about its space: it measures the volume, counts its free pages, and returns them.
+
+use std::sync::atomic::Ordering;
+
+use super::state_file::Rewrite;
+use super::{Broken, Disk, aside, state};
+use crate::sync::locked;
+
+impl Disk {
+    /// Measures the volume, and gives up damaged files if space is low. It keeps no file locked, so it may outlast the node.
+    pub(crate) async fn measure(&self) -> Result<(), Broken> {
+        let folder = self.path.clone();
+        let space = self.health.blocking(move || Ok(storage::free_space(&folder).ok())).await?;
+        self.room.measured(space, self.unsaved.load(Ordering::Relaxed) as u64);
+        if self.room.is_low() && self.may_have_aside.swap(false, Ordering::Relaxed) {
+            let folder = self.path.clone();
+            let remove = move || aside::remove(&folder);
+            netkernel::host::blocking(remove).await.map_err(|error| self.health.fail(error))?;
+            self.room.changed.notify_one();
+        }
+        Ok(())
+    }
+
+    /// The numbers of all tables of rows.
+    pub(crate) fn tables(&self) -> Result<Vec<u64>, Broken> {
+        locked(&self.contents).file.read(state::tables)
+    }
+
+    /// The size of a table's pages. It reads all of them, which delays checkpoints and no write.
+    pub(crate) fn count_pages(&self, table: u64) -> Result<u64, Broken> {
+        locked(&self.contents).file.read(|read| state::page_bytes(read, table))
+    }
+
+    pub(crate) fn counted(&self, live_bytes: u64) -> Result<(), Broken> {
+        self.room.counted(locked(&self.contents).file.used_bytes()?, live_bytes);
+        Ok(())
+    }
+
+    /// One step of rewriting `state.redb`.
+    pub(crate) fn rewrite(&self, is_first_step: bool) -> Result<Rewrite, Broken> {
+        let mut contents = locked(&self.contents);
+        self.health.check()?;
+        let step = contents.file.rewrite(is_first_step)?;
+        if step == Rewrite::Done {
+            contents.move_readers()?;
+            self.scrub.follow(contents.file.scrubber()?);
+        }
+        Ok(step)
+    }
+
+    /// Frees the file that a rewrite has replaced. False while a snapshot still reads it.
+    pub(crate) fn close_replaced(&self) -> bool {
+        locked(&self.contents).file.close_replaced()
+    }
+}

@@ -1,0 +1,56 @@
+//! Whether a node may give up its damaged files: only if every shard has a quorum without it.
+//!
+//! The node has stopped its replicas before it asks, and a damaged node reports no replica. So of two damaged nodes, at least one
+//! finds the other missing. The replicas that a node gets afterwards have new ids, and count only once they are voters.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use netkernel::{Net, NodeId};
+use serde::de::DeserializeOwned;
+
+use crate::format::{Answer, Map, ReplicaRequest, Request, Survivor, Trailer, encode, server_name};
+use crate::replica::has_quorum;
+
+/// Why the other members cannot rebuild this node now. `None` if they can.
+pub(crate) async fn obstacle(net: &dyn Net, others: &[NodeId]) -> Option<String> {
+    let (mut hosts, mut store) = (Vec::new(), None);
+    for member in others {
+        if let Some(map) = ask::<Map>(net, member, &Request::Map).await.filter(|map| map.store.is_valid()) {
+            if store.replace(map.store).is_some_and(|other| other.id != map.store.id) {
+                return Some("the other members have different stores".to_owned());
+            }
+            hosts.push(member);
+        }
+    }
+    let Some(store) = store else { return Some(ALONE.to_owned()) };
+    let mut silent: BTreeSet<&NodeId> = others.iter().filter(|member| !hosts.contains(member)).collect();
+    for shard in 0..store.shards {
+        let request = Request::Replica { store: store.id, shard, request: ReplicaRequest::Describe };
+        let (mut survivors, mut doubting) = (BTreeMap::new(), BTreeSet::new());
+        for host in &hosts {
+            match ask::<(Option<Survivor>, Trailer<bool>)>(net, host, &request).await {
+                Some((Some(survivor), Trailer(is_in_doubt))) => {
+                    doubting.extend((is_in_doubt == Some(true)).then_some(survivor.id));
+                    survivors.insert(*host, survivor);
+                }
+                Some((None, _)) => {}
+                None => drop(silent.insert(host)),
+            }
+        }
+        hosts.retain(|host| !silent.contains(host));
+        if !has_quorum(&survivors, &doubting) {
+            let silent: Vec<_> =
+                silent.iter().map(|node| format!(", and `{node}` is down or damaged")).collect();
+            return Some(format!("shard {shard} has no quorum without this node{}", silent.concat()));
+        }
+    }
+    None
+}
+
+async fn ask<R: DeserializeOwned>(net: &dyn Net, to: &NodeId, request: &Request) -> Option<R> {
+    Answer::decode(&net.call(to, &server_name(), encode(request), WITHIN).await.ok()?).ok()
+}
+
+pub(crate) const ALONE: &str = "no other member has the store open";
+const WITHIN: Duration = Duration::from_secs(2);

@@ -1,0 +1,165 @@
+//! The care of a node's files while it runs: it scrubs them, returns their free space, and keeps its shards from filling them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use consensus::Membership;
+use netkernel::{NodeId, host};
+use tokio::time::Instant;
+
+use super::Node;
+use crate::disk::{Broken, Disk, Rewrite};
+use crate::format::Request;
+use crate::status::{DiskStatus, Status};
+use crate::sync::locked;
+
+/// The members that have said that their disks are full, and when. It decides progress, and never safety.
+pub(super) type FullPeers = BTreeMap<NodeId, Instant>;
+
+impl Node {
+    /// Adds the state of the files.
+    pub(crate) fn describe_disk(&self, status: &mut Status) {
+        let (usage, scrub) = (self.disk.room.usage(), &self.disk.scrub);
+        status.problems.extend(usage.problem());
+        status.disk = DiskStatus {
+            used_bytes: usage.used_bytes,
+            reusable_bytes: usage.reusable_bytes,
+            scrub_passes: scrub.passes.load(Ordering::Relaxed),
+            scrubbed_bytes: scrub.verified_bytes.load(Ordering::Relaxed),
+            ..status.disk
+        };
+    }
+
+    /// Measures the volume after each commit and while writes arrive, and tells the leaders when it is full.
+    pub(super) async fn watch_room(self: Arc<Self>) -> Result<(), Broken> {
+        let mut told = (false, Instant::now());
+        loop {
+            self.disk.measure().await?;
+            let is_full = self.disk.room.usage().is_full();
+            if is_full != told.0 || (is_full && told.1.elapsed() >= TICK) {
+                told = (is_full, Instant::now());
+                self.tell_room(is_full);
+            }
+            self.limit_shards();
+            if tokio::time::timeout(TICK, self.disk.room.changed.notified()).await.is_ok() {
+                tokio::time::sleep(MEASURE_PAUSE).await;
+            }
+        }
+    }
+
+    fn tell_room(self: &Arc<Self>, is_full: bool) {
+        self.news.notify_one();
+        let peers: Vec<NodeId> = locked(&self.peers).open().map(|(peer, _)| peer.clone()).collect();
+        for peer in peers {
+            let node = Arc::clone(self);
+            // A lost notice is repeated, or expires.
+            self.tasks
+                .spawn(async move { drop(node.ask::<()>(&peer, &Request::Room { is_full }, TICK).await) });
+        }
+    }
+
+    pub(super) fn hear_room(&self, from: &NodeId, is_full: bool) {
+        let mut peers = locked(&self.full_peers);
+        peers.retain(|peer, heard| peer != from && heard.elapsed() < NOTICE_LIFE);
+        peers.extend(is_full.then(|| (from.clone(), Instant::now())));
+        drop(peers);
+        self.limit_shards();
+        self.news.notify_one();
+    }
+
+    pub(super) fn is_full(&self, node: &NodeId) -> bool {
+        match *node == self.context.me {
+            true => self.disk.room.usage().is_full(),
+            false => locked(&self.full_peers).get(node).is_some_and(|heard| heard.elapsed() < NOTICE_LIFE),
+        }
+    }
+
+    fn limit_shards(&self) {
+        let layout = self.layout.borrow().clone();
+        let is_any_full = layout.present.keys().any(|node| self.is_full(node));
+        for shard in self.shards() {
+            let fullness = |node: &NodeId| layout.present.contains_key(node).then(|| self.is_full(node));
+            let has_room = !is_any_full || has_room(&shard.replica.status().membership, fullness);
+            self.disk.health.set_room(shard.number, has_room);
+        }
+    }
+
+    /// Reads a little of the files in each tick, and rests between two passes.
+    pub(super) async fn scrub(self: Arc<Self>) -> Result<(), Broken> {
+        let mut pause = SCRUB_REST;
+        loop {
+            tokio::time::sleep(pause).await;
+            let scrub = Arc::clone(&self.disk.scrub);
+            pause = if self.disk.health.blocking(move || scrub.step()).await? { SCRUB_REST } else { TICK };
+        }
+    }
+
+    /// Returns the space of deleted rows to the volume.
+    pub(super) async fn return_space(self: Arc<Self>) -> Result<(), Broken> {
+        loop {
+            tokio::time::sleep(TICK).await;
+            if self.disk.room.usage().needs_count() {
+                let mut live_bytes = 0;
+                for table in self.on_disk(Disk::tables).await? {
+                    live_bytes += self.on_disk(move |disk| disk.count_pages(table)).await?;
+                }
+                self.on_disk(move |disk| disk.counted(live_bytes)).await?;
+            }
+            let usage = self.disk.room.usage();
+            if usage.needs_rewrite() {
+                self.rewrite().await?;
+            } else if usage.needs_reopening() && self.may_pause() {
+                return Err(self.disk.health.fail("the disk is full, so the files are closed and compacted"));
+            }
+        }
+    }
+
+    async fn rewrite(&self) -> Result<(), Broken> {
+        let mut step = self.on_disk(|disk| disk.rewrite(true)).await?;
+        while step == Rewrite::Running {
+            tokio::time::sleep(REWRITE_PAUSE).await;
+            step = self.on_disk(|disk| disk.rewrite(false)).await?;
+        }
+        while !self.on_disk(|disk| Ok(disk.close_replaced())).await? {
+            tokio::time::sleep(TICK).await;
+        }
+        if step == Rewrite::Abandoned {
+            tokio::time::sleep(REWRITE_RETRY).await;
+        }
+        Ok(())
+    }
+
+    /// The disks of a shard fill together. Chance keeps their nodes apart, and each waits much longer while another is absent.
+    fn may_pause(&self) -> bool {
+        let (members, layout) = (self.context.topology.members(), self.layout.borrow().clone());
+        let is_anyone_absent = members.iter().any(|member| !layout.present.contains_key(member));
+        host::random().is_multiple_of(if is_anyone_absent { 64 } else { 4 })
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Disk) -> Result<T, Broken> + Send + 'static,
+    ) -> Result<T, Broken> {
+        let disk = Arc::clone(&self.disk);
+        self.disk.health.blocking(move || work(&disk)).await
+    }
+}
+
+/// A shard grows unless a quorum needs a voter that is full. `is_full` is `None` for a node that is absent.
+fn has_room(membership: &Membership, is_full: impl Fn(&NodeId) -> Option<bool>) -> bool {
+    membership.voters.iter().all(|voters| {
+        let nodes = || voters.iter().filter_map(|id| is_full(membership.nodes.get(id)?));
+        !nodes().any(|is_full| is_full) || nodes().filter(|is_full| !is_full).count() > voters.len() / 2
+    })
+}
+
+/// With 512 KiB a step, the scrub reads 21 GiB a day.
+const TICK: Duration = Duration::from_secs(2);
+const SCRUB_REST: Duration = Duration::from_secs(60);
+const NOTICE_LIFE: Duration = TICK.saturating_mul(4);
+const MEASURE_PAUSE: Duration = Duration::from_millis(5);
+/// Leaves the disk to the journal for most of the time.
+const REWRITE_PAUSE: Duration = Duration::from_millis(20);
+const REWRITE_RETRY: Duration = Duration::from_secs(60);
