@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use netkernel::BoxFuture;
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::address::LocalAddr;
@@ -105,6 +106,7 @@ impl<S: GenServer> Cx<S> {
         while let Some(ended) = tasks.try_join_next() {
             report(&process.pid, ended);
         }
+        let task: BoxFuture<'static, ()> = Box::pin(task);
         tasks.spawn_on(scope::carry(&process.pid, task), process.system.runtime());
     }
 
@@ -190,6 +192,7 @@ impl<S: GenServer> Cx<S> {
         let process = Arc::clone(&self.process);
         let helpers = &mut self.background().helpers;
         while helpers.try_join_next().is_some() {}
+        let task: BoxFuture<'static, ()> = Box::pin(task);
         helpers.spawn_on(task, process.system.runtime())
     }
 

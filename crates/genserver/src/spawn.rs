@@ -133,7 +133,8 @@ impl<S: GenServer> Spawn<S> {
             process.subject.get_or_init(|| subject);
         }
         system.register(process.clone())?;
-        system.run_server(runloop::run(Arc::clone(&process), server, resources, started, Traced::now()));
+        let life = runloop::run(Arc::clone(&process), server, resources, started, Traced::now());
+        system.run_server(Box::pin(life));
         Ok(process)
     }
 

@@ -34,6 +34,7 @@ pub mod sim;
 mod tasks;
 pub mod watch;
 
+use std::any::Any;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::pin::Pin;
@@ -111,6 +112,12 @@ pub fn values<K: Ord, V>(map: impl IntoIterator<Item = (K, V)>) -> impl Iterator
 ///
 /// Panics outside a tokio runtime.
 pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
+    let unbox = |output: Output| *output.downcast().expect("the work returns this type");
+    Blocking { task: start_blocking(Box::new(|| Box::new(work()))), unbox }
+}
+
+/// Not generic, because tokio compiles hundreds of functions for each type of task.
+fn start_blocking(work: Box<dyn FnOnce() -> Output + Send>) -> JoinHandle<Output> {
     #[cfg(feature = "sim")]
     if let Some(host) = sim::host(Seam::Blocking) {
         let (before, after) = (host.blocking_delay(), host.blocking_delay());
@@ -118,26 +125,31 @@ pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) ->
             clippy::disallowed_methods,
             reason = "the task stands for a thread, and the caller owns its handle"
         )]
-        return Blocking(tokio::spawn(async move {
+        return tokio::spawn(async move {
             tokio::time::sleep(before).await;
             sim::wait_for_disk().await;
             let result = work();
             tokio::time::sleep(after).await;
             result
-        }));
+        });
     }
-    Blocking(tokio::task::spawn_blocking(work))
+    tokio::task::spawn_blocking(work)
 }
+
+type Output = Box<dyn Any + Send>;
 
 /// The result of [`blocking`] work. Awaiting it by reference is cancel safe.
 #[derive(Debug)]
-pub struct Blocking<T>(JoinHandle<T>);
+pub struct Blocking<T> {
+    task: JoinHandle<Output>,
+    unbox: fn(Output) -> T,
+}
 
 impl<T> Future for Blocking<T> {
     type Output = Result<T, BlockingError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(context).map_err(BlockingError)
+        Pin::new(&mut self.task).poll(context).map_ok(self.unbox).map_err(BlockingError)
     }
 }
 

@@ -4,6 +4,8 @@ use tokio::runtime::Handle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
+use crate::BoxFuture;
+
 /// The tasks of a layer. They run until they are stopped. Clones share the tasks.
 #[derive(Debug, Clone)]
 pub struct Tasks {
@@ -30,6 +32,11 @@ impl Tasks {
 
     /// Runs a task until it ends, or until the tasks are stopped.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(Box::pin(task));
+    }
+
+    /// Not generic, because tokio compiles hundreds of functions for each type of task.
+    fn spawn_boxed(&self, task: BoxFuture<'static, ()>) {
         let stop = self.stop.clone();
         let task = async move {
             super::select! {

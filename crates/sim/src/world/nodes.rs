@@ -1,5 +1,6 @@
 //! Programs on machines: starting them, and running code in their processes.
 
+use std::any::Any;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -31,6 +32,9 @@ pub struct Crashed {
     pub name: String,
 }
 
+type Job = Box<dyn FnOnce(&Resident) -> BoxFuture<'static, Output> + Send>;
+type Output = Box<dyn Any + Send>;
+
 impl World {
     /// Adds `count` machines that run `program`, and waits until it has returned on all and the members agree on a ring.
     ///
@@ -54,18 +58,21 @@ impl World {
             let starting = program(B::boot(machine));
             Box::pin(async move { Ok(Arc::new(starting.await?) as Service) })
         });
+        let group =
+            Group { is_member: B::IS_MEMBER, rebuilt_folder: B::REBUILT_FOLDER, program, loads: Vec::new() };
+        Ok(Nodes { group: self.start_group(count, group).await?, world: self.clone(), service: PhantomData })
+    }
+
+    /// Returns the index of the group.
+    async fn start_group(&self, count: usize, group: Group) -> Result<usize> {
+        let is_member = group.is_member;
         let group = {
             let mut state = self.state();
-            state.groups.push(Group {
-                is_member: B::IS_MEMBER,
-                rebuilt_folder: B::REBUILT_FOLDER,
-                program,
-                loads: Vec::new(),
-            });
+            state.groups.push(group);
             state.groups.len() - 1
         };
         let add = |_| {
-            let name = self.state().unused_names(B::IS_MEMBER).next().expect("numbers do not run out");
+            let name = self.state().unused_names(is_member).next().expect("numbers do not run out");
             self.add_machine(name, group)
         };
         let machines: Vec<usize> = (0..count).map(add).collect();
@@ -79,12 +86,12 @@ impl World {
             late => late,
         };
         failed.map_err(|obstacle| self.fail(obstacle, "start"))?;
-        if B::IS_MEMBER {
+        if is_member {
             self.until(START_LIMIT, || self.has_one_ring())
                 .await
                 .map_err(|obstacle| self.fail(obstacle, "start"))?;
         }
-        Ok(Nodes { world: self.clone(), group, service: PhantomData })
+        Ok(group)
     }
 
     pub(super) fn add_machine(&self, name: String, group: usize) -> usize {
@@ -142,7 +149,7 @@ impl World {
     pub(super) async fn execute<A, T, F>(
         &self,
         machine: usize,
-        take: impl FnOnce(&Resident) -> A,
+        take: fn(&Resident) -> A,
         work: impl FnOnce(A) -> F + Send + 'static,
     ) -> std::result::Result<T, Crashed>
     where
@@ -150,6 +157,15 @@ impl World {
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
+        let job: Job = Box::new(move |resident| {
+            let taken = take(resident);
+            Box::pin(async move { Box::new(work(taken).await) as Output })
+        });
+        Ok(*self.execute_job(machine, job).await?.downcast().expect("the work returns this type"))
+    }
+
+    /// Not generic, so that it is not compiled again for each call in a test.
+    async fn execute_job(&self, machine: usize, job: Job) -> std::result::Result<Output, Crashed> {
         let (process, crashed) = {
             let state = self.state();
             (state.process(machine), Crashed { name: state.machines[machine].name.clone() })
@@ -172,10 +188,10 @@ impl World {
             let mut state = self.state();
             let caller = state.running.map_or(machine, |caller| caller.machine);
             let resident = &state.machines[machine].resident;
-            let (taken, ended) = (take(resident), resident.ended.clone());
+            let (work, ended) = (job(resident), resident.ended.clone());
             let (world, sender) = (self.clone(), Arc::clone(&sender));
             let task = async move {
-                let output = work(taken).await;
+                let output = work.await;
                 if world.state().is_alive(process)
                     && let Some(sender) = sender.lock().ok().and_then(|mut sender| sender.take())
                 {
