@@ -9,7 +9,7 @@ mod upgrade;
 mod world;
 
 use std::num::{NonZeroU32, NonZeroU64};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -38,11 +38,11 @@ enum Kind {
     Fuzz,
     /// The tests of the crates without I/O under miri (nightly with the miri component)
     Miri,
-    /// Rolling upgrades from the latest release to today's build, with calls, tables and locks under load
+    /// Rolling upgrades from the latest release to today's build, with calls, tables, locks and durable servers under load
     Upgrade,
     /// Elections among lock voters of the latest release and of today's build
     MixedVoters,
-    /// The guide's runbooks on real processes, with their limit of 5 s for an unreadable key, and a rolling restart of 20 nodes
+    /// The guide's runbooks on real processes, with their limit of 5 s for an unreadable key; a rolling restart of 20 nodes; the durable bank
     Runbooks,
 }
 
@@ -55,15 +55,14 @@ pub(crate) struct Arguments {
     /// Everything random in the run derives from it
     #[arg(long, default_value = "1")]
     seed: NonZeroU32,
-    /// Of miri's packages, or of the fuzz targets, those whose name has this in it
+    /// Run only the miri packages or fuzz targets whose name contains this; for `upgrade`, only `traffic` or `durable`
     #[arg(long, default_value = "")]
     only: String,
-    /// Of `sim`, `keyed`, `tables`, `locks`, `world`, `voters` and `durable`: so many seeds and no more; fewer within the time are a failure
+    /// For the simulators: run exactly this many seeds, and fail if the time runs out first
     #[arg(long)]
     seeds: Option<NonZeroU64>,
-    /// Of `upgrade` and `mixed-voters`: a folder with the released `clusterluck`, `traffic` or both; a missing program is built
-    #[arg(long, value_name = "FOLDER")]
-    released_programs: Option<PathBuf>,
+    #[command(flatten)]
+    prebuilt: upgrade::Prebuilt,
 }
 
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
@@ -71,8 +70,8 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let seed = arguments.seed.get();
     let only = &arguments.only;
     ensure!(
-        only.is_empty() || matches!(arguments.kind, Kind::Fuzz | Kind::Miri),
-        "--only is for fuzz and miri"
+        only.is_empty() || matches!(arguments.kind, Kind::Fuzz | Kind::Miri | Kind::Upgrade),
+        "--only is for fuzz, miri and upgrade"
     );
     let seeds = arguments.seeds.map(NonZeroU64::get);
     let verdict = match arguments.kind {
@@ -87,8 +86,8 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         Kind::Fuzz => fuzz::run(root, limit, seed, only)?,
         Kind::Miri => miri::run(root, limit, seed, only)?,
         Kind::Runbooks => runbooks::run(root, limit)?,
-        Kind::Upgrade => upgrade::run(root, limit, arguments.released_programs.as_deref())?,
-        Kind::MixedVoters => upgrade::mixed_voters(root, limit, arguments.released_programs.as_deref())?,
+        Kind::Upgrade => upgrade::run(root, limit, &arguments.prebuilt, only)?,
+        Kind::MixedVoters => upgrade::mixed_voters(root, limit, &arguments.prebuilt)?,
     };
     let value = arguments.kind.to_possible_value().expect("no kind is hidden");
     let run = format!("deep {} of {}, seed {seed}", value.get_name(), commit(root)?);

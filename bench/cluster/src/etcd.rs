@@ -7,9 +7,9 @@ use std::process::Command;
 use bytes::{BufMut, Bytes};
 use h2::client::SendRequest;
 use tempfile::TempDir;
+use testkit::{Process, free_ports, until_ok};
 use tokio::net::TcpStream;
 
-use crate::process::{Process, free_ports, until_ok};
 use crate::{Failure, VALUE_BYTES};
 
 pub struct Etcd {
@@ -39,7 +39,7 @@ impl Etcd {
                     return Ok(client);
                 }
             }
-            Err("no member leads".into())
+            Err(Failure::from("no member leads"))
         };
         let client = until_ok(leader).await?;
         client.call("etcdserverpb.Lease/LeaseGrant", &[&[1 << 3, 120][..], &LEASE].concat()).await?;

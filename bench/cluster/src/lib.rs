@@ -7,7 +7,6 @@ pub mod etcd;
 pub mod load;
 pub mod nodes;
 pub mod objects;
-pub mod process;
 pub mod redis;
 
 use std::time::Duration;

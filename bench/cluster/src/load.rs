@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use testkit::Process;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::Failure;
-use crate::process::Process;
 
 /// One call of a load.
 #[derive(Clone, Copy)]

@@ -1,18 +1,18 @@
 //! A cluster whose nodes are child processes of the benchmark.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use clusterluck::netkernel::Cookie;
 use clusterluck::{Builder, Client, Cluster};
 use tempfile::TempDir;
+use testkit::Process;
 use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
 
 use crate::counter::{Counter, KIND};
-use crate::process::Process;
 use crate::{Failure, PATIENCE};
 
 pub const TABLE: &str = "values";
@@ -50,7 +50,7 @@ impl Nodes {
             nodes.processes.push(process);
             nodes.addresses.push(address);
         }
-        nodes.processes.iter_mut().try_for_each(|process| read_line(process).map(drop))?;
+        block_in_place(|| nodes.processes.iter_mut().try_for_each(|process| process.line().map(drop)))?;
         Ok(nodes)
     }
 
@@ -74,9 +74,10 @@ impl Nodes {
 
     /// Shuts a node down, unless it was killed.
     pub fn stop(&mut self, index: usize) -> Result<(), Failure> {
-        let child = &mut self.processes[index].0;
-        drop(child.stdin.take());
-        block_in_place(|| child.wait())?;
+        let process = &mut self.processes[index];
+        if process.status().is_none() {
+            block_in_place(|| process.stop())?;
+        }
         Ok(())
     }
 
@@ -84,7 +85,7 @@ impl Nodes {
     pub fn restart(&mut self, index: usize) -> Result<Duration, Failure> {
         let (began, seed) = (Instant::now(), &self.addresses[(index + 1) % self.addresses.len()]);
         (self.processes[index], self.addresses[index]) = self.spawn(index, Some(seed))?;
-        read_line(&mut self.processes[index])?;
+        block_in_place(|| self.processes[index].line())?;
         Ok(began.elapsed())
     }
 
@@ -104,17 +105,10 @@ impl Nodes {
         };
         let mut command = Command::new(&self.program);
         command.args(["node", &format!("n{index}"), &layer]).arg(self.folder.path()).args(seed);
-        let mut process = Process(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
-        let address = read_line(&mut process)?;
+        let mut process = Process::spawn(&mut command)?;
+        let address = block_in_place(|| process.line())?;
         Ok((process, address))
     }
-}
-
-/// Reads without a buffer that would swallow the next line.
-fn read_line(process: &mut Process) -> Result<String, Failure> {
-    let output = process.0.stdout.as_mut().ok_or("a node has an output")?;
-    Ok(block_in_place(|| BufReader::with_capacity(1, output).lines().next())
-        .ok_or("a node did not start")??)
 }
 
 fn builder(id: &str, folder: &Path) -> Builder {

@@ -12,11 +12,11 @@ use std::process::Command;
 use std::sync::Arc;
 
 use tempfile::TempDir;
+use testkit::{Process, free_ports, until_ok};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 
-use crate::process::{Process, free_ports, until_ok};
 use crate::{CALLERS, Failure};
 
 pub struct Objects {

@@ -4,11 +4,11 @@ use std::process::Command;
 use std::sync::Arc;
 
 use tempfile::TempDir;
+use testkit::{Process, free_ports, until_ok};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 
-use crate::process::{Process, free_ports, until_ok};
 use crate::{CALLERS, Failure};
 
 pub struct Redis {
@@ -28,7 +28,7 @@ impl Redis {
         command.args(["--appendonly", "yes", "--appendfsync", "always", "--dir"]).arg(folder.path());
         let (server, mut connections) = ([Process::silent(&mut command)?], Vec::new());
         for _ in 0..CALLERS {
-            let stream = until_ok(async || Ok(TcpStream::connect(("127.0.0.1", port)).await?)).await?;
+            let stream = until_ok(async || TcpStream::connect(("127.0.0.1", port)).await).await?;
             stream.set_nodelay(true)?;
             connections.push(Mutex::new(BufReader::new(stream)));
         }

@@ -4,17 +4,11 @@
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[path = "processes/namespaces.rs"]
-#[expect(dead_code, reason = "the benchmark `processes` uses the rest of it")]
-mod namespaces;
-
 use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
 use clusterluck::genserver::{CallError, Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, Wire};
@@ -22,6 +16,7 @@ use clusterluck::keyed::{Event, Keyed, Kind};
 use clusterluck::netkernel::Cookie;
 use clusterluck::{Client, Cluster};
 use serde::{Deserialize, Serialize};
+use testkit::{Network, Process, address, not_tested, this_test};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -116,35 +111,26 @@ async fn serve(cluster: &Cluster, books: &Keyed<Book>) {
 }
 
 /// A node in a process of its own.
-struct Process {
-    child: Child,
-    input: Option<ChildStdin>,
-    lines: Receiver<String>,
+struct Node {
+    process: Process,
     address: String,
     merged: BTreeSet<String>,
 }
 
-impl Process {
-    /// Starts a node by this command, which ends with the program.
+impl Node {
+    /// Starts a node by a command that runs the program of its next argument.
     fn start(mut command: Command, id: &str, listen: &str, cookie: &Path, meet: &str) -> Self {
-        command.args(["node", "--exact", "--nocapture"]);
-        command.env(NODE, format!("{id} {listen} {} {meet}", cookie.display()));
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (output, (sender, lines)) = (child.stdout.take().unwrap(), mpsc::sync_channel(1_024));
-        std::thread::spawn(move || {
-            let lines = BufReader::new(output).lines().map_while(Result::ok);
-            lines.map_while(|line| sender.send(line).ok()).for_each(drop);
-        });
-        let input = child.stdin.take();
-        let mut process = Self { child, input, lines, address: String::new(), merged: BTreeSet::new() };
-        process.address = process.hears("ready ");
-        process
+        command.args(this_test("node")).env(NODE, format!("{id} {listen} {} {meet}", cookie.display()));
+        let process = Process::spawn(&mut command).unwrap();
+        let mut node = Self { process, address: String::new(), merged: BTreeSet::new() };
+        node.address = node.hears("ready ");
+        node
     }
 
     /// The next line that begins so, without that.
     fn hears(&mut self, begin: &str) -> String {
         loop {
-            let line = self.lines.recv_timeout(2 * PATIENCE).unwrap();
+            let line = self.process.line().unwrap();
             self.merged.extend(line.strip_prefix("merged ").map(str::to_owned));
             if let Some(rest) = line.strip_prefix(begin) {
                 return rest.to_owned();
@@ -156,7 +142,7 @@ impl Process {
     fn sign(&mut self, key: &str, guest: u32) -> String {
         let begun = Instant::now();
         loop {
-            writeln!(self.input.as_mut().unwrap(), "{key} {guest}").unwrap();
+            self.process.send(&format!("{key} {guest}")).unwrap();
             let answer = self.hears("answer ");
             if answer.starts_with('{') {
                 return answer;
@@ -164,22 +150,6 @@ impl Process {
             assert!(begun.elapsed() < 2 * PATIENCE, "`{key}` is not served: {answer}");
         }
     }
-
-    fn stop(mut self) {
-        drop(self.input.take());
-        assert!(self.child.wait().unwrap().success());
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // One that has ended needs no end.
-        let _ended = self.child.kill().and_then(|()| self.child.wait());
-    }
-}
-
-fn this_program() -> Command {
-    Command::new(std::env::current_exe().unwrap())
 }
 
 /// Signs its own books one after the other, again and again.
@@ -224,10 +194,10 @@ fn a_rolling_restart_under_load_loses_no_call_and_no_state() {
     let folder = tempfile::tempdir().unwrap();
     let cookie = folder.path().join("cookie");
     Cookie::generate().unwrap().write_new_file(&cookie).unwrap();
-    let mut nodes: Vec<Process> = Vec::new();
-    let start = |at: usize, nodes: &[Process]| {
+    let mut nodes: Vec<Node> = Vec::new();
+    let start = |at: usize, nodes: &[Node]| {
         let meet = nodes.first().map_or("", |node| node.address.as_str());
-        Process::start(this_program(), &format!("n{at}"), "127.0.0.1:0", &cookie, meet)
+        Node::start(Command::new("env"), &format!("n{at}"), "127.0.0.1:0", &cookie, meet)
     };
     for at in 0..NODES {
         nodes.push(start(at, &nodes));
@@ -247,7 +217,7 @@ fn a_rolling_restart_under_load_loses_no_call_and_no_state() {
         load.spawn_on(caller.unwrap().sign_until(Arc::clone(&stop)), runtime.handle());
     }
     for at in 0..NODES {
-        nodes.remove(0).stop();
+        nodes.remove(0).process.stop().unwrap();
         nodes.push(start(at, &nodes));
     }
     stop.store(true, Ordering::Relaxed);
@@ -258,39 +228,29 @@ fn a_rolling_restart_under_load_loses_no_call_and_no_state() {
 
 #[test]
 fn both_sides_of_a_partition_serve_a_key_and_one_server_remains() {
-    let network = match namespaces::Network::new(3) {
+    let network = match Network::new("keyed", 3) {
         Ok(network) => network,
-        Err(why) => {
-            assert!(
-                std::env::var_os("CI_TEST_ALL").is_none(),
-                "CI_TEST_ALL needs network namespaces ({why})"
-            );
-            // Past the test harness, which shows nothing of a test that passes.
-            writeln!(std::io::stderr(), "NOT TESTED: a partition needs network namespaces ({why})").unwrap();
-            return;
-        }
+        Err(why) => return not_tested("a partition", &format!("network namespaces ({why:#})")),
     };
     let folder = tempfile::tempdir().unwrap();
     let cookie = folder.path().join("cookie");
     Cookie::generate().unwrap().write_new_file(&cookie).unwrap();
-    let mut nodes: Vec<Process> = Vec::new();
+    let mut nodes: Vec<Node> = Vec::new();
     for at in 0..3 {
-        let mut command = Command::new("ip");
-        command.args(["netns", "exec", &network.host(at)]).arg(std::env::current_exe().unwrap());
         let meet = nodes.first().map_or("", |node| node.address.as_str());
-        let listen = format!("{}:7022", namespaces::address(at));
-        nodes.push(Process::start(command, &format!("n{at}"), &listen, &cookie, meet));
+        let listen = format!("{}:7022", address(at));
+        nodes.push(Node::start(network.command(at), &format!("n{at}"), &listen, &cookie, meet));
     }
     let keys: Vec<String> = (0..KEYS).map(|key| key.to_string()).collect();
     for key in &keys {
         assert_eq!(nodes[0].sign(key, 0), "{0}");
     }
-    network.pass(&[0, 1], &[2], false).unwrap();
+    network.pass_both(&[0, 1], &[2], false).unwrap();
     for key in &keys {
         assert!(!nodes[0].sign(key, 1).contains('2'));
         assert!(!nodes[2].sign(key, 2).contains('1'));
     }
-    network.pass(&[0, 1], &[2], true).unwrap();
+    network.pass_both(&[0, 1], &[2], true).unwrap();
     let begun = Instant::now();
     for key in &keys {
         // Each side holds the other for down for a while yet.
@@ -303,7 +263,7 @@ fn both_sides_of_a_partition_serve_a_key_and_one_server_remains() {
         nodes.iter_mut().for_each(|node| drop(node.sign("0", 3)));
         assert!(begun.elapsed() < 2 * PATIENCE, "not every key's merge was told");
     }
-    nodes.into_iter().for_each(Process::stop);
+    nodes.iter_mut().for_each(|node| node.process.stop().unwrap());
 }
 
 const NODE: &str = "CLUSTERLUCK_TEST_NODE";

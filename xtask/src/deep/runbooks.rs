@@ -1,4 +1,4 @@
-//! The tests of the runbooks, with the limit that only an idle machine can be held to, and with more nodes.
+//! The runbooks, the rolling restart and the durable bank on real processes: at full size, and with a limit that needs an idle machine.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,8 +14,16 @@ pub(super) fn run(root: &Path, limit: Duration) -> Result<Verdict> {
     let mut test = cargo(root);
     // The whole workspace, so that the build of `cargo test --workspace` serves.
     test.args(["test", "--workspace", "--test", "binary"]).env("TEST_UNREADABLE_MS", "5000");
-    test.env("TEST_ROLLING_NODES", "20");
-    test.args(["--", "runbooks::", "rolling::", "--test-threads=1", "--nocapture"]);
+    test.env("TEST_FULL_SIZE", "1");
+    // At full size, one test of the runbooks follows them all.
+    test.args([
+        "--",
+        "runbooks::scaling_by_leave",
+        "rolling::",
+        "durable_faults::",
+        "--test-threads=1",
+        "--nocapture",
+    ]);
     let (stopwatch, mut rounds) = (Stopwatch::start(), 0);
     while rounds == 0 || stopwatch.passed() < limit {
         rounds += 1;

@@ -5,13 +5,16 @@
 //! both builds call all three without a pause and cast to the third. The three also hold a table and vote on locks. Two more
 //! members, one of each build, write to that table and take locks throughout: no acknowledged write and no held lock may be
 //! lost. At last one node goes back to the released build.
+//!
+//! The durable store is upgraded in a cluster of its own: see [`durable`].
 
 mod builds;
 mod clients;
+mod deposits;
+mod durable;
 mod nodes;
 mod voters;
 
-use std::fs;
 use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
@@ -19,48 +22,64 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use self::builds::Build;
+pub(super) use self::builds::Prebuilt;
 use self::clients::{Clients, Seen, Work};
 use self::nodes::Ring;
-pub(super) use self::voters::run as mixed_voters;
 use super::Verdict;
 use crate::released::LATEST;
 use crate::stopwatch::Stopwatch;
 
-/// Upgrades again and again until the time is up: at least once.
-pub(super) fn run(root: &Path, limit: Duration, prebuilt: Option<&Path>) -> Result<Verdict> {
-    if let Some(folder) = prebuilt {
-        ensure!(folder.is_dir(), "--released-programs: {} is not a folder", folder.display());
-    }
-    let builds = [builds::released(root, prebuilt)?, builds::today(root)?];
-    let folder = root.join("target/upgrade");
-    let stopwatch = Stopwatch::start();
-    let (mut rounds, mut total) = (0, Work::default());
-    while rounds == 0 || stopwatch.passed() < limit {
-        empty(&folder)?;
-        if let Err(error) = upgrade(&builds, &folder, &mut total) {
-            let logs = folder.display();
-            return Ok(Verdict::Failed(format!("upgrade {}: {error:#} (logs in {logs})", rounds + 1)));
+/// Runs both clusters, or only `traffic` or `durable`.
+pub(super) fn run(root: &Path, limit: Duration, prebuilt: &Prebuilt, only: &str) -> Result<Verdict> {
+    ensure!(["", "traffic", "durable"].contains(&only), "--only takes `traffic` or `durable`");
+    let builds = (only != "durable").then(|| prebuilt.builds(root)).transpose()?;
+    let binaries = (only != "traffic").then(|| prebuilt.command_lines(root)).transpose()?;
+    let (mut total, mut deposits) = (Work::default(), 0);
+    Ok(repeat(root, limit, |folder| {
+        let mut figures = Vec::new();
+        if let Some(builds) = &builds {
+            upgrade(builds, folder, &mut total)?;
+            let Work { calls, writes, grants, .. } = total;
+            figures.push(format!(
+                "{calls} calls, none lost at another node; {writes} writes and {grants} locks, none lost"
+            ));
         }
-        rounds += 1;
-    }
-    let Work { calls, writes, grants, .. } = total;
-    Ok(Verdict::Passed(format!(
-        "{rounds} upgrades of three nodes from {LATEST}; {calls} calls, none lost at another node; {writes} writes and {grants} locks, none lost"
-    )))
+        if let Some([released, new]) = &binaries {
+            deposits += durable::upgrade(released, new, folder)?;
+            figures.push(format!("{deposits} durable deposits, none lost or doubled"));
+        }
+        Ok(figures.join("; "))
+    }))
 }
 
-fn empty(folder: &Path) -> Result<()> {
-    if folder.exists() {
-        fs::remove_dir_all(folder).context("removing what the last run left")?;
+pub(super) fn mixed_voters(root: &Path, limit: Duration, prebuilt: &Prebuilt) -> Result<Verdict> {
+    let [released, new] = prebuilt.command_lines(root)?;
+    let figures = "in each, both builds won an election with the other's vote";
+    Ok(repeat(root, limit, |folder| voters::upgrade(&released, &new, folder).map(|()| figures.to_owned())))
+}
+
+/// Upgrades until the time is up, and at least once. Each round returns the figures so far.
+fn repeat(root: &Path, limit: Duration, mut round: impl FnMut(&Path) -> Result<String>) -> Verdict {
+    let (folder, stopwatch, mut rounds) = (root.join("target/upgrade"), Stopwatch::start(), 0);
+    loop {
+        rounds += 1;
+        match round(&folder) {
+            Ok(_) if stopwatch.passed() < limit => {}
+            Ok(figures) => {
+                return Verdict::Passed(format!("{rounds} upgrades of three nodes from {LATEST}; {figures}"));
+            }
+            Err(error) => {
+                return Verdict::Failed(format!("upgrade {rounds}: {error:#} (logs in {})", folder.display()));
+            }
+        }
     }
-    fs::create_dir_all(folder).context("making a folder for the nodes")
 }
 
 /// One upgrade. Adds the work that succeeded to `total`.
 fn upgrade(builds: &[Build; 2], folder: &Path, total: &mut Work) -> Result<()> {
     let [released, today] = builds;
     let mut ring = Ring::form(builds, folder)?;
-    let mut clients = Clients::start(builds, &ring)?;
+    let mut clients = Clients::start(builds, &ring.site)?;
     // The first report comes when the workers have joined and opened everything.
     let first = clients.report()?;
     ensure!(first.failed() == 0, "at the start: {}", first.failures());
@@ -75,7 +94,7 @@ fn upgrade(builds: &[Build; 2], folder: &Path, total: &mut Work) -> Result<()> {
         ensure!(calm.failed() == 0, "before `{id}` was stopped: {}", calm.failures());
         total.add(&calm);
 
-        let replaced = ring.replace(at, build);
+        let replaced = ring.replace(id, build);
         let agreed = replaced.and_then(|()| ring.agree());
         let agreed = match agreed {
             // Going back is no promise: what comes of it is only told.

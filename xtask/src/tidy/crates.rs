@@ -12,6 +12,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("clusterluck-hashring", &[]),
     ("clusterluck-storage", &[]),
     ("clusterluck-macros", &[]),
+    ("clusterluck-testkit", &[]),
     ("clusterluck-netkernel", &["clusterluck-storage"]),
     (
         "clusterluck-gossip",

@@ -13,8 +13,8 @@ use clusterluck::table::Table;
 use clusterluck_bench_cluster::counter::random_key;
 use clusterluck_bench_cluster::load::{Until, run};
 use clusterluck_bench_cluster::nodes::{self, Layer, Nodes, TABLE};
-use clusterluck_bench_cluster::process::Process;
 use clusterluck_bench_cluster::{CALLERS, Failure, VALUE_BYTES};
+use testkit::Process;
 use tokio::time::Instant;
 
 #[tokio::main]
@@ -46,7 +46,7 @@ async fn round(nodes: &Nodes, binary: &str, table: &Table<String>, writers: usiz
         Process::silent(nodes.command_line(binary)?.args(["table", TABLE, "backup"]).arg(file.path()))?;
     let during = p99_of_writes(table, writers, || {
         command_mb = command_mb.max(backup.peak_resident_mb());
-        match backup.0.try_wait()? {
+        match backup.status() {
             Some(status) if !status.success() => Err(format!("the backup failed: {status}").into()),
             status => Ok(status.is_some()),
         }

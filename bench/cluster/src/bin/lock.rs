@@ -8,8 +8,8 @@ use clusterluck::lock::Locks;
 use clusterluck_bench_cluster::etcd::{self, Etcd};
 use clusterluck_bench_cluster::load::{self, Call, Figures, ROUND, Until, row, run};
 use clusterluck_bench_cluster::nodes::{self, Layer, Nodes, VOTERS};
-use clusterluck_bench_cluster::process::Process;
 use clusterluck_bench_cluster::{CALLERS, Failure};
+use testkit::Process;
 use tokio::time::{Instant, sleep};
 
 #[tokio::main]
@@ -28,7 +28,7 @@ async fn main() -> Result<(), Failure> {
             let load = tokio::spawn(run(1, Until::Elapsed(ROUND), pair.clone()));
             sleep(ROUND / 4).await;
             if is_killed {
-                nodes.processes[index].0.kill()?;
+                nodes.processes[index].kill();
             }
             nodes.stop(index)?;
             slowest = load.await??.into_iter().map(|(_, latency)| latency).fold(slowest, Duration::max);

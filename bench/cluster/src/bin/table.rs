@@ -11,9 +11,9 @@ use clusterluck_bench_cluster::counter::random_key;
 use clusterluck_bench_cluster::etcd::Etcd;
 use clusterluck_bench_cluster::load::{self, Call, Figures, Until, row, run};
 use clusterluck_bench_cluster::nodes::{self, Layer, Nodes, TABLE};
-use clusterluck_bench_cluster::process::Process;
 use clusterluck_bench_cluster::redis::Redis;
 use clusterluck_bench_cluster::{CALLERS, Failure, VALUE_BYTES};
+use testkit::Process;
 use tokio::time::{Instant, sleep};
 
 #[tokio::main]

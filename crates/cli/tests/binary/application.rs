@@ -1,21 +1,18 @@
 //! `top`, the page and the metrics on an application with every layer. Its node runs in this process, beside a real one.
 
 use std::collections::BTreeSet;
-use std::process::Stdio;
 use std::time::Duration;
 
 use clusterluck::lock::Lock;
 use clusterluck::metrics::open_metrics;
 use clusterluck::prelude::*;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 use tokio::task::JoinSet;
 
 use crate::keyed::{Add, Cart, Touch};
-use crate::schemas::assert_valid;
-use crate::support::{Node, Place, eventually, in_time};
+use crate::support::{Node, Place, eventually, in_time, line_of, pace, running};
 use crate::terminal::Terminal;
 use crate::ui::{Page, chromium, dom};
 
@@ -52,7 +49,7 @@ impl<'a> Application<'a> {
         cart.call(Add(7)).timeout(PATIENCE).await.unwrap();
         let mut load = JoinSet::new();
         load.spawn(async move {
-            let mut ticks = tokio::time::interval(Duration::from_millis(20));
+            let mut ticks = pace(20);
             loop {
                 ticks.tick().await;
                 drop(cart.call(Add(0)).await);
@@ -91,8 +88,7 @@ async fn top_fits_a_terminal_and_shows_a_hostile_key_as_text() {
     for shown in ["2 members", r"<img src=x>\u{1b}… carts", "clerk 3 1,024 shop"] {
         assert!(words.contains(shown), "no {shown} in {frame}");
     }
-    let pid = Pid::from_raw(terminal.child.id().unwrap().try_into().unwrap()).unwrap();
-    kill_process(pid, Signal::INT).unwrap();
+    testkit::signal(terminal.child.id().unwrap(), Signal::INT).unwrap();
     assert!(terminal.ended().await.1);
 
     let update = application.entry.data(&["top", "-n", "1", "--interval", "200ms", "--timeout", "60s"]).await;
@@ -110,13 +106,11 @@ async fn top_goes_on_when_the_asked_node_is_killed_and_restarts() {
     let port = place.reserve_port();
     let one = place.node_at("n1", &port, &[]).await;
     let two = place.node("n2", &["--meet", &format!("127.0.0.1:{port}")]).await;
-    let mut running = top(&place, &one).stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(running.stdout.take().unwrap()).lines();
+    let mut updates = running(&mut top(&place, &one));
     let mut until = async |states: [&str; 2]| {
         loop {
-            let update: Value = serde_json::from_str(&lines.next_line().await.unwrap().unwrap()).unwrap();
-            assert_valid("top", &update);
-            if [0, 1].map(|at| update["data"]["members"][at]["state"].clone()) == states {
+            let update = line_of(&mut updates, "top").await;
+            if [0, 1].map(|at| update["members"][at]["state"].clone()) == states {
                 break;
             }
         }

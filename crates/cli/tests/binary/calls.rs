@@ -123,9 +123,9 @@ impl Bank {
     }
 
     fn command(&self, arguments: &[&str]) -> tokio::process::Command {
-        let mut command = self.place.binary();
-        command.args(["-p", &self.node.address().port().to_string(), "--cookie-file"]);
-        command.arg(self.place.cookie()).args(arguments);
+        let mut command = self.place.towards(&self.node.address().port().to_string());
+        // An unoptimised build takes most of a CPU second for megabytes of JSON. On a busy machine that exceeds the default of 5 s.
+        command.env("CLUSTERLUCK_TIMEOUT", "100s").args(arguments);
         command
     }
 
@@ -174,7 +174,8 @@ async fn a_shell_calls_what_rust_calls_and_numbers_stay_exact() {
 #[tokio::test]
 async fn a_message_may_come_from_standard_input() {
     let bank = Bank::open().await;
-    let text = "x".repeat(1 << 20);
+    // More than an argument or a pipe can hold.
+    let text = "x".repeat(1 << 18);
     let input = json!({"text": text, "times": 2}).to_string();
     let called = bank.piped(&["call", "account", "repeat", "-"], input.as_bytes()).await;
     assert_eq!(called.document()["data"], text.repeat(2));

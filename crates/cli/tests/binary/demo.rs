@@ -1,12 +1,25 @@
 //! The demonstration keeps its promises, and leaves nothing behind.
 
-use std::process::Stdio;
-
-use rustix::process::{Pid, Signal};
-use tokio::io::{AsyncBufReadExt, BufReader};
+use testkit::{Process, Signal, signal};
 
 use crate::schemas::assert_valid;
-use crate::support::{Place, eventually, in_time};
+use crate::support::{Node, Place, eventually};
+
+/// Starts the demo. Its standard error is the log.
+fn demo(place: &Place) -> Node<'_> {
+    let mut command = place.binary();
+    command.arg("demo");
+    place.spawn("demo", "", command)
+}
+
+/// The rest of its output.
+async fn rest(demo: &mut Process) -> String {
+    let mut said = String::new();
+    while let Some(line) = demo.next_line().await {
+        said += &line;
+    }
+    said
+}
 
 #[tokio::test]
 async fn all_its_claims_come_true() {
@@ -44,8 +57,7 @@ async fn kept_nodes_answer_until_they_are_stopped() {
             .run(&["-p", &port, "--cookie-file", kept["cookie_file"].as_str().unwrap(), "weights"])
             .await;
         assert_eq!(ids.document()["data"].as_object().unwrap().len(), 5, "{ids:?}");
-        let pid = i32::try_from(node["pid"].as_i64().unwrap()).unwrap();
-        rustix::process::kill_process(Pid::from_raw(pid).unwrap(), Signal::TERM).unwrap();
+        signal(u32::try_from(node["pid"].as_u64().unwrap()).unwrap(), Signal::TERM).unwrap();
     }
     eventually("they have stopped", async || processes_of(&place).is_empty()).await;
 }
@@ -55,43 +67,28 @@ async fn kept_nodes_answer_until_they_are_stopped() {
 #[tokio::test]
 async fn a_claim_that_does_not_come_true_is_a_failure() {
     let place = Place::new();
-    let mut child = place.binary().arg("demo").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    while !in_time(lines.next_line()).await.unwrap().expect("the demo goes on").contains("five nodes run") {}
+    let mut demo = demo(&place);
+    demo.process.line_with("five nodes run").await;
     let processes = processes_of(&place);
     let (elm, _) = processes.iter().find(|(_, line)| line.contains("start elm")).expect("elm runs");
-    rustix::process::kill_process(*elm, Signal::KILL).unwrap();
-    let mut said = String::new();
-    while let Some(line) = in_time(lines.next_line()).await.unwrap() {
-        said += &line;
-    }
-    let output = in_time(child.wait_with_output()).await.unwrap();
-    assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains('✗') && output.stderr.starts_with(b"error: "), "{said} {output:?}");
+    signal(*elm, Signal::KILL).unwrap();
+    let said = rest(&mut demo.process).await;
+    assert_eq!(demo.process.exited().await.code(), Some(1), "{said}");
+    assert!(said.contains('✗') && demo.process.log().starts_with("error: "), "{said}");
     assert_nothing_is_left(&place);
 }
 
 #[tokio::test]
 async fn an_interrupt_ends_all_of_it() {
     let place = Place::new();
-    let mut child = place.binary().arg("demo").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut demo = demo(&place);
     // By now nodes run and have logged that one is gone, and there is more to come.
-    while !in_time(lines.next_line())
-        .await
-        .unwrap()
-        .expect("the demo goes on")
-        .contains("have detected the failure")
-    {}
-    let pid = i32::try_from(child.id().unwrap()).unwrap();
-    rustix::process::kill_process(Pid::from_raw(pid).unwrap(), Signal::INT).unwrap();
-    while let Some(line) = in_time(lines.next_line()).await.unwrap() {
-        // That is for when something went wrong.
-        assert!(!line.contains("INFO"), "the nodes' logs are shown: {line}");
-    }
-    let output = in_time(child.wait_with_output()).await.unwrap();
-    assert_eq!(output.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&output.stderr).starts_with("error: interrupted"), "{output:?}");
+    demo.process.line_with("have detected the failure").await;
+    demo.signal(Signal::INT);
+    let said = rest(&mut demo.process).await;
+    assert!(!said.contains("INFO"), "the nodes' logs are shown although nothing went wrong: {said}");
+    assert_eq!(demo.process.exited().await.code(), Some(1));
+    assert!(demo.process.log().starts_with("error: interrupted"));
     assert_nothing_is_left(&place);
 }
 
@@ -100,22 +97,20 @@ async fn an_interrupt_ends_all_of_it() {
 #[tokio::test]
 async fn an_interrupt_ends_nodes_that_are_not_ready() {
     let place = Place::new();
-    let mut child = place.binary().args(["--json", "demo"]).stderr(Stdio::piped()).spawn().unwrap();
-    let starts = |(_, line): &(Pid, String)| line.contains("start ash");
+    let mut demo = demo(&place);
+    let starts = |(_, line): &(u32, String)| line.contains("start ash");
     eventually("a node starts", async || processes_of(&place).iter().any(starts)).await;
-    let pid = i32::try_from(child.id().unwrap()).unwrap();
-    rustix::process::kill_process(Pid::from_raw(pid).unwrap(), Signal::INT).unwrap();
-    assert_eq!(in_time(child.wait()).await.unwrap().code(), Some(1));
+    demo.signal(Signal::INT);
+    assert_eq!(demo.process.exited().await.code(), Some(1));
     eventually("its nodes have ended", async || processes_of(&place).is_empty()).await;
 }
 
 #[tokio::test]
 async fn its_nodes_end_even_if_it_is_killed() {
     let place = Place::new();
-    let mut child = place.binary().arg("demo").stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    while !in_time(lines.next_line()).await.unwrap().expect("the demo goes on").contains("five nodes run") {}
-    in_time(child.kill()).await.unwrap();
+    let mut demo = demo(&place);
+    demo.process.line_with("five nodes run").await;
+    demo.process.kill();
     eventually("its nodes have ended", async || processes_of(&place).is_empty()).await;
 }
 
@@ -131,11 +126,11 @@ fn assert_nothing_is_left(place: &Place) {
 }
 
 /// The command lines of processes that were told of this place, as far as the system tells, with their ids.
-fn processes_of(place: &Place) -> Vec<(Pid, String)> {
+fn processes_of(place: &Place) -> Vec<(u32, String)> {
     let Ok(all) = std::fs::read_dir("/proc") else { return Vec::new() };
     let process = |entry: std::io::Result<std::fs::DirEntry>| {
         let entry = entry.ok()?;
-        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+        let pid = entry.file_name().to_str()?.parse().ok()?;
         let line = std::fs::read(entry.path().join("cmdline")).ok()?;
         Some((pid, String::from_utf8_lossy(&line).replace('\0', " ")))
     };
@@ -149,7 +144,7 @@ impl Drop for Ended<'_> {
     fn drop(&mut self) {
         for (pid, _) in processes_of(self.0) {
             // It may have ended since.
-            let _ended_already = rustix::process::kill_process(pid, Signal::KILL);
+            let _ended_already = signal(pid, Signal::KILL);
         }
     }
 }

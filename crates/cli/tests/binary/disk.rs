@@ -36,7 +36,7 @@ async fn node_on_a_small_disk(place: &Place) -> Node<'_> {
 pub(crate) fn fill(place: &Place, node: &Node<'_>) -> PathBuf {
     let path = place.path().join("data").join("ballast");
     // The disk as the node sees it.
-    let seen = format!("/proc/{}/root{}", node.child.id().unwrap(), path.display());
+    let seen = format!("/proc/{}/root{}", node.process.id(), path.display());
     let mut file = File::create(&seen).unwrap();
     while file.write_all(&[0; 512]).is_ok() {}
     seen.into()

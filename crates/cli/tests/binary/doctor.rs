@@ -1,21 +1,17 @@
 //! `doctor` and `why`, of real nodes.
 
-use std::process::Stdio;
-
 use clusterluck::Cluster;
 use clusterluck::genserver::{Cx, GenServer, HandleCast, Outcome, Routes, Wire};
 use clusterluck::netkernel::Cookie;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, ChildStdout};
 
 use crate::guide::read;
 use crate::lab::Lab;
 use crate::proxy::Proxied;
 use crate::schemas::assert_valid;
-use crate::support::{Node, Place, eventually, in_time};
+use crate::support::{Node, Place, eventually, running};
 
 /// Three nodes that know each other.
 pub(crate) async fn three(place: &Place) -> [Node<'_>; 3] {
@@ -99,7 +95,7 @@ async fn two_nodes_that_are_cut_from_each_other_are_named_though_all_are_alive()
     let Some(lab) = Lab::new("d", 4).await else { return };
     let place = Place::new();
     let _nodes = lab.start(&place).await;
-    lab.pass_both(&[1], &[2], false).await;
+    lab.pass_both(&[1], &[2], false).unwrap();
     eventually("n1 and n2 are found to be parted", async || {
         let document = lab.run(&place, 0, &["doctor"]).await.document();
         codes(&document) == ["no-way"] && document["data"]["findings"][0]["about"] == json!(["n1", "n2"])
@@ -109,8 +105,8 @@ async fn two_nodes_that_are_cut_from_each_other_are_named_though_all_are_alive()
     assert_eq!(why["data"]["says"], "n2 answers, but is unreachable from n1");
 
     // Now whoever asks is the one that does not reach a member.
-    lab.pass_both(&[1], &[2], true).await;
-    lab.pass_both(&[0], &[3], false).await;
+    lab.pass_both(&[1], &[2], true).unwrap();
+    lab.pass_both(&[0], &[3], false).unwrap();
     eventually("n3 is found to be silent", async || {
         let document = lab.run(&place, 0, &["doctor"]).await.document();
         codes(&document) == ["silent"] && document["data"]["findings"][0]["about"] == json!(["n3"])
@@ -216,30 +212,18 @@ async fn a_gen_server_that_does_not_get_on_is_named_with_its_handler() {
 }
 
 /// A `doctor --watch` that asks by way of this node.
-struct Watcher {
-    said: BufReader<ChildStdout>,
-    _child: Child,
-}
+struct Watcher(testkit::Process);
 
 impl Watcher {
     fn of(node: &Node<'_>, place: &Place) -> Self {
-        let mut command = place.binary();
-        command.args(["--json", "-p", &node.port, "--cookie-file"]).arg(place.cookie());
-        let mut child = command.args(["doctor", "--watch", "1s"]).stdout(Stdio::piped()).spawn().unwrap();
-        Self { said: BufReader::new(child.stdout.take().unwrap()), _child: child }
+        Self(running(place.towards(&node.port).args(["--json", "doctor", "--watch", "1s"])))
     }
 
     /// The next document that it prints.
     async fn next(&mut self) -> Value {
-        let mut text = String::new();
-        loop {
-            let read = in_time(self.said.read_line(&mut text)).await.unwrap();
-            assert!(read > 0, "it ended after {text:?}");
-            if let Ok(document) = serde_json::from_str::<Value>(&text) {
-                eprintln!("the watcher printed {document}");
-                return document;
-            }
-        }
+        let document = self.0.next_document().await;
+        eprintln!("the watcher printed {document}");
+        document
     }
 
     /// The code of what it tells next, whom that is about, and whether it is over.

@@ -1,11 +1,9 @@
 //! The simulation's bank on real processes, disks and networks: under `kill -9`, `SIGSTOP` and partitions.
 //!
-//! `CLUSTERLUCK_TEST_NODES`, `CLUSTERLUCK_TEST_ROUNDS` and `CLUSTERLUCK_SEED` make other runs than the gate's. `--nocapture` shows the
-//! longest outages. They depend on the machine, so nothing asserts on them.
+//! `TEST_FULL_SIZE`, `CLUSTERLUCK_TEST_NODES`, `CLUSTERLUCK_TEST_ROUNDS` and `CLUSTERLUCK_SEED` make other runs than the gate's.
+//! `--nocapture` shows the longest outages. They depend on the machine, so nothing asserts on them.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,13 +17,13 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::lab::{Lab, address};
-use crate::support::{Node, Place, in_time};
+use crate::support::{Node, Place, in_time, sized};
 
 const TEST: &str = "durable_faults::the_bank_keeps_every_promise_on_real_processes";
 
 #[tokio::test]
 async fn the_bank_keeps_every_promise_on_real_processes() {
-    if std::env::var_os(LOG).is_some() {
+    if std::env::var_os(NODE).is_some() {
         return node().await;
     }
     let nodes = usize::try_from(setting("TEST_NODES", 3)).unwrap();
@@ -37,11 +35,10 @@ async fn the_bank_keeps_every_promise_on_real_processes() {
 
 /// This program again, as a node that ends with its input.
 async fn node() {
-    // To a file, because a pipe that nobody reads would stop the node.
-    let log = File::options().create(true).append(true).open(std::env::var_os(LOG).unwrap()).unwrap();
-    tracing_subscriber::fmt().with_writer(log).with_ansi(false).init();
+    tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
     let cluster = Builder::from_env().unwrap().start().await.unwrap();
-    cluster.durable().open().await.unwrap().spawn(KIND, Account::new).unwrap();
+    let store = cluster.durable().founder("n0").shards(sized(4, 16)).open().await.unwrap();
+    store.spawn(KIND, Account::new).unwrap();
     tokio::io::stdin().read_to_end(&mut Vec::new()).await.unwrap();
 }
 
@@ -50,9 +47,9 @@ async fn run(lab: &Lab, count: usize) {
     println!("seed {seed}, {count} nodes");
     let (mut random, mut callers) = (Random::new(seed), JoinSet::new());
     let nodes = (0..count).map(|at| start(lab, &place, at, count)).collect();
-    for _ in 0..CLIENTS {
+    for concurrent in sized(&[2, 1][..], &[3, 3, 3]) {
         let client = connect(&place, count).await;
-        for _ in 0..CALLERS_A_CLIENT {
+        for _ in 0..*concurrent {
             let load = recording.clone().load(client.durable(KIND), random.fork());
             let client = client.clone();
             callers.spawn(async move { (load.await, client) });
@@ -100,7 +97,7 @@ struct Bank<'a> {
 impl Bank<'_> {
     async fn kill_a_leader(&mut self) {
         let (at, began) = (self.leader().await, Instant::now());
-        self.nodes[at].child.kill().await.unwrap();
+        self.nodes[at].process.kill();
         self.outage("a leader is killed", began).await;
         self.nodes[at] = start(self.lab, self.place, at, self.nodes.len());
     }
@@ -110,11 +107,11 @@ impl Bank<'_> {
         let (at, began) = (self.leader().await, Instant::now());
         let hosts = self.nodes.len() + usize::from(from_callers);
         let others: Vec<usize> = (0..hosts).filter(|other| *other != at).collect();
-        self.lab.pass_both(&[at], &others, false).await;
+        self.lab.pass_both(&[at], &others, false).unwrap();
         let fault =
             if from_callers { "a leader is cut off from all" } else { "a leader is cut off from its peers" };
         self.outage(fault, began).await;
-        self.lab.pass_both(&[at], &others, true).await;
+        self.lab.pass_both(&[at], &others, true).unwrap();
     }
 
     /// It outlasts every timeout, and wakes with requests in its sockets as if it still led.
@@ -133,7 +130,7 @@ impl Bank<'_> {
         let (count, began) = (self.nodes.len(), Instant::now());
         self.nodes.iter().for_each(|node| node.signal(Signal::KILL));
         for at in 0..count {
-            self.nodes[at].child.wait().await.unwrap();
+            self.nodes[at].process.exited().await;
             self.nodes[at] = start(self.lab, self.place, at, count);
         }
         self.outage("all nodes are killed and restarted", began).await;
@@ -147,7 +144,12 @@ impl Bank<'_> {
             let is_ready = async || self.lab.run(self.place, at, &["ping", "--ready"]).await.success;
             crate::support::eventually("every node is ready", is_ready).await;
         }
-        in_time(self.recording.progress(OPERATIONS)).await;
+        self.progress().await;
+    }
+
+    /// The callers go on for a while: under each fault, and between two.
+    async fn progress(&self) {
+        in_time(self.recording.progress(sized(30, 100))).await;
     }
 
     /// The node that leads a random account, once the cluster has recovered.
@@ -170,7 +172,8 @@ impl Bank<'_> {
     async fn outage(&mut self, fault: &'static str, began: Instant) {
         println!("{:.1?}: {fault}", began - self.began);
         let (probes, mut writes) = (self.client.registers::<u64>("probes"), JoinSet::new());
-        for key in 0..PROBES {
+        // Enough keys for each shard to have some.
+        for key in 0..sized(24_u64, 128) {
             writes.spawn(probes.set(&key.to_string(), key).timeout(PATIENCE).into_future());
         }
         let errors: Vec<Error> = writes.join_all().await.into_iter().filter_map(Result::err).collect();
@@ -183,7 +186,7 @@ impl Bank<'_> {
         assert_eq!(errors, [], "writes have failed after {fault}");
         let longest = self.outages.entry(fault).or_default();
         *longest = began.elapsed().max(*longest);
-        in_time(self.recording.progress(OPERATIONS)).await;
+        self.progress().await;
     }
 
     async fn audit(&self) {
@@ -214,26 +217,10 @@ impl Bank<'_> {
     }
 }
 
-impl Drop for Bank<'_> {
-    fn drop(&mut self) {
-        for Node { id, .. } in self.nodes.iter().filter(|_| std::thread::panicking()) {
-            let log =
-                std::fs::read_to_string(self.place.path().join(format!("{id}.log"))).unwrap_or_default();
-            let lines: Vec<&str> = log.lines().collect();
-            eprintln!("--- the end of {id}.log\n{}", lines[lines.len().saturating_sub(60)..].join("\n"));
-        }
-    }
-}
-
 fn start<'a>(lab: &Lab, place: &'a Place, at: usize, count: usize) -> Node<'a> {
     let (id, others) = (format!("n{at}"), (0..count).filter(|other| *other != at));
-    let mut command = lab.command(at);
-    command.arg(std::env::current_exe().unwrap()).args(["--exact", TEST, "--nocapture"]);
-    command.env(LOG, place.path().join(format!("{id}.log")));
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("CLUSTERLUCK"))
-    {
-        command.env_remove(name);
-    }
+    let mut command = lab.program(place, at, &testkit::this_test(TEST));
+    command.env(NODE, "1");
     for (name, value) in [
         ("ID", id.clone()),
         ("LISTEN", endpoint(at)),
@@ -241,13 +228,10 @@ fn start<'a>(lab: &Lab, place: &'a Place, at: usize, count: usize) -> Node<'a> {
         ("EXPECT", count.to_string()),
         ("COOKIE_FILE", place.cookie().display().to_string()),
         ("DATA_DIR", place.path().join(&id).display().to_string()),
-        ("DURABLE", "n0".to_owned()),
     ] {
         command.env(format!("CLUSTERLUCK_{name}"), value);
     }
-    // Job control sends SIGCONT to the process group of the tests, which would thaw a frozen node.
-    command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
-    Node::of(place, &id, PORT.to_owned(), command.spawn().unwrap())
+    place.spawn(&id, PORT, command)
 }
 
 async fn connect(place: &Place, count: usize) -> Client {
@@ -267,16 +251,10 @@ fn setting(name: &str, default: u64) -> u64 {
     if value.is_empty() { default } else { value.parse().unwrap() }
 }
 
-/// Makes this program a node, and names its log file.
-const LOG: &str = "DURABLE_FAULTS_LOG";
+/// Makes this program a node.
+const NODE: &str = "DURABLE_FAULTS_NODE";
 const KIND: &str = "accounts";
 /// Where the lab looks for a node. Each has a host of its own.
 const PORT: &str = "7022";
-const CLIENTS: usize = 3;
-const CALLERS_A_CLIENT: usize = 3;
-/// Under each fault, and between two.
-const OPERATIONS: usize = 100;
-/// Enough keys for each of 16 shards to have some.
-const PROBES: u64 = 128;
 const FROZEN: Duration = Duration::from_secs(15);
 const PATIENCE: Duration = Duration::from_secs(100);

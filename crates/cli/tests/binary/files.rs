@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::process::Stdio;
 
 use clusterluck::netkernel::Cookie;
-use rustix::process::{Pid, Signal};
+use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -133,8 +133,7 @@ async fn interrupt(place: &Place, port: &str, arguments: &[&str], signal: Signal
         _ = tokio::io::copy(&mut requests, &mut to_node) => panic!("{arguments:?} has ended by itself"),
         relayed = in_time(tokio::io::copy(&mut answers, &mut to_command)) => assert_eq!(relayed.unwrap(), RELAYED_BYTES),
     }
-    let pid = Pid::from_raw(i32::try_from(child.id().unwrap()).unwrap()).unwrap();
-    rustix::process::kill_process(pid, signal).unwrap();
+    testkit::signal(child.id().unwrap(), signal).unwrap();
     // In a background job SIGINT is ignored. The lost connection then ends the command.
     drop((of_command, relay));
     assert!(!in_time(child.wait()).await.unwrap().success());

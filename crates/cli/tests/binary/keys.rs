@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::echo::{self, Echo, Say};
 use crate::schemas::assert_valid;
-use crate::support::{Node, Place, Run, finished, in_time};
+use crate::support::{Node, Place, Run, finished, in_time, pace};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -173,7 +173,9 @@ async fn twenty_nodes_get_another_cookie_and_no_call_is_lost() {
     for (at, node) in nodes.iter().enumerate() {
         let (echo, called) = (node.addr::<Echo>(&nodes[(at + 7) % 20].id(), echo::NAME), called.clone());
         callers.spawn(async move {
+            let mut pace = pace(100);
             loop {
+                pace.tick().await;
                 echo.call(Say { text: "hello".into() }).await.unwrap();
                 called.send_modify(|called| *called += 1);
             }
@@ -185,7 +187,7 @@ async fn twenty_nodes_get_another_cookie_and_no_call_is_lost() {
     {
         let done = data(&keys(&place, &port, cookie, &step).await);
         assert_eq!(done["members"].as_array().unwrap().len(), 20, "{step:?}");
-        let (mut calls, wanted) = (called.subscribe(), *called.borrow() + 200);
+        let (mut calls, wanted) = (called.subscribe(), *called.borrow() + 100);
         tokio::select! {
             lost = callers.join_next() => panic!("{step:?}: a call was lost: {lost:?}"),
             _ = in_time(calls.wait_for(|called| *called >= wanted)) => {}

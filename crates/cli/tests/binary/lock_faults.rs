@@ -12,9 +12,10 @@ use rustix::process::Signal;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Interval;
 
 use crate::proxy::Proxied;
-use crate::support::{Place, in_time, poll_pause};
+use crate::support::{Place, in_time, pace, poll_pause};
 use crate::{disk, mounts};
 
 const VOTERS: [&str; 3] = ["ash", "birch", "cedar"];
@@ -73,11 +74,18 @@ impl Record {
     }
 }
 
-async fn count_up(locks: Locks, counter: Table<Json>, record: Arc<Record>) {
+async fn count_up(
+    locks: Locks,
+    counter: Table<Json>,
+    record: Arc<Record>,
+    turns: Arc<tokio::sync::Mutex<Interval>>,
+) {
     loop {
         // While the voters are away there is none.
         let Ok(lock) = locks.write("counter").await else { continue };
         let lock = record.granted(lock);
+        // Holding the lock until the next tick paces all holders, and a fault finds the lock held.
+        turns.lock().await.tick().await;
         // The table may be out of reach as well, or have seen the next holder.
         if let Ok(mut claim) = counter.claim("counter", lock.token()).await {
             let read: u64 = claim.value().map_or(0, |value| value.as_str().parse().unwrap());
@@ -126,14 +134,16 @@ async fn sixty_four_holders_lose_no_increment_whatever_happens_to_the_voters() {
             .await;
     }
     let (record, mut holders, mut clusters) = (Arc::new(Record::default()), JoinSet::new(), Vec::new());
+    let turns = Arc::new(tokio::sync::Mutex::new(pace(100)));
     for (at, id) in [(4, "left"), (5, "right")] {
         let builder = Cluster::builder(id).cookie_file(place.cookie()).advertise(network.front(at));
         let cluster = builder.meet(network.front(0)).start().await.unwrap();
         network.order(&format!("{id}={}", cluster.listens_at().unwrap())).await;
         let counter = cluster.table::<Json>("counters").open().await.unwrap();
         let locks = cluster.locks(VOTERS).lease(LEASE).within(Duration::from_secs(100)).await.unwrap();
-        (0..32)
-            .for_each(|_| drop(holders.spawn(count_up(locks.clone(), counter.clone(), Arc::clone(&record)))));
+        for _ in 0..32 {
+            holders.spawn(count_up(locks.clone(), counter.clone(), Arc::clone(&record), Arc::clone(&turns)));
+        }
         clusters.push((cluster, locks));
     }
     let locks = &clusters[1].1;
@@ -162,7 +172,7 @@ async fn sixty_four_holders_lose_no_increment_whatever_happens_to_the_voters() {
     // Killed, and its disk is gone when it comes back.
     let at = leader(locks).await;
     let id = VOTERS[at];
-    network.nodes[at].child.kill().await.unwrap();
+    network.nodes[at].process.kill();
     record.goes_on().await;
     std::fs::remove_dir_all(folder(id)).unwrap();
     let (own, meet) = (network.front(at), network.front((at + 1) % 3));

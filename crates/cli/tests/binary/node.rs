@@ -1,7 +1,6 @@
 //! The life of a node: how it stops, dies and comes back.
 
 use std::os::unix::fs::PermissionsExt;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,13 +11,12 @@ use clusterluck::netkernel::{
     Address, Config, ConnectError, Cookie, Dispatch, Executed, HandshakeError, Kernel, Net, NodeId, Noise,
     Peer, Refusal, Responder, Role, ServerName,
 };
-use rustix::process::{Pid, Signal};
+use rustix::process::Signal;
 use serde_json::json;
-use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
 use crate::echo::{self, Echo, Say};
-use crate::support::{Place, eventually, in_time};
+use crate::support::{Place, eventually, in_time, running};
 
 #[tokio::test]
 async fn a_stopped_node_says_goodbye_and_stays_a_member() {
@@ -97,7 +95,7 @@ async fn a_node_may_open_more_files_than_its_shell() {
     let place = Place::new();
     let few = ["sh", "-c", "ulimit -Sn 256; exec \"$0\" \"$@\""];
     let node = place.started("n1", started_by(&place, &few, "n1")).await;
-    let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.child.id().unwrap())).unwrap();
+    let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.process.id())).unwrap();
     let files = limits.lines().find_map(|line| line.strip_prefix("Max open files")).unwrap();
     let [soft, hard] = [0, 1].map(|at| files.split_whitespace().nth(at).unwrap().parse().unwrap_or(u64::MAX));
     assert_eq!(soft, hard.min(10_240), "{files}");
@@ -152,9 +150,8 @@ async fn a_node_says_truly_what_it_leaves_behind() {
         command
             .args(["--text", "start", "n1", "--listen", "127.0.0.1:0", "--cookie-file"])
             .arg(place.cookie());
-        let mut node = command.stdout(Stdio::piped()).spawn().unwrap();
-        let mut lines = BufReader::new(node.stdout.take().unwrap()).lines();
-        let ready = in_time(lines.next_line()).await.unwrap().expect("it becomes ready");
+        let mut node = running(&mut command);
+        let ready = node.next_line().await.expect("it becomes ready");
         // As it was called itself, which need not be on the path.
         let look = format!("inspect it: {} -p ", env!("CARGO_BIN_EXE_clusterluck"));
         assert!(ready.contains(&look), "{ready}");
@@ -164,10 +161,9 @@ async fn a_node_says_truly_what_it_leaves_behind() {
             let run = place.run(&["-p", port, "--cookie-file", &cookie, "leave"]).await;
             assert!(run.success, "{run:?}");
         }
-        let pid = Pid::from_raw(i32::try_from(node.id().unwrap()).unwrap()).unwrap();
-        rustix::process::kill_process(pid, Signal::TERM).unwrap();
-        assert_eq!(in_time(lines.next_line()).await.unwrap().as_deref(), Some(left));
-        assert!(in_time(node.wait()).await.unwrap().success());
+        node.signal(Signal::TERM).unwrap();
+        assert_eq!(node.next_line().await.as_deref(), Some(left));
+        assert!(node.exited().await.success());
     }
 }
 
@@ -217,7 +213,7 @@ async fn a_second_signal_ends_a_node_that_cannot_finish() {
     // One that comes too soon counts as the first.
     eventually("it has ended", async || {
         two.signal(Signal::TERM);
-        two.child.try_wait().unwrap().is_some()
+        two.process.status().is_some()
     })
     .await;
     let (in_good_order, _) = two.ended().await;

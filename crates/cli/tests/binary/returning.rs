@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::lab::{Lab, address};
 use crate::rolling::call;
-use crate::support::{Node, Place, in_time, poll_pause};
+use crate::support::{Node, Place, in_time, pace, poll_pause};
 
 /// What becomes of the nodes.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -131,7 +131,7 @@ async fn callers(cookie: Cookie, stop: Arc<AtomicBool>) -> Result<(), String> {
     let client = in_time(client.connect()).await.map_err(|error| format!("the client: {error}"))?;
     in_time(client.until(|ring| ring.len() == NODES)).await.ok_or("the client ended")?;
     let mut calls = 0;
-    let mut pace = tokio::time::interval(Duration::from_millis(5));
+    let mut pace = pace(10);
     while !stop.load(Ordering::Relaxed) {
         pace.tick().await;
         call(&client, &calls.to_string()).await.map_err(|error| format!("call {calls}: {error}"))?;

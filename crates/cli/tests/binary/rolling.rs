@@ -11,7 +11,7 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 
 use crate::echo::{self, Echo, Say};
-use crate::support::{Node, Place, eventually, in_time};
+use crate::support::{Node, Place, eventually, in_time, pace, sized};
 
 /// Calls the owner of a key or, where that cannot be asked, the next that holds it: says who owns it, and who answered.
 pub(crate) async fn call(client: &Client, key: &str) -> Result<(String, String), String> {
@@ -44,8 +44,7 @@ async fn all_alive(nodes: &[Node<'_>]) {
 
 #[tokio::test]
 async fn a_rolling_restart_under_load_moves_no_key_and_loses_no_call() {
-    // `cargo xtask deep runbooks` restarts more.
-    let count: usize = std::env::var("TEST_ROLLING_NODES").map_or(6, |count| count.parse().unwrap());
+    let count: usize = sized(4, 20);
     let place = Place::new();
     let data = |at: usize| place.path().join(format!("data{at}")).display().to_string();
     let mut nodes: Vec<Node<'_>> = Vec::new();
@@ -70,8 +69,7 @@ async fn a_rolling_restart_under_load_moves_no_key_and_loses_no_call() {
     let mut load = JoinSet::new();
     load.spawn(async move {
         let mut answers = Vec::new();
-        // The machine has nodes to run, too.
-        let mut pace = tokio::time::interval(Duration::from_millis(2));
+        let mut pace = pace(3);
         while !stopped.load(Ordering::Relaxed) {
             pace.tick().await;
             let key = answers.len().to_string();

@@ -1,13 +1,13 @@
 //! The guide's runbooks on real processes, while every layer carries data under load. The operator waits only for what the guide says.
 //!
 //! With `TEST_UNREADABLE_MS=5000` a key that is unreadable for longer fails the test. That needs an idle machine, so the gate only
-//! prints the longest time, and `cargo xtask deep runbooks` sets it.
+//! prints the longest time, and `cargo xtask deep runbooks` sets it. At its full size, one cluster follows all runbooks.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
-use std::process::Stdio;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -19,14 +19,14 @@ use clusterluck::{Builder, Cluster};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::io::AsyncReadExt;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::guide::from_runbooks;
-use crate::support::{Node, Place, eventually, in_time};
+use crate::support::{Node, Place, eventually, in_time, pace, sized};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Runbook {
@@ -37,14 +37,46 @@ enum Runbook {
     ReplaceDeadNode,
 }
 
+const ALL: [Runbook; 5] = [
+    Runbook::RestartWithDisks,
+    Runbook::RestartWithEmptyDisks,
+    Runbook::ScaleByLeave,
+    Runbook::ScaleByRingCommit,
+    Runbook::ReplaceDeadNode,
+];
+
 #[tokio::test(flavor = "multi_thread")]
-async fn no_runbook_loses_a_write_or_a_lock() {
-    if let Ok(settings) = std::env::var(NODE) {
-        return serve(&settings).await;
+async fn a_rolling_restart_loses_no_write_or_lock() {
+    match std::env::var(NODE) {
+        Ok(settings) => serve(&settings).await,
+        Err(_) => follow_under_load(Runbook::RestartWithDisks).await,
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rolling_restart_with_empty_disks_loses_no_write_or_lock() {
+    follow_under_load(Runbook::RestartWithEmptyDisks).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scaling_by_leave_loses_no_write_or_lock() {
+    follow_under_load(Runbook::ScaleByLeave).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scaling_by_a_ring_commit_loses_no_write_or_lock() {
+    follow_under_load(Runbook::ScaleByRingCommit).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replacing_a_dead_node_loses_no_write_or_lock() {
+    follow_under_load(Runbook::ReplaceDeadNode).await;
+}
+
+async fn follow_under_load(runbook: Runbook) {
     let place = Place::new();
     let voters: Vec<String> = ["a", "b", "c"].map(String::from).into();
-    let program = declared("load", &place.cookie().display().to_string(), &voters).weight(0);
+    let program = declared("load", &place.cookie().display().to_string(), &voters).durable("a").weight(0);
     let program = program.data_dir(place.path().join("load")).start().await.unwrap();
     let mut site = Site { place: &place, nodes: Vec::new(), voters, seed: program.address().to_string() };
     for id in ["a", "b", "c"] {
@@ -56,13 +88,7 @@ async fn no_runbook_loses_a_write_or_a_lock() {
     program.names().unwrap().register(KIND, &named).await.unwrap();
     program.groups().join(KIND, &named).unwrap();
     let mut counters = Counters::default();
-    for runbook in [
-        Runbook::RestartWithDisks,
-        Runbook::RestartWithEmptyDisks,
-        Runbook::ScaleByLeave,
-        Runbook::ScaleByRingCommit,
-        Runbook::ReplaceDeadNode,
-    ] {
+    for runbook in sized(vec![runbook], ALL.into()) {
         let excused = unagreed(&place).len();
         let mut load = Load::start(&program, format!("{runbook:?}"), counters).await;
         load.take_turns(locks.clone());
@@ -157,10 +183,11 @@ impl Site<'_> {
                 }
             }
             Runbook::ScaleByLeave => {
-                for id in ["d", "e", "f"] {
+                let newcomers = &["d", "e", "f"][..sized(1, 3)];
+                for id in newcomers {
                     self.add(id).await;
                 }
-                for id in ["d", "e", "f"] {
+                for id in newcomers {
                     self.nodes[3].change(&from_runbooks("leave", &[])).await;
                     self.stop(id, Signal::KILL).await;
                 }
@@ -190,11 +217,12 @@ impl Site<'_> {
             }
             Runbook::ReplaceDeadNode => {
                 // As long after the last change as `ok-to-stop` says: a death before that is a second fault.
-                self.nodes[0].data(&["ok-to-stop", "i", "--wait"]).await;
-                self.stop("i", Signal::KILL).await;
+                let dead = self.nodes[2].id.clone();
+                self.nodes[0].data(&["ok-to-stop", &dead, "--wait"]).await;
+                self.stop(&dead, Signal::KILL).await;
                 self.add("j").await;
-                self.move_vote("i", "j").await;
-                self.nodes[0].change(&patiently(&from_runbooks("remove <dead> --wait", &["i"]))).await;
+                self.move_vote(&dead, "j").await;
+                self.nodes[0].change(&patiently(&from_runbooks("remove <dead> --wait", &[&dead]))).await;
             }
         }
     }
@@ -203,19 +231,11 @@ impl Site<'_> {
     async fn add(&mut self, id: &str) {
         let data = self.place.path().join(id);
         let settings = json!([id, self.place.cookie(), data, self.seed, self.voters]);
-        let mut command = tokio::process::Command::new(std::env::current_exe().unwrap());
-        command.args(["--exact", "runbooks::no_runbook_loses_a_write_or_a_lock", "--nocapture"]);
-        command.env(NODE, settings.to_string()).kill_on_drop(true);
-        let mut child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut lines = BufReader::new(child.stdout.as_mut().unwrap()).lines();
-        let port = loop {
-            let line = in_time(lines.next_line()).await.unwrap().expect("the node starts");
-            if let Some(port) = line.strip_prefix(LISTENS) {
-                break port.to_owned();
-            }
-        };
-        let node = Node::of(self.place, id, port, child);
+        let mut command =
+            self.place.command(&testkit::this_test("runbooks::a_rolling_restart_loses_no_write_or_lock"));
+        command.env(NODE, settings.to_string());
+        let mut node = self.place.spawn(id, "", command);
+        node.port = node.process.line_with(LISTENS).await.replace(LISTENS, "");
         let ping = from_runbooks("ping --ready", &[]);
         eventually("the node is ready", async || node.run(&ping).await.success).await;
         self.nodes.push(node);
@@ -242,9 +262,9 @@ pub(crate) fn patiently<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
     [arguments, &["--timeout", "60s"]].concat()
 }
 
-/// A node with every layer.
+/// A node with every layer but the durable store.
 fn declared(id: &str, cookie: &str, voters: &[String]) -> Builder {
-    let builder = Cluster::builder(id).cookie_file(cookie).table::<u64>(TABLE).locks(voters).durable("a");
+    let builder = Cluster::builder(id).cookie_file(cookie).table::<u64>(TABLE).locks(voters);
     builder.keyed(KIND, |_: &str| Counter::default()).names()
 }
 
@@ -253,7 +273,12 @@ async fn serve(settings: &str) {
     let (id, cookie, data, seed, voters): (String, String, String, String, Vec<String>) =
         serde_json::from_str(settings).unwrap();
     let mut terminated = signal(SignalKind::terminate()).unwrap();
-    let node = declared(&id, &cookie, &voters).data_dir(data).meet(seed).start().await.unwrap();
+    let builder = declared(&id, &cookie, &voters).data_dir(data).meet(seed);
+    // The founder opens the store itself, because a builder cannot choose the number of shards.
+    let node = if id == "a" { builder } else { builder.durable("a") }.start().await.unwrap();
+    if id == "a" {
+        node.durable().founder("a").shards(sized(4, 16)).open().await.unwrap();
+    }
     println!("\n{LISTENS}{}", node.address().port());
     let (mut input, mut events) = (tokio::io::stdin(), node.keyed_servers().events());
     let record_unagreed = async {
@@ -294,13 +319,17 @@ struct Counters {
 }
 
 impl Load {
-    async fn start(program: &Cluster, prefix: String, counters: Counters) -> Self {
+    async fn start(program: &Cluster, prefix: String, mut counters: Counters) -> Self {
         let table = program.table::<u64>(TABLE).open().await.unwrap();
         let mut before = Vec::new();
         for number in 0..KEYS {
             let key = format!("{prefix}:before:{number}");
             table.set(&key, number).timeout(PATIENCE).await.unwrap();
             before.push((key, number));
+            if let Entry::Vacant(last) = counters.last.entry(number) {
+                let counter = program.keyed::<Counter>(KIND).key(number.to_string());
+                last.insert(counter.call(Add).timeout(PATIENCE).await.unwrap());
+            }
         }
         let mut load = Self {
             running: watch::Sender::new(()),
@@ -337,7 +366,7 @@ impl Load {
             let (table, unreadable) = (table.clone(), Arc::clone(&unreadable));
             let (key, value) = before[usize::try_from(number % KEYS).unwrap()].clone();
             async move {
-                let (asked, mut pace) = (Instant::now(), tokio::time::interval(PACE));
+                let (asked, mut pace) = (Instant::now(), pace(40));
                 let found = loop {
                     pace.tick().await;
                     if let Ok(found) = table.get(&key).timeout(Duration::from_secs(1)).await {
@@ -380,8 +409,7 @@ impl Load {
     fn repeat<F: Future<Output = ()> + Send>(&mut self, mut step: impl FnMut(u64) -> F + Send + 'static) {
         let running = self.running.subscribe();
         self.tasks.spawn(async move {
-            let mut pace = tokio::time::interval(PACE);
-            pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+            let mut pace = pace(sized(120, 40));
             // At least one round over all keys after the runbook has ended.
             let mut last = u64::MAX;
             for number in 0.. {
@@ -442,8 +470,7 @@ const UNAGREED: &str = "unagreed";
 const LISTENS: &str = "listens on ";
 const TABLE: &str = "numbers";
 const KIND: &str = "counters";
-const KEYS: u64 = 30;
-const PACE: Duration = Duration::from_millis(40);
+const KEYS: u64 = 20;
 /// Long enough for a machine that runs other tests at the same time.
 const LEASE: Duration = Duration::from_secs(30);
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -6,15 +6,15 @@ use tokio::task::JoinSet;
 
 use crate::echo::{self, Echo, Say};
 use crate::lab::{Lab, address};
-use crate::support::{Place, in_time};
+use crate::support::{Place, in_time, not_tested};
 
 /// The line of one node is filled, both ways, for longer than it takes to hold it for down: by a member that calls it
 /// with large messages, through the very sessions by which it is probed.
 #[tokio::test]
 async fn a_node_behind_a_saturated_line_is_not_held_for_down() {
     let Some(lab) = Lab::new("q", 4).await else { return };
-    if !lab.slow_down(1, "8mbit").await {
-        return;
+    if let Err(why) = lab.slow_down(1, "8mbit") {
+        return not_tested("a saturated line", &format!("slow links ({why:#})"));
     }
     let place = Place::new();
     let _nodes = lab.start_first(3, &place).await;
@@ -42,9 +42,9 @@ async fn a_node_behind_a_saturated_line_is_not_held_for_down() {
         in_time(cluster.shutdown(std::time::Duration::from_secs(10))).await;
         format!("{others:?}")
     };
-    let waited = lab.waits_for(1).await;
+    let waited = lab.delayed_packets(1).unwrap();
     let seen = lab.inside(3, member).await;
-    let waited = lab.waits_for(1).await - waited;
+    let waited = lab.delayed_packets(1).unwrap() - waited;
     assert!(waited > 1_000, "the line was never full: {waited} packets had to wait");
     assert_eq!(seen, "[Alive, Alive, Alive, Alive]", "as the one that filled the line sees it");
     for watcher in &watchers {

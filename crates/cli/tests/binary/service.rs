@@ -1,7 +1,5 @@
 //! A user's program that is configured and stopped as `clusterluck start` is.
 
-use std::process::Stdio;
-
 use clusterluck::prelude::*;
 use clusterluck::service::RunError;
 use rustix::process::Signal;
@@ -9,7 +7,7 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::support::{Node, Place, eventually};
+use crate::support::{Place, eventually};
 
 /// The status line of `GET /ready`; `None` while nobody listens.
 async fn readiness(port: &str) -> Option<String> {
@@ -33,9 +31,9 @@ async fn a_program_takes_its_settings_from_the_environment_and_hands_over_on_sig
     let place = Place::new();
     let one = place.node("n1", &["--table", "t:1"]).await;
     let (port, probes) = (place.reserve_port(), place.reserve_port());
-    let mut command = tokio::process::Command::new(std::env::current_exe().unwrap());
     let test = "service::a_program_takes_its_settings_from_the_environment_and_hands_over_on_sigterm";
-    command.args(["--exact", test, "--nocapture"]).env_clear().env(PROGRAM, "1");
+    let mut command = place.command(&testkit::this_test(test));
+    command.env_clear().env(PROGRAM, "1");
     for (name, value) in [
         ("ID", "program\n"),
         ("LISTEN", &format!("127.0.0.1:{port}")),
@@ -52,8 +50,7 @@ async fn a_program_takes_its_settings_from_the_environment_and_hands_over_on_sig
     ] {
         command.env(format!("CLUSTERLUCK_{name}"), value);
     }
-    let child = command.stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
-    let program = Node::of(&place, "program", port, child);
+    let program = place.spawn("program", &port, command);
     eventually("it is ready", async || readiness(&probes).await.is_some_and(|line| line.contains("200")))
         .await;
     let member = program.data(&["members"]).await[1].take();

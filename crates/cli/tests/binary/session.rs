@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use rustix::process::{Pid, Signal};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 
@@ -117,10 +117,7 @@ async fn an_interrupt_ends_a_command_and_not_the_session() {
     command.args(["--timeout", "30m"]).env("XDG_STATE_HOME", &state);
     let mut terminal = Terminal::run(&mut command);
     let session = terminal.child.id().unwrap();
-    let signal = |signal| {
-        let pid = Pid::from_raw(i32::try_from(session).unwrap()).unwrap();
-        rustix::process::kill_process(pid, signal).unwrap();
-    };
+    let signal = |signal| testkit::signal(session, signal).unwrap();
     terminal.until("n1> ").await;
     terminal.type_in("watch\r");
     terminal.until("ctrl-c ends").await;

@@ -4,9 +4,8 @@
 use std::io::Read;
 use std::process::Stdio;
 
-use rustix::process::{Pid, Signal};
+use rustix::process::Signal;
 use serde_json::json;
-use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
 #[cfg(target_os = "linux")]
@@ -89,19 +88,13 @@ async fn a_node_that_is_stopped_while_it_looks_for_others_says_goodbye() {
     assert!(gone.ended().await.0);
     let mut command = place.binary();
     command.args(["--text", "start", "n1", "--listen", "127.0.0.1:0", "--meet", &seed, "--cookie-file"]);
-    let mut node = command.arg(place.cookie()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut log = BufReader::new(node.stderr.take().unwrap()).lines();
-    while !in_time(log.next_line())
-        .await
-        .unwrap()
-        .expect("it says that nobody is there")
-        .contains("no other node was reached")
-    {}
-    let pid = Pid::from_raw(i32::try_from(node.id().unwrap()).unwrap()).unwrap();
-    rustix::process::kill_process(pid, Signal::TERM).unwrap();
-    let output = in_time(node.wait_with_output()).await.unwrap();
-    assert_eq!(output.status.code(), Some(0));
-    assert!(output.stdout.ends_with(b"stopped n1; it stays a member\n"), "{output:?}");
+    command.arg(place.cookie());
+    let mut node = place.spawn("n1", "", command);
+    node.says("no other node was reached").await;
+    node.signal(Signal::TERM);
+    node.process.line_with("stopped n1; it stays a member").await;
+    assert_eq!(node.process.next_line().await, None);
+    assert!(node.ended().await.0);
 }
 
 /// A pipe in the place of its state: nobody writes to it, as no disk answers that hangs.
@@ -117,8 +110,7 @@ async fn an_interrupt_ends_a_node_that_cannot_start() {
     let node = command.arg("--data-dir").arg(&data).stderr(Stdio::piped()).spawn().unwrap();
     eventually("the node has created its lock file", async || std::fs::read_dir(&data).unwrap().count() > 1)
         .await;
-    let pid = Pid::from_raw(i32::try_from(node.id().unwrap()).unwrap()).unwrap();
-    rustix::process::kill_process(pid, Signal::INT).unwrap();
+    testkit::signal(node.id().unwrap(), Signal::INT).unwrap();
     let output = in_time(node.wait_with_output()).await.unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert_eq!(output.stderr, b"error: `n1` was stopped during startup\n");
@@ -138,8 +130,7 @@ async fn a_node_whose_terminal_is_gone_stops_in_good_order() {
     }
     drop(user);
     // The system says so only to the first process of a terminal's session, which this one is not.
-    let pid = Pid::from_raw(i32::try_from(node.id().unwrap()).unwrap()).unwrap();
-    rustix::process::kill_process(pid, Signal::HUP).unwrap();
+    testkit::signal(node.id().unwrap(), Signal::HUP).unwrap();
     assert!(in_time(node.wait()).await.unwrap().success());
 }
 
@@ -150,19 +141,23 @@ async fn a_node_whose_log_nobody_reads_goes_on_and_stops_in_good_order() {
     let place = Place::new();
     let mut command = started_by(&place, &["env"], "n1");
     command.env("CLUSTERLUCK_LOG", "trace");
-    let mut node = place.started("n1", command).await;
+    let (log, written) = std::io::pipe().unwrap();
+    let mut node = testkit::Process::spawn(command.as_std_mut().stderr(written)).unwrap();
+    let port = node.next_document().await["data"]["port"].to_string();
+    let ping =
+        async || assert_eq!(finished(place.towards(&port).arg("ping")).await.document()["data"], "pong");
     let mut before = 0;
     eventually("the pipe takes no more", async || {
-        node.assert_unharmed().await;
-        let unread = rustix::io::ioctl_fionread(node.child.stderr.as_ref().unwrap()).unwrap();
+        ping().await;
+        let unread = rustix::io::ioctl_fionread(&log).unwrap();
         std::mem::replace(&mut before, unread) == unread
     })
     .await;
     for _ in 0..10 {
-        node.assert_unharmed().await;
+        ping().await;
     }
-    node.signal(Signal::TERM);
-    assert!(in_time(node.child.wait()).await.unwrap().success());
+    node.signal(Signal::TERM).unwrap();
+    assert!(node.exited().await.success());
 }
 
 /// As where the secret has changed: an update of one node after the other has to stop there.
@@ -194,7 +189,7 @@ async fn what_is_ready_says_where_it_is() {
         "port": node.port.parse::<u16>().unwrap(),
         "listens_at": format!("127.0.0.1:{}", node.port),
         "ring": "r",
-        "pid": node.child.id().unwrap(),
+        "pid": node.process.id(),
         "metrics": null,
         "alone": null,
     });

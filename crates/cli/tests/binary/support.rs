@@ -1,29 +1,26 @@
 //! Nodes to run commands on. Every wait ends with a fact or a deadline, and whatever is started dies with the test.
 
+use std::ffi::OsStr;
 use std::fs::Permissions;
-use std::io::Write;
-use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt;
-use std::panic::Location;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal};
 use serde_json::Value;
-use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
-use tokio::net::TcpSocket;
-use tokio::process::{Child, ChildStdin, Command};
-use tokio::time::Instant;
+use tempfile::{TempDir, TempPath};
+use testkit::{Port, Process, Signal};
+pub(crate) use testkit::{eventually, in_time, not_tested, poll_pause};
+use tokio::process::Command;
+use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::schemas::assert_valid;
 
 /// A folder with a cookie, and a home of its own for whatever is run.
 pub(crate) struct Place {
     folder: TempDir,
-    reserved: Mutex<Vec<TcpSocket>>,
+    reserved: Mutex<Vec<Port>>,
 }
 
 impl Place {
@@ -52,29 +49,31 @@ impl Place {
 
     /// The binary, in this place: nothing of the user's settings reaches it.
     pub(crate) fn binary(&self) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_clusterluck"));
+        self.command(&[env!("CARGO_BIN_EXE_clusterluck")])
+    }
+
+    /// The binary, run by another program that takes it and its arguments last.
+    pub(crate) fn binary_by(&self, runner: &[&str]) -> Command {
+        self.command(&[runner, &[env!("CARGO_BIN_EXE_clusterluck")]].concat())
+    }
+
+    /// Any program with its arguments, in this place.
+    pub(crate) fn command(&self, words: &[impl AsRef<OsStr>]) -> Command {
+        let mut command = Command::new(&words[0]);
         for (name, _) in
             std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("CLUSTERLUCK"))
         {
             command.env_remove(name);
         }
-        command.env("HOME", self.path()).env("XDG_CONFIG_HOME", self.path().join("config"));
+        command.args(&words[1..]).env("HOME", self.path()).env("XDG_CONFIG_HOME", self.path().join("config"));
         command.env("TMPDIR", self.path()).stdin(Stdio::null()).kill_on_drop(true);
         command
     }
 
-    /// The binary, run by another program that takes it and its arguments last.
-    pub(crate) fn binary_by(&self, runner: &[&str]) -> Command {
-        let binary = self.binary();
-        let mut command = Command::new(runner[0]);
-        command.args(&runner[1..]).arg(binary.as_std().get_program());
-        for (name, value) in binary.as_std().get_envs() {
-            match value {
-                Some(value) => command.env(name, value),
-                None => command.env_remove(name),
-            };
-        }
-        command.stdin(Stdio::null()).kill_on_drop(true);
+    /// The binary, connected to the node at this port.
+    pub(crate) fn towards(&self, port: &str) -> Command {
+        let mut command = self.binary();
+        command.args(["-p", port, "--cookie-file"]).arg(self.cookie());
         command
     }
 
@@ -84,17 +83,11 @@ impl Place {
     }
 
     /// A port at which nobody listens, and that the system gives to no other test while this place exists.
-    ///
-    /// A socket is bound to it and does not listen. On Linux a node can listen there nevertheless, also after a restart.
     pub(crate) fn reserve_port(&self) -> String {
-        let socket = TcpSocket::new_v4().unwrap();
-        socket.set_reuseaddr(true).unwrap();
-        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let port = socket.local_addr().unwrap().port();
-        if cfg!(target_os = "linux") {
-            self.reserved.lock().unwrap().push(socket);
-        }
-        port.to_string()
+        let port = Port::reserve().unwrap();
+        let number = port.number.to_string();
+        self.reserved.lock().unwrap().push(port);
+        number
     }
 
     /// Starts a node on a free port with this place's cookie.
@@ -114,24 +107,21 @@ impl Place {
     }
 
     /// Runs a command that starts a node, and waits until it is ready.
-    pub(crate) async fn started(&self, id: &str, mut command: Command) -> Node<'_> {
-        // Job control sends SIGCONT to the whole process group of the tests, which would thaw a node that a test has frozen.
-        command.process_group(0);
-        let mut child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let (life, _log) = (child.stdin.take(), LogOnFailure::of(id, &child));
-        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let line = in_time(lines.next_line()).await.unwrap();
-        let Some(line) = line else {
-            let mut log = String::new();
-            child.stderr.take().unwrap().read_to_string(&mut log).await.unwrap();
-            panic!("`{id}` did not become ready: {log}");
-        };
-        let ready: Value = serde_json::from_str(&line).unwrap();
-        assert_eq!(ready["ok"], true, "{line}");
-        assert_valid("start", &ready);
-        let port = ready["data"]["port"].as_u64().unwrap().to_string();
-        Node { place: self, id: id.to_owned(), port, ready, child, life, _log }
+    pub(crate) async fn started(&self, id: &str, command: Command) -> Node<'_> {
+        let mut node = self.spawn(id, "", command);
+        node.ready = node.process.next_document().await;
+        assert_eq!(node.ready["ok"], true, "{}", node.ready);
+        assert_valid("start", &node.ready);
+        node.port = node.ready["data"]["port"].to_string();
+        node
+    }
+
+    /// Starts any program as a node, and does not wait.
+    pub(crate) fn spawn(&self, id: &str, port: &str, mut command: Command) -> Node<'_> {
+        // Some tests count the files of the place.
+        let log = tempfile::NamedTempFile::new().unwrap().into_temp_path();
+        let process = Process::node(command.as_std_mut(), &log).unwrap();
+        Node { place: self, id: id.to_owned(), port: port.to_owned(), ready: Value::Null, process, _log: log }
     }
 }
 
@@ -142,24 +132,14 @@ pub(crate) struct Node<'a> {
     pub(crate) port: String,
     /// The document it printed when it was ready.
     pub(crate) ready: Value,
-    pub(crate) child: Child,
-    life: Option<ChildStdin>,
-    _log: LogOnFailure,
+    pub(crate) process: Process,
+    _log: TempPath,
 }
 
-impl<'a> Node<'a> {
-    /// A node that is not the binary.
-    pub(crate) fn of(place: &'a Place, id: &str, port: String, mut child: Child) -> Self {
-        let _log = LogOnFailure::of(id, &child);
-        Self { place, id: id.to_owned(), port, ready: Value::Null, life: child.stdin.take(), child, _log }
-    }
-
+impl Node<'_> {
     /// Runs a command against this node.
     pub(crate) async fn run(&self, arguments: &[&str]) -> Run {
-        let cookie = self.place.cookie();
-        let mut command = self.place.binary();
-        command.args(["-I", &self.id, "-p", &self.port, "--cookie-file"]).arg(cookie).args(arguments);
-        finished(&mut command).await
+        finished(self.place.towards(&self.port).args(["-I", &self.id]).args(arguments)).await
     }
 
     /// The data of a command that has to succeed.
@@ -185,56 +165,22 @@ impl<'a> Node<'a> {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        let pid = i32::try_from(self.child.id().expect("the node runs")).unwrap();
-        rustix::process::kill_process(Pid::from_raw(pid).unwrap(), signal).unwrap();
+        self.process.signal(signal).unwrap();
     }
 
-    /// Waits until it says this on standard error.
+    /// Waits until its log has this text.
     pub(crate) async fn says(&mut self, text: &str) {
-        let errors = self.child.stderr.as_mut().unwrap();
-        in_time(async {
-            let mut said = Vec::new();
-            while !String::from_utf8_lossy(&said).contains(text) {
-                said.push(errors.read_u8().await.expect("it says so before it ends"));
-            }
-        })
-        .await;
+        self.process.logs(text).await;
     }
 
     /// Closes its standard input.
     pub(crate) fn end_input(&mut self) {
-        drop(self.life.take());
+        self.process.end_input();
     }
 
-    /// Waits until it has ended: whether in good order, and its log.
+    /// Waits until it has ended. Returns whether it stopped gracefully, and its log.
     pub(crate) async fn ended(mut self) -> (bool, String) {
-        let mut log = String::new();
-        let mut errors = self.child.stderr.take().unwrap();
-        in_time(errors.read_to_string(&mut log)).await.unwrap();
-        (in_time(self.child.wait()).await.unwrap().success(), log)
-    }
-}
-
-/// Prints the unread log of a node if the test fails.
-struct LogOnFailure {
-    id: String,
-    pipe: OwnedFd,
-}
-
-impl LogOnFailure {
-    fn of(id: &str, child: &Child) -> Self {
-        Self { id: id.to_owned(), pipe: child.stderr.as_ref().unwrap().as_fd().try_clone_to_owned().unwrap() }
-    }
-}
-
-impl Drop for LogOnFailure {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            // The pipe does not block, and holds this much at most.
-            let mut log = vec![0; 1 << 16];
-            let read = rustix::io::read(&self.pipe, &mut log).unwrap_or(0);
-            eprintln!("--- the log of {}\n{}", self.id, String::from_utf8_lossy(&log[..read]));
-        }
+        (self.process.exited().await.success(), self.process.log())
     }
 }
 
@@ -272,20 +218,6 @@ impl Run {
     }
 }
 
-/// Says that this machine cannot run a test, past the test harness, which shows nothing of a test that passes. Where all tests
-/// have to run, as in the gate, that is a failure.
-pub(crate) fn not_tested(test: &str, needs: &str) {
-    assert!(
-        std::env::var_os(TEST_ALL).is_none(),
-        "{test} needs {needs}, and {TEST_ALL} is set: nothing may be left out"
-    );
-    let mut terminal = std::io::stderr();
-    writeln!(terminal, "NOT TESTED: {test} needs {needs}").unwrap();
-}
-
-/// Set by `.ci/run`.
-const TEST_ALL: &str = "CI_TEST_ALL";
-
 /// Runs a command to its end.
 pub(crate) async fn finished(command: &mut Command) -> Run {
     let Output { status, stdout, stderr } = in_time(command.output()).await.unwrap();
@@ -293,29 +225,27 @@ pub(crate) async fn finished(command: &mut Command) -> Run {
     Run { success: status.success(), out: text(stdout), err: text(stderr) }
 }
 
-/// A wait that a broken program would make endless. A timeout names the line that waited.
-#[track_caller]
-pub(crate) fn in_time<T>(waited_for: impl Future<Output = T>) -> impl Future<Output = T> {
-    let caller = Location::caller();
-    async move {
-        let waited = tokio::time::timeout(Duration::from_secs(120), waited_for).await;
-        waited.map_err(|_| format!("at {caller}")).expect("a wait took over 120 s")
-    }
+/// Starts a command that goes on, such as a watch. Its standard error is discarded.
+pub(crate) fn running(command: &mut Command) -> Process {
+    Process::spawn(command.as_std_mut().stderr(Stdio::null())).unwrap()
 }
 
-/// Polls until it holds.
-pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let began = Instant::now();
-    let asked = async {
-        while !holds().await {
-            tokio::time::sleep(poll_pause(began.elapsed())).await;
-        }
-    };
-    let held = tokio::time::timeout(Duration::from_secs(120), asked).await;
-    assert!(held.is_ok(), "it did not come true within 120 s that {what}");
+/// The data of the next line of such a command, which must be a document that fits this schema.
+pub(crate) async fn line_of(process: &mut Process, schema: &str) -> Value {
+    let line = process.next_line().await.expect("it goes on");
+    let mut document: Value = serde_json::from_str(&line).unwrap();
+    assert_valid(schema, &document);
+    document["data"].take()
 }
 
-/// The pause after a failed poll. Most polls start a process, so it grows with the time waited, and prolongs a wait by at most half.
-pub(crate) fn poll_pause(waited: Duration) -> Duration {
-    (waited / 2).clamp(Duration::from_millis(5), Duration::from_millis(500))
+/// Chooses the size of a test under load. `cargo xtask deep runbooks` sets `TEST_FULL_SIZE`.
+pub(crate) fn sized<T>(suite: T, full: T) -> T {
+    if std::env::var_os("TEST_FULL_SIZE").is_some() { full } else { suite }
+}
+
+/// Paces a load. A busy machine skips ticks, so that the load never takes all the CPU from the nodes to catch up.
+pub(crate) fn pace(period_ms: u64) -> Interval {
+    let mut pace = tokio::time::interval(Duration::from_millis(period_ms));
+    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    pace
 }

@@ -1,14 +1,10 @@
 //! `table drop`, `recreate`, `replicas` and `repair`, and a `table watch` across a restart.
 
-use std::process::Stdio;
-
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::guide::from_runbooks;
-use crate::schemas::assert_valid;
-use crate::support::{Place, eventually, in_time};
+use crate::support::{Place, eventually, line_of, running};
 
 #[tokio::test]
 async fn a_table_gets_another_replica_is_dropped_and_is_used_again() {
@@ -74,18 +70,8 @@ async fn a_watch_outlives_its_node_reports_the_gap_and_ends_with_a_drop() {
     let place = Place::new();
     let port = place.reserve_port();
     let ash = place.node_at("ash", &port, &["--table", "people"]).await;
-    let mut command = place.binary();
-    command.args(["-p", &ash.port, "--cookie-file"]).arg(place.cookie()).args(["table", "people", "watch"]);
-    let mut watcher = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-    let mut lines = BufReader::new(watcher.stdout.take().unwrap()).lines();
-    let mut until = async |wanted: Value| loop {
-        let line = in_time(lines.next_line()).await.unwrap().expect("it watches on");
-        let document: Value = serde_json::from_str(&line).unwrap();
-        assert_valid("table", &document);
-        if document["data"] == wanted {
-            break;
-        }
-    };
+    let mut watcher = running(place.towards(&ash.port).args(["table", "people", "watch"]));
+    let mut until = async |wanted: Value| while line_of(&mut watcher, "table").await != wanted {};
     let writes = eventually("the watch has begun", async || {
         ash.change(&["table", "people", "set", "ada", "1"]).await;
         false
@@ -103,5 +89,5 @@ async fn a_watch_outlives_its_node_reports_the_gap_and_ends_with_a_drop() {
     until(json!({"row": "ada", "field": null, "values": [2]})).await;
 
     ash.data(&["table", "people", "drop", "--yes"]).await;
-    assert_eq!(in_time(watcher.wait()).await.unwrap().code(), Some(1));
+    assert_eq!(watcher.exited().await.code(), Some(1));
 }

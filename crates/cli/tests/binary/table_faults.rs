@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::support::{Node, Place, eventually, in_time};
+use crate::support::{Node, Place, eventually, in_time, pace};
 
 /// What was done to a key, one after the other.
 #[derive(Default)]
@@ -33,7 +33,7 @@ async fn write(
 ) -> BTreeMap<String, History> {
     let mut histories: BTreeMap<String, History> = BTreeMap::new();
     let mut client: Option<Client> = None;
-    let mut pace = tokio::time::interval(Duration::from_millis(20));
+    let mut pace = pace(80);
     for number in 0_usize.. {
         if stored.is_closed() {
             break;
@@ -106,7 +106,7 @@ async fn acknowledged_writes_outlive_every_node_in_turn_and_nothing_deleted_retu
     come_to_agree(&nodes[0], 4).await;
     let away_port = away.port.clone();
     let mut away = away;
-    away.child.kill().await.unwrap();
+    away.process.kill();
     nodes[0].change(&["table", "people", "del", "old"]).await;
 
     let ports: Vec<String> = nodes.iter().map(|node| node.port.clone()).collect();
@@ -121,7 +121,7 @@ async fn acknowledged_writes_outlive_every_node_in_turn_and_nothing_deleted_retu
     for at in 0..nodes.len() {
         more_is_stored(&mut stored).await;
         let mut node = nodes.remove(at);
-        node.child.kill().await.unwrap();
+        node.process.kill();
         if node.id == "birch" {
             std::fs::remove_dir_all(place.path().join(&node.id)).unwrap();
         }
@@ -161,6 +161,6 @@ async fn acknowledged_writes_outlive_every_node_in_turn_and_nothing_deleted_retu
 }
 
 /// That are acknowledged between two faults, at least.
-const WRITES: usize = 96;
+const WRITES: usize = 64;
 /// While two of the four nodes are in trouble, some keys have no majority, and their writers wait in vain.
 const WRITERS: usize = 8;

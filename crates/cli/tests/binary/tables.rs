@@ -2,14 +2,11 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::process::Stdio;
 
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::mounts;
-use crate::schemas::assert_valid;
-use crate::support::{Node, Place, eventually, in_time};
+use crate::support::{Node, Place, eventually, line_of, running};
 
 async fn node<'a>(place: &'a Place, id: &str, seed: Option<&Node<'_>>) -> Node<'a> {
     let data = place.path().join(id).display().to_string();
@@ -40,7 +37,7 @@ async fn what_a_killed_node_held_is_at_the_others_and_on_its_disk() {
     cedar.change(&["table", "people", "set", "ada", r#"{"born": 1815}"#]).await;
     birch.change(&["table", "people", "set", "ada", "ada@example.org", "--field", "email"]).await;
     cedar.change(&["table", "people", "set", "bob", "butcher"]).await;
-    cedar.child.kill().await.unwrap();
+    cedar.process.kill();
 
     let ada = ash.data(&["table", "people", "get", "ada"]).await;
     let email = json!({"row": "ada", "field": "email", "values": ["ada@example.org"]});
@@ -83,16 +80,8 @@ async fn a_scan_shows_whole_keys_and_says_that_there_are_more() {
 async fn a_watch_shows_a_value_and_that_its_time_is_over() {
     let place = Place::new();
     let ash = place.node("ash", &["--table", "people"]).await;
-    let mut command = place.binary();
-    command.args(["-p", &ash.port, "--cookie-file"]).arg(place.cookie());
-    let mut watcher = command.args(["table", "people", "watch", "a"]).stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(watcher.stdout.take().unwrap()).lines();
-    let mut next = async || {
-        let line = in_time(lines.next_line()).await.unwrap().expect("it watches on");
-        let document: Value = serde_json::from_str(&line).unwrap();
-        assert_valid("table", &document);
-        document["data"].clone()
-    };
+    let mut watcher = running(place.towards(&ash.port).args(["table", "people", "watch", "a"]));
+    let mut next = async || line_of(&mut watcher, "table").await;
     // A watch prints nothing when it begins.
     let writes = eventually("the watch has begun", async || {
         ash.change(&["table", "people", "set", "bob", "butcher"]).await;
@@ -161,7 +150,7 @@ async fn a_full_disk_refuses_writes_and_reads_go_on() {
     ash.change(&["table", "people", "set", "ada", "countess"]).await;
 
     // The disk as the node sees it.
-    let seen = format!("/proc/{}/root{}", ash.child.id().unwrap(), data.join("ballast").display());
+    let seen = format!("/proc/{}/root{}", ash.process.id(), data.join("ballast").display());
     let mut ballast = File::create(&seen).unwrap();
     while ballast.write_all(&[0; 4_096]).is_ok() {}
     let large = "x".repeat(100_000);

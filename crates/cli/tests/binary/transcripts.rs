@@ -260,6 +260,6 @@ seen() {
     done | sort -u | wc -l
 }
 settled() {
-    until [ "$(seen)" -le 1 ]; do sleep 0.05; done
+    until [ "$(seen)" -le 1 ]; do sleep 0.2; done
 }
 "#;

@@ -4,20 +4,20 @@ use std::process::Stdio;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 
 use crate::doctor::three;
 use crate::schemas::assert_valid;
-use crate::support::{Node, Place, eventually, in_time, not_tested};
+use crate::support::{Node, Place, eventually, in_time, line_of, not_tested, running};
 
 /// A page that is served until this is dropped.
 pub(crate) struct Page {
     pub(crate) url: String,
     port: String,
     token: String,
-    _served: Child,
+    _served: testkit::Process,
 }
 
 impl Page {
@@ -26,17 +26,17 @@ impl Page {
     }
 
     pub(crate) async fn at(node_port: &str, place: &Place, more: &[&str]) -> Self {
-        let mut command = place.binary();
-        command.args(["--json", "-p", node_port, "--cookie-file"]).arg(place.cookie()).arg("ui").args(more);
-        let mut served = command.stdout(Stdio::piped()).spawn().unwrap();
-        let mut lines = BufReader::new(served.stdout.take().unwrap()).lines();
-        let line = in_time(lines.next_line()).await.unwrap().expect("it says where the page is");
-        let document: Value = serde_json::from_str(&line).unwrap();
-        assert_valid("ui", &document);
-        let text = |name: &str| document["data"][name].as_str().unwrap().to_owned();
+        let mut served = running(place.towards(node_port).args(["--json", "ui"]).args(more));
+        let page = line_of(&mut served, "ui").await;
+        let text = |name: &str| page[name].as_str().unwrap().to_owned();
         let (url, token) = (text("url"), text("token"));
         let port = url.split([':', '/']).nth(4).unwrap().to_owned();
         Self { url, port, token, _served: served }
+    }
+
+    async fn has_state(&self, holds: impl Fn(&Value) -> bool) {
+        let state = async || serde_json::from_str(&self.program("GET /state", "").await.1).unwrap();
+        eventually("the server has the state", async || holds(&state().await)).await;
     }
 
     /// The status, the head and the body of what is answered.
@@ -163,12 +163,15 @@ async fn a_browser_shows_what_is_wrong_and_reads_nothing_of_it_as_html() {
     let (two, three) =
         (place.node("n2", &["--meet", &seed]).await, place.node("n3", &["--meet", &seed]).await);
     let page = Page::of(&two, &place, &[]).await;
+    // Each run of the browser takes seconds of CPU, so it waits until the server has the state.
+    page.has_state(|state| state["members"][2].is_object() && state["findings"] == json!([])).await;
     eventually("the page shows three members and nothing wrong", async || {
         let shown = dom(chromium, &place, &page.url).await;
         shown.contains("3 members") && shown.contains("checks found nothing")
     })
     .await;
     three.signal(Signal::KILL);
+    page.has_state(|state| state["findings"].to_string().contains("n3 has been down")).await;
     let mut shown = String::new();
     eventually("the page names the member that was killed", async || {
         shown = dom(chromium, &place, &page.url).await;

@@ -2,45 +2,36 @@
 
 use std::process::Stdio;
 
-use rustix::process::{Pid, Signal};
+use rustix::process::Signal;
 use serde_json::Value;
-use tokio::io::{AsyncBufReadExt, BufReader, Lines};
-use tokio::process::{Child, ChildStdout};
+use testkit::Process;
+use tokio::io::{AsyncBufReadExt, BufReader};
 
 #[cfg(target_os = "linux")]
 use crate::mounts;
-use crate::schemas::assert_valid;
-use crate::support::{Place, eventually, in_time};
+use crate::support::{Place, eventually, in_time, line_of, running};
 
-struct Watcher {
-    child: Child,
-    lines: Lines<BufReader<ChildStdout>>,
-}
+struct Watcher(Process);
 
 impl Watcher {
     fn of(place: &Place, port: &str, more: &[&str]) -> Self {
-        let mut command = place.binary();
-        command.args(["-p", port, "--cookie-file"]).arg(place.cookie()).args(more).arg("watch");
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        Self { child, lines }
+        Self(running(place.towards(port).args(more).arg("watch")))
     }
 
     /// The next event of this name.
     async fn until(&mut self, event: &str) -> Value {
         loop {
-            let line = in_time(self.lines.next_line()).await.unwrap().expect("it watches on");
-            let document: Value = serde_json::from_str(&line).unwrap();
-            assert_valid("watch", &document);
-            if document["data"]["event"] == event {
-                return document["data"].clone();
+            let data = line_of(&mut self.0, "watch").await;
+            if data["event"] == event {
+                return data;
             }
         }
     }
 
-    fn interrupt(&self) {
-        let pid = i32::try_from(self.child.id().unwrap()).unwrap();
-        rustix::process::kill_process(Pid::from_raw(pid).unwrap(), Signal::INT).unwrap();
+    /// An interrupt ends it with success.
+    async fn interrupt(mut self) {
+        self.0.signal(Signal::INT).unwrap();
+        assert!(self.0.exited().await.success());
     }
 }
 
@@ -77,8 +68,7 @@ async fn a_watcher_outlives_the_node_and_says_so() {
     let _again = place.started("n1", again).await;
     watcher.until("connection_back").await;
     watcher.until("node_restarted").await;
-    watcher.interrupt();
-    assert!(in_time(watcher.child.wait()).await.unwrap().success());
+    watcher.interrupt().await;
 }
 
 #[tokio::test]
@@ -112,17 +102,22 @@ async fn a_watcher_sees_a_member_go_down_and_come_back() {
     );
     let _two = place.node("n2", &["--meet", &met]).await;
     assert_eq!(watcher.until("member_up").await["node"], "n2");
-    watcher.interrupt();
-    assert!(in_time(watcher.child.wait()).await.unwrap().success());
+    watcher.interrupt().await;
 }
 
 #[tokio::test]
 async fn a_watcher_whose_reader_is_gone_ends() {
     let place = Place::new();
     let one = place.node("n1", &[]).await;
-    let Watcher { mut child, lines } = Watcher::of(&place, &one.port, &["--text"]);
+    let mut child = place
+        .towards(&one.port)
+        .args(["--text", "watch"])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
     // Nothing happens that it could fail to print.
-    drop(lines);
+    drop(child.stdout.take());
     assert!(in_time(child.wait()).await.unwrap().success());
 }
 
@@ -144,7 +139,6 @@ async fn a_watcher_that_is_a_containers_first_process_can_be_stopped() {
     assert!(line.starts_with("watching `n1`"), "{line}");
     let outside = child.id().unwrap();
     let children = std::fs::read_to_string(format!("/proc/{outside}/task/{outside}/children")).unwrap();
-    let first = Pid::from_raw(children.trim().parse().unwrap()).unwrap();
-    rustix::process::kill_process(first, Signal::TERM).unwrap();
+    testkit::signal(children.trim().parse().unwrap(), Signal::TERM).unwrap();
     assert_eq!(in_time(child.wait()).await.unwrap().code(), Some(143));
 }

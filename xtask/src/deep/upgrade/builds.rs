@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use crate::cargo::{self, cargo};
 use crate::released::{LATEST, write_package};
@@ -16,41 +16,64 @@ pub(super) struct Build {
     pub(super) traffic: PathBuf,
 }
 
-/// Takes each program from `prebuilt` if it is there, and builds it otherwise.
-pub(super) fn released(root: &Path, prebuilt: Option<&Path>) -> Result<Build> {
-    let clusterluck = released_command_line(root, prebuilt)?;
-    Ok(Build {
-        name: "released",
-        clusterluck,
-        traffic: released_program(root, prebuilt, "traffic", traffic_package)?,
-    })
+/// Folders with programs that need not be built. A program that its folder lacks is built.
+#[derive(clap::Args)]
+pub(crate) struct Prebuilt {
+    /// For `upgrade` and `mixed-voters`: a folder with the released `clusterluck`, `traffic` or both; a missing program is built
+    #[arg(long, value_name = "FOLDER")]
+    released_programs: Option<PathBuf>,
+    /// The same for the new programs
+    #[arg(long, value_name = "FOLDER")]
+    new_programs: Option<PathBuf>,
 }
 
-pub(super) fn released_command_line(root: &Path, prebuilt: Option<&Path>) -> Result<PathBuf> {
-    released_program(root, prebuilt, "clusterluck", |root| LATEST.tree(root))
-}
-
-fn released_program(
-    root: &Path,
-    prebuilt: Option<&Path>,
-    name: &str,
-    package: fn(&Path) -> Result<PathBuf>,
-) -> Result<PathBuf> {
-    if let Some(path) = prebuilt.map(|folder| folder.join(name)).filter(|path| path.is_file()) {
-        return Ok(path);
+impl Prebuilt {
+    /// The released and the new `clusterluck`.
+    pub(super) fn command_lines(&self, root: &Path) -> Result<[PathBuf; 2]> {
+        self.programs(root, "clusterluck", |root| LATEST.tree(root))
     }
+
+    /// The released and the new build.
+    pub(super) fn builds(&self, root: &Path) -> Result<[Build; 2]> {
+        let ([released, new], [released_traffic, new_traffic]) =
+            (self.command_lines(root)?, self.programs(root, "traffic", traffic_package)?);
+        Ok([
+            Build { name: "released", clusterluck: released, traffic: released_traffic },
+            Build { name: "new", clusterluck: new, traffic: new_traffic },
+        ])
+    }
+
+    fn programs(
+        &self,
+        root: &Path,
+        name: &str,
+        package: fn(&Path) -> Result<PathBuf>,
+    ) -> Result<[PathBuf; 2]> {
+        let released = find(self.released_programs.as_deref(), name)?;
+        let released = released.map_or_else(|| released_program(root, name, &package(root)?), Ok)?;
+        let new = find(self.new_programs.as_deref(), name)?.map_or_else(|| new_program(root, name), Ok)?;
+        Ok([released, new])
+    }
+}
+
+fn find(folder: Option<&Path>, name: &str) -> Result<Option<PathBuf>> {
+    let Some(folder) = folder else { return Ok(None) };
+    ensure!(folder.is_dir(), "{} is not a folder", folder.display());
+    Ok(Some(folder.join(name)).filter(|path| path.is_file()))
+}
+
+fn released_program(root: &Path, name: &str, package: &Path) -> Result<PathBuf> {
     // Most dependencies are in today's target folder already. Today's build will overwrite the program there.
     let (target, kept) = (root.join("target"), LATEST.folder(root).join(name));
-    cargo::run(cargo(&package(root)?).args(["build", "--bin", name, "--target-dir"]).arg(&target))?;
+    cargo::run(cargo(package).args(["build", "--bin", name, "--target-dir"]).arg(&target))?;
     fs::copy(target.join("debug").join(name), &kept).with_context(|| format!("copying {name}"))?;
     Ok(kept)
 }
 
-pub(super) fn today(root: &Path) -> Result<Build> {
+fn new_program(root: &Path, name: &str) -> Result<PathBuf> {
     // With the features that the tests have: so most of it is built already.
     cargo::run(cargo(root).args(["build", "--workspace", "--bin", "clusterluck", "--example", "traffic"]))?;
-    let built = root.join("target/debug");
-    Ok(Build { name: "new", clusterluck: built.join("clusterluck"), traffic: built.join("examples/traffic") })
+    Ok(root.join(if name == "traffic" { "target/debug/examples" } else { "target/debug" }).join(name))
 }
 
 /// Writes a package that builds today's `traffic` against the released crates, and returns its folder.

@@ -1,40 +1,29 @@
 //! The clients and workers of both builds, and what they saw.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use serde_json::Value;
+use testkit::{Process, Site};
 
 use super::builds::Build;
-use super::nodes::{IDS, Ring, WORKER};
+use super::nodes::{IDS, WORKER};
 
-pub(super) struct Clients(Vec<Client>);
-
-/// A client or worker in a process of its own. It ends with its standard input.
-struct Client {
-    /// Such as "the new worker".
-    name: String,
-    process: Child,
-    input: Option<ChildStdin>,
-    output: BufReader<ChildStdout>,
-}
+/// Each has a name such as "the new worker".
+pub(super) struct Clients(Vec<(String, Process)>);
 
 impl Clients {
     /// A client and a worker of each build.
-    pub(super) fn start(builds: &[Build], ring: &Ring<'_>) -> Result<Self> {
-        let mut clients = Vec::new();
+    pub(super) fn start(builds: &[Build], site: &Site) -> Result<Self> {
+        let (mut clients, seed) = (Vec::new(), site.address(IDS[0]));
         for build in builds {
             let (mut client, mut worker) = (Command::new(&build.traffic), Command::new(&build.traffic));
-            client.arg("client").arg(&ring.cookie).arg(ring.address()).args(IDS);
-            worker.args(["worker", &format!("{WORKER}{}", build.name)]).arg(&ring.cookie);
-            worker.args([ring.address(), IDS.join(",")]);
+            client.arg("client").arg(site.cookie()).arg(&seed).args(IDS);
+            worker.args(["worker", &format!("{WORKER}{}", build.name)]).arg(site.cookie());
+            worker.args([&seed, &IDS.join(",")]);
             for (role, mut command) in [("client", client), ("worker", worker)] {
-                let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-                let output = BufReader::new(process.stdout.take().context("its output is piped")?);
-                let name = format!("the {} {role}", build.name);
-                clients.push(Client { name, input: process.stdin.take(), process, output });
+                clients.push((format!("the {} {role}", build.name), Process::spawn(&mut command)?));
             }
         }
         Ok(Self(clients))
@@ -42,25 +31,12 @@ impl Clients {
 
     /// What they saw since the last report, calls under way included. They go on at once.
     pub(super) fn report(&mut self) -> Result<Seen> {
+        self.0.iter_mut().try_for_each(|(_, process)| process.send(""))?;
         let mut seen = BTreeMap::new();
-        for Client { input, .. } in &mut self.0 {
-            input.as_mut().context("it is open")?.write_all(b"\n").context("a client has ended")?;
-        }
-        for Client { name, output, .. } in &mut self.0 {
-            let mut line = String::new();
-            output.read_line(&mut line)?;
-            ensure!(!line.is_empty(), "{name} has ended");
-            seen.insert(name.clone(), serde_json::from_str(&line).context("reading a client's report")?);
+        for (name, process) in &mut self.0 {
+            seen.insert(name.clone(), serde_json::from_value(process.document()?)?);
         }
         Ok(Seen(seen))
-    }
-}
-
-impl Drop for Client {
-    fn drop(&mut self) {
-        drop(self.input.take());
-        // It ends by itself; there is nobody to tell if it did not.
-        let _status = self.process.wait();
     }
 }
 

@@ -14,7 +14,7 @@ use crate::store::Store;
 
 pub async fn restarts(store: &mut Store) -> Result<(), Failure> {
     let killed = slowest_call_during(store, async |nodes| {
-        nodes.processes[2].0.kill()?;
+        nodes.processes[2].kill();
         sleep(ROUND).await;
         Ok(())
     });

@@ -5,8 +5,8 @@ use std::time::Duration;
 use clusterluck::host;
 use clusterluck_bench_cluster::counter::{Command, call};
 use clusterluck_bench_cluster::load::{Call, ROUND, Until, run};
-use clusterluck_bench_cluster::process::Process;
 use clusterluck_bench_cluster::{CALLERS, Failure};
+use testkit::Process;
 use tokio::time::sleep;
 
 use crate::store::{FILLERS, Load, Store};

@@ -10,7 +10,7 @@ use clusterluck_bench_cluster::Failure;
 use clusterluck_bench_cluster::counter::{Command, Counter, KIND, call, random_key};
 use clusterluck_bench_cluster::load::{self, Call, Figures, Until, run};
 use clusterluck_bench_cluster::nodes::{Layer, Nodes};
-use clusterluck_bench_cluster::process::Process;
+use testkit::Process;
 use tokio::time::{Instant, sleep};
 
 use crate::Options;

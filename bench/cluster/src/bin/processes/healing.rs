@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::namespaces::{Network, address};
 use clusterluck::control::Info;
+use testkit::{Network, address};
 use tokio::time::Instant;
 
 use crate::place::{Failed, LOOK, PATIENCE, Place, Process, millis, report};
@@ -15,17 +15,17 @@ pub(crate) async fn measure(network: &Network, place: &Place, rounds: usize) -> 
     for at in 0..NODES {
         let known = processes.last().map(|process| process.address.clone());
         let listen = format!("{}:7022", address(at));
-        let command = place.on_host(&network.host(at));
+        let command = place.on_host(network, at);
         processes.push(place.start_by(command, &format!("n{at}"), &listen, known.as_ref())?);
     }
     place.all_alive(&processes).await?;
     for cut in CUTS {
         let mut healed = Vec::new();
         for _ in 0..rounds {
-            network.pass(&[0, 1, 2], &[3, 4], false)?;
+            network.pass_both(&[0, 1, 2], &[3, 4], false)?;
             tokio::time::sleep(Duration::from_secs(cut)).await;
             let onlookers = place.onlookers(&processes).await?;
-            network.pass(&[0, 1, 2], &[3, 4], true)?;
+            network.pass_both(&[0, 1, 2], &[3, 4], true)?;
             healed.extend(onlookers.all_alive(Instant::now()).await?);
             tokio::time::sleep(SETTLED).await;
         }
@@ -56,10 +56,10 @@ async fn bridge(
         let links = client.run(&Info {}).await?.links;
         Ok(links.iter().find(|link| link.id == *other).map_or(0, |link| link.received))
     };
-    network.pass(&[0], &[1], false)?;
+    network.pass_both(&[0], &[1], false)?;
     tokio::time::sleep(cut).await;
     let before = received().await?;
-    network.pass(&[0], &[1], true)?;
+    network.pass_both(&[0], &[1], true)?;
     let healed = Instant::now();
     while received().await? == before {
         if healed.elapsed() > PATIENCE {

@@ -8,9 +8,9 @@ use crate::place::{Failed, Process};
 pub(crate) async fn measure(processes: &[Process]) -> Result<(), Failed> {
     // What was said to form the ring dies down, and what was stored is on disk.
     tokio::time::sleep(SETTLED).await;
-    let before = ran(processes)?;
+    let before = ran(processes);
     tokio::time::sleep(WATCHED).await;
-    let after = ran(processes)?;
+    let after = ran(processes);
     // Threads that end take their share with them; an idle node starts none.
     let share = after.0.saturating_sub(before.0).div_duration_f64(WATCHED) * 100.0;
     let wakes = after.1.saturating_sub(before.1) as f64 / WATCHED.as_secs_f64();
@@ -20,11 +20,9 @@ pub(crate) async fn measure(processes: &[Process]) -> Result<(), Failed> {
         share / nodes,
         wakes / nodes
     );
-    for (what, field) in [("", "VmRSS:"), (", of its own", "RssAnon:"), (", of files", "RssFile:")] {
-        let mut memory = Vec::new();
-        for process in processes {
-            memory.push(status(process, field)? as f64 / 1_024.0);
-        }
+    for (what, field) in [("", "VmRSS"), (", of its own", "RssAnon"), (", of files", "RssFile")] {
+        let mut memory: Vec<f64> =
+            processes.iter().map(|process| process.child.memory_kb(field) as f64 / 1_024.0).collect();
         memory.sort_by(f64::total_cmp);
         let (median, most) = (memory[memory.len() / 2], memory[memory.len() - 1]);
         println!("memory{what}: {median:.1} MB a process (median), {most:.1} at most");
@@ -32,29 +30,11 @@ pub(crate) async fn measure(processes: &[Process]) -> Result<(), Failed> {
     Ok(())
 }
 
-/// A number of the process's status.
-fn status(process: &Process, field: &str) -> Result<u64, Failed> {
-    number(&std::fs::read_to_string(format!("/proc/{}/status", process.child.id()))?, field)
-}
-
-fn number(status: &str, field: &str) -> Result<u64, Failed> {
-    let line = status.lines().find_map(|line| line.strip_prefix(field)).ok_or(format!("no {field}"))?;
-    Ok(line.trim().trim_end_matches(" kB").parse()?)
-}
-
 /// How long the processes have run, and how often one of their threads was given a processor. The clock ticks of
 /// `/proc/…/stat` would count every short run that meets a tick as a whole one.
-fn ran(processes: &[Process]) -> Result<(Duration, u64), Failed> {
-    let (mut nanoseconds, mut times) = (0, 0);
-    for process in processes {
-        for thread in std::fs::read_dir(format!("/proc/{}/task", process.child.id()))? {
-            let numbers = std::fs::read_to_string(thread?.path().join("schedstat"))?;
-            let mut numbers = numbers.split_whitespace().map(str::parse::<u64>);
-            nanoseconds += numbers.next().ok_or("no time")??;
-            times += numbers.nth(1).ok_or("no count")??;
-        }
-    }
-    Ok((Duration::from_nanos(nanoseconds), times))
+fn ran(processes: &[Process]) -> (Duration, u64) {
+    let children = || processes.iter().map(|process| &process.child);
+    (children().map(testkit::Process::exact_cpu).sum(), children().map(testkit::Process::wake_ups).sum())
 }
 
 /// How long nodes are left alone before they are watched.

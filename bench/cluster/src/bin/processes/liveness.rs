@@ -1,7 +1,7 @@
 //! When others know that a node is there, or is not.
 
 use clusterluck::control::{Insert, MemberInfo, NodeInfo, Nodes, Remove};
-
+use testkit::Signal;
 use tokio::time::Instant;
 
 use crate::place::{Failed, Place, Process, report};
@@ -32,9 +32,9 @@ async fn kill(place: &Place, processes: &mut Vec<Process>, victim: usize) -> Res
     let id = process.id.clone();
     let onlookers = place.onlookers(processes).await?;
     let killed = Instant::now();
-    process.child.kill()?;
+    process.child.signal(Signal::KILL)?;
     let times = onlookers.see(killed, is(&id, "down")).await?;
-    process.child.wait()?;
+    process.child.kill();
     processes.insert(victim, place.start(&id, "127.0.0.1:0", Some(&processes[0].address))?);
     place.onlookers(processes).await?.see(Instant::now(), is(&id, "alive")).await?;
     Ok(times)
@@ -49,11 +49,11 @@ async fn freeze(
     let process = processes.remove(victim);
     let onlookers = place.onlookers(processes).await?;
     let stopped = Instant::now();
-    process.signal("-STOP")?;
+    process.child.signal(Signal::STOP)?;
     let down = onlookers.see(stopped, is(&process.id, "down")).await?;
     let onlookers = place.onlookers(processes).await?;
     let continued = Instant::now();
-    process.signal("-CONT")?;
+    process.child.signal(Signal::CONT)?;
     let back = onlookers.see(continued, is(&process.id, "alive")).await?;
     processes.insert(victim, process);
     Ok((down, back))

@@ -28,9 +28,6 @@ mod forming;
 mod healing;
 mod idle;
 mod liveness;
-#[cfg(target_os = "linux")]
-#[path = "../../../../../crates/clusterluck/tests/processes/namespaces.rs"]
-mod namespaces;
 mod place;
 mod rolling;
 
@@ -48,8 +45,8 @@ fn main() -> Result<(), Failed> {
     #[cfg(target_os = "linux")]
     if words.next_if(|word| word == "healing").is_some() {
         let rounds = words.next().map_or(Ok(1), |word| word.parse())?;
-        let network = namespaces::Network::new(healing::NODES)?;
-        network.enter()?;
+        let network = testkit::Network::new("heal", healing::NODES)?;
+        network.enter(None)?;
         // Its threads begin where this one is.
         let place = Place::new(binary)?;
         return Runtime::new()?.block_on(healing::measure(&network, &place, rounds));

@@ -1,9 +1,8 @@
 //! Nodes in processes of their own, and how to ask them.
 
 use std::error::Error;
-use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use clusterluck::control::{Client, MemberInfo, Members};
@@ -24,8 +23,7 @@ pub(crate) struct Place {
 pub(crate) struct Process {
     pub(crate) id: String,
     pub(crate) address: Address,
-    pub(crate) child: Child,
-    _life: Option<ChildStdin>,
+    pub(crate) child: testkit::Process,
 }
 
 impl Place {
@@ -41,9 +39,9 @@ impl Place {
     }
 
     /// The binary, run in a network namespace.
-    pub(crate) fn on_host(&self, namespace: &str) -> Command {
-        let mut command = Command::new("ip");
-        command.args(["netns", "exec", namespace]).arg(&self.binary);
+    pub(crate) fn on_host(&self, network: &testkit::Network, host: usize) -> Command {
+        let mut command = network.command(host);
+        command.arg(&self.binary);
         command
     }
 
@@ -60,19 +58,16 @@ impl Place {
         if let Some(known) = known {
             command.args(["--meet", &known.to_string()]);
         }
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-        let life = child.stdin.take();
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().ok_or("no output")?).read_line(&mut line)?;
-        let port = line.split("\"port\":").nth(1).and_then(|rest| rest.split([',', '}']).next());
-        let port = port.ok_or_else(|| format!("`{id}` did not start: {line}"))?.parse()?;
+        let mut child = testkit::Process::spawn(command.stderr(Stdio::null()))?;
         let host = listen.rsplit_once(':').ok_or("an address has a port")?.0;
-        Ok(Process { id: id.to_owned(), address: Address::new(host, port)?, child, _life: life })
+        Ok(Process { id: id.to_owned(), address: Address::new(host, child.ready()?)?, child })
     }
 
     /// A session with a node's control server.
     pub(crate) async fn control(&self, process: &Process) -> Result<Client, Failed> {
-        connected(&process.address, &self.cookie).await
+        // A node may be too busy for a first attempt while dozens start on one machine.
+        Ok(testkit::until_ok(async || Client::connect(&process.address, None, &self.cookie, PATIENCE).await)
+            .await?)
     }
 
     /// Sessions with these nodes, to ask them by.
@@ -135,34 +130,6 @@ impl Onlookers {
             times.push(time??);
         }
         Ok(times)
-    }
-}
-
-/// A session with a node, which may be too busy for a first attempt while dozens start on one machine.
-async fn connected(address: &Address, cookie: &Cookie) -> Result<Client, Failed> {
-    let began = Instant::now();
-    loop {
-        match Client::connect(address, None, cookie, PATIENCE).await {
-            Err(error) if began.elapsed() > PATIENCE => return Err(error.into()),
-            Err(_) => tokio::time::sleep(LOOK).await,
-            Ok(client) => return Ok(client),
-        }
-    }
-}
-
-impl Process {
-    /// Sends a signal, as `kill` names it.
-    pub(crate) fn signal(&self, signal: &str) -> Result<(), Failed> {
-        let sent = Command::new("kill").args([signal, &self.child.id().to_string()]).status()?;
-        if sent.success() { Ok(()) } else { Err(format!("kill {signal}: {sent}").into()) }
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // One that cannot be killed has ended.
-        let _ended = self.child.kill();
-        let _waited = self.child.wait();
     }
 }
 

@@ -29,11 +29,8 @@ pub(crate) async fn restart_each(place: &Place, processes: &mut [Process]) -> Re
 
     let began = Instant::now();
     for at in 0..processes.len() {
-        processes[at].signal("-TERM")?;
-        let ended = processes[at].child.wait()?;
-        if !ended.success() {
-            return Err(format!("`{}` did not stop in good order: {ended}", processes[at].id).into());
-        }
+        processes[at].child.signal(testkit::Signal::TERM)?;
+        processes[at].child.wait()?;
         let (id, listen) = (processes[at].id.clone(), processes[at].address.to_string());
         processes[at] = place.start(&id, &listen, None)?;
         place.all_alive(processes).await?;

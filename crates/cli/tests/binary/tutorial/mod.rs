@@ -29,7 +29,7 @@ fn the_counters_survive_the_loss_of_a_node() {
     let build = format!(
         "mkdir -p target/debug; echo '{program}' >target/debug/counters; chmod +x target/debug/counters"
     );
-    let ready = "for port in 7022 7023 7024; do until clusterluck -p $port ping --ready >ping.out 2>&1; do sleep 0.05; done; done";
+    let ready = "for port in 7022 7023 7024; do until clusterluck -p $port ping --ready >ping.out 2>&1; do sleep 0.3; done; done";
     let steps = [
         Shell(&build),
         Script("tutorial", "cargo build"),

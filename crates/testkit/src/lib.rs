@@ -1,0 +1,48 @@
+//! Real processes for tests, benchmarks and `cargo xtask deep`.
+//!
+//! Every wait has a deadline, and dropping a value removes what it started.
+//!
+//! | item | purpose |
+//! |---|---|
+//! | [`Process`] | a child process: its input, output, log, signals and resource usage |
+//! | [`Site`] | nodes that keep their ports and data folders across restarts, and the command line that asks them |
+//! | [`Network`] | a network namespace for each host, behind a router that can drop or delay packets |
+//! | [`Port`], [`free_ports`] | ports that no other test uses |
+//! | [`until`] | polling for a condition |
+//!
+//! All functions block. The feature `tokio` adds waits that do not.
+
+#[cfg(feature = "tokio")]
+mod asynchronous;
+mod network;
+mod ports;
+mod process;
+mod site;
+mod usage;
+mod wait;
+
+use std::io::Write;
+
+#[cfg(unix)]
+pub use rustix::process::Signal;
+
+#[cfg(feature = "tokio")]
+pub use self::asynchronous::{eventually, in_time, until_ok};
+pub use self::network::{Network, address};
+pub use self::ports::{Port, free_ports};
+#[cfg(unix)]
+pub use self::process::signal;
+pub use self::process::{Process, output, this_test};
+pub use self::site::Site;
+pub use self::wait::{PATIENCE, poll_pause, until};
+
+/// Reports that this machine cannot run a test.
+///
+/// # Panics
+///
+/// If `CI_TEST_ALL` is set, as it is by `.ci/run`.
+pub fn not_tested(test: &str, needs: &str) {
+    assert!(std::env::var_os("CI_TEST_ALL").is_none(), "{test} needs {needs}, and CI_TEST_ALL is set");
+    // The test harness would capture `eprintln!`, and show nothing of a test that passes.
+    writeln!(std::io::stderr(), "NOT TESTED: {test} needs {needs}").expect("standard error is open");
+}

@@ -1,0 +1,248 @@
+//! A rolling upgrade of the durable store under load, with rollbacks, until its version has risen.
+//!
+//! Only the two `clusterluck` binaries take part. Their nodes run the demo's accounts, and their command lines make the deposits.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use serde_json::Value;
+use testkit::{PATIENCE, Site, until};
+
+use super::deposits::{self, Deposits};
+use super::nodes::IDS;
+use crate::stopwatch::Stopwatch;
+
+/// One upgrade. Returns the number of acknowledged deposits.
+pub(super) fn upgrade(released: &Path, new: &Path, folder: &Path) -> Result<u64> {
+    let [ash, birch, cedar] = IDS;
+    let mut site = Site::new(folder, released, &[ash, birch, cedar, LATE])?;
+    for id in IDS {
+        site.start(released, id, STORE)?;
+    }
+    let deposits = Deposits::start(&site, [released, new], &IDS);
+    let mut store = Store { site, deposits, released, new, stopwatch: Stopwatch::start() };
+    store.settle(ash, "three released nodes serve deposits")?;
+
+    store.replace(ash, Stop::Graceful, Run::New)?;
+    store.replace(birch, Stop::Graceful, Run::New)?;
+    store.keeps_its_version(ash, "cedar runs the release")?;
+    store.replace(birch, Stop::Kill, Run::Released)?;
+    store.replace(birch, Stop::Graceful, Run::Holding)?;
+    store.replace(cedar, Stop::Graceful, Run::New)?;
+    store.keeps_its_version(ash, "birch holds it")?;
+    store.replace(ash, Stop::Kill, Run::Released)?;
+    store.replace(cedar, Stop::Graceful, Run::Released)?;
+    store.replace(ash, Stop::Graceful, Run::New)?;
+    store.replace(cedar, Stop::Kill, Run::New)?;
+    store.replace(birch, Stop::Graceful, Run::New)?;
+    until(RISES_WITHIN, || has_version(&store.status(ash)?, 2)).context("the version has not risen")?;
+    store.settle(ash, "the version has risen to 2")?;
+
+    store.release_refuses(ash, Stop::Graceful)?;
+    store.release_refuses(cedar, Stop::Kill)?;
+    let late = store.release_joins()?;
+    let Store { site, deposits, .. } = store;
+    let mut receipts = deposits.stop()?;
+    receipts.extend(late.stop()?);
+    deposits::audit(receipts, |key| {
+        until(PATIENCE, || site.ask(new, ash, &["call", "accounts", "balance", "--key", key]))
+    })
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Stop {
+    Graceful,
+    Kill,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Run {
+    Released,
+    New,
+    /// The new build with `--hold-store-version`.
+    Holding,
+}
+
+struct Store<'a> {
+    site: Site,
+    deposits: Deposits,
+    released: &'a Path,
+    new: &'a Path,
+    stopwatch: Stopwatch,
+}
+
+impl Store<'_> {
+    fn replace(&mut self, id: &str, stop: Stop, run: Run) -> Result<()> {
+        self.stop(id, stop)?;
+        self.start(id, run).with_context(|| format!("restarting `{id}` as {run:?}"))?;
+        self.settle(id, &format!("{id}: {stop:?}, then {run:?}"))
+    }
+
+    /// The two others serve deposits meanwhile, so the node falls behind.
+    fn stop(&mut self, id: &str, stop: Stop) -> Result<()> {
+        match stop {
+            Stop::Graceful => self.site.stop(id)?,
+            Stop::Kill => self.site.kill(id),
+        }
+        self.deposits.progress().with_context(|| format!("while `{id}` was away"))
+    }
+
+    fn start(&mut self, id: &str, run: Run) -> Result<()> {
+        match run {
+            Run::Released => self.site.start(self.released, id, STORE),
+            Run::New => self.site.start(self.new, id, STORE),
+            Run::Holding => self.site.start(self.new, id, &[STORE, &["--hold-store-version"]].concat()),
+        }
+    }
+
+    /// Waits until the node is ready, all three replicas of each shard are current, and deposits succeed.
+    fn settle(&mut self, id: &str, step: &str) -> Result<()> {
+        let settled = until(PATIENCE, || {
+            self.site.ask(self.new, id, &["ping", "--ready"])?;
+            is_replicated(&self.status(id)?)
+        });
+        let acknowledged = settled.and_then(|()| self.deposits.progress()).map(|()| self.deposits.count());
+        let acknowledged = acknowledged.with_context(|| step.to_owned())?;
+        println!("{:>4} s, {acknowledged:>6} deposits: {step}", self.stopwatch.passed().as_secs());
+        Ok(())
+    }
+
+    fn keeps_its_version(&mut self, via: &str, because: &str) -> Result<()> {
+        self.observe(via, |status| has_version(status, 1))
+            .with_context(|| format!("the version must stay while {because}"))?;
+        self.settle(via, &format!("the version stays 1 while {because}"))
+    }
+
+    /// The release does not open the upgraded store of this node, and the new build opens it afterwards.
+    fn release_refuses(&mut self, id: &str, stop: Stop) -> Result<()> {
+        self.stop(id, stop)?;
+        let folder = self.site.data_dir(id).join("durable");
+        let before = files(&folder)?;
+        let mut command = self.site.start_command(self.released, id);
+        let node = self.site.spawn(id, command.args(STORE))?;
+        let said = node.document()?;
+        ensure!(said["ok"] == false, "the release has opened the upgraded store of `{id}`: {said}");
+        ensure!(node.wait().is_err(), "the release has refused the store, but exited with success");
+        are_unchanged(&before, &files(&folder)?)?;
+        self.start(id, Run::New)?;
+        self.settle(id, &format!("{id}: {stop:?}, then the release says {}", said["error"]["message"]))
+    }
+
+    /// A released node with an empty folder gets no replica. Returns the deposits that go through it.
+    fn release_joins(&mut self) -> Result<Deposits> {
+        self.start(LATE, Run::Released)?;
+        let mut late = Deposits::start(&self.site, [self.released; 2], &[LATE]);
+        late.progress().context("through a released node")?;
+        self.observe(IDS[0], |status| has_version(status, 2).and_then(|()| has_no_role(status, LATE)))?;
+        self.settle(
+            IDS[0],
+            &format!("the released {LATE} has no replica, and made {} deposits", late.count()),
+        )?;
+        Ok(late)
+    }
+
+    /// Fails as soon as a status breaks the rule. Only time can show that something does not happen.
+    fn observe(&self, via: &str, rule: impl Fn(&Value) -> Result<()>) -> Result<()> {
+        let stopwatch = Stopwatch::start();
+        while stopwatch.passed() < OBSERVED {
+            std::thread::sleep(Duration::from_secs(1));
+            rule(&until(PATIENCE, || self.status(via))?)?;
+        }
+        Ok(())
+    }
+
+    fn status(&self, via: &str) -> Result<Value> {
+        self.site.ask(self.new, via, &["durable"])
+    }
+}
+
+fn has_version(status: &Value, version: u64) -> Result<()> {
+    ensure!(status["version"] == version, "the store has version {}, not {version}", status["version"]);
+    Ok(())
+}
+
+fn is_replicated(status: &Value) -> Result<()> {
+    let is_current = |replica: &&Value| {
+        replica["voter"] == true && replica["behind"].as_u64().is_some_and(|behind| behind <= BEHIND_MAX)
+    };
+    for shard in items(&status["shards"])? {
+        let current = items(&shard["replicas"])?.iter().filter(is_current).count();
+        ensure!(shard["serving"] == true && current == IDS.len(), "a shard is not replicated: {shard}");
+    }
+    Ok(())
+}
+
+fn has_no_role(status: &Value, id: &str) -> Result<()> {
+    for shard in items(&status["shards"])? {
+        let is_replica = items(&shard["replicas"])?.iter().any(|replica| replica["id"] == id);
+        ensure!(shard["leader"] != id && !is_replica, "the released `{id}` has a role in {shard}");
+    }
+    Ok(())
+}
+
+fn items(list: &Value) -> Result<&Vec<Value>> {
+    list.as_array().with_context(|| format!("{list} is not a list"))
+}
+
+type Files = BTreeMap<PathBuf, Vec<u8>>;
+
+fn files(folder: &Path) -> Result<Files> {
+    let mut found = Files::new();
+    for entry in fs::read_dir(folder).with_context(|| format!("reading {}", folder.display()))? {
+        let path = entry?.path();
+        if path.is_dir() {
+            found.extend(files(&path)?);
+        } else {
+            found.insert(path.clone(), fs::read(path)?);
+        }
+    }
+    Ok(found)
+}
+
+fn are_unchanged(before: &Files, after: &Files) -> Result<()> {
+    ensure!(!before.is_empty(), "the store has no files");
+    match before.keys().chain(after.keys()).find(|path| before.get(*path) != after.get(*path)) {
+        Some(path) => bail!("the release has changed {}", path.display()),
+        None => Ok(()),
+    }
+}
+
+const STORE: &[&str] = &["--durable", IDS[0], "--demo-accounts"];
+/// The released node that joins after the version has risen.
+const LATE: &str = "dogwood";
+/// Longer than the store takes to raise its version, or to give a new member a replica.
+const OBSERVED: Duration = Duration::from_secs(10);
+const RISES_WITHIN: Duration = Duration::from_secs(60);
+/// A replica under load is always a few entries behind.
+const BEHIND_MAX: u64 = 16;
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_changed_a_new_and_a_missing_file_are_found() {
+        let files =
+            |named: &[(&str, u8)]| named.iter().map(|(name, byte)| (name.into(), vec![*byte])).collect();
+        let passes = |after| are_unchanged(&files(&[("a", 1), ("b", 2)]), &files(after)).is_ok();
+        assert!(passes(&[("a", 1), ("b", 2)]));
+        assert!(!passes(&[("a", 1), ("b", 3)]));
+        assert!(!passes(&[("a", 1), ("b", 2), ("c", 3)]));
+        assert!(!passes(&[("a", 1)]));
+    }
+
+    #[test]
+    fn a_wrong_version_and_a_role_of_a_released_node_are_found() {
+        let replicas = json!([{"id": "voter", "voter": true}, {"id": "learner", "voter": false}]);
+        let status = json!({"version": 2, "shards": [{"leader": "leader", "replicas": replicas}]});
+        assert!(has_version(&status, 2).is_ok() && has_version(&status, 1).is_err());
+        assert!(has_version(&json!({}), 1).is_err());
+        assert!(has_no_role(&status, "caller").is_ok());
+        assert!(["leader", "voter", "learner"].iter().all(|id| has_no_role(&status, id).is_err()));
+    }
+}
