@@ -178,7 +178,7 @@ pub(super) const KEY: &str = "ada";
 const DEPOSITORS: usize = 4;
 /// Between two faults.
 const CALM_DEPOSITS: usize = 200;
-const PAUSE: Duration = Duration::from_millis(2);
+const PAUSE: Duration = Duration::from_millis(if cfg!(debug_assertions) { 20 } else { 2 });
 /// A deposit outlasts the restart of all nodes, also on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -127,7 +127,8 @@ impl Tally {
 }
 
 /// Each caller's interval: short enough to detect every gap, and long enough to leave the CPU to the nodes.
-const PACE: Duration = Duration::from_millis(2);
+/// An unoptimised build needs about ten times the CPU for a call.
+const PACE: Duration = Duration::from_millis(if cfg!(debug_assertions) { 20 } else { 2 });
 
 #[cfg(test)]
 mod tests {

@@ -245,4 +245,4 @@ pub(super) const COOKIE_FILE: &str = "cookie";
 
 /// How long a claim may take to become true before the demo fails.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(8);
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(debug_assertions) { 50 } else { 5 });
