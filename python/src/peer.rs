@@ -107,6 +107,7 @@ impl Peer {
                 "ring" => builder.ring(value),
                 "zone" => builder.zone(value),
                 "data_dir" => builder.data_dir(value),
+                "hold_store_version" => builder.hold_store_version(value == "true"),
                 name => return Err(PyValueError::new_err(format!("a node has no setting `{name}`"))),
             };
         }

@@ -84,6 +84,14 @@ impl Builder {
         })
     }
 
+    /// Keeps the durable store at its version, so that all nodes can still be rolled back to the previous release. One such node is
+    /// enough. By default the version rises once all nodes are upgraded, which cannot be undone.
+    #[cfg(feature = "durable")]
+    pub fn hold_store_version(mut self, holds: bool) -> Self {
+        self.holds_store_version = holds;
+        self
+    }
+
     /// Declares a kind of durable servers, as [`Store::spawn`](durable::Store::spawn) does on a running node. The store must be
     /// [declared](Self::durable) or opened too, and its [`kind`](durable::Caller::kind) then calls them.
     #[cfg(feature = "durable")]

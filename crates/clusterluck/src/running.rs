@@ -39,12 +39,13 @@ pub(crate) struct Parts {
     /// The data directory, if there is one.
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) pace: gossip::liveness::Pace,
+    pub(crate) holds_store_version: bool,
 }
 
 impl Running {
     /// Also returns the search for seeds and the tracker of down members, whose tasks the caller starts.
     pub(crate) async fn new(parts: Parts) -> (Self, Search, Arc<DownMembers>) {
-        let Parts { kernel, keys, gossip, wanted, data_dir, pace } = parts;
+        let Parts { kernel, keys, gossip, wanted, data_dir, pace, holds_store_version } = parts;
         let net: Arc<dyn Net> = Arc::new(kernel.clone());
         let away = Arc::new(DownMembers::new(gossip.clone()));
         let relay = Relay::new(kernel.clone(), away.clone());
@@ -65,6 +66,7 @@ impl Running {
             lookup,
             data_dir,
             pace,
+            holds_store_version,
         };
         let layers = Layers::new(&base);
         let (members, kernel, routes) = (Arc::clone(&away), base.kernel.clone(), Arc::clone(&relay));

@@ -45,7 +45,7 @@ pub use protocol::calls::{Call, CallKey, Cast, JsonMessage, MessageInfo, Message
 pub use protocol::depart::{Depart, Departed};
 pub use protocol::durable::{
     BackUpStore, BackupPart, DiscardFailing, EndTurn, InspectKey, LostShard, PendingInfo, RecoverStore,
-    RetryFailing, ShardInfo, ShardReplica, Shards, StoreInfo, StoredKey,
+    RetryFailing, SetReplicationFactor, ShardInfo, ShardReplica, Shards, StoreInfo, StoredKey,
 };
 pub use protocol::failure::Failure;
 pub use protocol::forward::{Pass, Recipient};

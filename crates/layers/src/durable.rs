@@ -1,6 +1,8 @@
 //! Durable servers on the ring.
 
 mod commands;
+mod metrics;
+mod problems;
 mod report;
 mod topology;
 
@@ -58,7 +60,8 @@ impl DurableLayer {
 
     /// The default settings. Only a node without seeds founds a store.
     pub fn settings(&self) -> Settings {
-        Settings::default().founder(!self.base.search.borrow().has_seeds())
+        let is_founder = !self.base.search.borrow().has_seeds();
+        Settings::default().founder(is_founder).hold_version(self.base.holds_store_version)
     }
 
     /// Opens the store. Unless the settings are invalid, a failure returns the task that retries it.
@@ -157,7 +160,7 @@ impl Layer for DurableLayer {
     }
 
     fn metrics(&self) -> Vec<Metric> {
-        self.service.status().map(|status| report::metrics(&status, self.node())).unwrap_or_default()
+        self.service.status().map(|status| metrics::of(&status, self.node())).unwrap_or_default()
     }
 }
 

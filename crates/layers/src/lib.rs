@@ -62,6 +62,8 @@ pub struct Base {
     pub data_dir: Option<PathBuf>,
     /// The pace of failure detection, which the locks follow.
     pub pace: Pace,
+    /// Whether the durable store must keep its version.
+    pub holds_store_version: bool,
 }
 
 /// Declares [`Layers`], with a field for each layer.

@@ -109,8 +109,9 @@ impl LockLayer {
         };
         let own = leader.iter().flat_map(|leader| &leader.voters).find(|voter| voter.node == self.me);
         let has_stopped = voters.contains(&self.me) && self.service.has_stopped();
+        let is_stalled = self.service.is_stalled();
         let state = match (&error, &leader, own.and_then(|own| own.behind)) {
-            _ if has_stopped => ReplicaState::Failed,
+            _ if has_stopped || is_stalled => ReplicaState::Failed,
             (Some(_), ..) => ReplicaState::Failed,
             (None, None, _) => ReplicaState::NoLeader,
             (None, Some(_), Some(0..=BEHIND_MAX)) => ReplicaState::Serving,
@@ -134,6 +135,8 @@ impl LockLayer {
                 "has a voter here that has stopped".to_owned(),
                 if self.service.has_resigned() { RESIGNED } else { FAILED },
             );
+        } else if is_stalled {
+            report("stalled-disk", Severity::NotReady, "waits for its disk".to_owned(), STALLED);
         } else if leader.is_none() {
             report("no-leader", Severity::Fault, "cannot reach a leader".to_owned(), NO_LEADER);
         }
@@ -145,21 +148,7 @@ impl LockLayer {
             }
         }
         // The fences were read before the last token was, so a token granted meanwhile is no finding.
-        let last_token = leader.as_ref().map_or(u64::MAX, |leader| leader.last_token);
-        for Dataset { subject, fence, .. } in
-            status.datasets.iter().filter(|dataset| dataset.fence > last_token)
-        {
-            let problem = format!(
-                "has keys guarded by token {fence}, and the locks have only reached token {last_token}"
-            );
-            status.findings.push(Finding::new(
-                "tokens-restarted",
-                Severity::Fault,
-                subject,
-                problem,
-                TOKENS_RESTARTED,
-            ));
-        }
+        report_fences(leader.as_ref().map_or(u64::MAX, |leader| leader.last_token), status);
         if voters.contains(&self.me) {
             let mut dataset = Dataset::new(SUBJECT.to_owned(), Replication::Voters, state);
             dataset.replica_sets = vec![ReplicaSet::new(&voters, 0)];
@@ -218,6 +207,22 @@ impl LockLayer {
             Some(voter) => Err(failed(&LocksError::NotMember { voter: voter.clone() })),
             None => Ok(voters),
         }
+    }
+}
+
+/// Reports the data that is guarded by a token above the last one.
+fn report_fences(last_token: u64, status: &mut NodeStatus) {
+    for Dataset { subject, fence, .. } in status.datasets.iter().filter(|dataset| dataset.fence > last_token)
+    {
+        let problem =
+            format!("has keys guarded by token {fence}, and the locks have only reached token {last_token}");
+        status.findings.push(Finding::new(
+            "tokens-restarted",
+            Severity::Fault,
+            subject,
+            problem,
+            TOKENS_RESTARTED,
+        ));
     }
 }
 
@@ -327,5 +332,7 @@ const REPLACE_VOTER: &str = "move its vote: `clusterluck locks --replace <voter>
 const UNOPENED: &str = "start the node with the locks open, or delete `locks.redb` if it no longer votes";
 const START_VOTER: &str = "check its log and its disk, and restart it with the locks open";
 const FAILED: &str = "its log has the cause: free space or repair the disk; the node retries automatically";
+const STALLED: &str =
+    "check the volume; the other voters continue, and this one resumes when its disk answers";
 const RESIGNED: &str = "its log has the cause: restart the node, and it rejoins as a new voter";
 const TOKENS_RESTARTED: &str = "these keys reject every write: raise the tokens with `clusterluck locks --recover --voters <voters> --above <token>`";

@@ -37,7 +37,8 @@ class Node(Caller):
     `tls.key` and `ca.crt`. The certificate must name `id`.
 
     `durable` opens the durable store in `data_dir`. It is the id of the store's founder, the same on every node. `shards` and
-    the replication factor `copies` are fixed when the store is founded.
+    the replication factor `copies` apply when the store is founded. `hold_store_version` keeps the store at its version, so that
+    all nodes can still be rolled back to the previous release.
     """
 
     def __init__(
@@ -56,6 +57,7 @@ class Node(Caller):
         durable: str | None = None,
         shards: int = SHARDS,
         copies: int = COPIES,
+        hold_store_version: bool = False,
         within: float | None = None,
     ) -> None:
         if durable is None and (shards, copies) != (SHARDS, COPIES):
@@ -65,6 +67,7 @@ class Node(Caller):
         given = settings(
             cookie_file=cookie_file, tls=tls, listen=listen, advertise=advertise, ring=ring, data_dir=data_dir, zone=zone
         )
+        given |= settings(hold_store_version="true" if hold_store_version else None)
         store = None if durable is None else (durable, shards, copies)
         self._adopt(_native.Peer.start(id, texts(meet), weight, given, store, within))
 

@@ -229,6 +229,7 @@ class Node(Caller):
         durable: str | None = None,
         shards: int = SHARDS,
         copies: int = COPIES,
+        hold_store_version: bool = False,
         within: float | None = None,
     ) -> None:
         super().__init__(
@@ -246,6 +247,7 @@ class Node(Caller):
                 durable=durable,
                 shards=shards,
                 copies=copies,
+                hold_store_version=hold_store_version,
                 within=within,
             )
         )

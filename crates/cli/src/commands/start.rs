@@ -88,6 +88,10 @@ pub(crate) struct Start {
     #[arg(value_parser = Trimmed(str::parse::<NodeId>))]
     durable: Option<NodeId>,
 
+    /// Keep the durable store at its version, so that all nodes can still be rolled back to the previous release
+    #[arg(long, env = "CLUSTERLUCK_HOLD_STORE_VERSION", value_parser = Trimmed(variable::boolean))]
+    hold_store_version: bool,
+
     /// Where to serve /metrics for Prometheus, and the probes /ready and /live; anyone who reaches it can read them
     #[arg(long, value_name = "HOST:PORT", env = "CLUSTERLUCK_METRICS_LISTEN")]
     #[arg(value_parser = Trimmed(str::parse::<Address>))]
@@ -225,7 +229,7 @@ impl Start {
         for seed in self.seeds.iter().flatten() {
             builder = builder.meet(seed.to_string());
         }
-        builder = builder.expect(self.expect);
+        builder = builder.expect(self.expect).hold_store_version(self.hold_store_version);
         if self.leave_on_exit {
             // After a restart, it must have the same role as before.
             builder = builder.rejoin(true);

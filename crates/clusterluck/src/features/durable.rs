@@ -31,7 +31,7 @@ impl OpenDurable {
         self
     }
 
-    /// The replication factor, fixed at founding: 1, 3 or 5. Default 3.
+    /// The replication factor of a new store: 1, 3 or 5. Default 3. [`Store::set_replication_factor`] changes it later.
     pub fn copies(mut self, copies: u8) -> Self {
         self.settings = self.settings.copies(copies);
         self

@@ -40,6 +40,7 @@ impl Builder {
     /// | `PACE`, `REMOVE_AFTER`, `REMOVE_MAX` | [`detector`](Self::detector) and [`removal`](Self::removal) |
     /// | `GRACE`, `LEAVE_ON_EXIT`, `METRICS_LISTEN` | [`grace`](Self::grace), [`leave_on_exit`](Self::leave_on_exit), [`metrics_listen`](Self::metrics_listen) |
     /// | `TLS`, `DURABLE`, `LOCKS`, `TABLES` | `tls`, `durable`, `locks`, and tables of JSON values. Each needs its feature |
+    /// | `HOLD_STORE_VERSION` | `hold_store_version`, with the feature `durable` |
     ///
     /// Lists are separated by commas. Surrounding white space and quotes are ignored, and an empty variable counts as unset. These
     /// are errors: an empty `COOKIE`, quotes around an id or a ring's name, a comment, and a `~` or `$NAME` that no shell has expanded.
@@ -131,6 +132,9 @@ impl Env {
         let builder = self.apply(builder, "TLS", parse::<String>, Builder::tls)?;
         #[cfg(feature = "durable")]
         let builder = self.apply(builder, "DURABLE", parse::<NodeId>, Builder::durable)?;
+        #[cfg(feature = "durable")]
+        let builder =
+            self.apply(builder, "HOLD_STORE_VERSION", variable::boolean, Builder::hold_store_version)?;
         #[cfg(feature = "locks")]
         let builder = match self.list("LOCKS", parse::<NodeId>)? {
             voters if voters.is_empty() => builder,

@@ -22,6 +22,20 @@ pub struct StoreInfo {
     pub shards: Vec<ShardInfo>,
     /// The kinds of durable servers that the node runs.
     pub kinds: Vec<String>,
+    /// The version of the store on this node. A node before 0.1.3 has version 1, and reports 0.
+    pub version: u32,
+    /// The nodes that run an earlier release or hold the version, or that are down while it has not risen.
+    pub outdated: Vec<String>,
+    /// A counter that changes while a replica is being filled.
+    pub pages_copied: u64,
+}
+
+/// Changes the replication factor. The answer comes when that is committed, and the replicas then move in the background.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct SetReplicationFactor {
+    /// 1, 3 or 5.
+    pub copies: u8,
 }
 
 /// One shard.
@@ -180,5 +194,14 @@ pub struct LostShard {
     pub survivor: Option<String>,
 }
 
-growing!(Shards, StoreInfo, ShardInfo, ShardReplica, InspectKey, StoredKey, PendingInfo);
+growing!(
+    Shards,
+    StoreInfo,
+    ShardInfo,
+    ShardReplica,
+    InspectKey,
+    StoredKey,
+    PendingInfo,
+    SetReplicationFactor
+);
 growing!(DiscardFailing, RetryFailing, EndTurn, BackUpStore, BackupPart, RecoverStore, LostShard);

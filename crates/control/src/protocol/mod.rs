@@ -40,7 +40,7 @@ use self::calls::{Call, CallKey, Cast, MessageInfo, Messages};
 use self::depart::{Depart, Departed};
 use self::durable::{
     BackUpStore, BackupPart, DiscardFailing, EndTurn, InspectKey, LostShard, RecoverStore, RetryFailing,
-    Shards, StoreInfo, StoredKey,
+    SetReplicationFactor, Shards, StoreInfo, StoredKey,
 };
 use self::failure::Failure;
 use self::forward::Pass;
@@ -165,6 +165,7 @@ commands! {
     "durable-end-turn" EndTurn => bool,
     "durable-backup" BackUpStore => BackupPart,
     "durable-recover" RecoverStore => Vec<LostShard>,
+    "durable-replication-factor" SetReplicationFactor => (),
     "keys" ListKeys => KeysInfo,
     "add-key" AddKey => KeysInfo,
     "use-key" UseKey => KeysInfo,

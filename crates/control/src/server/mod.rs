@@ -262,6 +262,7 @@ fn built_in() -> Commands {
     commands.lacks::<crate::EndTurn>("durable");
     commands.lacks::<crate::BackUpStore>("durable");
     commands.lacks::<crate::RecoverStore>("durable");
+    commands.lacks::<crate::SetReplicationFactor>("durable");
     commands.lacks::<crate::Table>("table");
     commands.lacks::<crate::DumpTable>("table");
     commands.lacks::<crate::LoadTable>("table");

@@ -7,13 +7,14 @@ use std::time::{Duration, SystemTime};
 use control::server::Commands;
 use control::{
     BackUpStore, BackupPart, CallKey, DiscardFailing, EndTurn, Failure, InspectKey, JsonMessage, LostShard,
-    PendingInfo, RecoverStore, RetryFailing, ShardInfo, ShardReplica, Shards, StoreInfo, StoredKey,
+    PendingInfo, RecoverStore, RetryFailing, SetReplicationFactor, ShardInfo, ShardReplica, Shards,
+    StoreInfo, StoredKey,
 };
 use durable::{DurableCall, Pending, Recovery, ReplicaStatus, ShardStatus};
 use genserver::{JsonCast, JsonRequest};
 use netkernel::host;
 
-use super::{DurableLayer, report};
+use super::{DurableLayer, problems};
 
 impl DurableLayer {
     pub(super) fn add_commands(self: &Arc<Self>, commands: &mut Commands) {
@@ -24,16 +25,21 @@ impl DurableLayer {
         commands.add(self, Self::end_turn);
         commands.add(self, Self::back_up);
         commands.add(self, Self::recover);
+        commands.add(self, |layer, SetReplicationFactor { copies }| async move {
+            layer.service.store().ok_or_else(not_open)?.set_replication_factor(copies).await.map_err(failed)
+        });
     }
 
     fn shards(&self) -> Result<StoreInfo, Failure> {
         let status = self.service.status().ok_or_else(not_open)?;
         let Some(id) = status.store else {
-            return Err(status.problems.iter().find_map(report::finding).map_or_else(not_open, failed));
+            return Err(status.problems.iter().find_map(problems::finding).map_or_else(not_open, failed));
         };
         let mut info = StoreInfo::default();
         (info.id, info.copies) = (format!("{id:016x}"), status.copies.into());
         info.shards = status.shards.into_iter().map(shard_info).collect();
+        (info.version, info.pages_copied) = (status.version, status.pages_copied);
+        info.outdated = status.outdated.into_iter().map(String::from).collect();
         info.kinds = self.service.kinds();
         Ok(info)
     }

@@ -1,20 +1,23 @@
-//! The durable store in readiness, `doctor`, `ok-to-stop` and metrics.
+//! The durable store in readiness, `doctor` and `ok-to-stop`.
 
-use control::metrics::{Kind, Metric, Sample, count, gauge, metric, number};
 use control::{Dataset, Finding, NodeStatus, ReplicaSet, ReplicaState, Replication, Severity};
-use durable::{Failing, Part, Problem, ShardStatus, Status};
+use durable::{Part, Problem, ShardStatus, Status};
 use netkernel::NodeId;
+
+use super::problems::finding;
 
 pub(super) const SUBJECT: &str = "the durable store";
 
 pub(super) fn has_failed(store: &Status) -> bool {
-    store.problems.iter().any(|problem| matches!(problem, Problem::Disk { .. } | Problem::RestoredFolder))
+    store.problems.iter().any(|problem| {
+        matches!(problem, Problem::Disk { .. } | Problem::Damaged { .. } | Problem::RestoredFolder)
+    })
 }
 
 /// `is_retried` is false if a program's `open` has failed, which only that program can repeat.
 pub(super) fn open(store: &Status, is_retried: bool, status: &mut NodeStatus) {
     for mut finding in store.problems.iter().filter_map(finding) {
-        if !is_retried {
+        if !is_retried && finding.code == "cannot-open" {
             NOT_RETRIED.clone_into(&mut finding.advice);
         }
         status.findings.push(finding);
@@ -39,7 +42,21 @@ pub(super) fn open(store: &Status, is_retried: bool, status: &mut NodeStatus) {
             NOT_REPLICATED,
         ));
     }
+    // While a new store forms, members are outdated until their first heartbeat.
+    if store.shards.iter().all(|shard| shard.is_serving) {
+        status.findings.extend(outdated(store));
+    }
     status.datasets.extend(dataset(store));
+}
+
+fn outdated(Status { version, outdated, .. }: &Status) -> Option<Finding> {
+    let nodes = outdated.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ");
+    let (problem, advice) = match version {
+        _ if outdated.is_empty() => return None,
+        1 => (format!("stays at version 1 because of {nodes}"), VERSION_WAITS),
+        _ => (format!("has version {version}, and places no replicas on {nodes}"), VERSION_ROSE),
+    };
+    Some(Finding::new("store-version", Severity::Warning, SUBJECT, problem, advice))
 }
 
 /// For a node that has the store's files, and no program that has opened them.
@@ -83,164 +100,62 @@ fn dataset(store: &Status) -> Option<Dataset> {
             });
         dataset.replica_sets[known].keys += shard.keys;
     }
-    if dataset.state == ReplicaState::Serving && !dataset.unsynced.is_empty() {
+    // A replica in doubt does not vote, so no quorum may count on it.
+    let is_in_doubt = store.problems.iter().any(|problem| matches!(problem, Problem::InDoubt { .. }));
+    if dataset.state == ReplicaState::Serving && (is_in_doubt || !dataset.unsynced.is_empty()) {
         dataset.state = ReplicaState::CatchingUp;
     }
     Some(dataset)
 }
 
-pub(super) fn finding(problem: &Problem) -> Option<Finding> {
-    let (code, severity, problem, advice) = match problem {
-        Problem::Disk { reason } => {
-            ("cannot-open", Severity::NotReady, format!("cannot use its files: {reason}"), DISK)
-        }
-        Problem::RestoredFolder => (
-            "restored-folder",
-            Severity::NotReady,
-            "was rolled back on this node: other members remember a later state".to_owned(),
-            RESTORED,
-        ),
-        // Not `NotReady`: the founder may be started after this node is ready.
-        Problem::NotFounded { reason } => {
-            ("not-founded", Severity::Fault, format!("is not founded: {reason}"), NOT_FOUNDED)
-        }
-        Problem::StoreUnknown { node } => (
-            "not-founded",
-            Severity::NotReady,
-            format!("is not on this node, and `{node}`, which may have it, has not answered"),
-            STORE_UNKNOWN,
-        ),
-        Problem::OtherStore { nodes } => {
-            let nodes: Vec<_> = nodes.iter().map(NodeId::as_str).collect();
-            ("two-stores", Severity::Fault, format!("is a different one on {}", nodes.join(", ")), TWO_STORES)
-        }
-        Problem::MissingKind { kind } => (
-            "kind-missing",
-            Severity::Fault,
-            format!("lacks the kind `{kind}` here, which other members run"),
-            MISSING_KIND,
-        ),
-        Problem::Failing(failing) => ("reminder-failing", Severity::Fault, describe(failing), FAILING),
-        Problem::Stuck { key, running } => (
-            "stuck-handler",
-            Severity::Warning,
-            format!("has run one turn of {key:?} for {} s", running.as_secs()),
-            STUCK,
-        ),
-        Problem::FullInbox { key } => (
-            "full-inbox",
-            Severity::Fault,
-            format!("rejects turns that send to {key:?}, whose inbox is full"),
-            FULL_INBOX,
-        ),
-        Problem::WrongClock { ahead_ms } => {
-            let (seconds, side) =
-                (ahead_ms.unsigned_abs() / 1_000, if *ahead_ms > 0 { "ahead of" } else { "behind" });
-            (
-                "wrong-clock",
-                Severity::Fault,
-                format!("finds this node's clock {seconds} s {side} the other members'"),
-                WRONG_CLOCK,
-            )
-        }
-        _ => return None,
-    };
-    Some(Finding::new(code, severity, SUBJECT, problem, advice))
-}
-
-fn describe(Failing { key, reminder, failures, error, is_set_aside, .. }: &Failing) -> String {
-    let item =
-        reminder.as_ref().map_or_else(|| "a message".to_owned(), |name| format!("the reminder {name:?}"));
-    let verb = if *is_set_aside { "has set aside" } else { "retries" };
-    format!("{verb} {item} of {key:?} after {failures} failures: {error:?}")
-}
-
-pub(super) fn metrics(store: &Status, me: &NodeId) -> Vec<Metric> {
-    let is_up = !has_failed(store) && store.store.is_some();
-    let up = gauge(
-        "durable_up",
-        "Whether the node has a founded store, and can use its files",
-        f64::from(u8::from(is_up)),
-    );
-    let mut metrics = vec![up];
-    // A failed store knows nothing of its shards, and zeros would look healthy.
-    metrics.extend(
-        of_shards(store, me).into_iter().filter(|metric| !has_failed(store) || metric.kind == Kind::Counter),
-    );
-    metrics
-}
-
-fn of_shards(store: &Status, me: &NodeId) -> Vec<Metric> {
-    let shards = |wanted: &dyn Fn(&ShardStatus) -> bool| {
-        number(store.shards.iter().filter(|shard| wanted(shard)).count())
-    };
-    let led = || store.shards.iter().filter(|shard| shard.leader.as_ref() == Some(me));
-    let lag = led().flat_map(|shard| &shard.replicas).filter_map(|replica| replica.behind).max();
-    let counter = |name, help, value| Metric {
-        samples: vec![Sample { labels: Vec::new(), value: count(value) }],
-        ..metric(Kind::Counter, name, help)
-    };
-    let counts = &store.counts;
-    vec![
-        gauge(
-            "durable_replicas",
-            "Shards with a replica on the node",
-            shards(&|shard| shard.here != Part::None),
-        ),
-        gauge("durable_shards_led", "Shards that the node leads", number(led().count())),
-        gauge(
-            "durable_shards_unavailable",
-            "Shards without a leader that accepts calls",
-            shards(&|shard| !shard.is_serving),
-        ),
-        gauge(
-            "durable_lag_entries",
-            "Largest replication lag among the shards that the node leads",
-            count(lag.unwrap_or(0)),
-        ),
-        gauge(
-            "durable_keys",
-            "Stored keys of the shards that the node leads",
-            count(led().map(|shard| shard.keys).sum()),
-        ),
-        gauge("durable_keys_active", "Durable servers in the node's memory", count(counts.active_keys)),
-        gauge(
-            "durable_outbox_bytes",
-            "Sent messages that their shard has not acknowledged",
-            count(counts.outbox_bytes),
-        ),
-        gauge(
-            "durable_failing",
-            "Reminders and messages whose last turn has failed, up to 8 for each shard that the node leads",
-            number(store.problems.iter().filter(|problem| matches!(problem, Problem::Failing(_))).count()),
-        ),
-        counter("durable_turns", "Executed handlers of durable servers", counts.turns),
-        counter(
-            "durable_turns_failed",
-            "Turns that were rolled back, including those of reminders",
-            counts.failed_turns,
-        ),
-        counter(
-            "durable_publications_dropped",
-            "Group messages dropped because their queue was full",
-            counts.dropped_publications,
-        ),
-    ]
-}
-
 const NO_LEADER: &str = "start a quorum of their replicas and check connectivity; if they are permanently lost, see `clusterluck durable recover`";
 const NOT_REPLICATED: &str =
     "a new shard waits for a replica on each member, up to the replication factor: open the store on all";
-const DISK: &str = "free space or repair the disk; the node retries automatically";
 const NOT_RETRIED: &str = "fix the cause, and open the store again or restart the node";
-const RESTORED: &str =
-    "stop the node, delete its folder `durable`, and start it: the other replicas rebuild it";
-const NOT_FOUNDED: &str = "the node keeps retrying";
-const STORE_UNKNOWN: &str = "start that member with the store open, or remove it if it is gone";
-const TWO_STORES: &str =
-    "two stores never merge: stop the nodes of the wrong one, delete their folders `durable`, and start them";
-const MISSING_KIND: &str = "spawn the same kinds on every node that opens the store";
-const FAILING: &str = "fix its handler and run `clusterluck durable retry <kind> <key>`, or drop it with `durable discard`; other keys are not affected";
-const STUCK: &str = "end it with `clusterluck durable end-turn <kind> <key>`, and give the kind a `turn_timeout`; other keys are not affected";
-const FULL_INBOX: &str = "`clusterluck durable get <kind> <key>` shows whether its first message fails; otherwise its handler is too slow";
-const WRONG_CLOCK: &str = "check the time synchronisation of all members; reminders follow the majority, and may be late without one";
+const VERSION_WAITS: &str = "a rollback is still possible; to finish the upgrade, run these members with this release, and without `--hold-store-version`";
+const VERSION_ROSE: &str = "run these members with this release, and without `--hold-store-version`; the store can no longer be rolled back";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::durable::metrics;
+
+    fn reported(change: impl FnOnce(&mut Status)) -> (NodeStatus, f64) {
+        let (mut store, mut status) = (Status::default(), NodeStatus::default());
+        (store.store, store.version) = (Some(1), 2);
+        change(&mut store);
+        open(&store, true, &mut status);
+        let up = metrics::of(&store, &NodeId::new("ash").unwrap())[0].samples[0].value;
+        (status, up)
+    }
+
+    #[test]
+    fn a_problem_decides_readiness_and_whether_a_quorum_counts_on_the_node() {
+        use ReplicaState::{CatchingUp, Closed, Serving};
+        use Severity::{Fault, NotReady, Warning};
+        let damaged = |obstacle| Problem::Damaged { reason: "a checksum differs".to_owned(), obstacle };
+        for (problem, code, severity, state) in [
+            (damaged(None), "rebuilding", NotReady, Closed),
+            (damaged(Some("`birch` is down".to_owned())), "damaged", NotReady, Closed),
+            (Problem::DiskLow { available_bytes: 1 << 30 }, "disk-low", Warning, Serving),
+            (Problem::DiskFull { available_bytes: 1 << 20 }, "disk-full", Fault, Serving),
+            (Problem::InDoubt { shards: vec![3] }, "in-doubt", Warning, CatchingUp),
+        ] {
+            let (status, up) = reported(|store| store.problems.push(problem));
+            let [finding] = &status.findings[..] else { panic!("{code}: {:?}", status.findings) };
+            assert_eq!((&*finding.code, finding.severity, status.datasets[0].state), (code, severity, state));
+            assert_eq!(up == 0.0, state == Closed, "{code}");
+        }
+    }
+
+    #[test]
+    fn outdated_members_are_named_with_what_can_still_be_done() {
+        assert_eq!(reported(|_| {}).0.findings, []);
+        for (version, advice) in [(1, VERSION_WAITS), (2, VERSION_ROSE)] {
+            let birch = vec![NodeId::new("birch").unwrap()];
+            let (status, _) = reported(|store| (store.version, store.outdated) = (version, birch));
+            assert!(status.findings[0].problem.ends_with("birch"));
+            assert_eq!(status.findings[0].advice, advice);
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The code, severity and advice of each problem of the durable store. The guide's troubleshooting page lists the codes.
+
+use control::{Finding, Severity};
+use durable::{Failing, Problem};
+use netkernel::NodeId;
+
+use super::report::SUBJECT;
+
+pub(super) fn finding(problem: &Problem) -> Option<Finding> {
+    let (code, severity, problem, advice) = of_files(problem).or_else(|| of_cluster(problem))?;
+    Some(Finding::new(code, severity, SUBJECT, problem, advice))
+}
+
+/// The code, the severity, the problem and the advice.
+type Described = (&'static str, Severity, String, &'static str);
+
+fn of_files(problem: &Problem) -> Option<Described> {
+    Some(match problem {
+        Problem::Disk { reason } => {
+            ("cannot-open", Severity::NotReady, format!("cannot use its files: {reason}"), DISK)
+        }
+        Problem::Damaged { reason, obstacle: None } => (
+            "rebuilding",
+            Severity::NotReady,
+            format!("is damaged, and is being rebuilt: {reason}"),
+            REBUILDING,
+        ),
+        Problem::Damaged { reason, obstacle: Some(obstacle) } => (
+            "damaged",
+            Severity::NotReady,
+            format!("is damaged ({reason}), and cannot be rebuilt yet: {obstacle}"),
+            DAMAGED,
+        ),
+        Problem::DiskLow { available_bytes } => (
+            "disk-low",
+            Severity::Warning,
+            format!("has {} MiB left on its volume", available_bytes >> 20),
+            DISK_LOW,
+        ),
+        Problem::DiskFull { available_bytes } => (
+            "disk-full",
+            Severity::Fault,
+            format!("accepts no new data, with {} MiB left", available_bytes >> 20),
+            DISK_FULL,
+        ),
+        Problem::InDoubt { shards } => (
+            "in-doubt",
+            Severity::Warning,
+            format!("may have lost its last write, and does not vote in {}", named(shards)),
+            IN_DOUBT,
+        ),
+        Problem::RestoredFolder => (
+            "restored-folder",
+            Severity::NotReady,
+            "was rolled back on this node: other members remember a later state".to_owned(),
+            RESTORED,
+        ),
+        _ => return None,
+    })
+}
+
+fn of_cluster(problem: &Problem) -> Option<Described> {
+    Some(match problem {
+        // Not `NotReady`: the founder may be started after this node is ready.
+        Problem::NotFounded { reason } => {
+            ("not-founded", Severity::Fault, format!("is not founded: {reason}"), NOT_FOUNDED)
+        }
+        Problem::StoreUnknown { node } => (
+            "not-founded",
+            Severity::NotReady,
+            format!("is not on this node, and `{node}`, which may have it, has not answered"),
+            STORE_UNKNOWN,
+        ),
+        Problem::OtherStore { nodes } => {
+            let nodes: Vec<_> = nodes.iter().map(NodeId::as_str).collect();
+            ("two-stores", Severity::Fault, format!("is a different one on {}", nodes.join(", ")), TWO_STORES)
+        }
+        Problem::MissingKind { kind } => (
+            "kind-missing",
+            Severity::Fault,
+            format!("lacks the kind `{kind}` here, which other members run"),
+            MISSING_KIND,
+        ),
+        Problem::Failing(failing) => ("reminder-failing", Severity::Fault, describe(failing), FAILING),
+        Problem::Stuck { key, running } => (
+            "stuck-handler",
+            Severity::Warning,
+            format!("has run one turn of {key:?} for {} s", running.as_secs()),
+            STUCK,
+        ),
+        Problem::FullInbox { key } => (
+            "full-inbox",
+            Severity::Fault,
+            format!("rejects turns that send to {key:?}, whose inbox is full"),
+            FULL_INBOX,
+        ),
+        Problem::WrongClock { ahead_ms } => {
+            let (seconds, side) =
+                (ahead_ms.unsigned_abs() / 1_000, if *ahead_ms > 0 { "ahead of" } else { "behind" });
+            (
+                "wrong-clock",
+                Severity::Fault,
+                format!("finds this node's clock {seconds} s {side} the other members'"),
+                WRONG_CLOCK,
+            )
+        }
+        _ => return None,
+    })
+}
+
+fn named(shards: &[u16]) -> String {
+    let numbers: Vec<_> = shards.iter().map(u16::to_string).collect();
+    format!("shard{} {}", if shards.len() == 1 { "" } else { "s" }, numbers.join(", "))
+}
+
+fn describe(Failing { key, reminder, failures, error, is_set_aside, .. }: &Failing) -> String {
+    let item =
+        reminder.as_ref().map_or_else(|| "a message".to_owned(), |name| format!("the reminder {name:?}"));
+    let verb = if *is_set_aside { "has set aside" } else { "retries" };
+    format!("{verb} {item} of {key:?} after {failures} failures: {error:?}")
+}
+
+const REBUILDING: &str =
+    "the other replicas rebuild it: stop no other member until this node is ready, and check its disk";
+const DAMAGED: &str = "do not delete its folder `durable`, which may have the only replica of some writes: start the missing members; if their files are lost too, run `clusterluck durable recover` on a healthy member, or restore a backup";
+const DISK_LOW: &str = "all calls still work: free space, enlarge the volume, or delete keys";
+const DISK_FULL: &str = "reads and deletes still work: free space, enlarge the volume, or delete keys; never delete files of the folder `durable`";
+const IN_DOUBT: &str = "this ends when all other replicas of these shards have answered, so start them; if one is permanently lost, see `clusterluck durable recover`";
+const DISK: &str = "free space or repair the disk; the node retries automatically";
+const RESTORED: &str =
+    "stop the node, delete its folder `durable`, and start it: the other replicas rebuild it";
+const NOT_FOUNDED: &str = "the node keeps retrying";
+const STORE_UNKNOWN: &str = "start that member with the store open, or remove it if it is gone";
+const TWO_STORES: &str =
+    "two stores never merge: stop the nodes of the wrong one, delete their folders `durable`, and start them";
+const MISSING_KIND: &str = "spawn the same kinds on every node that opens the store";
+const FAILING: &str = "fix its handler and run `clusterluck durable retry <kind> <key>`, or drop it with `durable discard`; other keys are not affected";
+const STUCK: &str = "end it with `clusterluck durable end-turn <kind> <key>`, and give the kind a `turn_timeout`; other keys are not affected";
+const FULL_INBOX: &str = "`clusterluck durable get <kind> <key>` shows whether its first message fails; otherwise its handler is too slow";
+const WRONG_CLOCK: &str = "check the time synchronisation of all members; reminders follow the majority, and may be late without one";
