@@ -31,3 +31,23 @@ tests:
         exp_alerts:
           - exp_labels: { instance: a, code: unused-file, subject: the lock service, severity: warning }
             exp_annotations: { summary: the lock service on a has the warning unused-file }
+  - name: a recent rebuild and a scrub that has stopped fire
+    interval: 1m
+    input_series:
+      - { series: 'clusterluck_durable_rebuilds_total{instance="a"}', values: 0x60 1x30 }
+      - { series: 'clusterluck_durable_rebuilds_total{instance="b"}', values: 1x90 }
+      - { series: 'clusterluck_durable_scrubbed_bytes_total{instance="a"}', values: 0+9x90 }
+      - { series: 'clusterluck_durable_scrubbed_bytes_total{instance="b"}', values: 9x90 }
+      - { series: 'clusterluck_durable_up{instance="a"}', values: 1x90 }
+      - { series: 'clusterluck_durable_up{instance="b"}', values: 1x90 }
+    alert_rule_test:
+      - alertname: ClusterluckReplicasRebuilt
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: { instance: a, severity: warning }
+            exp_annotations: { summary: "a has set damaged files aside: check its disk" }
+      - alertname: ClusterluckScrubStopped
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: { instance: b, severity: warning }
+            exp_annotations: { summary: b has stopped verifying its files }

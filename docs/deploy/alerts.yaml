@@ -125,6 +125,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A durable replica is {{ $value }} entries behind {{ $labels.instance }}"
+      # A rebuild can end before ClusterluckFault fires, and even before the first scrape.
+      - alert: ClusterluckReplicasRebuilt
+        expr: clusterluck_durable_rebuilds_total > 0 unless clusterluck_durable_rebuilds_total == clusterluck_durable_rebuilds_total offset 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has set damaged files aside: check its disk"
+      - alert: ClusterluckScrubStopped
+        expr: changes(clusterluck_durable_scrubbed_bytes_total[30m]) == 0 and clusterluck_durable_up == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has stopped verifying its files"
       - alert: ClusterluckLocksHaveNoLeader
         expr: max by (job) (clusterluck_lock_leader) == 0
         for: 1m

@@ -7,10 +7,10 @@ use clusterluck::control::{
     Activity, ActivityReport, Command, Failure, HotKeyInfo, MailboxInfo, NodeInfo, Recipient,
 };
 use clusterluck::netkernel::statistics::Histogram;
-use serde_json::{Value, json};
 
 use crate::args::Options;
 use crate::client::Session;
+use crate::render::json::{document, each};
 use crate::survey::all;
 
 /// The last report of each member, or why there is none.
@@ -125,29 +125,6 @@ impl Rates {
         rates.mailboxes.truncate(LISTED_MAX);
         rates
     }
-
-    /// As `schemas/top.json` describes it.
-    pub(crate) fn document(&self) -> Value {
-        let members = self
-            .members
-            .iter()
-            .map(|(id, (state, calls))| json!({"id": id, "state": state.name(), "calls": calls.document()}));
-        let series = self.series.iter().map(|([layer, name, operation], rate)| {
-            json!({"layer": layer, "name": name, "operation": operation, "rate": rate.document()})
-        });
-        let hot_keys = self.hot_keys.iter().map(|(on, HotKeyInfo { layer, kind, key, per_second, waiting, .. })| {
-            json!({"layer": layer, "kind": kind, "key": key, "on": on, "per_second": per_second, "waiting": waiting})
-        });
-        let mailboxes = self.mailboxes.iter().map(|(on, MailboxInfo { server, waiting, capacity, .. })| {
-            json!({"server": server, "on": on, "waiting": waiting, "capacity": capacity})
-        });
-        json!({
-            "members": members.collect::<Value>(),
-            "series": series.collect::<Value>(),
-            "hot_keys": hot_keys.collect::<Value>(),
-            "mailboxes": mailboxes.collect::<Value>(),
-        })
-    }
 }
 
 /// The time is the member's own, so a slow answer does not distort its rates.
@@ -205,17 +182,60 @@ impl Rate {
     fn load(&self) -> f64 {
         self.per_second.max(self.errors_per_second()).max(self.pending as f64)
     }
+}
 
-    pub(crate) fn document(&self) -> Value {
-        let quantile = |quantile| self.latency.quantile(quantile).map(|time| time.as_secs_f64());
-        json!({
-            "per_second": self.per_second,
-            "errors_per_second": self.errors_per_second(),
-            "errors": self.errors,
-            "pending": self.pending,
-            "p50_seconds": quantile(0.5),
-            "p99_seconds": quantile(0.99),
-        })
+document! {
+    struct RatesDocument(rates: &Rates) {
+        /// By id. Only members in the state `measured` are included in the rates.
+        members: Vec<Member> = each(&rates.members, |(id, (state, calls))| {
+            Member { id: id.clone(), state: state.name(), calls: RateDocument::new(calls) }
+        }),
+        /// Summed over the members, the busiest first. Idle series are omitted.
+        series: Vec<Series> = each(rates.series.iter().cloned(), |([layer, name, operation], rate)| {
+            Series { layer, name, operation, rate: RateDocument::new(&rate) }
+        }),
+        /// At most 20, over the last five to ten seconds.
+        hot_keys: Vec<HotKey> = each(&rates.hot_keys, |(on, key)| HotKey::new(key, on)),
+        /// At most 20 named gen_servers with waiting messages, the fullest first.
+        mailboxes: Vec<Mailbox> = each(&rates.mailboxes, |(on, mailbox)| Mailbox::new(mailbox, on)),
+    }
+
+    struct Member { id: String, state: &'static str as ["measured", "new", "old_release", "no_answer"], calls: RateDocument }
+
+    struct Series {
+        /// `server`, `keyed`, `durable`, `table`, `lock`, `durable_store`, `disk` or `outgoing`.
+        layer: String,
+        /// The server, kind or table; empty in other layers.
+        name: String,
+        /// The type of the message, or the operation.
+        operation: String,
+        rate: RateDocument,
+    }
+
+    struct HotKey(key: &HotKeyInfo, on: &str) {
+        layer: String,
+        kind: String,
+        key: String,
+        on: String = on.to_owned(),
+        /// An estimate.
+        per_second: f64,
+        /// Messages in its mailbox; null for a durable server.
+        waiting: Option<u64>,
+    }
+
+    struct Mailbox(mailbox: &MailboxInfo, on: &str) { server: String, on: String = on.to_owned(), waiting: u64, capacity: u64 }
+
+    struct RateDocument(rate: &Rate) {
+        /// Including failed operations.
+        per_second: f64,
+        errors_per_second: f64 = rate.errors_per_second(),
+        /// Per second, by error.
+        errors: BTreeMap<String, f64>,
+        /// Received calls that have no reply yet.
+        pending: u64,
+        p50_seconds: Option<f64> = rate.latency.quantile(0.5).map(|time| time.as_secs_f64()),
+        /// At most 10.
+        p99_seconds: Option<f64> = rate.latency.quantile(0.99).map(|time| time.as_secs_f64()),
     }
 }
 

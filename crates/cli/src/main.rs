@@ -48,6 +48,8 @@ mod output_file;
 mod placement;
 mod proxy;
 mod render;
+#[cfg(test)]
+mod schemas;
 mod session;
 mod survey;
 mod tls;

@@ -9,7 +9,8 @@ use anstream::ColorChoice;
 use anyhow::{Context, Error, Result};
 use clap::ValueEnum;
 use clusterluck::control::Failure;
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::{Value, json};
 #[cfg(unix)]
 use tokio::{io::Interest, net::unix::pipe};
 
@@ -48,6 +49,7 @@ pub(crate) struct Answer {
 }
 
 enum Data {
+    /// The whole document.
     Value(Value),
     /// JSON text that is printed verbatim, because a [`Value`] rounds large numbers.
     Json(String),
@@ -55,8 +57,8 @@ enum Data {
 
 impl Answer {
     /// An answer with data, whose `text` may hold styles.
-    pub(crate) fn new(data: Value, text: impl Into<String>) -> Self {
-        Self { data: Some(Data::Value(data)), text: text.into(), is_failure: false }
+    pub(crate) fn new(data: impl Serialize, text: impl Into<String>) -> Self {
+        Self { data: Some(Data::Value(json::success(data))), text: text.into(), is_failure: false }
     }
 
     /// An answer that is JSON in both formats.
@@ -89,8 +91,8 @@ impl Answer {
     pub(crate) fn print(&self, format: Format) -> Result<()> {
         let printed = match (format, &self.data) {
             (Format::Text, _) => print_text(&self.text),
-            (Format::Json, None) => print_document(&json::success(None)),
-            (Format::Json, Some(Data::Value(data))) => print_document(&json::success(Some(data))),
+            (Format::Json, None) => print_document(&json!({"ok": true})),
+            (Format::Json, Some(Data::Value(document))) => print_document(document),
             (Format::Json, Some(Data::Json(text))) => print_json(&json::success_of(text)),
         };
         printed.context(WRITE_FAILED)?;
@@ -154,7 +156,7 @@ pub(crate) fn print_failure(error: &Error, format: Format) -> Result<()> {
 /// An error as a JSON document.
 pub(crate) fn failure_document(error: &Error) -> Value {
     let advice = error.downcast_ref::<Failure>().and_then(advice);
-    json::failure(&on_one_line(&error_chain(error)), advice)
+    json::failure(on_one_line(&error_chain(error)), advice)
 }
 
 /// The advice for a node's error, for text output. JSON keeps the error alone, in the node.js library's wording.

@@ -5,7 +5,7 @@
 mod completion;
 
 use std::fmt;
-use std::io::{self, BufRead, IsTerminal};
+use std::io::{self, BufRead, IsTerminal, Read};
 use std::iter;
 use std::path::PathBuf;
 
@@ -81,10 +81,9 @@ pub(crate) fn run(options: &Options, format: Format, runtime: &Runtime) -> Resul
 /// remaining lines.
 fn piped(options: &Options, format: Format, runtime: &Runtime) -> Result<()> {
     let mut failed = 0_usize;
-    for line in text::Reader::new(io::stdin().lock()).split(b'\n') {
-        let line = String::from_utf8(line.context("cannot read the commands")?);
-        let ran =
-            line.context("this line is not UTF-8").and_then(|line| one(&line, options, format, runtime));
+    let mut input = text::Reader::new(io::stdin().lock());
+    while let Some(line) = next_line(&mut input, LINE_BYTES_MAX).context("cannot read the commands")? {
+        let ran = line.and_then(|line| one(&line, options, format, runtime));
         match ran {
             Ok(Next::Line) => {}
             Ok(Next::End | Next::LineUnlessInterrupted) => break,
@@ -101,6 +100,20 @@ fn piped(options: &Options, format: Format, runtime: &Runtime) -> Result<()> {
     }
     // The documents already report the failure, and there must be exactly one for each command.
     if failed > 0 { Err(AlreadyReported.into()) } else { Ok(()) }
+}
+
+/// Reads a line, or `None` at the end of the input. A line that is too long is skipped, and never held in memory.
+fn next_line(input: &mut impl BufRead, bytes_max: u64) -> io::Result<Option<Result<String>>> {
+    let mut line = Vec::new();
+    if input.take(bytes_max + 1).read_until(b'\n', &mut line)? == 0 {
+        return Ok(None);
+    }
+    line.pop_if(|last| *last == b'\n');
+    if line.len() as u64 > bytes_max {
+        input.skip_until(b'\n')?;
+        return Ok(Some(Err(anyhow!("this line is longer than {bytes_max} bytes, and was not executed"))));
+    }
+    Ok(Some(String::from_utf8(line).context("this line is not UTF-8")))
 }
 
 fn typed(mut options: Options, format: Format, runtime: &Runtime) -> Result<()> {
@@ -196,4 +209,21 @@ fn history_file() -> Option<PathBuf> {
     let folders = etcetera::choose_base_strategy().ok()?;
     let folder = folders.state_dir().unwrap_or_else(|| folders.data_dir());
     Some(folder.join("clusterluck").join("history"))
+}
+
+/// Room for the largest message, with its quotes and escapes.
+const LINE_BYTES_MAX: u64 = 16 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_that_is_too_long_fails_alone() {
+        let mut input = &b"ping\nnodes\nping and more\n\nhas"[..];
+        let lines = iter::from_fn(|| next_line(&mut input, 4).unwrap());
+        let lines: Vec<_> = lines.map(|line| line.unwrap_or_else(|error| error.to_string())).collect();
+        let refused = "this line is longer than 4 bytes, and was not executed";
+        assert_eq!(lines, ["ping", refused, refused, "", "has"]);
+    }
 }

@@ -20,6 +20,35 @@ pub(crate) fn unmarked(text: &str) -> &str {
 #[derive(Clone)]
 pub(crate) struct Trimmed<P>(pub(crate) P);
 
+/// Parses a list that is separated by commas. An empty item, as after a trailing comma, is ignored.
+#[derive(Clone)]
+pub(crate) struct List<P>(pub(crate) P);
+
+/// The value of a [`List`]. clap would take a plain `Vec` for the repetitions of the option.
+pub(crate) type Items<T> = Vec<T>;
+
+/// Writes `parse_ref_`. The body reads the value of the variable `name`, with a parser of one item that names the variable in errors.
+macro_rules! parse_variable {
+    (|$name:ident, $value:ident, $parse:ident| $body:block) => {
+        fn parse_ref_(
+            &self,
+            command: &Command,
+            of: Option<&Arg>,
+            $value: &OsStr,
+            source: ValueSource,
+        ) -> Result<Self::Value, Error> {
+            let from =
+                of.filter(|_| source == ValueSource::EnvVariable).and_then(|of| of.get_env()?.to_str());
+            let Some($name) = from else { return self.parse_ref(command, of, $value) };
+            let $parse = |item: &OsStr| {
+                let parsed = self.0.parse_ref(command, of, item);
+                parsed.map_err(|error| named($name, in_one_line(&error, "clusterluck --help")))
+            };
+            $body
+        }
+    };
+}
+
 impl<P: TypedValueParser> TypedValueParser for Trimmed<P> {
     type Value = P::Value;
 
@@ -27,29 +56,14 @@ impl<P: TypedValueParser> TypedValueParser for Trimmed<P> {
         self.0.parse_ref(command, of, value.to_str().map_or(value, |text| variable::trimmed(text).as_ref()))
     }
 
-    fn parse_ref_(
-        &self,
-        command: &Command,
-        of: Option<&Arg>,
-        value: &OsStr,
-        source: ValueSource,
-    ) -> Result<P::Value, Error> {
-        let Some(name) = variable_of(of, source) else { return self.parse_ref(command, of, value) };
-        let value = variable::os_value(name, value).map_err(|mistake| named(name, mistake))?;
-        parse_variable(&self.0, command, of, name, value.unwrap_or_default())
-    }
+    parse_variable!(|name, value, parse| {
+        parse(variable::os_value(name, value).map_err(|mistake| named(name, mistake))?.unwrap_or_default())
+    });
 
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
         self.0.possible_values()
     }
 }
-
-/// Parses a list that is separated by commas. An empty item, as after a trailing comma, is ignored.
-#[derive(Clone)]
-pub(crate) struct List<P>(pub(crate) P);
-
-/// The value of a [`List`]. clap would take a plain `Vec` for the repetitions of the option.
-pub(crate) type Items<T> = Vec<T>;
 
 impl<P: TypedValueParser> TypedValueParser for List<P> {
     type Value = Items<P::Value>;
@@ -60,34 +74,10 @@ impl<P: TypedValueParser> TypedValueParser for List<P> {
         items.map(|item| self.0.parse_ref(command, of, item.as_ref())).collect()
     }
 
-    fn parse_ref_(
-        &self,
-        command: &Command,
-        of: Option<&Arg>,
-        value: &OsStr,
-        source: ValueSource,
-    ) -> Result<Self::Value, Error> {
-        let Some(name) = variable_of(of, source) else { return self.parse_ref(command, of, value) };
+    parse_variable!(|name, value, parse| {
         let items = variable::list(name, value).map_err(|mistake| named(name, mistake))?;
-        items.iter().map(|item| parse_variable(&self.0, command, of, name, item.as_ref())).collect()
-    }
-}
-
-/// The name of the variable that a value came from.
-fn variable_of(argument: Option<&Arg>, source: ValueSource) -> Option<&str> {
-    argument.filter(|_| source == ValueSource::EnvVariable)?.get_env()?.to_str()
-}
-
-fn parse_variable<P: TypedValueParser>(
-    parser: &P,
-    command: &Command,
-    of: Option<&Arg>,
-    name: &str,
-    value: &OsStr,
-) -> Result<P::Value, Error> {
-    parser
-        .parse_ref(command, of, value)
-        .map_err(|error| named(name, in_one_line(&error, "clusterluck --help")))
+        items.iter().map(|item| parse(item.as_ref())).collect()
+    });
 }
 
 fn named(variable: &str, reason: impl Display) -> Error {

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::Args;
 use clusterluck::control::{self, Measurement, Recipient};
 use clusterluck::netkernel::NodeId;
-use serde_json::{Value, json};
 
 use crate::client::Session;
 use crate::output::Answer;
+use crate::render::json::document;
 use crate::render::table::Table;
 use crate::render::text::{count, time};
 
@@ -55,17 +55,23 @@ impl Bench {
             let [rate, median, most, longest] = row;
             table.row([name.into(), rate.into(), median.into(), most.into(), longest.into()]);
         }
-        let documents = ["calls", "calls_at_once", "casts"].iter().zip(&measured).map(|(what, of)| {
-            let document = json!({
-                "messages": of.messages,
-                "a_second": per_second(of),
-                "median_us": of.median_us,
-                "p99_us": of.most_us,
-                "longest_us": of.longest_us,
-            });
-            ((*what).to_owned(), document)
-        });
-        Ok(Answer::new(Value::Object(documents.collect()), table.to_string()))
+        let [calls, calls_at_once, casts, ..] = &measured[..] else {
+            bail!("the node has not measured all three")
+        };
+        let [calls, calls_at_once, casts] = [calls, calls_at_once, casts].map(Measured::new);
+        Ok(Answer::new(Document { calls, calls_at_once, casts }, table.to_string()))
+    }
+}
+
+document! {
+    struct Document { calls: Measured, calls_at_once: Measured, casts: Measured }
+
+    struct Measured(of: &Measurement) {
+        messages: u64,
+        a_second: u64 = per_second(of),
+        median_us: Option<u64>,
+        p99_us: Option<u64> = of.most_us,
+        longest_us: Option<u64>,
     }
 }
 

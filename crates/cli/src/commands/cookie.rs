@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Subcommand;
-use serde_json::json;
 
 use crate::args::Options;
 use crate::cookie;
 use crate::output::Answer;
+use crate::render::json::document;
 use crate::render::text::STRONG;
 
 #[derive(Debug, Subcommand)]
@@ -30,10 +30,12 @@ impl CookieCommand {
         cookie::write_new(&path, passphrase_file.as_deref())?;
         let shown = path.display();
         Ok(Answer::new(
-            json!({"path": shown.to_string()}),
+            Document { path: shown.to_string() },
             format!(
                 "wrote a new cookie to {STRONG}{shown}{STRONG:#}: copy it to every node, and keep it secret"
             ),
         ))
     }
 }
+
+document! { struct Document { path: String } }

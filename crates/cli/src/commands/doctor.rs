@@ -7,11 +7,11 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Args;
 use clusterluck::control::process::Signals;
-use serde_json::{Value, json};
 
 use crate::args::{Options, duration};
 use crate::doctor::{CONFIRM_AFTER, Finding, Found, Rounds, Severity, passed};
 use crate::output::{self, Answer, Format, WRITE_FAILED, print_failure, print_text};
+use crate::render::json::{document, each, success};
 use crate::render::text::{BAD, FAINT, GOOD, NOTE, STRONG, counted, printable};
 use crate::survey::Survey;
 
@@ -55,7 +55,7 @@ impl Doctor {
         let worst = findings.first().map(|finding| finding.severity);
         let fails = worst == Some(Severity::Fault) || self.strict && worst.is_some();
         let survey = rounds.now();
-        Ok(Answer::new(document(survey, &findings), text(survey, &findings)).failing(fails))
+        Ok(Answer::new(Document::new(survey, &findings), text(survey, &findings)).failing(fails))
     }
 }
 
@@ -101,7 +101,7 @@ async fn watch(options: &Options, format: Format, pause: Duration) -> Result<()>
 /// Reports that a member answers again.
 fn print_reachable_again(survey: &Survey, format: Format) -> Result<()> {
     print_text(&match format {
-        Format::Json => json!({"ok": true, "data": {"asked_again": survey.by}}).to_string(),
+        Format::Json => success(AskedAgain { asked_again: survey.by.clone() }).to_string(),
         Format::Text => format!("{GOOD}✓{GOOD:#} {} answers again", printable(&survey.by)),
     })
     .context(WRITE_FAILED)
@@ -110,9 +110,7 @@ fn print_reachable_again(survey: &Survey, format: Format) -> Result<()> {
 fn print(finding: &Finding, is_there: bool, format: Format) -> Result<()> {
     print_text(&match format {
         Format::Json => {
-            let mut data = finding_document(finding);
-            data["over"] = json!(!is_there);
-            json!({"ok": true, "data": data}).to_string()
+            success(Change { finding: FindingDocument::new(finding), over: !is_there }).to_string()
         }
         Format::Text if is_there => lines(finding),
         Format::Text => format!("{GOOD}✓{GOOD:#} over: {}", printable(&finding.found.says)),
@@ -153,28 +151,39 @@ pub(crate) fn lines(finding: &Finding) -> String {
     text
 }
 
-fn document(survey: &Survey, findings: &[Finding]) -> Value {
-    let silent = survey.members.iter().filter(|(_, member)| member.said.is_none());
-    json!({
-        "ring": survey.ring,
-        "asked": survey.members.len(),
-        "silent": silent.map(|(id, _)| id.as_str()).collect::<Vec<_>>(),
-        "findings": findings.iter().map(finding_document).collect::<Value>(),
-        "passed": passed(findings),
-    })
-}
+document! {
+    struct Document(survey: &Survey, findings: &[Finding]) {
+        ring: String,
+        /// The number of members queried.
+        asked: usize = survey.members.len(),
+        /// Members that did not answer.
+        silent: Vec<String> = each(survey.members.iter().filter(|(_, member)| member.said.is_none()), |(id, _)| id.clone()),
+        /// Faults first, then warnings.
+        findings: Vec<FindingDocument> = each(findings, FindingDocument::new),
+        /// The codes of the checks that found nothing.
+        passed: Vec<&'static str> = passed(findings),
+    }
 
-pub(crate) fn finding_document(finding: &Finding) -> Value {
-    let found = &finding.found;
-    json!({
-        "code": finding.code,
-        "severity": match finding.severity {
+    struct FindingDocument(finding: &Finding) {
+        /// The kind of finding; the guide lists the codes.
+        code: &'static str,
+        severity: &'static str as ["fault", "warning"] = match finding.severity {
             Severity::Fault => "fault",
             Severity::Warning => "warning",
         },
-        "about": found.about,
-        "says": found.says,
-        "evidence": found.evidence,
-        "advice": found.advice,
-    })
+        /// The affected members and gen_servers.
+        about: Vec<String> = finding.found.about.clone(),
+        /// A one-sentence summary.
+        says: String = finding.found.says.clone(),
+        /// The observations that support the finding.
+        evidence: Vec<String> = finding.found.evidence.clone(),
+        /// The suggested fix.
+        advice: String = finding.found.advice.clone(),
+    }
+
+    /// A line of `--watch`: a finding has appeared, or is over.
+    struct Change { #[serde(flatten)] finding: FindingDocument, over: bool }
+
+    /// A line of `--watch`: this member answers, after none did.
+    struct AskedAgain { asked_again: String }
 }

@@ -1,20 +1,23 @@
 //! `durable`: the shards of the durable store, its keys, backups and recovery.
 
 mod backup;
+pub(crate) mod documents;
+mod factor;
 
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use clusterluck::control::{self, LostShard, PendingInfo, ShardReplica, StoreInfo, StoredKey};
-use serde_json::{Value, json};
+use clusterluck::control::{self, LostShard, ShardReplica, StoreInfo, StoredKey};
 use tokio::time::Instant;
 
 use self::backup::{Restore, back_up};
+use self::factor::ReplicationFactor;
 use crate::args::Options;
 use crate::client::Session;
 use crate::output::{Answer, Format, Progress};
+use crate::render::json::each;
 use crate::render::table::{Cell, Table};
 use crate::render::text::{BAD, GOOD, count, counted, printable};
 
@@ -71,6 +74,8 @@ enum Online {
         /// The file to create
         file: PathBuf,
     },
+    /// Change the number of replicas of every shard, and wait until they are in place
+    ReplicationFactor(ReplicationFactor),
     /// List the shards that have permanently lost their quorum, and recreate them
     Recover {
         /// Recreate them from their most advanced replicas; their last writes may be lost
@@ -101,6 +106,7 @@ impl Durable {
             Some(Online::Retry { kind, key }) => retry(&session, control::RetryFailing { kind, key }).await,
             Some(Online::EndTurn { kind, key }) => end_turn(&session, control::EndTurn { kind, key }).await,
             Some(Online::Backup { file }) => back_up(&session, &file, format).await,
+            Some(Online::ReplicationFactor(factor)) => factor.run(&session).await,
             Some(Online::Recover { accept_loss }) => recover(&session, accept_loss, format).await,
         };
         session.close().await;
@@ -121,22 +127,17 @@ fn shards(store: &StoreInfo) -> Answer {
         table.row([number.into(), leader, term.into(), count(shard.keys).into(), replicas.into()]);
     }
     let keys = counted(store.shards.iter().map(|shard| shard.keys).sum(), "key");
-    let text = format!("{table}\nstore {}, replication factor {}, {keys}\n", store.id, store.copies);
-    let shards = store.shards.iter().map(|shard| {
-        let replicas = shard
-            .replicas
-            .iter()
-            .map(|one| json!({"id": one.id, "voter": one.is_voter, "behind": one.behind}));
-        json!({
-            "shard": shard.shard,
-            "leader": shard.leader,
-            "term": shard.term,
-            "serving": shard.is_serving,
-            "keys": shard.keys,
-            "replicas": replicas.collect::<Value>(),
-        })
-    });
-    Answer::new(json!({"store": store.id, "copies": store.copies, "shards": shards.collect::<Value>()}), text)
+    let document = documents::Store::new(store);
+    let (version, outdated) = (document.version, printable(&store.outdated.join(", ")));
+    let mut text = format!(
+        "{table}\nstore {}, version {version}, replication factor {}, {keys}\n",
+        store.id, store.copies
+    );
+    text.extend((!outdated.is_empty()).then(|| match version {
+        1 => format!("a rollback is still possible: the version waits for {outdated}\n"),
+        _ => format!("no replicas are placed on {outdated}: see `clusterluck doctor`\n"),
+    }));
+    Answer::new(document, text)
 }
 
 fn replica(ShardReplica { id, is_voter, behind, .. }: &ShardReplica) -> String {
@@ -149,14 +150,6 @@ fn replica(ShardReplica { id, is_voter, behind, .. }: &ShardReplica) -> String {
 }
 
 fn stored_key(stored: &StoredKey) -> Answer {
-    let due = |pending: &PendingInfo| {
-        // Later times have no form in RFC 3339.
-        let due_ms = pending.due_ms?.min(253_402_300_799_000);
-        Some(
-            humantime::format_rfc3339_millis(SystemTime::UNIX_EPOCH + Duration::from_millis(due_ms))
-                .to_string(),
-        )
-    };
     let mut text = format!("shard {}, led by {}\n", stored.shard, printable(&stored.leader));
     text += &match (&stored.state_type, &stored.state) {
         (None, _) => "no state is stored\n".to_owned(),
@@ -165,7 +158,8 @@ fn stored_key(stored: &StoredKey) -> Answer {
     };
     let mut table = Table::new(["reminder", "message", "due", ">failures", "last error"]);
     for one in &stored.pending {
-        let due = due(one).unwrap_or_else(|| if one.is_set_aside { "set aside" } else { "now" }.to_owned())
+        let due = documents::due(one)
+            .unwrap_or_else(|| if one.is_set_aside { "set aside" } else { "now" }.to_owned())
             + if one.is_repeating { ", repeats" } else { "" };
         let [name, error] = [&one.reminder, &one.last_error].map(|text| text.as_deref().unwrap_or("-"));
         table.row([
@@ -179,28 +173,7 @@ fn stored_key(stored: &StoredKey) -> Answer {
     if !stored.pending.is_empty() {
         text += &format!("\n{table}");
     }
-    let pending = stored.pending.iter().map(|one| {
-        let mut item = json!({
-            "reminder": one.reminder,
-            "message": one.message,
-            "due": due(one),
-            "repeats": one.is_repeating,
-            "failures": one.failures,
-            "last_error": one.last_error,
-        });
-        if one.is_set_aside {
-            item["set_aside"] = true.into();
-        }
-        item
-    });
-    let data = json!({
-        "shard": stored.shard,
-        "leader": stored.leader,
-        "type": stored.state_type,
-        "state": stored.state.as_deref().and_then(|state| serde_json::from_str::<Value>(state).ok()),
-        "pending": pending.collect::<Value>(),
-    });
-    Answer::new(data, text)
+    Answer::new(documents::Key::new(stored), text)
 }
 
 async fn discard(session: &Session, command: control::DiscardFailing) -> Result<Answer> {
@@ -209,7 +182,7 @@ async fn discard(session: &Session, command: control::DiscardFailing) -> Result<
         bail!("nothing was discarded: no reminder or message of this key has failed");
     }
     let text = format!("discarded {}\n", counted(discarded, "failing item"));
-    Ok(Answer::new(json!({"discarded": discarded}), text))
+    Ok(Answer::new(documents::Discarded { discarded }, text))
 }
 
 async fn retry(session: &Session, command: control::RetryFailing) -> Result<Answer> {
@@ -222,7 +195,7 @@ async fn retry(session: &Session, command: control::RetryFailing) -> Result<Answ
         "retrying {}; `clusterluck doctor` reports those that fail again\n",
         counted(retried, "failing item")
     );
-    Ok(Answer::new(json!({"retried": retried}), text))
+    Ok(Answer::new(documents::Retried { retried }, text))
 }
 
 async fn end_turn(session: &Session, command: control::EndTurn) -> Result<Answer> {
@@ -230,7 +203,7 @@ async fn end_turn(session: &Session, command: control::EndTurn) -> Result<Answer
         bail!("nothing was ended: this key is running no turn");
     }
     let text = "ended the turn; a reminder or stored message is retried, until `clusterluck durable discard` deletes it\n";
-    Ok(Answer::new(json!({"ended": true}), text.to_owned()))
+    Ok(Answer::new(documents::Ended { ended: true }, text))
 }
 
 async fn recover(session: &Session, accepts_loss: bool, format: Format) -> Result<Answer> {
@@ -255,9 +228,8 @@ async fn recover(session: &Session, accepts_loss: bool, format: Format) -> Resul
         }
         false => "These shards have lost their quorum. Nothing has changed. `--accept-loss` recreates them.",
     };
-    let shards: Value =
-        lost.iter().map(|lost| json!({"shard": lost.shard, "survivor": lost.survivor})).collect();
-    Ok(Answer::new(json!({"recovered": accepts_loss, "lost": shards}), format!("{table}\n{verdict}\n")))
+    let document = documents::Recovery { recovered: accepts_loss, lost: each(&lost, documents::Lost::new) };
+    Ok(Answer::new(document, format!("{table}\n{verdict}\n")))
 }
 
 /// Shows how many recovered shards are replicated and accept calls. They continue without this command, so it may time out.

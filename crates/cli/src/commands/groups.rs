@@ -1,12 +1,14 @@
 //! `groups`: which groups gen_servers are in, and on which nodes.
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
 use clap::Args;
 use clusterluck::control;
-use serde_json::{Value, json};
 
 use crate::client::Session;
 use crate::output::Answer;
+use crate::render::json::{document, each};
 use crate::render::table::Table;
 use crate::render::text::count;
 
@@ -22,7 +24,14 @@ impl Groups {
             let members = group.members.values().sum();
             table.row([group.name.as_str().into(), count(members).into(), nodes.join(", ").into()]);
         }
-        let documents = groups.iter().map(|group| json!({"name": group.name, "members": group.members}));
-        Ok(Answer::new(documents.collect::<Value>(), table.to_string()))
+        Ok(Answer::new(each(&groups, Group::new), table.to_string()))
+    }
+}
+
+document! {
+    struct Group(group: &control::GroupInfo) {
+        name: String,
+        /// The number of group members on each node, by node id.
+        members: BTreeMap<String, u64>,
     }
 }

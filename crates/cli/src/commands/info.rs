@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use clusterluck::control::{self, LinkInfo, NodeReport, TableInfo};
-use serde_json::{Value, json};
 
 use super::members::round_trip;
 use crate::client::{Session, if_known};
 use crate::output::Answer;
+use crate::render::json::{Node, document, each};
 use crate::render::table::{Cell, Table};
 use crate::render::text::{BAD, FAINT, GOOD, STRONG, count, counted, place, printable, span};
 
@@ -21,12 +21,11 @@ impl Info {
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         let report = session.ask(&control::Info {}).await?;
         let tables = if_known(session.ask(&control::Tables {}).await)?.unwrap_or_default();
-        let (mut document, mut text) = (document(&report), text(&report));
+        let mut text = text(&report);
         if !tables.is_empty() {
-            document["tables"] = tables.iter().map(table_document).collect();
             write!(text, "\n{}", tables_text(&tables)).expect("a String takes all");
         }
-        Ok(Answer::new(document, text))
+        Ok(Answer::new(Document::new(&report, &tables), text))
     }
 }
 
@@ -92,42 +91,50 @@ fn tables_text(tables: &[TableInfo]) -> Table {
     rows
 }
 
-fn table_document(table: &TableInfo) -> Value {
-    json!({
-        "name": table.name,
-        "type": table.tag,
-        "copies": table.copies,
-        "keys": table.keys,
-        "partitions": table.partitions,
-        "behind": table.behind,
-        "leaving": table.leaving,
-    })
-}
+document! {
+    struct Document(report: &NodeReport, tables: &[TableInfo]) {
+        #[serde(flatten)]
+        node: Node = Node::new(&report.node),
+        /// Identifies this run of the node.
+        incarnation: u64,
+        release: String,
+        /// null: the node is in no ring.
+        ring: Option<String>,
+        members: u64,
+        uptime_ms: u64,
+        links: Vec<Link> = each(&report.links, Link::new),
+        /// The tables that the node has open, if any.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        tables: Vec<OpenTable> = each(tables, OpenTable::new),
+    }
 
-fn document(report: &NodeReport) -> Value {
-    let link = |link: &LinkInfo| {
-        json!({
-            "id": link.id,
-            "role": link.role,
-            "connected": link.connected,
-            "round_trip_us": link.round_trip_us,
-            "queued_messages": link.queued_messages,
-            "queued_bytes": link.queued_bytes,
-            "sent": link.sent,
-            "received": link.received,
-            "dropped": link.dropped,
-            "sessions": link.sessions,
-        })
-    };
-    json!({
-        "id": report.node.id,
-        "host": report.node.host,
-        "port": report.node.port,
-        "incarnation": report.incarnation,
-        "release": report.release,
-        "ring": report.ring,
-        "members": report.members,
-        "uptime_ms": report.uptime_ms,
-        "links": report.links.iter().map(link).collect::<Value>(),
-    })
+    /// `sent`, `received` and `dropped` count messages, and `sessions` the sessions established.
+    struct Link(link: &LinkInfo) {
+        id: String,
+        role: Option<String> as ["node", "client", ()],
+        connected: bool,
+        round_trip_us: Option<u64>,
+        queued_messages: u64,
+        queued_bytes: u64,
+        sent: u64,
+        received: u64,
+        dropped: u64,
+        sessions: u64,
+    }
+
+    struct OpenTable(table: &TableInfo) {
+        name: String,
+        /// The type tag of its values.
+        r#type: String = table.tag.clone(),
+        /// The replication factor.
+        copies: u32,
+        /// Keys stored on the node.
+        keys: u64,
+        /// Partitions with a replica on the node, of 1,024.
+        partitions: u64,
+        /// Partitions that are syncing, and serve no reads yet.
+        behind: u64,
+        /// Partitions awaiting hand-off to other members.
+        leaving: u64,
+    }
 }

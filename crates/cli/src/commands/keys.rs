@@ -8,13 +8,13 @@ use anyhow::{Result, bail};
 use clap::Subcommand;
 use clusterluck::control::{AddKey, KeysInfo, ListKeys, RetireKey, UseKey};
 use clusterluck::netkernel::{Cookie, KeyName};
-use serde_json::{Value, json};
 
 use crate::all_members::{AllMembers, Answers};
 use crate::args::Options;
 use crate::client::Session;
 use crate::cookie;
 use crate::output::{self, Answer, Format};
+use crate::render::json::{document, each};
 use crate::render::table::{Cell, Table};
 use crate::render::text::{BAD, GOOD, STRONG, counted, listed, printable};
 
@@ -151,12 +151,8 @@ fn done(name: KeyName, what: &str, answers: &Answers<KeysInfo>) -> Answer {
             listed_ids(&uses.without_data_dir)
         );
     }
-    let data = json!({
-        "name": name.to_string(),
-        "members": uses.answered,
-        "not_kept_by": uses.without_data_dir,
-        "missed": uses.missed(),
-    });
+    let (members, not_kept_by) = (uses.answered.clone(), uses.without_data_dir.clone());
+    let data = Applied { name: name.to_string(), members, not_kept_by, missed: uses.missed() };
     Answer::new(data, text + &uses.missed_text()).failing(!uses.missed.is_empty())
 }
 
@@ -181,16 +177,8 @@ fn list(answers: &Answers<KeysInfo>) -> Answer {
             needed_by.into(),
         ]);
     }
-    let keys = keys.iter().map(|(name, key)| {
-        json!({
-            "name": name,
-            "accepted_by": key.accepted_by,
-            "primary_on": key.primary_on,
-            "needed_by": key.needed_by,
-            "clients": key.clients,
-        })
-    });
-    let data = json!({"keys": keys.collect::<Value>(), "missed": uses.missed()});
+    let keys = each(&keys, |(name, key)| Named { name: (*name).clone(), key: (*key).clone() });
+    let data = Listed { keys, missed: uses.missed() };
     Answer::new(data, format!("{table}{}", uses.missed_text()))
 }
 
@@ -205,15 +193,30 @@ struct Uses {
     missed: BTreeMap<String, String>,
 }
 
-/// A key and its users, by the ids of nodes.
-#[derive(Default)]
-struct Key {
-    accepted_by: BTreeSet<String>,
-    primary_on: BTreeSet<String>,
-    /// The nodes that have no other key.
-    needed_by: BTreeSet<String>,
-    /// The clients that have no other key, on the member with the most.
-    clients: u64,
+document! {
+    #[derive(Default, Clone)]
+    struct Key {
+        accepted_by: BTreeSet<String>,
+        /// Members that use it for outgoing connections.
+        primary_on: BTreeSet<String>,
+        /// Nodes that share only this key with a connected member.
+        needed_by: BTreeSet<String>,
+        /// Clients that share only this key with a member; the maximum over all members.
+        clients: u64,
+    }
+
+    struct Applied {
+        name: String,
+        /// Members that have applied the step.
+        members: BTreeSet<String>,
+        /// Members without a data directory, which lose the change when they stop.
+        not_kept_by: BTreeSet<String>,
+        missed: Vec<Missed>,
+    }
+
+    struct Listed { keys: Vec<Named>, missed: Vec<Missed> }
+    struct Named { name: String, #[serde(flatten)] key: Key }
+    struct Missed { id: String, reason: String }
 }
 
 impl Uses {
@@ -244,8 +247,8 @@ impl Uses {
         uses
     }
 
-    fn missed(&self) -> Value {
-        self.missed.iter().map(|(id, reason)| json!({"id": id, "reason": reason})).collect()
+    fn missed(&self) -> Vec<Missed> {
+        each(self.missed.clone(), |(id, reason)| Missed { id, reason })
     }
 
     fn missed_text(&self) -> String {

@@ -6,10 +6,10 @@ use anyhow::Result;
 use clap::Args;
 use clusterluck::control::{self, LockHolderInfo, LockInfo, LocksInfo};
 use clusterluck::netkernel::NodeId;
-use serde_json::{Value, json};
 
 use crate::client::Session;
 use crate::output::Answer;
+use crate::render::json::{document, each};
 use crate::render::table::{Cell, Table};
 use crate::render::text::{BAD, GOOD, STRONG, count, counted, printable};
 
@@ -67,7 +67,7 @@ impl Locks {
             Some(name) => one_lock_text(name, locks.names.first()),
             None => all_locks_text(&locks),
         };
-        Ok(Answer::new(document(&locks), text))
+        Ok(Answer::new(Document::new(&locks), text))
     }
 }
 
@@ -132,27 +132,38 @@ fn one_lock_text(name: &str, lock: Option<&LockInfo>) -> String {
     table.to_string()
 }
 
-fn document(locks: &LocksInfo) -> Value {
-    let voters = locks.voters.iter().map(|voter| json!({"id": voter.id, "behind": voter.behind}));
-    let names = locks.names.iter().map(|lock| {
-        let holders = lock.holders.iter();
-        let holders = holders.map(|one| json!({"id": one.id, "mode": one.mode, "token": one.token}));
-        let waiting = lock.waiting.iter().map(|one| json!({"id": one.id, "mode": one.mode}));
-        json!({
-            "name": lock.name,
-            "slots": lock.slots,
-            "holders": holders.collect::<Value>(),
-            "holders_total": lock.holders_total,
-            "waiting": waiting.collect::<Value>(),
-            "waiting_total": lock.waiting_total,
-        })
-    });
-    json!({
-        "leader": locks.leader,
-        "voters": voters.collect::<Value>(),
-        "sessions": locks.sessions,
-        "last_token": locks.last_token,
-        "names": names.collect::<Value>(),
-        "names_total": locks.names_total,
-    })
+document! {
+    struct Document(locks: &LocksInfo) {
+        leader: String,
+        voters: Vec<Voter> = each(&locks.voters, Voter::new),
+        /// Processes that may hold locks.
+        sessions: u64,
+        /// The highest fencing token ever granted.
+        last_token: u64,
+        /// Locks with holders or waiters, at most 500.
+        names: Vec<Lock> = each(&locks.names, Lock::new),
+        /// The number of names; the list may be truncated.
+        names_total: u64,
+    }
+
+    struct Voter(voter: &control::VoterInfo) {
+        id: String,
+        /// Log entries behind the leader; null: it does not answer, or is waiting for a full sync after losing its disk.
+        behind: Option<u64>,
+    }
+
+    /// The lists may be truncated, and the totals are not.
+    struct Lock(lock: &LockInfo) {
+        name: String,
+        /// The number of slots of a semaphore.
+        slots: Option<u32>,
+        holders: Vec<Holder> = each(&lock.holders, Holder::new),
+        holders_total: u64,
+        waiting: Vec<Waiter> = each(&lock.waiting, Waiter::new),
+        waiting_total: u64,
+    }
+
+    struct Holder(holder: &LockHolderInfo) { id: String, mode: String as ["read", "write", "slot"], token: u64 }
+
+    struct Waiter(waiter: &control::LockWaiterInfo) { id: String, mode: String as ["read", "write", "slot"] }
 }

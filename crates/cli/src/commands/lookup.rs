@@ -3,12 +3,11 @@
 use anyhow::{Result, bail};
 use clap::Args;
 use clusterluck::control::{self, Failure};
-use serde_json::{Value, json};
 
 use super::Target;
 use crate::client::Session;
 use crate::output::Answer;
-use crate::render::json;
+use crate::render::json::{Node, each};
 use crate::render::table::Table;
 use crate::render::text::{GOOD, NOTE, STRONG, place, printable};
 
@@ -22,7 +21,7 @@ impl Nodes {
         for node in &nodes {
             table.row([node.id.as_str().into(), place(node).into()]);
         }
-        Ok(Answer::new(nodes.iter().map(json::node).collect::<Value>(), table.to_string()))
+        Ok(Answer::new(each(&nodes, Node::new), table.to_string()))
     }
 }
 
@@ -36,7 +35,7 @@ impl Get {
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         let node = session.ask(&control::Get { id: self.target.id.into() }).await?;
         Ok(Answer::new(
-            json::node(&node),
+            Node::new(&node),
             format!("{STRONG}{}{STRONG:#} at {}", printable(&node.id), place(&node)),
         ))
     }
@@ -56,7 +55,7 @@ impl Has {
             true => format!("{GOOD}yes{GOOD:#}, `{id}` is in the ring of `{}`", session.node_id()),
             false => format!("{NOTE}no{NOTE:#}, `{id}` is not in the ring of `{}`", session.node_id()),
         };
-        Ok(Answer::new(json!(known), text))
+        Ok(Answer::new(known, text))
     }
 }
 
@@ -69,7 +68,7 @@ pub(crate) struct Weight {
 impl Weight {
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         let weight = session.ask(&control::Weight { id: self.target.id.into() }).await?;
-        Ok(Answer::new(json!(weight), weight.to_string()))
+        Ok(Answer::new(weight, weight.to_string()))
     }
 }
 
@@ -83,7 +82,7 @@ impl Weights {
         for (id, weight) in &weights {
             table.row([id.as_str().into(), weight.to_string().into()]);
         }
-        Ok(Answer::new(json!(weights), table.to_string()))
+        Ok(Answer::new(weights, table.to_string()))
     }
 }
 
@@ -102,7 +101,7 @@ impl Ping {
         {
             bail!("`{}` answers and is not ready: {obstacle}", session.node_id());
         }
-        Ok(Answer::new(json!(answer), format!("{GOOD}{answer}{GOOD:#} from `{}`", session.node_id())))
+        Ok(Answer::new(&answer, format!("{GOOD}{answer}{GOOD:#} from `{}`", session.node_id())))
     }
 }
 

@@ -1,14 +1,15 @@
 //! `members`: the details of each member.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
 use clusterluck::control::{self, MemberInfo};
-use serde_json::{Value, json};
 
 use crate::client::Session;
 use crate::output::Answer;
+use crate::render::json::{Node, document, each};
 use crate::render::table::{Cell, Table};
 use crate::render::text::{BAD, GOOD, liveness_style, place, time};
 
@@ -32,7 +33,7 @@ impl Members {
         for member in &members {
             table.row(row(member));
         }
-        Ok(Answer::new(members.iter().map(document).collect::<Value>(), table.to_string()))
+        Ok(Answer::new(each(&members, Member::new), table.to_string()))
     }
 }
 
@@ -55,21 +56,26 @@ fn row(member: &MemberInfo) -> [Cell; 9] {
     ]
 }
 
-fn document(member: &MemberInfo) -> Value {
-    json!({
-        "id": member.node.id,
-        "host": member.node.host,
-        "port": member.node.port,
-        "status": member.status,
-        "liveness": member.liveness,
-        "connected": member.connected,
-        "incarnation": member.incarnation,
-        "weight": member.weight,
-        "zone": member.zone,
-        "version": member.version,
-        "round_trip_us": member.round_trip_us,
-        "tags": member.tags,
-    })
+document! {
+    struct Member(member: &MemberInfo) {
+        #[serde(flatten)]
+        node: Node = Node::new(&member.node),
+        /// joining: inserted but not yet reached.
+        status: String as ["joining", "member", "draining"],
+        /// As seen by the queried node; unknown: not yet reached.
+        liveness: String as ["alive", "suspect", "down", "unknown"],
+        /// Whether it is the queried node, or has a session with that node.
+        connected: bool,
+        /// Identifies this run of the node.
+        incarnation: u64,
+        weight: u32,
+        zone: Option<String>,
+        /// Its protocol version; 0 until it has been reached.
+        version: u16,
+        /// The last measured round-trip time, in microseconds.
+        round_trip_us: Option<u64>,
+        tags: BTreeMap<String, String>,
+    }
 }
 
 pub(super) fn round_trip(micros: Option<u64>) -> String {

@@ -7,13 +7,13 @@ use clap::Args;
 use clusterluck::control::{self, Departed, Recipient};
 use clusterluck::gossip::RingName;
 use clusterluck::netkernel::{Address, NodeId};
-use serde_json::json;
 
 use super::change::{Wait, spread};
-use super::ok_to_stop::risks_document;
+use super::ok_to_stop::RiskDocument;
 use crate::args::{address, seed};
 use crate::client::{Session, if_known};
 use crate::output::{self, Answer, Progress};
+use crate::render::json::{document, each};
 use crate::render::text::{NOTE, STRONG, printable};
 
 #[derive(Debug, Args)]
@@ -105,8 +105,16 @@ impl Leave {
         }
         let losses =
             departed.risks.iter().map(|risk| format!("\n{NOTE}!{NOTE:#} {}", printable(&risk.message)));
-        Ok(Answer::new(json!({"risks": risks_document(&departed.risks)}), text + &losses.collect::<String>()))
+        Ok(Answer::new(
+            Forced { risks: each(&departed.risks, RiskDocument::new) },
+            text + &losses.collect::<String>(),
+        ))
     }
+}
+
+document! {
+    /// Only from `leave --force`, if it put data or a quorum at risk.
+    struct Forced { risks: Vec<RiskDocument> }
 }
 
 /// Makes a member leave, by default the session's node, and shows the progress of its hand-over.

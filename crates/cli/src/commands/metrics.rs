@@ -4,10 +4,11 @@ use anyhow::Result;
 use clap::Args;
 use clusterluck::control;
 use clusterluck::metrics::{Kind, Metric};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::client::Session;
 use crate::output::Answer;
+use crate::render::json::{document, each};
 use crate::render::table::Table;
 
 #[derive(Debug, Args)]
@@ -25,25 +26,27 @@ impl Metrics {
                 table.row([name.into(), of.join(" ").into(), shown(sample.value).into()]);
             }
         }
-        Ok(Answer::new(metrics.iter().map(document).collect::<Value>(), table.to_string()))
+        Ok(Answer::new(each(&metrics, Document::new), table.to_string()))
     }
 }
 
-fn document(metric: &Metric) -> Value {
-    let samples = metric.samples.iter().map(|sample| {
-        let labels: Map<String, Value> =
-            sample.labels.iter().map(|(name, value)| (name.clone(), json!(value))).collect();
-        json!({"labels": labels, "value": sample.value})
-    });
-    json!({
-        "name": metric.name,
-        "kind": match metric.kind {
+document! {
+    struct Document(metric: &Metric) {
+        name: String,
+        kind: &'static str as ["counter", "gauge"] = match metric.kind {
             Kind::Counter => "counter",
             Kind::Gauge => "gauge",
         },
-        "help": metric.help,
-        "samples": samples.collect::<Value>(),
-    })
+        help: String,
+        samples: Vec<Sample> = each(&metric.samples, Sample::new),
+    }
+
+    struct Sample(sample: &clusterluck::metrics::Sample) {
+        // A `Map` keeps the labels in their order.
+        #[cfg_attr(test, schemars(with = "std::collections::BTreeMap<String, String>"))]
+        labels: Map<String, Value> = sample.labels.iter().cloned().map(|(name, value)| (name, value.into())).collect(),
+        value: f64,
+    }
 }
 
 /// Formats whole numbers without a fraction, and others to six places.

@@ -7,12 +7,12 @@ use anyhow::{Context, Result};
 use clap::Args;
 use clusterluck::control::{Departure, Risk, RiskKind, Risks};
 use clusterluck::netkernel::NodeId;
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::args::duration;
 use crate::client::{Session, if_known};
 use crate::output::{Answer, Progress};
+use crate::render::json::{document, each};
 use crate::render::text::{BAD, GOOD, STRONG, printable};
 
 #[derive(Debug, Args)]
@@ -49,7 +49,6 @@ impl OkToStop {
             }
             tokio::time::sleep(ASK_EVERY).await;
         };
-        let document = json!({"ids": ids, "ok_to_stop": risks.is_empty(), "risks": risks_document(&risks)});
         let names = ids.join(", ");
         let text = match risks.is_empty() {
             true => format!(
@@ -57,6 +56,7 @@ impl OkToStop {
             ),
             false => format!("{BAD}✗{BAD:#} {STRONG}do not stop {names}{STRONG:#}\n{}", risks_text(&risks)),
         };
+        let document = Document { ids, ok_to_stop: risks.is_empty(), risks: each(&risks, RiskDocument::new) };
         Ok(Answer::new(document, text).failing(!risks.is_empty()))
     }
 }
@@ -69,16 +69,21 @@ pub(crate) fn risks_text(risks: &[Risk]) -> String {
     })
 }
 
-pub(crate) fn risks_document(risks: &[Risk]) -> Value {
-    let document = |Risk { kind, subject, keys, message, advice, .. }: &Risk| {
-        let kind = match kind {
+document! {
+    struct Document { ids: Vec<String>, ok_to_stop: bool, risks: Vec<RiskDocument> }
+
+    struct RiskDocument(risk: &Risk) {
+        kind: &'static str as ["loss", "unavailable", "unknown"] = match risk.kind {
             RiskKind::Loss => "loss",
             RiskKind::Unavailable => "unavailable",
             _ => "unknown",
-        };
-        json!({"kind": kind, "subject": subject, "keys": keys, "message": message, "advice": advice})
-    };
-    risks.iter().map(document).collect()
+        },
+        subject: String,
+        /// An upper bound on the affected keys; 0 if unknown.
+        keys: u64,
+        message: String,
+        advice: String,
+    }
 }
 
 /// The node waits this long for members that do not answer.

@@ -5,11 +5,10 @@ use std::ffi::OsString;
 use anyhow::Result;
 use clap::Args;
 use clusterluck::control::{self, NodeInfo};
-use serde_json::Value;
 
 use crate::client::{Session, if_known};
 use crate::output::Answer;
-use crate::render::json;
+use crate::render::json::{Node, document, each};
 use crate::render::table::Table;
 use crate::render::text::place;
 
@@ -50,14 +49,18 @@ impl Owner {
             table.row([role.as_str().into(), id.as_str().into(), address.as_str().into()]);
             keyed.row([role.into(), id.into(), address.into(), kinds(node).join(", ").into()]);
         }
-        let document = |node: &NodeInfo| {
-            let (mut document, kinds) = (json::node(node), kinds(node));
-            if !kinds.is_empty() {
-                document["keyed"] = kinds.into();
-            }
-            document
-        };
+        let replica = |node| Replica { node: Node::new(node), keyed: each(kinds(node), str::to_owned) };
         let text = if active.is_empty() { table } else { keyed }.to_string();
-        Ok(Answer::new(holders.iter().map(document).collect::<Value>(), text))
+        Ok(Answer::new(each(&holders, replica), text))
+    }
+}
+
+document! {
+    struct Replica {
+        #[serde(flatten)]
+        node: Node,
+        /// The kinds of keyed servers that the node runs for the key, if any.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        keyed: Vec<String>,
     }
 }

@@ -11,7 +11,6 @@ use clusterluck::genserver::{
 };
 use clusterluck::netkernel::NodeId;
 use clusterluck::{Client, SendFile};
-use serde_json::json;
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
@@ -20,6 +19,7 @@ use crate::args::Options;
 use crate::client::Session;
 use crate::cookie;
 use crate::output::{Answer, Format};
+use crate::render::json::document;
 use crate::render::text::{printable, time};
 
 #[derive(Debug, Args)]
@@ -96,10 +96,12 @@ impl Send {
         let text = format!("sent {} to `{server}` in {}, {rate}/s", size(sent_bytes as f64), time(took));
         let text =
             if response.is_empty() { text } else { format!("{text}\n{}", printable(response.trim_end())) };
-        let data = json!({"bytes": sent_bytes, "ms": took.as_millis() as u64, "said": response});
+        let data = Document { bytes: sent_bytes, ms: took.as_millis() as u64, said: response };
         Ok(Answer::new(data, text))
     }
 }
+
+document! { struct Document { bytes: u64, ms: u64, said: String } }
 
 /// Sends the whole file, and returns its length.
 async fn copy(file: &mut File, stream: &mut ByteStream, progress: &mut Progress) -> Result<u64> {

@@ -7,11 +7,10 @@ use anyhow::{Result, bail};
 use clap::Args;
 use clusterluck::control::{self, MessageInfo, Recipient};
 use clusterluck::netkernel::NodeId;
-use serde_json::{Value, json};
 
 use crate::client::{Session, if_known};
 use crate::output::Answer;
-use crate::render::json;
+use crate::render::json::{self, document, each};
 use crate::render::ring::terminal_columns;
 use crate::render::table::Table;
 use crate::render::text::{count, printable, span};
@@ -74,37 +73,20 @@ fn servers(
             span(Duration::from_millis(server.uptime_ms)).into(),
         ]);
     }
-    let documents = servers.iter().map(|server| {
-        json!({
-            "name": server.name,
-            "mailbox": server.mailbox,
-            "handled": server.handled,
-            "uptime_ms": server.uptime_ms,
-        })
+    let plain = servers.iter().map(|control::ServerInfo { name, mailbox, handled, uptime_ms, .. }| {
+        Server::new(name, [*mailbox, *handled, *uptime_ms], None, None)
     });
     let keyed = kinds.iter().map(|kind| {
-        json!({
-            "name": kind.name,
-            "mailbox": kind.mailbox,
-            "handled": kind.handled,
-            "uptime_ms": kind.uptime_ms,
-            "keyed": {"keys": kind.keys, "waiting": kind.waiting, "moving": kind.moving},
-        })
+        Server::new(&kind.name, [kind.mailbox, kind.handled, kind.uptime_ms], Some(Keys::new(kind)), None)
     });
-    let stored = tables.iter().map(|table| {
-        json!({
-            "name": table.name,
-            "mailbox": table.mailbox,
-            "handled": table.handled,
-            "uptime_ms": table.uptime_ms,
-            "table": {"keys": table.keys, "behind": table.behind, "leaving": table.leaving},
-        })
+    let stored = tables.iter().map(|of| {
+        Server::new(&of.name, [of.mailbox, of.handled, of.uptime_ms], None, Some(Replicas::new(of)))
     });
     let mut text = table.to_string();
     for more in [keyed_rows(kinds), durable_rows(durable), table_rows(tables)].into_iter().flatten() {
         write!(text, "\n{more}").expect("a String takes all");
     }
-    Answer::new(documents.chain(keyed).chain(stored).collect::<Value>(), text)
+    Answer::new(plain.chain(keyed).chain(stored).collect::<Vec<_>>(), text)
 }
 
 fn keyed_rows(kinds: &[control::KindInfo]) -> Option<Table> {
@@ -162,20 +144,53 @@ fn messages(messages: &[MessageInfo]) -> Answer {
         table.row([how.into(), name.into(), lines.next().unwrap_or_default().into()]);
         lines.for_each(|line| table.row(["".into(), "".into(), line.into()]));
     }
-    Answer::new(message_documents(messages), table.to_string())
+    Answer::new(each(messages, Message::new), table.to_string())
 }
 
-pub(crate) fn message_documents(messages: &[MessageInfo]) -> Value {
-    let documents = messages.iter().map(|message| {
-        json!({
-            "tag": message.tag,
-            "version": message.version,
-            "call": message.call,
-            "cast": message.cast,
-            "shape": message.shape,
-        })
-    });
-    documents.collect()
+document! {
+    struct Server(name: &str, counts: [u64; 3], keyed: Option<Keys>, table: Option<Replicas>) {
+        name: String = name.to_owned(),
+        /// Messages in the mailbox.
+        mailbox: u64 = counts[0],
+        /// Messages handled.
+        handled: u64 = counts[1],
+        uptime_ms: u64 = counts[2],
+        /// Present for a kind of keyed servers: its keys on the node.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        keyed: Option<Keys> = keyed,
+        /// Present for a table: its replicas on the node.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        table: Option<Replicas> = table,
+    }
+
+    struct Keys(kind: &control::KindInfo) {
+        /// Keys that the node serves.
+        keys: u64,
+        /// Keys waiting to start on the node.
+        waiting: u64,
+        /// Keys moving to or from the node.
+        moving: u64,
+    }
+
+    struct Replicas(table: &control::TableInfo) {
+        /// Keys stored on the node.
+        keys: u64,
+        /// Partitions that are syncing, and serve no reads yet.
+        behind: u64,
+        /// Partitions awaiting hand-off to other members.
+        leaving: u64,
+    }
+
+    struct Message(message: &MessageInfo) {
+        tag: String,
+        version: u16,
+        /// Whether the gen_server accepts it as a call.
+        call: bool,
+        /// Whether the gen_server accepts it as a cast.
+        cast: bool,
+        /// Its JSON form; null if the node was built without the feature `json`.
+        shape: Option<String>,
+    }
 }
 
 /// The usual width of the columns beside a message's shape.

@@ -17,7 +17,6 @@ use clusterluck::netkernel::{Address, Cookie, NodeId, Stopped};
 use clusterluck::service::Exporter;
 use clusterluck::table::Json;
 use clusterluck::{Cluster, NotJoined};
-use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::change::weight;
@@ -26,6 +25,7 @@ use crate::args::{Options, duration, seed};
 use crate::cookie::{self, Found, reason};
 use crate::echo::{self, Echo};
 use crate::output::{self, Format, WRITE_FAILED, print_line};
+use crate::render::json::{Node, document, success};
 use crate::render::text::{FAINT, GOOD, STRONG};
 use crate::usage::program;
 use crate::values::{Items, List, Trimmed};
@@ -144,6 +144,22 @@ impl From<PaceName> for Pace {
             PaceName::Wan => Self::wan(),
             PaceName::Busy => Self::busy(),
         }
+    }
+}
+
+document! {
+    struct Document {
+        #[serde(flatten)]
+        node: Node,
+        /// The listen address. Other nodes connect to `host` and `port`, which may differ.
+        #[cfg_attr(test, schemars(with = "String"))]
+        listens_at: Option<String>,
+        ring: Option<String>,
+        pid: u32,
+        /// The address of the Prometheus endpoint, if enabled.
+        metrics: Option<String>,
+        /// Why no other node has been reached yet; null: one was reached, or there are no seeds.
+        alone: Option<String>,
     }
 }
 
@@ -298,19 +314,15 @@ impl Start {
         let ring = view.ring_name().map(ToString::to_string);
         let (host, port) = (node.address.host(), node.address.port());
         match format {
-            Format::Json => {
-                let data = json!({
-                    "id": node.id.as_str(),
-                    "host": host,
-                    "port": port,
-                    "listens_at": cluster.listens_at().map(|address| address.to_string()),
-                    "ring": ring,
-                    "pid": std::process::id(),
-                    "metrics": metrics.map(|address| format!("http://{address}/metrics")),
-                    "alone": alone.map(|alone| &alone.reason),
-                });
-                json!({"ok": true, "data": data}).to_string()
-            }
+            Format::Json => success(Document {
+                node: Node { id: node.id.to_string(), host: host.to_owned(), port },
+                listens_at: cluster.listens_at().map(|address| address.to_string()),
+                ring,
+                pid: std::process::id(),
+                metrics: metrics.map(|address| format!("http://{address}/metrics")),
+                alone: alone.map(|alone| alone.reason.clone()),
+            })
+            .to_string(),
             Format::Text => {
                 let alone = if alone.is_some() { ", alone so far" } else { "" };
                 let ring = ring.map_or("in no ring".to_owned(), |ring| format!("in ring `{ring}`{alone}"));

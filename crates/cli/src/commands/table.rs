@@ -2,6 +2,7 @@
 
 mod admin;
 mod bulk;
+pub(crate) mod documents;
 mod lines;
 mod watch;
 
@@ -15,13 +16,16 @@ use clusterluck::control::process::Signals;
 use clusterluck::control::{
     self, LoadTable, TableAnswer, TableCopy, TableEntry, TableKey, TableRecord, TableRequest, TableValue,
 };
-use serde_json::{Value, json};
+use serde_json::json;
+use serde_json::value::RawValue;
 
+use self::documents::{Comparison, Entry, Replica};
 use self::lines::Encoding;
 use super::call::{check, input};
 use crate::args::{Options, duration};
 use crate::client::Session;
 use crate::output::{self, Answer, Format};
+use crate::render::json::each;
 use crate::render::table::{Cell, Table as Rows};
 use crate::render::text::{BAD, GOOD, count, printable};
 use crate::values::{Trimmed, unmarked};
@@ -298,17 +302,16 @@ fn text(bytes: &[u8]) -> String {
 }
 
 fn documents(entries: &[TableEntry]) -> Result<String> {
-    let documents: Vec<String> = entries.iter().map(document).collect::<Result<_>>()?;
-    Ok(format!("[{}]", documents.join(",")))
+    Ok(serde_json::to_string(&entries.iter().map(document).collect::<Result<Vec<_>>>()?)?)
 }
 
 /// The values are copied verbatim, so numbers keep all their digits.
-fn document(entry: &TableEntry) -> Result<String> {
-    let checked = entry.values.iter().try_for_each(|value| check(value));
-    checked.context("a value is not valid JSON; the command line and the node differ in version")?;
-    let row = json!(String::from_utf8_lossy(&entry.key.row));
-    let field = json!(entry.key.field.as_deref().map(String::from_utf8_lossy));
-    Ok(format!(r#"{{"row":{row},"field":{field},"values":[{}]}}"#, entry.values.join(",")))
+fn document(TableEntry { key, values, .. }: &TableEntry) -> Result<Entry> {
+    let values: Result<_, _> = values.iter().cloned().map(RawValue::from_string).collect();
+    let values =
+        values.context("a value is not valid JSON; the command line and the node differ in version")?;
+    let text = |bytes: &Vec<u8>| String::from_utf8_lossy(bytes).into_owned();
+    Ok(Entry { row: text(&key.row), field: key.field.as_ref().map(text), values })
 }
 
 /// It shows no fingerprints: those of nodes with different partitions differ even if all replicas are equal.
@@ -333,17 +336,7 @@ fn comparison(copies: &[TableCopy], differing: u64, is_equal: bool) -> String {
 
 fn compared(copies: &[TableCopy], differing: u64, is_equal: bool) -> Answer {
     let text = comparison(copies, differing, is_equal);
-    let copy = |copy: &TableCopy| {
-        json!({
-            "node": copy.node,
-            "partitions": copy.partitions,
-            "fingerprint": copy.fingerprint,
-            "differing": copy.differing,
-            "failure": copy.failure,
-        })
-    };
-    let copies = copies.iter().map(copy).collect::<Value>();
-    let document = json!({"equal": is_equal, "differing": differing, "copies": copies});
+    let document = Comparison { equal: is_equal, differing, copies: each(copies, Replica::new) };
     Answer::new(document, text).failing(!is_equal)
 }
 

@@ -10,15 +10,15 @@ use anyhow::{Context, Result};
 use clap::Args;
 use clusterluck::control::process::Signals;
 use clusterluck::control::{self, Inspection};
-use serde_json::json;
 use tokio::time::MissedTickBehavior;
 
 use self::frame::{Size, frame};
-use crate::activity::{self, Rates, Round};
+use crate::activity::{self, Rates, RatesDocument, Round};
 use crate::args::{Options, duration};
 use crate::client::Session;
 use crate::clock::time_of_day;
 use crate::output::{self, Format, WRITE_FAILED, print_raw, print_text};
+use crate::render::json::{document, success};
 use crate::render::text::on_one_line;
 use crate::values::Trimmed;
 
@@ -30,6 +30,15 @@ pub(crate) struct Top {
     /// Stop after this number of updates [default: run until interrupted]
     #[arg(short = 'n', long, value_name = "N")]
     count: Option<NonZeroU64>,
+}
+
+document! {
+    struct Document {
+        #[serde(flatten)]
+        rates: RatesDocument,
+        /// RFC 3339.
+        at: String,
+    }
 }
 
 impl Top {
@@ -66,9 +75,8 @@ impl Top {
             let (rates, at) = (Rates::between(&before, &now), time_of_day(Duration::ZERO));
             before = now;
             if format == Format::Json {
-                let mut data = rates.document();
-                data["at"] = json!(at);
-                print_text(&json!({"ok": true, "data": data}).to_string()).context(WRITE_FAILED)?;
+                print_text(&success(Document { rates: RatesDocument::new(&rates), at }).to_string())
+                    .context(WRITE_FAILED)?;
                 continue;
             }
             let status = match lost {

@@ -10,12 +10,12 @@ use clap::Args;
 use clusterluck::control::process::Signals;
 use clusterluck::control::{self, ClientError, Place, WatchedEvent};
 use clusterluck::netkernel::NodeId;
-use serde_json::json;
 
 use crate::args::Options;
 use crate::client::Session;
 use crate::clock::time_of_day;
 use crate::output::{self, Format, WRITE_FAILED, print_text};
+use crate::render::json::{document, success};
 use crate::render::text::{BAD, FAINT, GOOD, NOTE, STRONG, printable};
 
 #[derive(Debug, Args)]
@@ -99,13 +99,21 @@ fn own<const DETAILS: usize>(event: &str, node: &NodeId, details: [(&str, String
 fn print(event: &WatchedEvent, format: Format) -> Result<()> {
     let at = time_of_day(Duration::from_millis(event.age_ms));
     print_text(&match format {
-        Format::Json => {
-            let data = json!({"at": at, "event": event.event, "node": event.node, "details": event.details});
-            json!({"ok": true, "data": data}).to_string()
-        }
+        Format::Json => success(Document::new(event, at)).to_string(),
         Format::Text => line(&at, event),
     })
     .context(WRITE_FAILED)
+}
+
+document! {
+    struct Document(event: &WatchedEvent, at: String) {
+        /// RFC 3339.
+        at: String = at,
+        event: String,
+        /// The node that the event concerns.
+        node: Option<String>,
+        details: BTreeMap<String, String>,
+    }
 }
 
 fn line(at: &str, event: &WatchedEvent) -> String {

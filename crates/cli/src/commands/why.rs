@@ -1,17 +1,18 @@
 //! `why`: each member's view of one member, and that member's recent events.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use clusterluck::control::WatchedEvent;
+use clusterluck::control::{MemberInfo, WatchedEvent};
 use clusterluck::netkernel::NodeId;
-use serde_json::{Value, json};
 
 use super::members::round_trip;
 use crate::args::Options;
 use crate::output::{Answer, Format};
+use crate::render::json::{document, each};
 use crate::render::table::{Cell, Table};
 use crate::render::text::{BAD, FAINT, GOOD, STRONG, listed, liveness_style, printable, span};
 use crate::survey::{Reported, Survey};
@@ -60,27 +61,38 @@ fn answer(survey: &Survey, id: &str) -> Result<Answer> {
     if !happened.is_empty() {
         write!(text, "\n{happened}").expect("a String takes all");
     }
-    let seen = seen.iter().filter_map(|(by, said)| {
-        let member = said.members.get(id)?;
-        Some(json!({
-            "by": by,
-            "status": member.status,
-            "liveness": member.liveness,
-            "connected": member.connected,
-            "round_trip_us": member.round_trip_us,
-            "failure": said.failure(id),
-        }))
-    });
-    let happened = events.iter().map(|(age, on, event)| {
-        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        json!({"on": on, "age_ms": age_ms, "event": event.event, "details": event.details})
-    });
-    let data = json!({
-        "says": says,
-        "seen": seen.collect::<Value>(),
-        "events": happened.collect::<Value>(),
-    });
-    Ok(Answer::new(data, text))
+    let seen =
+        seen.iter().filter_map(|(by, said)| Some(Seen::new(said.members.get(id)?, by, said.failure(id))));
+    let events = each(events, |(age, on, event)| Event::new(event, on, age));
+    Ok(Answer::new(Document { says, seen: seen.collect(), events }, text))
+}
+
+document! {
+    struct Document {
+        /// A one-sentence summary.
+        says: String,
+        seen: Vec<Seen>,
+        /// The latest first.
+        events: Vec<Event>,
+    }
+
+    struct Seen(member: &MemberInfo, by: &str, failure: Option<&str>) {
+        by: String = by.to_owned(),
+        status: String as ["joining", "member", "draining"],
+        liveness: String as ["alive", "suspect", "down", "unknown"],
+        connected: bool,
+        round_trip_us: Option<u64>,
+        /// Why there is no session with it.
+        failure: Option<String> = failure.map(str::to_owned),
+    }
+
+    struct Event(event: &WatchedEvent, on: &str, age: Duration) {
+        /// The node that reported the event.
+        on: String = on.to_owned(),
+        age_ms: u64 = u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
+        event: String,
+        details: BTreeMap<String, String>,
+    }
 }
 
 fn row(by: &str, said: &Reported, id: &str) -> [Cell; 6] {

@@ -18,7 +18,7 @@ use crate::proxy::Directive;
 use crate::render::text::count;
 
 /// The measurements of this act.
-pub(super) struct BankResult {
+pub(crate) struct BankResult {
     /// The acknowledged deposits, each of which was applied once.
     pub(super) deposits: u64,
     pub(super) cents: u64,

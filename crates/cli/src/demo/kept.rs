@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 
 use clusterluck::netkernel::{Address, NodeId};
-use serde_json::{Value, json};
 
 use super::bank::KEY;
 use super::nodes::COOKIE_FILE;
 use crate::account::KIND;
+use crate::render::json::{Node, document, each};
 use crate::usage::program;
 
 /// The nodes that keep running, and their directory.
-pub(super) struct Kept {
+pub(crate) struct Kept {
     pub(super) nodes: Vec<KeptNode>,
     pub(super) folder: PathBuf,
 }
@@ -45,21 +45,16 @@ impl Kept {
             self.folder.display(),
         )
     }
+}
 
-    /// The same data as JSON.
-    pub(super) fn document(&self) -> Value {
-        let node = |node: &KeptNode| {
-            json!({
-                "id": node.id.as_str(),
-                "host": node.address.host(),
-                "port": node.address.port(),
-                "pid": node.pid,
-            })
-        };
-        json!({
-            "folder": self.folder.display().to_string(),
-            "cookie_file": self.folder.join(COOKIE_FILE).display().to_string(),
-            "nodes": self.nodes.iter().map(node).collect::<Value>(),
-        })
+document! {
+    struct KeptDocument(kept: &Kept) {
+        folder: String = kept.folder.display().to_string(),
+        cookie_file: String = kept.folder.join(COOKIE_FILE).display().to_string(),
+        nodes: Vec<Running> = each(&kept.nodes, |KeptNode { id, address, pid }| {
+            Running { node: Node { id: id.to_string(), host: address.host().to_owned(), port: address.port() }, pid: *pid }
+        }),
     }
+
+    struct Running { #[serde(flatten)] node: Node, pid: Option<u32> }
 }

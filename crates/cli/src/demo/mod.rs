@@ -6,7 +6,7 @@ mod kept;
 mod load;
 mod nodes;
 mod process;
-mod report;
+pub(crate) mod report;
 mod script;
 mod stage;
 
@@ -51,16 +51,14 @@ impl Demo {
                 if !self.keep {
                     clean_up(&mut stage, nodes, folder).await?;
                     figures.whole = began.elapsed();
-                    return Answer::new(figures.document(), figures.text()).print(format);
+                    return Answer::new(report::Document::new(&figures, None), figures.text()).print(format);
                 }
                 figures.whole = began.elapsed();
                 let kept = nodes.keep().await?;
                 // Only now, so that a failure leaves nothing behind.
                 let _path = folder.keep();
-                let mut document = figures.document();
-                document["kept"] = kept.document();
                 let text = figures.text() + &kept.text();
-                Answer::new(document, text).print(format)
+                Answer::new(report::Document::new(&figures, Some(&kept)), text).print(format)
             }
             Err(error) => {
                 stage.failed();

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
-
 use super::bank::BankResult;
+use super::kept::{Kept, KeptDocument};
 use super::load::Tally;
+use crate::render::json::document;
 use crate::render::text::{STRONG, count, time};
 
 /// The measurements of one run.
-pub(super) struct Measurements {
+pub(crate) struct Measurements {
     /// From the first meeting until all five nodes placed keys identically.
     pub(super) agree: Duration,
     /// Sequential calls without faults.
@@ -31,33 +31,56 @@ pub(super) struct Measurements {
     pub(super) whole: Duration,
 }
 
-impl Measurements {
-    /// The measurements as JSON, with times in microseconds.
-    pub(super) fn document(&self) -> Value {
-        let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        json!({
-            "agree_us": micros(self.agree),
-            "calls": self.calls(),
-            "latency_median_us": micros(self.calm.quantile(0.5)),
-            "latency_p99_us": micros(self.calm.quantile(0.99)),
-            "takeover_us": micros(self.takeover),
-            "noticed_us": micros(self.noticed),
-            "longest_call_us": micros(self.load.quantile(1.0)),
-            "answered_by_replica": self.by_replica(),
-            "lost": self.load.lost.len(),
-            "return_us": micros(self.back),
-            "parted_us": micros(self.parted),
-            "merged_us": micros(self.merged),
-            "account": {
-                "deposits": self.banked.deposits,
-                "cents": self.banked.cents,
-                "leader_killed_us": micros(self.banked.after_kill),
-                "leader_cut_off_us": micros(self.banked.after_cut),
-            },
-            "whole_us": micros(self.whole),
-        })
+document! {
+    /// Times are in microseconds.
+    struct Document(of: &Measurements, kept: Option<&Kept>) {
+        /// Time until five nodes agreed on a ring.
+        agree_us: u64 = micros(of.agree),
+        calls: u64 = of.calls(),
+        /// Of a call to a key's owner.
+        latency_median_us: u64 = micros(of.calm.quantile(0.5)),
+        latency_p99_us: u64 = micros(of.calm.quantile(0.99)),
+        /// Time from a kill until a replica answered for the node.
+        takeover_us: u64 = micros(of.takeover),
+        /// Time from a kill until all other nodes had detected it.
+        noticed_us: u64 = micros(of.noticed),
+        longest_call_us: u64 = micros(of.load.quantile(1.0)),
+        /// Calls answered by a replica instead of the owner.
+        answered_by_replica: u64 = of.by_replica(),
+        /// Calls that got no answer.
+        lost: usize = of.load.lost.len(),
+        /// Time from a restart until the node served its keys.
+        return_us: u64 = micros(of.back),
+        /// Time until both sides had detected the partition.
+        parted_us: u64 = micros(of.parted),
+        /// Time from healing the partition until both sides had converged.
+        merged_us: u64 = micros(of.merged),
+        /// The durable account, which applied each acknowledged deposit exactly once.
+        account: Account = Account::new(&of.banked),
+        /// Duration of the whole demo.
+        whole_us: u64 = micros(of.whole),
+        /// With --keep: the nodes that keep running.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        kept: Option<KeptDocument> = kept.map(KeptDocument::new),
     }
 
+    struct Account(banked: &BankResult) {
+        /// Deposits acknowledged.
+        deposits: u64,
+        /// Their sum, which is the balance.
+        cents: u64,
+        /// Time from killing its leader until deposits resumed.
+        leader_killed_us: u64 = micros(banked.after_kill),
+        /// Time from isolating its leader until deposits resumed.
+        leader_cut_off_us: u64 = micros(banked.after_cut),
+    }
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+impl Measurements {
     /// The measurements as text.
     pub(super) fn text(&self) -> String {
         let latency = format!("{}, {}", time(self.calm.quantile(0.5)), time(self.calm.quantile(0.99)));

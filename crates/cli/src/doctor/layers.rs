@@ -9,7 +9,7 @@ use crate::render::text::listed;
 use crate::survey::Survey;
 
 /// The codes that only nodes report. A code of a later release is shown as `other`.
-pub(super) const CODES: [&str; 18] = [
+pub(super) const CODES: [&str; 25] = [
     "cannot-open",
     "opening",
     "unresponsive",
@@ -28,6 +28,13 @@ pub(super) const CODES: [&str; 18] = [
     "reminder-failing",
     "full-inbox",
     "wrong-clock",
+    "stalled-disk",
+    "rebuilding",
+    "damaged",
+    "replicas-differ",
+    "disk-low",
+    "in-doubt",
+    "store-version",
 ];
 
 /// The findings of all members. Equal ones are merged.

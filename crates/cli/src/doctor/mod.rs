@@ -133,5 +133,10 @@ const CHECKS: &[Check] = &[
 ];
 
 /// The codes that one problem may have in sequence.
-const RELATED_CODES: &[&[&str]] =
-    &[&["silent", "down", "other-cookie"], &["no-way", "one-way"], &["views-differ", "keys-differ"]];
+const RELATED_CODES: &[&[&str]] = &[
+    &["silent", "down", "other-cookie"],
+    &["no-way", "one-way"],
+    &["views-differ", "keys-differ"],
+    &["damaged", "rebuilding"],
+    &["disk-low", "disk-full"],
+];

@@ -15,7 +15,6 @@ use clusterluck::control::NodeInfo;
 use clusterluck::control::process::Signals;
 use clusterluck::netkernel::input::text::Decoder;
 use clusterluck::netkernel::{Address, KeyRing, NodeId};
-use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 
@@ -25,6 +24,7 @@ use self::script::read_all;
 use crate::args::Options;
 use crate::cookie::{self, reason};
 use crate::output::{self, AlreadyReported, Format, print_failure, print_line};
+use crate::render::json::{Node, document, each, success};
 use crate::render::text::{FAINT, STRONG, printable, time};
 use crate::survey::Survey;
 
@@ -71,9 +71,12 @@ impl Proxy {
         }
         print_line(&match format {
             Format::Json => {
-                let front = |(id, front): &(&NodeId, Address)| json!({"id": id.as_str(), "host": front.host(), "port": front.port()});
-                json!({"ok": true, "data": {"nodes": fronts.iter().map(front).collect::<Value>()}})
-                    .to_string()
+                let node = |(id, at): &(&NodeId, Address)| Node {
+                    id: id.to_string(),
+                    host: at.host().to_owned(),
+                    port: at.port(),
+                };
+                success(Fronts { nodes: each(&fronts, node) }).to_string()
             }
             Format::Text => {
                 let lines =
@@ -158,11 +161,16 @@ async fn execute(
     Ok(())
 }
 
+document! {
+    struct Fronts { nodes: Vec<Node> }
+    struct Executed { order: String, took_ms: u64 }
+}
+
 fn print_done(line: &str, took: Duration, format: Format) -> Result<()> {
     match format {
         Format::Json => {
             let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
-            print_line(&json!({"ok": true, "data": {"order": line, "took_ms": took_ms}}).to_string())?;
+            print_line(&success(Executed { order: line.to_owned(), took_ms }).to_string())?;
         }
         Format::Text => output::note(&format!("{FAINT}{}  {}{FAINT:#}", printable(line), time(took))),
     }

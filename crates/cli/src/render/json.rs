@@ -1,20 +1,84 @@
-//! The JSON documents, in the shapes of the node.js library.
+//! The JSON documents, in the shapes of the node.js library. Each command declares its own data with [`document`].
 
 use std::fmt::Write as _;
 use std::iter;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use clusterluck::control::{InspectedMember, Inspection, NodeInfo};
+use clusterluck::control::NodeInfo;
+use serde::Serialize;
 use serde_json::{Value, json};
 use unicode_width::UnicodeWidthStr;
 
-/// `{"ok": true, "data": …}`, or without data where there is none.
-pub(crate) fn success(data: Option<&Value>) -> Value {
-    match data {
-        Some(data) => json!({"ok": true, "data": data}),
-        None => json!({"ok": true}),
+/// Declares the structs of a command's JSON output. Their fields and comments are also the source of its schema.
+///
+/// With arguments after its name, a struct gets a constructor `new` that takes them. A field is then `= expression`, or else
+/// a clone of the first argument's field of that name. `as [values]` lists a field's possible values for the schema.
+macro_rules! document {
+    ($($(#[$meta:meta])* struct $name:ident $(($($arguments:tt)+))? { $($fields:tt)+ })+) => {
+        $(document! { @one $(#[$meta])* $name $(($($arguments)+))? { $($fields)+ } })+
+    };
+    (
+        @one $(#[$meta:meta])* $name:ident($source:ident: $of:ty $(, $argument:ident: $kind:ty)*) {
+            $($(#[$about:meta])* $field:ident: $type:ty $(as [$($possible:expr),+])? $(= $value:expr)?),+ $(,)?
+        }
+    ) => {
+        document! { @one $(#[$meta])* $name { $($(#[$about])* $field: $type $(as [$($possible),+])?,)+ } }
+
+        impl $name {
+            pub(crate) fn new($source: $of $(, $argument: $kind)*) -> Self {
+                Self { $($field: document!(@value $($value,)? Clone::clone(&$source.$field))),+ }
+            }
+        }
+    };
+    (
+        @one $(#[$meta:meta])* $name:ident {
+            $($(#[$about:meta])* $field:ident: $type:ty $(as [$($possible:expr),+])?),+ $(,)?
+        }
+    ) => {
+        #[derive(serde::Serialize)]
+        #[cfg_attr(test, derive(schemars::JsonSchema))]
+        $(#[$meta])*
+        pub(crate) struct $name {
+            $(
+                $(#[$about])*
+                $(#[cfg_attr(test, schemars(extend("enum" = [$($possible),+])))])?
+                pub(crate) $field: $type,
+            )+
+        }
+    };
+    (@value $value:expr $(, $unused:expr)?) => { $value };
+}
+
+pub(crate) use document;
+
+document! {
+    struct Node(node: &NodeInfo) {
+        id: String,
+        host: String,
+        port: u16,
     }
+
+    struct Failure {
+        message: String,
+        _error: bool as [true],
+        /// The suggested fix, for messages that keep the node.js library's wording and contain none.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        advice: Option<&'static str>,
+    }
+}
+
+/// The document of a command that has succeeded.
+pub(crate) fn success(data: impl Serialize) -> Value {
+    json!({"ok": true, "data": data})
+}
+
+/// The document of a command that has failed.
+pub(crate) fn failure(message: String, advice: Option<&'static str>) -> Value {
+    json!({"ok": false, "error": Failure { message, _error: true, advice }})
+}
+
+/// The documents of the items of a list.
+pub(crate) fn each<I: IntoIterator, D>(items: I, document: impl FnMut(I::Item) -> D) -> Vec<D> {
+    items.into_iter().map(document).collect()
 }
 
 /// Like `success`, for data that is already JSON.
@@ -79,51 +143,6 @@ fn laid_out(json: &str, mut depth: Option<usize>) -> String {
 /// Deeper levels are indented no further, or else the output would grow with the square of a value's depth.
 const INDENTED_MAX: usize = 32;
 
-/// `{"ok": false, "error": {"message": …, "_error": true}}`, with `advice` if the node.js library's wording has none.
-pub(crate) fn failure(message: &str, advice: Option<&str>) -> Value {
-    let mut error = json!({"message": message, "_error": true});
-    if let Some(advice) = advice {
-        error["advice"] = json!(advice);
-    }
-    json!({"ok": false, "error": error})
-}
-
-/// `{"id": …, "host": …, "port": …}`
-pub(crate) fn node(node: &NodeInfo) -> Value {
-    json!({"id": node.id, "host": node.host, "port": node.port})
-}
-
-/// The whole ring: `rfactor` is the default weight, `pfactor` the replicas beside the owner, and each key the base64 of
-/// a point as eight bytes, the most significant first. The node.js library has only these fields. The remaining fields
-/// are those of the text output.
-pub(crate) fn inspection(ring: &Inspection) -> Value {
-    let tree = ring.points.iter().filter_map(|(point, member)| {
-        let member = ring.members.get(usize::try_from(*member).ok()?)?;
-        Some(json!({"key": STANDARD.encode(point.to_be_bytes()), "value": node(&member.node)}))
-    });
-    json!({
-        "rfactor": ring.default_weight,
-        "pfactor": ring.replicas.saturating_sub(1),
-        "tree": tree.collect::<Vec<_>>(),
-        "ring": ring.ring,
-        "fingerprint": ring.fingerprint,
-        "members": ring.members.iter().map(member).collect::<Value>(),
-    })
-}
-
-fn member(member: &InspectedMember) -> Value {
-    json!({
-        "id": member.node.id,
-        "host": member.node.host,
-        "port": member.node.port,
-        "weight": member.weight,
-        "ownership": member.ownership,
-        "status": if member.joining { "joining" } else { "member" },
-        "liveness": member.liveness,
-        "connected": member.connected,
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -135,7 +154,7 @@ mod tests {
             json!([[[]], [1], "", null]),
             json!("é"),
         ] {
-            let whole = serde_json::to_string_pretty(&success(Some(&data))).unwrap();
+            let whole = serde_json::to_string_pretty(&success(&data)).unwrap();
             assert_eq!(success_of(&data.to_string()), whole);
         }
     }

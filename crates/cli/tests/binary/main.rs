@@ -45,6 +45,7 @@ mod send;
 mod service;
 mod session;
 mod starting;
+mod store_version;
 mod support;
 mod table_admin;
 mod table_backups;

@@ -29,7 +29,7 @@ pub async fn rejoin_after_removal(gossip: Gossip) {
         {
             match gossip.join(ring.clone()).await {
                 Ok(_) => {
-                    tracing::warn!(target: LOG, %ring, "removed while unreachable: this node has rejoined")
+                    tracing::warn!(target: LOG, %ring, "removed while unreachable: this node has rejoined");
                 }
                 // Another node inserted it concurrently.
                 Err(JoinError::AlreadyIn { .. }) => {}

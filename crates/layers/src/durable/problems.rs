@@ -43,6 +43,9 @@ fn of_files(problem: &Problem) -> Option<Described> {
             format!("accepts no new data, with {} MiB left", available_bytes >> 20),
             DISK_FULL,
         ),
+        Problem::StalledDisk => {
+            ("stalled-disk", Severity::NotReady, "waits for its disk".to_owned(), STALLED)
+        }
         Problem::InDoubt { shards } => (
             "in-doubt",
             Severity::Warning,
@@ -75,6 +78,12 @@ fn of_cluster(problem: &Problem) -> Option<Described> {
             let nodes: Vec<_> = nodes.iter().map(NodeId::as_str).collect();
             ("two-stores", Severity::Fault, format!("is a different one on {}", nodes.join(", ")), TWO_STORES)
         }
+        Problem::ReplicasDiffer { shards } => (
+            "replicas-differ",
+            Severity::Fault,
+            format!("has replicas of {} that differ, and no quorum agrees", named(shards)),
+            DIFFER,
+        ),
         Problem::MissingKind { kind } => (
             "kind-missing",
             Severity::Fault,
@@ -123,6 +132,9 @@ fn describe(Failing { key, reminder, failures, error, is_set_aside, .. }: &Faili
 const REBUILDING: &str =
     "the other replicas rebuild it: stop no other member until this node is ready, and check its disk";
 const DAMAGED: &str = "do not delete its folder `durable`, which may have the only replica of some writes: start the missing members; if their files are lost too, run `clusterluck durable recover` on a healthy member, or restore a backup";
+const STALLED: &str =
+    "check the volume; the node hands over the shards that it leads, and resumes when its disk answers";
+const DIFFER: &str = "nothing was deleted: stop the nodes and copy their data directories, check their memory and disks, and restore a backup";
 const DISK_LOW: &str = "all calls still work: free space, enlarge the volume, or delete keys";
 const DISK_FULL: &str = "reads and deletes still work: free space, enlarge the volume, or delete keys; never delete files of the folder `durable`";
 const IN_DOUBT: &str = "this ends when all other replicas of these shards have answered, so start them; if one is permanently lost, see `clusterluck durable recover`";

@@ -105,6 +105,9 @@ fn dataset(store: &Status) -> Option<Dataset> {
     if dataset.state == ReplicaState::Serving && (is_in_doubt || !dataset.unsynced.is_empty()) {
         dataset.state = ReplicaState::CatchingUp;
     }
+    if store.problems.contains(&Problem::StalledDisk) {
+        dataset.state = ReplicaState::Failed;
+    }
     Some(dataset)
 }
 
@@ -131,7 +134,7 @@ mod tests {
 
     #[test]
     fn a_problem_decides_readiness_and_whether_a_quorum_counts_on_the_node() {
-        use ReplicaState::{CatchingUp, Closed, Serving};
+        use ReplicaState::{CatchingUp, Closed, Failed, Serving};
         use Severity::{Fault, NotReady, Warning};
         let damaged = |obstacle| Problem::Damaged { reason: "a checksum differs".to_owned(), obstacle };
         for (problem, code, severity, state) in [
@@ -139,6 +142,8 @@ mod tests {
             (damaged(Some("`birch` is down".to_owned())), "damaged", NotReady, Closed),
             (Problem::DiskLow { available_bytes: 1 << 30 }, "disk-low", Warning, Serving),
             (Problem::DiskFull { available_bytes: 1 << 20 }, "disk-full", Fault, Serving),
+            (Problem::StalledDisk, "stalled-disk", NotReady, Failed),
+            (Problem::ReplicasDiffer { shards: vec![3] }, "replicas-differ", Fault, Serving),
             (Problem::InDoubt { shards: vec![3] }, "in-doubt", Warning, CatchingUp),
         ] {
             let (status, up) = reported(|store| store.problems.push(problem));

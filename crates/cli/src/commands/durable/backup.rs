@@ -9,9 +9,8 @@ use clap::Args;
 use clusterluck::control;
 use clusterluck::durable::{self, Settings};
 use clusterluck::netkernel::{NodeId, host};
-use serde_json::json;
 
-use super::PATIENCE;
+use super::{PATIENCE, documents};
 use crate::client::Session;
 use crate::output::{Answer, Format, Progress};
 use crate::output_file::OutputFile;
@@ -83,7 +82,7 @@ fn contents(done: &str, keys: u64, reminders: u64, messages: u64, next: &str) ->
     let [of_keys, of_reminders, of_messages] =
         [counted(keys, "key"), counted(reminders, "reminder"), counted(messages, "message")];
     let text = format!("{done} {of_keys}, {of_reminders} and {of_messages}{next}\n");
-    Answer::new(json!({"keys": keys, "reminders": reminders, "messages": messages}), text)
+    Answer::new(documents::Contents { keys, reminders, messages }, text)
 }
 
 /// Fewer keys finish too quickly to need a progress line.

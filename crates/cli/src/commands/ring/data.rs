@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use anyhow::{Result, anyhow, ensure};
 use clusterluck::control::{self, Dataset, Departure, MemberInfo, Recipient, Replication, Risk, RiskKind};
 use clusterluck::hashring::{HashRing, Placement};
-use serde_json::{Value, json};
 
 use super::plan::Step;
 use crate::client::{Session, if_known};
 use crate::commands::ok_to_stop::CENSUS_WITHIN;
+use crate::render::json::{document, each};
 use crate::render::text::{count, listed, printable};
 use crate::survey::all;
 
 /// How much data a plan moves. It is an estimate: keys are assumed to be spread evenly over the ring.
-pub(super) struct Moves {
+pub(crate) struct Moves {
     /// Keys and bytes that are copied, by dataset.
     moved: BTreeMap<String, [u64; 2]>,
     /// Members that have not reported their data.
@@ -69,14 +69,19 @@ impl Moves {
         }
         text
     }
+}
 
-    pub(super) fn document(&self) -> Value {
-        let moved = self
-            .moved
-            .iter()
-            .map(|(subject, [keys, bytes])| json!({"subject": subject, "keys": keys, "bytes": bytes}));
-        json!({"moved": moved.collect::<Value>(), "unknown": self.unknown})
+document! {
+    struct MovesDocument(moves: Moves, risks: Vec<String>) {
+        /// Estimates of the data copied to other members.
+        moved: Vec<Moved> = each(moves.moved, |(subject, [keys, bytes])| Moved { subject, keys, bytes }),
+        /// Members that have not reported their data.
+        unknown: Vec<String>,
+        /// The risks for which `ring commit` would reject the plan now; checked only if the plan just removes members.
+        risks: Vec<String> = risks,
     }
+
+    struct Moved { subject: String, keys: u64, bytes: u64 }
 }
 
 /// The replicas that a change creates, as a fraction of those that exist.

@@ -2,7 +2,7 @@
 
 mod commit;
 mod data;
-mod plan;
+pub(crate) mod plan;
 
 use anyhow::Result;
 use clap::Subcommand;

@@ -11,14 +11,14 @@ use clusterluck::control::{self, MemberInfo};
 use clusterluck::hashring::{HashRing, NodeSpec, Op, Placement, WEIGHT_DEFAULT};
 use clusterluck::netkernel::{Address, NodeId};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
-use super::data::{self, Moves};
+use super::data::{self, Moves, MovesDocument};
 use crate::client::Session;
 use crate::commands::change::weight;
 use crate::output::Answer;
 use crate::output_file::OutputFile;
 use crate::placement;
+use crate::render::json::{document, each, success};
 use crate::render::table::{Cell, Table};
 use crate::render::text::{BAD, FAINT, printable};
 use crate::usage::program;
@@ -44,7 +44,8 @@ pub(crate) struct PlanCommand {
 
 /// Changes of one ring, in the order of execution: additions come before removals.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Plan {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct Plan {
     /// The ring's name.
     pub(super) ring: String,
     /// Its fingerprint when the plan was made.
@@ -57,6 +58,7 @@ pub(super) struct Plan {
 pub(super) type Weights = BTreeMap<String, u32>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Step {
     Insert { id: String, host: String, port: u16, weight: u32 },
@@ -100,19 +102,17 @@ impl PlanCommand {
             "the ring changed during planning, or the node's release places keys differently: retry",
         )?;
         let looked_at = Outcome::of(&plan, &ring)?;
-        let mut document = serde_json::to_value(&plan)?;
-        document["outcome"] = looked_at.document(self.moves);
         let moves = Moves::of(session, &members, [&ring, &looked_at.after]).await?;
-        document["outcome"]["data"] = moves.document();
         let mut text = looked_at.text(self.moves) + &moves.text();
         let risks = data::planned_risks(session, &plan.steps).await;
         text.extend(
             risks.iter().map(|risk| format!("{BAD}`ring commit` would refuse{BAD:#}: {}\n", printable(risk))),
         );
-        document["outcome"]["data"]["risks"] = risks.into();
+        let outcome = Effects::new(looked_at, self.moves, MovesDocument::new(moves, risks));
+        let document = Document { plan, outcome };
         match &self.output_file {
             Some(path) => {
-                let bytes = serde_json::to_vec_pretty(&json!({"ok": true, "data": document}))?;
+                let bytes = serde_json::to_vec_pretty(&success(&document))?;
                 write(path, &bytes)
                     .with_context(|| format!("cannot write the plan to {}", path.display()))?;
                 let path = shlex::try_quote(path.to_str().unwrap_or_default()).unwrap_or_default();
@@ -164,7 +164,7 @@ fn check(plan: &Plan) -> Result<()> {
 }
 
 /// The effect of a plan.
-struct Outcome {
+pub(crate) struct Outcome {
     /// For each node: its share before and after, and the shares that it gains and loses.
     nodes: BTreeMap<String, [Option<f64>; 4]>,
     owners: f64,
@@ -239,23 +239,26 @@ impl Outcome {
         }
         text
     }
+}
 
-    fn document(&self, with_moves: bool) -> Value {
-        let nodes = self.nodes.iter().map(|(id, [share, then, gains, gives])| {
-            json!({"id": id, "share": share, "then": then, "gains": gains, "gives": gives})
-        });
-        let mut document = json!({
-            "nodes": nodes.collect::<Value>(),
-            "owners_change": self.owners,
-            "replicas_change": self.replicas,
-        });
-        if with_moves {
-            let moves =
-                self.moves.iter().map(|[range, from, to]| json!({"range": range, "from": from, "to": to}));
-            document["moves"] = moves.collect();
-        }
-        document
+document! {
+    struct Document { #[serde(flatten)] plan: Plan, outcome: Effects }
+
+    struct Effects(outcome: Outcome, with_moves: bool, data: MovesDocument) {
+        nodes: Vec<Shares> = each(outcome.nodes, |(id, [share, then, gains, gives])| Shares { id, share, then, gains, gives }),
+        /// The fraction of keys whose owner would change, from 0 to 1.
+        owners_change: f64 = outcome.owners,
+        /// The fraction of keys whose replica set would change.
+        replicas_change: f64 = outcome.replicas,
+        /// With `--moves`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        moves: Option<Vec<Move>> = with_moves.then(|| each(outcome.moves, |[range, from, to]| Move { range, from, to })),
+        data: MovesDocument = data,
     }
+
+    struct Shares { id: String, share: Option<f64>, then: Option<f64>, gains: Option<f64>, gives: Option<f64> }
+
+    struct Move { range: String, from: String, to: String }
 }
 
 /// Reads `fir@10.0.0.16:7022`, with `=80` for a weight.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clusterluck::control::{AlterTable, TableAltered, TableChange, TableKey};
-use serde_json::json;
 
+use super::documents::{Dropped, Repaired, Replicated};
 use crate::client::Session;
 use crate::output::{Answer, Progress};
 use crate::render::text::{count, listed, printable};
@@ -17,7 +17,7 @@ pub(super) async fn drop_table(session: &Session, table: &str) -> Result<Answer>
         let nodes = printable(&listed(&unreached.iter().map(String::as_str).collect::<Vec<_>>()));
         text += &format!("; {nodes} did not answer, and will delete the data after reconnecting");
     }
-    Ok(Answer::new(json!({"unreached": unreached}), text))
+    Ok(Answer::new(Dropped { unreached }, text))
 }
 
 pub(super) async fn recreate(session: &Session, table: &str) -> Result<Answer> {
@@ -42,7 +42,7 @@ pub(super) async fn set_replicas(session: &Session, table: &str, replicas: u8) -
                 "`{}` has a replication factor of {replicas}, and all replicas have synced",
                 printable(table)
             );
-            return Ok(Answer::new(json!({"replicas": replicas}), text));
+            return Ok(Answer::new(Replicated { replicas }, text));
         }
         reached = Some(step.replicas);
         progress.show(format!(
@@ -64,7 +64,7 @@ pub(super) async fn repair(
     let text = format!(
         "repaired; the key now needs token {token} or higher, so its holder must take the lock again"
     );
-    Ok(Answer::new(json!({"token": token}), text))
+    Ok(Answer::new(Repaired { token }, text))
 }
 
 async fn alter(session: &Session, table: &str, change: TableChange) -> Result<TableAltered> {

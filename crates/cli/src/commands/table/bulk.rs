@@ -11,9 +11,8 @@ use clusterluck::control::{
     ClearTable, Command, DumpTable, Failure, LoadTable, TableKey, TableRecord, UploadValue,
 };
 use clusterluck::netkernel::host;
-use serde::Serialize;
-use serde_json::json;
 
+use super::documents::{Incomplete, Loaded, Saved};
 use super::lines::{Encoding, Reader, Writer};
 use crate::client::Session;
 use crate::output::{Answer, Progress};
@@ -41,7 +40,7 @@ pub(super) async fn save(session: &Session, table: &str, path: &Path, encoding: 
     };
     let keys = saved.await.with_context(|| format!("{} was not written", path.display()))?;
     let text = format!("wrote {} keys to {}", count(keys), printable(&path.to_string_lossy()));
-    Ok(Answer::new(json!({"keys": keys}), text))
+    Ok(Answer::new(Saved { keys }, text))
 }
 
 /// Exports a table to standard output.
@@ -103,7 +102,7 @@ pub(super) async fn load(
     let loaded =
         pass(false).run(&file).await.with_context(|| format!("only some keys may be written; {again}"))?;
 
-    let Loaded { keys, expired, claimed, incomplete } = loaded;
+    let Loaded { keys, expired, claimed, ref incomplete } = loaded;
     let mut text = format!("wrote {} keys to `{}`", count(keys), printable(table));
     for (skipped, reason) in [(expired, "have expired"), (claimed, "are claimed")] {
         text.extend((skipped > 0).then(|| format!("; skipped {} that {reason}", count(skipped))));
@@ -112,11 +111,7 @@ pub(super) async fn load(
         let field = field.as_ref().map(|field| format!(", field `{field}`,")).unwrap_or_default();
         format!("\n{}", printable(&format!("line {line}: the key `{row}`{field} lacks values: {reason}")))
     }));
-    let mut data = json!({"keys": keys, "expired": expired, "claimed": claimed});
-    if !incomplete.is_empty() {
-        data["incomplete"] = json!(incomplete);
-    }
-    Ok(Answer::new(data, text).failing(claimed > 0 || !incomplete.is_empty()))
+    Ok(Answer::new(&loaded, text).failing(claimed > 0 || !incomplete.is_empty()))
 }
 
 /// Opens an input so that it can be read twice: a pipe is copied to a temporary file.
@@ -157,23 +152,6 @@ struct Batch {
     replaced: u64,
     values: usize,
     bytes: usize,
-}
-
-#[derive(Default)]
-struct Loaded {
-    keys: u64,
-    expired: u64,
-    claimed: u64,
-    incomplete: Vec<Incomplete>,
-}
-
-/// A key of which not all concurrent values were written.
-#[derive(Serialize)]
-struct Incomplete {
-    line: u64,
-    row: String,
-    field: Option<String>,
-    reason: String,
 }
 
 impl Pass<'_> {

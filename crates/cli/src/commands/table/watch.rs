@@ -5,13 +5,14 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clusterluck::control::{self, ClientError, Failure, TableAnswer, TableEntry, TableRequest};
 use clusterluck::netkernel::host;
-use serde_json::json;
 
+use super::documents::Missed;
 use super::{document, name_of, values};
 use crate::args::Options;
 use crate::client::Session;
 use crate::commands::watch::reconnect;
 use crate::output::{self, Format, WRITE_FAILED, print_text};
+use crate::render::json::success;
 use crate::render::text::{BAD, STRONG, printable};
 
 /// Prints changes until the table is dropped.
@@ -64,14 +65,14 @@ pub(super) async fn watch(
 fn print(entries: &[TableEntry], has_missed: bool, format: Format) -> Result<()> {
     if has_missed {
         let line = match format {
-            Format::Json => json!({"ok": true, "data": {"missed": true}}).to_string(),
+            Format::Json => success(Missed { missed: true }).to_string(),
             Format::Text => format!("{BAD}some changes were missed{BAD:#}: scan the table again"),
         };
         print_text(&line).context(WRITE_FAILED)?;
     }
     for entry in entries {
         let line = match format {
-            Format::Json => format!(r#"{{"ok":true,"data":{}}}"#, document(entry)?),
+            Format::Json => format!(r#"{{"ok":true,"data":{}}}"#, serde_json::to_string(&document(entry)?)?),
             Format::Text => format!("{STRONG}{}{STRONG:#}  {}", name_of(&entry.key), values(entry)),
         };
         print_text(&line).context(WRITE_FAILED)?;

@@ -8,9 +8,10 @@ use clusterluck::hashring::{HashRing, Token};
 use serde_json::{Value, json};
 
 use crate::clock::time_of_day;
-use crate::commands::doctor::finding_document;
+use crate::commands::doctor::FindingDocument;
 use crate::doctor::{Rounds, passed};
 use crate::placement;
+use crate::render::json::each;
 use crate::survey::{Reported, Survey};
 
 /// The document. `age` is how long the page has been served: rates come from two documents.
@@ -27,8 +28,8 @@ pub(super) fn picture(rounds: &Rounds, age: Duration, read_only: bool) -> Value 
         "next_ms": millis(pause(survey)),
         "fingerprint": fingerprint.get(..8),
         "alike": rings.len() == 1,
-        "findings": findings.iter().map(finding_document).collect::<Value>(),
-        "suspected": rounds.suspected().iter().map(finding_document).collect::<Value>(),
+        "findings": each(&findings, FindingDocument::new),
+        "suspected": each(rounds.suspected().iter(), FindingDocument::new),
         "passed": passed(&findings).len(),
         "members": members(survey, ring.as_ref()),
         "parts": ring.map(|ring| parts(survey, &ring)).unwrap_or_default(),

@@ -5,14 +5,18 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clusterluck::control::{
-    self, Command, GroupInfo, LockInfo, LocksInfo, Recipient, Replication, ShardInfo, StoreInfo, TableAnswer,
-    TableKey, TableRequest,
+    self, Command, LockInfo, LocksInfo, Recipient, Replication, ShardInfo, StoreInfo, TableAnswer, TableKey,
+    TableRequest,
 };
 use serde_json::{Value, json};
 
-use crate::activity::{self, Rate, Rates, Round, is_call};
+use crate::activity::{self, Rate, RateDocument, Rates, RatesDocument, Round, is_call};
 use crate::client::{Session, if_known};
+use crate::commands::durable::documents::Replica;
+use crate::commands::groups::Group;
+use crate::commands::locks::Voter;
 use crate::output::Format;
+use crate::render::json::each;
 use crate::render::text::on_one_line;
 use crate::survey::{Survey, all};
 
@@ -62,12 +66,12 @@ impl Layers {
         }
         self.round = round;
         let document = json!({
-            "activity": rates.document(),
+            "activity": RatesDocument::new(&rates),
             "history": self.history.iter().map(|(_, point)| point.clone()).collect::<Value>(),
             "kinds": directory.keyed.keys().chain(directory.durable.keys()).collect::<BTreeSet<_>>(),
             "shards": shards(&stores),
             "locks": locks.as_ref().map(locks_document),
-            "groups": groups.iter().flatten().take(GROUPS_MAX).map(group).collect::<Value>(),
+            "groups": each(groups.iter().flatten().take(GROUPS_MAX), Group::new),
             "groups_total": groups.map_or(0, |groups| groups.len()),
         });
         Ok((document, directory))
@@ -82,7 +86,7 @@ impl Layers {
             }
         }
         let layers: BTreeMap<_, _> =
-            layers.into_iter().map(|(layer, rate)| (layer, rate.document())).collect();
+            layers.into_iter().map(|(layer, rate)| (layer, RateDocument::new(&rate))).collect();
         self.history.retain(|(at, _)| *at + HISTORY >= age);
         self.history.push_back((age, json!({"at_ms": age.as_secs_f64() * 1e3, "layers": layers})));
     }
@@ -124,26 +128,22 @@ fn shards(stores: &[(&str, StoreInfo)]) -> Value {
         }
     }
     let document = |(_, shard): (_, &ShardInfo)| {
-        let replicas = shard.replicas.iter();
-        let replicas = replicas
-            .map(|replica| json!({"id": replica.id, "voter": replica.is_voter, "behind": replica.behind}));
         json!({
             "shard": shard.shard,
             "leader": shard.leader,
             "serving": shard.is_serving,
             "keys": shard.keys,
-            "replicas": replicas.collect::<Value>(),
+            "replicas": each(&shard.replicas, Replica::new),
         })
     };
     shards.into_values().map(document).collect()
 }
 
 fn locks_document(locks: &LocksInfo) -> Value {
-    let voters = locks.voters.iter().map(|voter| json!({"id": voter.id, "behind": voter.behind}));
     let names = locks.names.iter().map(|lock| json!({"name": lock.name, "state": lock_state(lock)}));
     json!({
         "leader": locks.leader,
-        "voters": voters.collect::<Value>(),
+        "voters": each(&locks.voters, Voter::new),
         "names": names.collect::<Value>(),
         "names_total": locks.names_total,
     })
@@ -156,10 +156,6 @@ fn lock_state(lock: &LockInfo) -> String {
     let more = lock.holders_total.saturating_sub(parts.len() as u64);
     parts.extend((more > 0).then(|| format!("{more} more")));
     format!("held by {}; {} waiting", parts.join(", "), lock.waiting_total)
-}
-
-fn group(group: &GroupInfo) -> Value {
-    json!({"name": group.name, "members": group.members})
 }
 
 impl Directory {

@@ -33,7 +33,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, REFERRER_POLICY};
 use hyper::{Method, Request, Response, StatusCode};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -44,11 +44,11 @@ use self::target::Target;
 use crate::args::Options;
 use crate::client::Session;
 use crate::commands::call::{INPUT_BYTES_MAX, check, message, send};
-use crate::commands::servers::message_documents;
+use crate::commands::servers::Message;
 use crate::cookie::reason;
 use crate::doctor::Rounds;
 use crate::output::{self, Format, failure_document, print_line};
-use crate::render::json::node;
+use crate::render::json::{Node, document, each, success};
 use crate::render::text::STRONG;
 use crate::survey::Survey;
 
@@ -60,6 +60,15 @@ pub(crate) struct Ui {
     /// Disable calls and casts from the page, and show no key's state
     #[arg(long)]
     read_only: bool,
+}
+
+document! {
+    struct Served {
+        /// The URL to open in a browser.
+        url: String,
+        /// The token that programs send as `Authorization: Bearer …`.
+        token: String,
+    }
 }
 
 impl Ui {
@@ -98,7 +107,7 @@ impl Ui {
         let url = format!("http://127.0.0.1:{port}/?token={}", &*token);
         match format {
             Format::Json => {
-                print_line(&json!({"ok": true, "data": {"url": url, "token": &*token}}).to_string())?;
+                print_line(&success(Served { url, token: token.to_string() }).to_string())?;
             }
             Format::Text => {
                 print_line(&format!("{STRONG}{url}{STRONG:#}"))?;
@@ -246,7 +255,7 @@ impl Page {
         // All rings hash keys to the same tokens.
         let token = HashRing::<String>::new().token(key).get();
         let turn = f64::from(u32::try_from(token >> 32).unwrap_or_default()) / 2_f64.powi(32);
-        Ok(json!({"turn": turn, "holders": holders.iter().map(node).collect::<Value>()}).to_string())
+        Ok(json!({"turn": turn, "holders": each(&holders, Node::new)}).to_string())
     }
 
     async fn key(&self, target: &Target) -> Result<String> {
@@ -261,7 +270,7 @@ impl Page {
 
     async fn messages(&self, target: &Target) -> Result<String> {
         let command = control::Messages { server: target.text("server").unwrap_or_default() };
-        Ok(message_documents(&self.ask(recipient(target)?, &command).await?).to_string())
+        Ok(serde_json::to_string(&each(&self.ask(recipient(target)?, &command).await?, Message::new))?)
     }
 
     async fn send(

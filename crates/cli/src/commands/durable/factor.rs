@@ -1,0 +1,86 @@
+//! `durable replication-factor`.
+
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clusterluck::control::{self, ShardInfo};
+use tokio::time::Instant;
+
+use super::documents::Replicated;
+use super::{PATIENCE, POLL_PAUSE};
+use crate::client::Session;
+use crate::output::{self, Answer, Progress};
+use crate::render::text::counted;
+
+#[derive(Debug, Args)]
+pub(super) struct ReplicationFactor {
+    /// The number of replicas, at most the number of members
+    #[arg(value_parser = PossibleValuesParser::new(["1", "3", "5"]).try_map(|text| text.parse::<u8>()))]
+    factor: u8,
+    /// Lower the factor without asking
+    #[arg(long)]
+    yes: bool,
+}
+
+impl ReplicationFactor {
+    pub(super) async fn run(self, session: &Session) -> Result<Answer> {
+        let (copies, store) = (self.factor, session.ask(&control::Shards {}).await?);
+        if u32::from(copies) < store.copies && !self.yes {
+            confirm(store.copies, copies)?;
+        }
+        session.ask_on_within(None, &control::SetReplicationFactor { copies }, PATIENCE).await?;
+        await_replicas(session, copies).await.with_context(|| {
+            format!("the replication factor was set to {copies}, but its replicas are not all in place")
+        })?;
+        let text = format!("every shard has {}\n", counted(copies.into(), "replica"));
+        Ok(Answer::new(Replicated { replication_factor: copies }, text))
+    }
+}
+
+fn confirm(from: u32, to: u8) -> Result<()> {
+    let consequence = match to {
+        1 => "the loss of any one disk loses data, and any stopped node stops its shards",
+        _ => "a shard survives the failure of one replica, instead of two",
+    };
+    let warning =
+        format!("lowering the replication factor from {from} to {to} deletes replicas: {consequence}");
+    ensure!(io::stdin().is_terminal(), "{warning}. Nothing has changed; add --yes to confirm");
+    output::warn(&warning);
+    output::note("type `yes` to continue:");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).context("cannot read the answer; nothing has changed")?;
+    ensure!(answer.trim().eq_ignore_ascii_case("yes"), "not confirmed; nothing has changed");
+    Ok(())
+}
+
+async fn await_replicas(session: &Session, copies: u8) -> Result<()> {
+    let is_done = |shard: &&ShardInfo| {
+        let has_only_voters = shard.replicas.iter().all(|replica| replica.is_voter);
+        shard.is_serving && has_only_voters && shard.replicas.len() == usize::from(copies)
+    };
+    let (mut progress, mut reached, mut changed) = (Progress::new(session.format), None, Instant::now());
+    loop {
+        let store = session.ask(&control::Shards {}).await?;
+        ensure!(store.copies == u32::from(copies), "another change has set the factor to {}", store.copies);
+        let (done, all) = (store.shards.iter().filter(is_done).count(), store.shards.len());
+        if done == all {
+            return Ok(());
+        }
+        if reached.replace((done, store.pages_copied)) != Some((done, store.pages_copied)) {
+            changed = Instant::now();
+        }
+        let state = format!("{done} of {all} shards have {}", counted(copies.into(), "replica"));
+        ensure!(
+            changed.elapsed() < STALLED_AFTER,
+            "only {state}, and nothing has moved for {STALLED_AFTER:?}: see `clusterluck doctor`"
+        );
+        progress.show(state);
+        tokio::time::sleep(POLL_PAUSE).await;
+    }
+}
+
+/// A member that is down, or that has not opened the store, stalls the change until it returns.
+const STALLED_AFTER: Duration = Duration::from_secs(60);
