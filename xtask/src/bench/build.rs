@@ -1,7 +1,8 @@
-//! `bench build`: the cost of trying the project, and of a user's smallest program, each from an empty target folder.
+//! `bench build`: the cost of trying the project and of a user's first programs, each from a fresh clone and an empty target folder.
 //!
 //! CPU time and resident memory are read from `/proc`, so it needs Linux. Downloads are not timed.
 
+use std::fmt;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -19,11 +20,14 @@ use crate::stopwatch::Stopwatch;
 #[command(no_binary_name = true, name = "cargo xtask bench build")]
 struct Arguments {
     /// What to measure
-    #[arg(value_enum, default_values = ["readme", "dist", "tests", "program"])]
+    #[arg(value_enum, default_values = ["tests", "readme", "tutorial", "lines"])]
     parts: Vec<Part>,
-    /// Measure another checkout, such as that of a release
+    /// Measure the last commit of another checkout, such as that of a release
     #[arg(long, value_name = "FOLDER")]
     tree: Option<PathBuf>,
+    /// Clone into this new folder, and keep it with the build of `tests`, which `.ci/run` can reuse
+    #[arg(long, value_name = "FOLDER")]
+    keep: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -38,29 +42,44 @@ enum Part {
     Tests,
     /// A user's smallest program, in the default profiles
     Program,
+    /// The tutorial's simulation test, in a project of its own
+    Tutorial,
+    /// The lines of Rust
+    Lines,
 }
 
 pub(super) fn run(root: &Path, arguments: &[String]) -> Result<()> {
-    let Arguments { parts, tree } = clap::Parser::try_parse_from(arguments)?;
-    let tree = tree.as_deref().unwrap_or(root);
-    let tree = tree.canonicalize().with_context(|| format!("finding {}", tree.display()))?;
-    cargo::run(cargo(&tree).arg("fetch"))?;
-    // Outside the repository, whose `.cargo/config.toml` would change the profiles of the user's program.
-    let scratch = std::env::temp_dir().join(format!("clusterluck-bench-build-{}", std::process::id()));
-    let mut bench = Bench { tree, scratch, rows: Vec::new() };
-    let outcome = parts.into_iter().try_for_each(|part| bench.measure(part));
+    let Arguments { parts, tree, keep } = clap::Parser::try_parse_from(arguments)?;
+    // Outside the repository, whose `.cargo/config.toml` would change the profiles of a user's program.
+    let temporary = std::env::temp_dir().join(format!("clusterluck-bench-build-{}", std::process::id()));
+    fs::create_dir(&temporary).with_context(|| format!("creating {}", temporary.display()))?;
+    let clone = std::path::absolute(keep.unwrap_or_else(|| temporary.join("clusterluck")))?;
+    let mut bench =
+        Bench { tree: clone, scratch: temporary.join("part"), rows: Vec::new(), has_failed_tests: false };
+    let outcome = bench
+        .check_out(tree.as_deref().unwrap_or(root))
+        .and_then(|()| parts.into_iter().try_for_each(|part| bench.measure(part)));
     // A late failure does not discard the figures of half an hour.
     println!("\n| what | measured |\n|---|---|\n{}", bench.rows.join("\n"));
-    outcome
+    outcome.and(fs::remove_dir_all(&temporary).context("removing the clone"))?;
+    ensure!(!bench.has_failed_tests, "`cargo test --workspace` failed");
+    Ok(())
 }
 
 struct Bench {
     tree: PathBuf,
     scratch: PathBuf,
     rows: Vec<String>,
+    /// A failing test does not keep the other parts from being measured.
+    has_failed_tests: bool,
 }
 
 impl Bench {
+    fn check_out(&self, origin: &Path) -> Result<()> {
+        cargo::run(Command::new("git").args(["clone", "--quiet"]).arg(origin).arg(&self.tree))?;
+        cargo::run(cargo(&self.tree).arg("fetch"))
+    }
+
     fn measure(&mut self, part: Part) -> Result<()> {
         fs::create_dir(&self.scratch).with_context(|| format!("creating {}", self.scratch.display()))?;
         let measured = match part {
@@ -69,6 +88,8 @@ impl Bench {
             Part::Dist => self.stock_binary("dist"),
             Part::Tests => self.tests(),
             Part::Program => self.program(),
+            Part::Tutorial => self.tutorial(),
+            Part::Lines => self.lines(),
         };
         let removed = fs::remove_dir_all(&self.scratch).context("removing the target folder");
         measured.and(removed)
@@ -94,22 +115,53 @@ impl Bench {
     }
 
     fn tests(&mut self) -> Result<()> {
-        self.row("`cargo test --workspace`: building", &self.time(&self.tree, "test --workspace --no-run")?);
-        let running = self.time(&self.tree, "test --workspace --no-fail-fast");
-        self.row("its target folder", &megabytes(folder_bytes(&self.target())?));
-        self.row("running the tests, with the documentation's", &running?);
+        let target = self.tree.join("target");
+        let building = time(&self.tree, &target, "test --workspace --no-run")?;
+        let running = time(&self.tree, &target, "test --workspace --no-fail-fast")?;
+        let total = Cost { wall: building.wall + running.wall, cpu: building.cpu + running.cpu, ..running };
+        self.row("`cargo test --workspace`", &total.to_string());
+        self.row("building the tests", &building.to_string());
+        self.row("running the tests, with the documentation's", &running.to_string());
+        self.row("its target folder", &megabytes(folder_bytes(&target)?));
+        self.has_failed_tests = running.has_failed;
         Ok(())
     }
 
-    fn program(&mut self) -> Result<()> {
-        let (package, library) = (self.scratch.join("smallest"), self.tree.join("crates/clusterluck"));
+    fn tutorial(&mut self) -> Result<()> {
+        let page =
+            fs::read_to_string(self.tree.join("docs/pages/tutorial.md")).context("reading the tutorial")?;
+        let (dependencies, program) = tutorial_project(&page).context("the tutorial has no project")?;
+        let package = self.package("counters", dependencies, program)?;
+        self.row("the tutorial: building its test", &self.time(&package, "test --no-run")?);
+        self.row("the tutorial: its simulation test, in the dev profile", &self.time(&package, "test")?);
+        Ok(())
+    }
+
+    fn lines(&mut self) -> Result<()> {
+        let mut git = Command::new("git");
+        let output =
+            git.current_dir(&self.tree).args(["grep", "--count", "-h", "", "--", "*.rs"]).output()?;
+        ensure!(output.status.success(), "`{}`: {}", cargo::show(&git), output.status);
+        let lines: Result<u64, _> = String::from_utf8(output.stdout)?.lines().map(str::parse::<u64>).sum();
+        self.row("lines of Rust, with tests and comments", &lines?.to_string());
+        Ok(())
+    }
+
+    /// Creates a user's package, whose `dependencies` name this project by the tutorial's path.
+    fn package(&self, name: &str, dependencies: &str, program: &str) -> Result<PathBuf> {
+        let (package, library) = (self.scratch.join(name), self.tree.join("crates/clusterluck"));
+        let dependencies = dependencies.replace(TUTORIAL_PATH, &format!("'{}'", library.display()));
+        let manifest = format!("[workspace]\n[package]\nname = '{name}'\nedition = '2024'\n{dependencies}");
         fs::create_dir_all(package.join("src"))?;
-        fs::write(package.join("src/main.rs"), PROGRAM)?;
-        let manifest = format!("{MANIFEST}clusterluck = {{ path = '{}' }}\n", library.display());
+        fs::write(package.join("src/main.rs"), program)?;
         fs::write(package.join("Cargo.toml"), manifest)?;
         fs::copy(self.tree.join("Cargo.lock"), package.join("Cargo.lock"))?;
         cargo::run(cargo(&package).arg("fetch"))?;
+        Ok(package)
+    }
 
+    fn program(&mut self) -> Result<()> {
+        let package = self.package("smallest", DEPENDENCIES, PROGRAM)?;
         self.row("the smallest program: `cargo build`", &self.time(&package, "build")?);
         self.row("its target folder", &megabytes(folder_bytes(&self.target())?));
         self.row("the smallest program: `cargo build --release`", &self.time(&package, "build --release")?);
@@ -119,13 +171,11 @@ impl Bench {
         Ok(())
     }
 
-    /// Runs cargo without a compiler cache, and returns its wall time and CPU time as text.
+    /// The cost of a command that has to succeed, as text.
     fn time(&self, package: &Path, words: &str) -> Result<String> {
-        let mut command = cargo(package);
-        command.args(words.split(' ')).env("CARGO_TARGET_DIR", self.target()).env("RUSTC_WRAPPER", "");
-        let (stopwatch, cpu_before) = (Stopwatch::start(), children_cpu_time()?);
-        cargo::run(&mut command)?;
-        Ok(format!("{}; {} of CPU", minutes(stopwatch.passed()), minutes(children_cpu_time()? - cpu_before)))
+        let cost = time(package, &self.target(), words)?;
+        ensure!(!cost.has_failed, "`cargo {words}` failed");
+        Ok(cost.to_string())
     }
 
     fn target(&self) -> PathBuf {
@@ -135,6 +185,37 @@ impl Bench {
     fn row(&mut self, what: &str, measured: &str) {
         self.rows.push(format!("| {what} | {measured} |"));
     }
+}
+
+#[derive(Clone, Copy)]
+struct Cost {
+    wall: Duration,
+    cpu: Duration,
+    has_failed: bool,
+}
+
+impl fmt::Display for Cost {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let remark = if self.has_failed { "; FAILED" } else { "" };
+        write!(formatter, "{}; {} of CPU{remark}", minutes(self.wall), minutes(self.cpu))
+    }
+}
+
+/// Runs cargo without a compiler cache.
+fn time(package: &Path, target: &Path, words: &str) -> Result<Cost> {
+    let mut command = cargo(package);
+    command.args(words.split(' ')).env("CARGO_TARGET_DIR", target).env("RUSTC_WRAPPER", "");
+    let (stopwatch, cpu_before) = (Stopwatch::start(), children_cpu_time()?);
+    let has_failed = cargo::run(command.env_remove("CARGO_INCREMENTAL")).is_err();
+    Ok(Cost { wall: stopwatch.passed(), cpu: children_cpu_time()? - cpu_before, has_failed })
+}
+
+/// The tutorial's dependencies and its program.
+fn tutorial_project(page: &str) -> Option<(&str, &str)> {
+    let block = |fence| Some(page.split_once(fence)?.1.split_once("\n```")?.0);
+    block("```toml\n")
+        .filter(|manifest| manifest.contains(TUTORIAL_PATH))
+        .zip(block("```rust,test_harness\n"))
 }
 
 /// The arguments of the first line that runs `cargo run`, without its prompt and its comment.
@@ -183,7 +264,10 @@ fn folder_bytes(folder: &Path) -> Result<u64> {
 }
 
 fn minutes(time: Duration) -> String {
-    format!("{} min {} s", time.as_secs() / 60, time.as_secs() % 60)
+    match time.as_secs() {
+        ..60 => format!("{:.1} s", time.as_secs_f64()),
+        seconds => format!("{} min {} s", seconds / 60, seconds % 60),
+    }
 }
 
 fn megabytes(bytes: u64) -> String {
@@ -193,14 +277,10 @@ fn megabytes(bytes: u64) -> String {
 /// Long enough for the first rounds of gossip to have touched their code.
 const IDLE: Duration = Duration::from_secs(5);
 
-const MANIFEST: &str = r#"[workspace]
+const TUTORIAL_PATH: &str = r#""../clusterluck/crates/clusterluck""#;
 
-[package]
-name = "smallest"
-version = "0.0.0"
-edition = "2024"
-
-[dependencies]
+const DEPENDENCIES: &str = r#"[dependencies]
+clusterluck = { path = "../clusterluck/crates/clusterluck" }
 tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
 "#;
 
@@ -231,5 +311,11 @@ mod tests {
             Some("run -- demo")
         );
         assert_eq!(resident_bytes("State:\tZ (zombie)\n"), None);
+    }
+
+    #[test]
+    fn the_tutorial_has_a_project_with_a_test() {
+        let (manifest, program) = tutorial_project(include_str!("../../../docs/pages/tutorial.md")).unwrap();
+        assert!(manifest.starts_with("[dependencies]") && program.contains("#[test]"));
     }
 }
