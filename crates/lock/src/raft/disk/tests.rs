@@ -1,6 +1,7 @@
 //! A voter's file after a power loss at any step.
 
-use consensus::{Applied, Payload, Term, Vote};
+use consensus::{Applied, Membership, Payload, Term, Vote};
+use netkernel::NodeId;
 use storage::sim;
 
 use super::*;
@@ -44,7 +45,6 @@ async fn a_crash_at_any_step_takes_nothing_that_was_acknowledged() {
     let machine = sim::Disk::new(1);
     let mut voter = open(&machine, 7).unwrap();
     for change in 0..8 {
-        voter.0.set_sole(change % 2 == 0);
         let before = contents(&voter).await;
         let recording = machine.record();
         match change {
@@ -74,7 +74,7 @@ async fn a_crash_at_any_step_takes_nothing_that_was_acknowledged() {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_in_the_last_commit_of_a_sole_voter_is_damage_even_after_a_crash() {
+async fn a_flipped_bit_in_a_last_commit_that_fits_no_note_is_damage_even_after_a_crash() {
     const MARK: &[u8] = b"the last commit";
     let machine = sim::Disk::new(1);
     let (disk, _) = open(&machine, 1).unwrap();
@@ -89,6 +89,62 @@ async fn a_flipped_bit_in_the_last_commit_of_a_sole_voter_is_damage_even_after_a
     };
     crashed.corrupt(Path::new("/data/locks.redb"), flip).unwrap();
     assert_eq!(open(&crashed, 2).err().map(|error| error.kind()), Some(io::ErrorKind::InvalidData));
+}
+
+#[tokio::test]
+async fn a_flipped_bit_after_a_crash_takes_no_acknowledged_entry() {
+    const MARK: &str = "the-last-entry";
+    let (machine, path) = (sim::Disk::new(1), Path::new("/data/locks.redb"));
+    let (disk, _) = open(&machine, 1).unwrap();
+    write(&disk, vote(1)).await;
+    let nodes = [(ReplicaId(1), NodeId::new(MARK).unwrap())].into();
+    let payload = Payload::Membership(Membership { voters: Vec::new(), nodes });
+    let entry = Entry { position: position(1, 0), payload };
+    write(&disk, LogWrite::Append(vec![entry.clone()])).await;
+
+    let (crashed, mut offsets) = (machine.copy(), Vec::new());
+    let find = |file: &mut Vec<u8>| {
+        offsets.extend((0..file.len()).filter(|at| file[*at..].starts_with(MARK.as_bytes())));
+    };
+    crashed.corrupt(path, find).unwrap();
+    let [in_note, in_page] = offsets[..] else { panic!("{offsets:?}") };
+    // The others are in redb's header: the choice of a commit slot, and the two slots.
+    for offset in [in_note, in_page, 9, 80, 208] {
+        let damaged = crashed.copy();
+        damaged.corrupt(path, |file| file[offset] ^= 1).unwrap();
+        // The second start shows that the repair is on the disk.
+        for _ in 0..2 {
+            let (disk, _) = open(&damaged, 2).unwrap();
+            assert_eq!(disk.entries(0..1).await.unwrap(), std::slice::from_ref(&entry), "byte {offset}");
+            damaged.lose_power();
+        }
+    }
+
+    // The crash may also tear the next commit, and its note.
+    let recording = machine.record();
+    write(&disk, append(1, 1..2)).await;
+    for image in recording.crash_images(4) {
+        image.corrupt(path, |file| file[in_page] ^= 1).unwrap();
+        match open(&image, 2) {
+            Ok((disk, _)) => assert_eq!(disk.entries(0..1).await.unwrap(), std::slice::from_ref(&entry)),
+            Err(error) => assert_eq!(error.kind(), io::ErrorKind::InvalidData),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_small_write_takes_one_sync_unless_the_file_grows() {
+    let machine = sim::Disk::new(1);
+    let (disk, _) = open(&machine, 1).unwrap();
+    let syncs = Arc::new(AtomicU64::new(0));
+    let counted = Arc::clone(&syncs);
+    machine.observe(move |event| {
+        counted.fetch_add(matches!(event, sim::Event::Sync(_)).into(), Ordering::Relaxed);
+    });
+    for index in 0..200 {
+        write(&disk, append(1, 20 * index..20 * (index + 1))).await;
+    }
+    assert!((200..210).contains(&syncs.load(Ordering::Relaxed)), "{syncs:?}");
 }
 
 #[tokio::test]
