@@ -19,7 +19,7 @@ pub enum Health {
         status: Status,
         /// The [layout](genserver::Located::layout) of the ring that the table follows. Zeros before it knows one.
         layout: [u8; 32],
-        /// Why the disk has rejected the last write, if it has.
+        /// Why the last write is not stored, if the disk has rejected it or has not answered for five seconds.
         refused: Option<String>,
     },
     /// It is open, and its task has not answered within a second: it is overloaded, or is reloading its file.

@@ -1,8 +1,10 @@
 //! The driver's use of its store: commits, compaction, and the reload after a commit with an unknown outcome.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use netkernel::host;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::event::Pending;
@@ -15,6 +17,7 @@ use crate::store::StoreError;
 /// A batch that is being committed.
 pub(super) struct Storing {
     batch: Arc<Batch>,
+    began: Instant,
     pub(super) done: host::Blocking<Result<(), StoreError>>,
 }
 
@@ -28,8 +31,18 @@ impl Driver {
         let batch = Arc::new(batch);
         let stored = Arc::clone(&batch);
         let done = host::blocking(move || store.commit(&stored));
-        self.storing = Some(Storing { batch, done });
+        self.storing = Some(Storing { batch, began: Instant::now(), done });
         None
+    }
+
+    /// Why the last write is not on the disk, if the disk has rejected it or has stalled.
+    pub(super) fn disk_failure(&self) -> Option<String> {
+        match self.storing.as_ref().map(|storing| storing.began.elapsed()) {
+            Some(waited) if waited >= STALLED_AFTER => {
+                Some(format!("the disk has not answered for {} s", waited.as_secs()))
+            }
+            _ => self.refused.as_ref().map(|(error, _)| error.clone()),
+        }
     }
 
     pub(super) async fn stored(
@@ -108,7 +121,7 @@ impl Driver {
 
 /// The outcome of the commit in flight. It never completes while there is none.
 pub(super) async fn stored(storing: &mut Option<Storing>) -> (Arc<Batch>, Result<(), StoreError>) {
-    let Some(Storing { batch, done }) = storing else { return std::future::pending().await };
+    let Some(Storing { batch, done, .. }) = storing else { return std::future::pending().await };
     let outcome = done.await.unwrap_or(Err(StoreError::Panicked));
     let batch = Arc::clone(batch);
     *storing = None;
@@ -124,3 +137,6 @@ pub(super) async fn reclaimed(
     *reclaiming = None;
     outcome
 }
+
+/// By then the requests of the batch have timed out.
+const STALLED_AFTER: Duration = Duration::from_secs(5);

@@ -170,6 +170,8 @@ impl<R> Machine<R> {
         let now_ms = self.now_ms();
         // A batch that fails is retried.
         self.next_expiry = Duration::MAX;
+        // They would pile up while the disk has stalled.
+        self.waiting.retain(|(_, step)| !matches!(step, Step::Expire));
         for (partition, replica) in &self.replicas {
             let Some(at_ms) = replica.container.next_expiry_ms() else { continue };
             if at_ms <= now_ms && self.clock.is_checked {

@@ -195,7 +195,10 @@ impl<R> Machine<R> {
     /// Answers the pull of a peer. It waits for a batch in flight, whose writes may be acknowledged before the answer arrives.
     pub(super) fn pulled(&mut self, pull: Pulled) {
         if self.is_being_stored(pull.partition) {
-            return self.storing.as_mut().expect("a batch is in flight").pulls.push(pull);
+            let pulls = &mut self.storing.as_mut().expect("a batch is in flight").pulls;
+            // A peer has one pull of a partition at a time, and repeats it while this disk has stalled.
+            pulls.retain(|earlier| (&earlier.from, earlier.partition) != (&pull.from, pull.partition));
+            return pulls.push(pull);
         }
         if !self.knows_ttls(pull.partition) {
             return self.clock.defer(pull);

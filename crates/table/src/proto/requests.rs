@@ -15,7 +15,7 @@ use super::ports::{Action, Answer, Context, Entry, Failure, Found, Request, Sele
 use super::replica::RESTARTED_WITHIN;
 use super::rules::Rule;
 use super::siblings::{Clock, Siblings, Value};
-use super::storing::Step;
+use super::storing::{STEP_BYTES, Step};
 use crate::key::Key;
 
 /// A request that is being answered.
@@ -88,7 +88,8 @@ impl<R> Machine<R> {
         if bytes > VALUE_BYTES_MAX {
             return Err(Failure::TooLarge { bytes });
         }
-        if self.waiting_bytes + bytes > WAITING_BYTES_MAX || self.requests.len() >= REQUESTS_MAX {
+        let is_read = matches!(request, Request::Read { .. });
+        if !(is_read || self.has_room(bytes)) || self.requests.len() >= REQUESTS_MAX {
             return Err(Failure::Busy);
         }
         let wanted = request.copies().of(replica_set.nodes.len());
@@ -255,6 +256,7 @@ impl<R> Machine<R> {
             }
             self.waiting_bytes += bytes;
         }
+        self.waiting_bytes += read.keys().map(|key| STEP_BYTES + key.as_bytes().len()).sum::<usize>();
         let holding = running.replica_set.holding;
         running.phase = Phase::Writing { stored: 0, answer };
         (running.asked, running.open) = (Vec::new(), vec![self.me.clone()]);
@@ -416,6 +418,4 @@ impl<R> Running<R> {
 const PATIENCE: Duration = Duration::from_millis(30);
 /// The timeout of a request. One that reads before it writes has this time for each phase.
 const WITHIN: Duration = Duration::from_secs(4);
-/// The limit of the writes that wait for the disk.
-pub(super) const WAITING_BYTES_MAX: usize = 64 << 20;
 const REQUESTS_MAX: usize = 65_536;

@@ -7,8 +7,7 @@ use super::messages::{Message, Page};
 use super::pages::arrived;
 use super::placement::Holding;
 use super::ports::{Action, Notice, Select};
-use super::requests::WAITING_BYTES_MAX;
-use super::storing::Step;
+use super::storing::{STEP_BYTES, Step};
 
 impl<R> Machine<R> {
     /// A coordinator reads from this replica.
@@ -21,6 +20,11 @@ impl<R> Machine<R> {
         fence: Option<u64>,
     ) {
         if let (Select::Key(key), Some(token)) = (what, fence) {
+            let bytes = STEP_BYTES + key.as_bytes().len();
+            if !self.has_room(bytes) {
+                return self.send(&from, Message::Refused { request });
+            }
+            self.waiting_bytes += bytes;
             let step = Step::Fence { from, request, holding, key: key.clone(), token };
             return self.waiting.push((key.partition(), step));
         }
@@ -40,8 +44,9 @@ impl<R> Machine<R> {
     pub(super) fn store_for(&mut self, from: NodeId, request: u64, holding: Holding, page: Page) {
         let Page { now_ms, clock, records, .. } = page;
         let Some(partition) = records.first().map(|(key, _)| key.partition()) else { return };
-        let bytes: usize = records.iter().map(|(_, record)| record.len()).sum();
-        if self.waiting_bytes + bytes > WAITING_BYTES_MAX {
+        let bytes: usize =
+            records.iter().map(|(key, record)| STEP_BYTES + key.as_bytes().len() + record.len()).sum();
+        if !self.has_room(bytes) {
             return self.send(&from, Message::Refused { request });
         }
         match arrived(records, &clock, now_ms, self.now_ms()) {

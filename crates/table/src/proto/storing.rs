@@ -74,6 +74,11 @@ pub(super) struct Storing {
 }
 
 impl<R> Machine<R> {
+    /// Whether the next batch may grow by this much. It bounds the memory while the disk is slow or has stalled.
+    pub(super) fn has_room(&self, bytes: usize) -> bool {
+        self.waiting_bytes + bytes <= WAITING_BYTES_MAX
+    }
+
     /// Commits the collected steps, unless a batch is in flight.
     pub(super) fn store(&mut self) {
         while self.storing.is_none() && !self.waiting.is_empty() {
@@ -349,3 +354,8 @@ impl Step {
         }
     }
 }
+
+/// The limit of the writes that wait for the disk.
+const WAITING_BYTES_MAX: usize = 64 << 20;
+/// About the memory of a waiting step besides its keys and values.
+pub(super) const STEP_BYTES: usize = 256;

@@ -232,3 +232,22 @@ fn a_later_token_shuts_out_an_earlier_one() {
     node.ask(put(2, second, "two")).expect("it has the latest token");
     assert_eq!(node.values("billing"), ["two"]);
 }
+
+#[test]
+fn removals_do_not_pile_up_behind_a_stalled_disk_and_reads_go_on() {
+    let mut node = Node::start(Disk::new()).expect("an empty disk");
+    node.set("ada", "countess").expect("it is stored");
+    let mut is_busy = |request| {
+        let actions = node.machine.handle(node.now, Input::Request(request, ()));
+        actions.iter().any(|action| matches!(action, Action::Reply((), Err(Failure::Busy))))
+    };
+    // No commit ends from here on. Values take all of the room but a kilobyte.
+    let large = Bytes::from(vec![0; 1 << 20]);
+    for len in [1 << 20, 1 << 15, 1 << 10] {
+        assert!((0..100).any(|_| is_busy(set("bob", large.slice(..len)))));
+    }
+    let what = Select::Key(Key::row("ada").expect("a key"));
+    let remove = || Request::Remove { what: what.clone(), replaces: None, copies: Copies::Majority };
+    assert!((0..100).any(|_| is_busy(remove())));
+    assert_eq!(node.values("ada"), [Bytes::from("countess")]);
+}
