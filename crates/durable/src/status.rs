@@ -62,6 +62,8 @@ pub enum Problem {
         /// Its free space.
         available_bytes: u64,
     },
+    /// A write has waited for the disk for seconds. The node hands over its shards, and takes no part until the disk answers.
+    StalledDisk,
     /// The folder was rolled back: other nodes remember a later state. The node does not participate until the folder is deleted.
     RestoredFolder,
     /// No member that this node has heard from has a store.
@@ -108,6 +110,11 @@ pub enum Problem {
         /// How far it is ahead. Negative if it is behind.
         ahead_ms: i64,
     },
+    /// The replicas of shards that this node leads have different rows, and no quorum of them agrees. Nothing was deleted.
+    ReplicasDiffer {
+        /// The shards.
+        shards: Vec<u16>,
+    },
 }
 
 impl Status {
@@ -119,12 +126,14 @@ impl Status {
             shards::Problem::Damaged { reason, obstacle } => Some(Problem::Damaged { reason, obstacle }),
             shards::Problem::DiskLow { available_bytes } => Some(Problem::DiskLow { available_bytes }),
             shards::Problem::DiskFull { available_bytes } => Some(Problem::DiskFull { available_bytes }),
+            shards::Problem::StalledDisk => Some(Problem::StalledDisk),
             shards::Problem::RestoredFolder => Some(Problem::RestoredFolder),
             shards::Problem::NotFounded { reason } => Some(Problem::NotFounded { reason }),
             shards::Problem::StoreUnknown { node } => Some(Problem::StoreUnknown { node }),
             shards::Problem::OtherStore { nodes } => Some(Problem::OtherStore { nodes }),
             shards::Problem::MissingKind { kind } => Some(Problem::MissingKind { kind }),
             shards::Problem::InDoubt { shards } => Some(Problem::InDoubt { shards }),
+            shards::Problem::ReplicasDiffer { shards } => Some(Problem::ReplicasDiffer { shards }),
             shards::Problem::WrongClock { ahead_ms } => Some(Problem::WrongClock { ahead_ms }),
             _ => None,
         };

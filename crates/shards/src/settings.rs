@@ -1,6 +1,7 @@
 //! The store's settings, and its view of the cluster.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use netkernel::NodeId;
 
@@ -31,6 +32,7 @@ pub struct Settings {
     /// Whether the program has set `shards` or `copies`.
     is_chosen: bool,
     pub(crate) journal_bytes: u64,
+    pub(crate) audit_period: Duration,
     pub(crate) holds_version: bool,
     pub(crate) rules: Rules,
 }
@@ -43,6 +45,7 @@ impl Default for Settings {
             copies: 3,
             is_chosen: false,
             journal_bytes: JOURNAL_BYTES,
+            audit_period: AUDIT_PERIOD,
             holds_version: false,
             rules: Rules::default(),
         }
@@ -84,6 +87,14 @@ impl Settings {
     #[must_use]
     pub fn hold_version(mut self, holds: bool) -> Self {
         self.holds_version = holds;
+        self
+    }
+
+    /// How often, on average, the replicas of a changed shard that this node leads compare hashes of their rows. Each comparison reads
+    /// the whole shard. Default one hour, at least a second, and at most a year.
+    #[must_use]
+    pub fn audit_period(mut self, period: Duration) -> Self {
+        self.audit_period = period.clamp(Duration::from_secs(1), Duration::from_secs(365 * 86_400));
         self
     }
 
@@ -149,6 +160,8 @@ pub enum Rule {
     DeliverOnce,
     /// A shard serves only after it has had a replica on each member, up to the replication factor.
     ReplicateFirst,
+    /// A replica that may have lost the last record of its journal asks all other voters before it takes part.
+    AskWhenInDoubt,
 }
 
 #[cfg(feature = "sim")]
@@ -170,3 +183,5 @@ impl Rules {
 pub(crate) const COPIES: [u8; 3] = [1, 3, 5];
 /// Minutes of writes at full speed. A start verifies the whole journal, so more would slow every restart.
 const JOURNAL_BYTES: u64 = 256 << 20;
+/// Rows that differ despite good checksums are rare, and an audit reads every row.
+const AUDIT_PERIOD: Duration = Duration::from_secs(3_600);

@@ -115,6 +115,8 @@ pub enum Problem {
         /// Its free space.
         available_bytes: u64,
     },
+    /// A write has waited for the disk for seconds. The node hands over its shards, and takes no part until the disk answers.
+    StalledDisk,
     /// The folder was rolled back: other nodes remember a later state. The node does not participate until the folder is deleted.
     RestoredFolder,
     /// No member that this node has heard from has a store.
@@ -146,5 +148,10 @@ pub enum Problem {
     WrongClock {
         /// How far it is ahead. Negative if it is behind.
         ahead_ms: i64,
+    },
+    /// The replicas of shards that this node leads have different rows, and no quorum of them agrees. Nothing was deleted.
+    ReplicasDiffer {
+        /// The shards.
+        shards: Vec<u16>,
     },
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{
-    Applied, BoxFuture, Config, Entry, Error, Log, Membership, MemoryLog, Payload, Position, Replica,
-    ReplicaId, Request, Response, Snapshot, StateMachine, Term, Transport, Unreachable, Vote,
+    Applied, BoxFuture, Config, Entry, Error, Log, Membership, MemoryLog, Payload, Position, Pressure,
+    Replica, ReplicaId, Request, Response, Snapshot, StateMachine, Term, Transport, Unreachable, Vote,
 };
 use netkernel::NodeId;
 use tokio::time::sleep;
@@ -25,17 +25,32 @@ pub(crate) struct Machine {
     state: Mutex<Snapshot<Commands>>,
     stored: Mutex<Option<Snapshot<Commands>>>,
     stores_every_entry: bool,
+    pressure: Mutex<Pressure>,
 }
 
 impl Machine {
     pub(crate) fn new(stored: Option<Snapshot<Commands>>) -> Arc<Self> {
         let state = stored.clone().unwrap_or(Snapshot { applied: Applied::default(), data: Vec::new() });
-        Arc::new(Self { state: Mutex::new(state), stored: Mutex::new(stored), stores_every_entry: false })
+        Arc::new(Self {
+            state: Mutex::new(state),
+            stored: Mutex::new(stored),
+            stores_every_entry: false,
+            pressure: Mutex::default(),
+        })
     }
 
     pub(crate) fn storing_every_entry() -> Arc<Self> {
         let empty = Snapshot { applied: Applied::default(), data: Vec::new() };
-        Arc::new(Self { state: Mutex::new(empty), stored: Mutex::new(None), stores_every_entry: true })
+        Arc::new(Self {
+            state: Mutex::new(empty),
+            stored: Mutex::new(None),
+            stores_every_entry: true,
+            pressure: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn set_pressure(&self, is_full: bool, is_stalled: bool) {
+        *locked(&self.pressure) = Pressure { is_full, is_stalled };
     }
 
     pub(crate) fn checkpoint(&self) {
@@ -63,6 +78,10 @@ impl StateMachine for Machine {
             self.checkpoint();
         }
         locked(&self.state).data.len().to_string().into()
+    }
+
+    fn pressure(&self) -> Pressure {
+        *locked(&self.pressure)
     }
 
     fn stored(&self) -> BoxFuture<'_, io::Result<Option<Snapshot<Commands>>>> {

@@ -1,7 +1,9 @@
 //! Groups in memory, on virtual time.
 
+mod doubt;
 mod elections;
 mod group;
+mod host;
 mod membership;
 mod storage;
 mod writes;

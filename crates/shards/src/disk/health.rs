@@ -9,6 +9,7 @@ use netkernel::host::watch;
 use serde::de::DeserializeOwned;
 use storage::DatabaseError;
 
+use super::pressure::Jobs;
 use crate::format::ShardId;
 use crate::status::Problem;
 
@@ -25,6 +26,7 @@ impl From<Broken> for io::Error {
 /// Records the first failure of a node's files, and which shards have no room. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Health {
+    pub(super) jobs: Arc<Jobs>,
     failure: watch::Sender<Option<Failure>>,
     /// By shard. Every write reads it, so it takes no lock.
     is_full: Arc<[AtomicBool; SHARDS_MAX]>,
@@ -39,6 +41,7 @@ struct Failure {
 impl Health {
     pub(crate) fn new() -> Self {
         Self {
+            jobs: Arc::default(),
             failure: watch::Sender::new(None),
             is_full: Arc::new([const { AtomicBool::new(false) }; SHARDS_MAX]),
         }
@@ -119,6 +122,7 @@ impl Health {
         &self,
         work: impl FnOnce() -> Result<T, Broken> + Send + 'static,
     ) -> Result<T, Broken> {
+        let _job = self.jobs.begin();
         netkernel::host::blocking(work).await.map_err(|error| self.fail(error))?
     }
 }

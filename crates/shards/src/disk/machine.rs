@@ -4,14 +4,14 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use consensus::{Applied, BoxFuture, Entry, Payload, Snapshot, StateMachine};
+use consensus::{Applied, BoxFuture, Entry, Payload, Pressure, Snapshot, StateMachine};
 
 use super::layers::{Layer, Table, View};
 use super::log::ReplicaLog;
 use super::state::Head;
 use super::{Disk, Health};
 use crate::format::ShardId;
-use crate::format::rows::Write;
+use crate::format::rows::{AUDIT_MARKER, Write};
 use crate::sync::locked;
 
 /// The rows of one replica.
@@ -22,11 +22,18 @@ struct Current {
     applied: Applied,
     /// What `state.redb` holds.
     stored: Head,
+    /// The index of the last marker of an audit and the rows at that entry, until they are hashed.
+    marked: Option<(u64, View)>,
 }
 
 impl Rows {
     pub(super) fn new(stored: Head, table: Table, health: Health) -> Self {
-        Self(Mutex::new(Current { view: View::new(table, health), applied: stored.applied.clone(), stored }))
+        Self(Mutex::new(Current {
+            view: View::new(table, health),
+            applied: stored.applied.clone(),
+            stored,
+            marked: None,
+        }))
     }
 
     /// Reads the applied rows. Nothing is applied meanwhile.
@@ -47,6 +54,10 @@ impl Rows {
         current.applied.position != current.stored.applied.position
     }
 
+    pub(crate) fn take_marked(&self) -> Option<(u64, View)> {
+        locked(&self.0).marked.take()
+    }
+
     /// Applies writes outside the log, for a replica that has stopped.
     pub(crate) fn overwrite(&self, writes: Vec<Write>) {
         locked(&self.0).view.fresh.extend(writes);
@@ -54,7 +65,7 @@ impl Rows {
 
     /// Begins a checkpoint: the head that it will store, and the changes that lead there.
     pub(super) fn freeze(&self) -> (Head, Arc<Layer>) {
-        let Current { view, applied, stored } = &mut *locked(&self.0);
+        let Current { view, applied, stored, .. } = &mut *locked(&self.0);
         assert!(view.frozen.is_empty(), "checkpoints run one at a time, and none follows a failed one");
         view.frozen = Arc::new(std::mem::take(&mut view.fresh));
         (Head { applied: applied.clone(), ..stored.clone() }, Arc::clone(&view.frozen))
@@ -73,7 +84,7 @@ impl Rows {
     pub(super) fn replace(&self, stored: Head, table: Table) {
         let mut current = locked(&self.0);
         let view = View::new(table, current.view.health.clone());
-        *current = Current { view, applied: stored.applied.clone(), stored };
+        *current = Current { view, applied: stored.applied.clone(), stored, marked: None };
     }
 }
 
@@ -110,7 +121,14 @@ impl StateMachine for Machine {
         let mut current = locked(&self.rows.0);
         current.view.fresh.extend(writes);
         current.applied.advance(entry);
+        if matches!(&entry.payload, Payload::Command(command) if *command == AUDIT_MARKER) {
+            current.marked = Some((entry.position.index, current.view.clone()));
+        }
         Bytes::new()
+    }
+
+    fn pressure(&self) -> Pressure {
+        self.disk.pressure()
     }
 
     fn stored(&self) -> BoxFuture<'_, io::Result<Option<Snapshot<Image>>>> {

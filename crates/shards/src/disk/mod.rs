@@ -13,6 +13,7 @@ mod layers;
 mod log;
 mod machine;
 mod open;
+mod pressure;
 mod restore;
 mod room;
 mod scrub;
@@ -37,7 +38,6 @@ use storage::Checksums;
 
 pub(crate) use self::aside::set_aside;
 pub use self::health::{Broken, Health};
-pub(crate) use self::journal::Backlog;
 use self::journal::Journal;
 pub(crate) use self::layers::{Layer, View};
 use self::log::ReplicaLog;

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::wire::{
-    Answer, Claim, Greeting, Heartbeat, HeartbeatTrailer, Hosted, Map, ReplicaRequest, Request, Survivor,
-    Trailer,
+    Answer, Claim, Greeting, Heartbeat, HeartbeatTrailer, Hosted, Map, ReplicaRequest, Request, RowsHash,
+    Survivor, Trailer,
 };
 pub use self::wire::{Leader, Reply, server_name};
 

@@ -4,6 +4,7 @@
 //!
 //! | key | value |
 //! |---|---|
+//! | `A` | never stored: its deletion marks an audit |
 //! | `C` | [`Counters`] |
 //! | `Y` | nothing: the shard has been fully replicated once |
 //! | `Y`, `factor` | the replication factor, if an operator has set one |
@@ -40,6 +41,8 @@ pub struct Counters {
 /// The key of the [`Counters`].
 pub const COUNTERS: Bytes = Bytes::from_static(b"C");
 pub(crate) const REPLICATED: Bytes = Bytes::from_static(b"Y");
+/// The entry at which replicas hash their rows. It deletes the row `A`, which never exists, so release 0.1.2 applies it without effect.
+pub(crate) const AUDIT_MARKER: Bytes = Bytes::from_static(b"\x01\x01A\x00");
 pub(crate) const FACTOR: Bytes = Bytes::from_static(b"Yfactor");
 pub(crate) const VERSION: Bytes = Bytes::from_static(b"Yversion");
 

@@ -148,6 +148,17 @@ pub(crate) enum ReplicaRequest {
     Describe,
     /// Nothing. Founds the shard again from this replica, or empty.
     Refound { from: Option<ReplicaId>, generation: u64 },
+    /// An `Option` of the [`RowsHash`] at the audit's marker with this index. Since 0.1.3.
+    Hash { to: ReplicaId, index: u64 },
+    /// Nothing. A quorum has this hash, so a replica with another one is rebuilt. Since 0.1.3.
+    Verdict { to: ReplicaId, agreed: RowsHash },
+}
+
+/// The hash of a replica's rows, as of one entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RowsHash {
+    pub(crate) index: u64,
+    pub(crate) hash: u128,
 }
 
 /// A replica, as recovery sees it.

@@ -61,11 +61,16 @@ pub(super) async fn follow_sessions(node: Arc<Node>) {
 }
 
 impl Node {
+    /// To the others, a node whose disk has stalled is stopping: it keeps its replicas, and gets no leadership and no new ones.
+    fn declines_leadership(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed) || self.disk.pressure().is_stalled
+    }
+
     pub(super) fn heartbeat(&self) -> (Heartbeat, HeartbeatTrailer) {
         let shards = self.shards();
         let heartbeat = Heartbeat {
             store: self.disk.store(),
-            is_stopping: self.is_stopping.load(Ordering::Relaxed),
+            is_stopping: self.declines_leadership(),
             kinds: self.context.application.kinds(),
             replicas: shards.iter().map(|shard| shard.hosted()).collect(),
             claims: shards.iter().filter_map(|shard| shard.claim(&self.context.me)).collect(),
@@ -255,13 +260,7 @@ impl Node {
             replicas: replicas.iter().map(|hosted| (hosted.shard, hosted.id)).collect(),
         };
         let (version, factor) = (self.disk.version(), *locked(&self.factor));
-        let own = present(
-            &self.context.me,
-            self.is_stopping.load(Ordering::Relaxed),
-            version,
-            &own_kinds,
-            &own_replicas,
-        );
+        let own = present(&self.context.me, self.declines_leadership(), version, &own_kinds, &own_replicas);
         let only_this = BTreeMap::from([(self.context.me.clone(), own)]);
         let mut layout = Layout { preferences, present: only_this, version, factor };
         for (node, peer) in &others {

@@ -90,6 +90,13 @@ impl Node {
                 let is_in_doubt = self.shard(number).is_some_and(|shard| shard.replica.is_in_doubt());
                 Some(Answer::done(&(self.survivor(number), is_in_doubt)))
             }
+            ReplicaRequest::Hash { to, index } => {
+                named(to).map(|shard| Answer::done(&self.audits.hash(&shard, index)))
+            }
+            ReplicaRequest::Verdict { to, agreed } => match named(to) {
+                Some(shard) => Some(Answer::done(&self.accept_verdict(&shard, agreed)?)),
+                None => None,
+            },
             ReplicaRequest::Refound { from, generation } => {
                 Box::pin(self.refound(number, from, generation)).await?.then(|| Answer::done(&()))
             }

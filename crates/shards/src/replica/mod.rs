@@ -1,5 +1,6 @@
 //! The open store on one node: its replicas, and its view of the other nodes.
 
+mod audit;
 mod checkpoints;
 mod configuration;
 mod doubt;
@@ -27,6 +28,7 @@ use netkernel::{Net, NodeId, Peer, Responder, Role, ServerName};
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
+use self::audit::Audits;
 use self::peers::Peers;
 use self::placement::Layout;
 pub use self::recovery::Recovery;
@@ -62,6 +64,7 @@ pub(crate) struct Node {
     /// Held while a replica is created or deleted.
     hosting: tokio::sync::Mutex<()>,
     peers: Mutex<Peers>,
+    audits: Audits,
     full_peers: Mutex<FullPeers>,
     clock: Arc<Clock>,
     /// Shared, so that an unreachable node is logged once and not once for each shard.
@@ -94,6 +97,7 @@ impl Node {
             shards: Mutex::default(),
             hosting: tokio::sync::Mutex::new(()),
             peers: Mutex::default(),
+            audits: Audits::default(),
             full_peers: Mutex::default(),
             clock: Arc::default(),
             outages: Outages::new("the durable store"),
@@ -118,6 +122,8 @@ impl Node {
         node.spawn(Arc::clone(&node).return_space());
         node.tasks.spawn(heartbeat::run(Arc::clone(&node)));
         node.tasks.spawn(heartbeat::follow_sessions(Arc::clone(&node)));
+        node.spawn(Arc::clone(&node).hash_marked_rows());
+        node.tasks.spawn(Arc::clone(&node).audit_periodically());
         unfinished.disarm();
         node
     }
@@ -192,6 +198,10 @@ impl Node {
                 false => Answer::retry("it is not part of this durable store").send(responder),
             },
             Request::Lead { shard, .. } => self.lead(shard, peer.role, rest, responder),
+            // Pages of snapshots would pile up.
+            Request::Replica { .. } if self.disk.pressure().is_stalled => {
+                Answer::retry(format_args!("the disk of `{}` has stalled", self.context.me)).send(responder);
+            }
             Request::Replica { shard, request, .. } => self.replicate(from, shard, request, responder),
         }
     }

@@ -22,6 +22,8 @@ impl Node {
         };
         let mut status = Status { store: Some(store.id), version: self.disk.version(), ..Status::default() };
         status.problems.extend(self.clock.error_ms().map(|ahead_ms| Problem::WrongClock { ahead_ms }));
+        status.problems.extend(self.disk.pressure().is_stalled.then_some(Problem::StalledDisk));
+        status.problems.extend(self.audits.problem());
         // A node that has just joined the store must not seem to have nothing to wait for.
         self.update_layout(&self.context.topology.members());
         let (layout, kinds) = (self.layout.borrow().clone(), self.context.application.kinds());

@@ -127,6 +127,10 @@ impl Shard {
 
     pub(super) fn claim(&self, me: &NodeId) -> Option<Claim> {
         let (term, applied) = (self.replica.leading()?, self.machine.rows.applied_index().unwrap_or(0));
+        if self.replica.pressure().is_stalled {
+            // The host hands over instead, if it can.
+            self.host.request_heartbeat();
+        }
         let counters = self.machine.rows.read(|view| view.get(&rows::COUNTERS)).ok()?;
         let counters = counters.and_then(|counters| postcard::from_bytes::<Counters>(&counters).ok());
         let mut state = locked(&self.state);

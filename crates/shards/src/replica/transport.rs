@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{BoxFuture, Outages, ReplicaId, Response, Snapshot, Transport, Unreachable, Vote};
+use netkernel::host::Limit;
 use netkernel::{Net, NodeId, ServerName, host};
 use serde::de::DeserializeOwned;
 
@@ -68,17 +69,21 @@ impl Transport<Image> for Link {
             while let Some(from) = next {
                 let view = Arc::clone(&view);
                 let page =
-                    host::blocking(move || view.scan(&Layer::new(), &from, &[u8::MAX], PAGE_ROWS)).await;
+                    host::blocking(move || view.scan(&Layer::new(), &from, &[u8::MAX], PAGE_ROWS.get()))
+                        .await;
                 let page = page.map_err(|_| Unreachable)?.map_err(|_| Unreachable)?;
                 let stage = ReplicaRequest::Stage { to, transfer, page: pages, rows: page.rows };
                 self.ask::<()>(&node, stage, PAGE_WITHIN).await?;
                 (next, pages) = (page.next, pages + 1);
+            }
+            if pages > 1 {
+                host::reached("a snapshot has several pages");
             }
             self.ask(&node, ReplicaRequest::Install { to, transfer, pages, vote, applied }, PAGE_WITHIN).await
         })
     }
 }
 
-const PAGE_ROWS: usize = 16_384;
+const PAGE_ROWS: Limit = Limit::new("rows of a page of a snapshot", 16_384, 4);
 /// The receiver may be busy with a checkpoint, or with the snapshots of other shards.
 const PAGE_WITHIN: Duration = Duration::from_secs(15);

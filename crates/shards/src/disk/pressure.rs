@@ -1,0 +1,93 @@
+//! How far the disk is behind, which bounds the memory of the replicas.
+
+use std::sync::Mutex;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use consensus::Pressure;
+use tokio::time::Instant;
+
+use super::Disk;
+use super::journal::Backlog;
+use crate::sync::locked;
+
+/// When each running job on the files began, the oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Jobs(Mutex<Vec<Instant>>);
+
+/// A job runs until this is dropped.
+pub(super) struct Job<'a>(&'a Jobs, Instant);
+
+impl Jobs {
+    pub(super) fn begin(&self) -> Job<'_> {
+        let now = Instant::now();
+        locked(&self.0).push(now);
+        Job(self, now)
+    }
+
+    fn longest(&self) -> Option<Duration> {
+        locked(&self.0).first().map(Instant::elapsed)
+    }
+}
+
+impl Drop for Job<'_> {
+    fn drop(&mut self) {
+        let mut running = locked(&self.0.0);
+        if let Some(own) = running.iter().position(|began| *began == self.1) {
+            running.remove(own);
+        }
+    }
+}
+
+impl Disk {
+    /// It reads only memory.
+    pub(crate) fn pressure(&self) -> Pressure {
+        pressure(self.journal.backlog(), self.unsaved.load(Ordering::Relaxed), self.health.jobs.longest())
+    }
+}
+
+/// `unsaved` was applied since the last checkpoint began. `job` is the age of the oldest job, such as that checkpoint.
+fn pressure(Backlog { bytes, waited }: Backlog, unsaved: usize, job: Option<Duration>) -> Pressure {
+    // Without a job no checkpoint is overdue, and nothing would end the wait.
+    let is_full = bytes >= QUEUED_BYTES_MAX || (unsaved >= UNSAVED_BYTES_MAX && job.is_some());
+    let longest = waited.max(job.unwrap_or_default());
+    let is_stalled = waited >= FLUSH_MAX || longest >= if is_full { BLOCKED_MAX } else { JOB_MAX };
+    Pressure { is_full, is_stalled }
+}
+
+const QUEUED_BYTES_MAX: usize = 16 << 20;
+/// Twice as much as makes a checkpoint due.
+const UNSAVED_BYTES_MAX: usize = 32 << 20;
+/// By then a leader has given up on this node's answer.
+const FLUSH_MAX: Duration = Duration::from_secs(5);
+/// Callers wait meanwhile, so it is shorter than their default timeout.
+const BLOCKED_MAX: Duration = Duration::from_secs(3);
+/// A checkpoint of many scattered rows takes long on a slow disk, and delays no caller.
+const JOB_MAX: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_journal_or_a_checkpoint_alone_fills_and_stalls_the_disk() {
+        let (mib, seconds) = (|count: usize| count << 20, Duration::from_secs);
+        for ((queued, waited), (unsaved, job), expected) in [
+            ((15, 4), (31, Some(59)), (false, false)),
+            ((16, 2), (0, None), (true, false)),
+            ((16, 3), (0, None), (true, true)),
+            ((0, 5), (0, None), (false, true)),
+            ((0, 0), (32, Some(2)), (true, false)),
+            ((0, 0), (32, Some(3)), (true, true)),
+            ((0, 0), (0, Some(60)), (false, true)),
+            ((0, 0), (32, None), (false, false)),
+        ] {
+            let found = pressure(
+                Backlog { bytes: mib(queued), waited: seconds(waited) },
+                mib(unsaved),
+                job.map(seconds),
+            );
+            assert_eq!((found.is_full, found.is_stalled), expected, "{queued} {waited} {unsaved} {job:?}");
+        }
+    }
+}
