@@ -48,7 +48,7 @@ pub use disk::{Broken, Health, NotFounded, Restoring, found};
 pub use error::{Error, FactorError, OpenError};
 pub use format::{Leader, Reply, ShardId, StoreInfo, encode, rows, server_name};
 pub use host::Host;
-pub use leader::{Application, Entry, Gate, Leadership, Release, Serving, Snapshot};
+pub use leader::{Application, Entry, Gate, Leadership, Release, Round, Serving, Snapshot};
 pub use replica::Recovery;
 pub use router::{Failed, Members, Router};
 pub use settings::{Preferences, Rule, Settings, Topology};

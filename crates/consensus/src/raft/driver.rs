@@ -54,8 +54,12 @@ impl Driver {
             let stored =
                 machine.stored().await.map_err(Error::stopped)?.and_then(|stored| stored.applied.position);
             log.reconcile(machine.applied().position.max(stored)).await.map_err(Error::stopped)?;
-            let network =
-                Network { outages: transport.outages(), transport, timeout: config.request_timeout };
+            let network = Network {
+                outages: transport.outages(),
+                transport,
+                timeout: config.request_timeout,
+                commits: Arc::default(),
+            };
             let store = MachineStore::new(machine.clone(), in_use);
             let raft = Raft::new(id.0, Arc::new(settings(&config)), network, log, store)
                 .await

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
@@ -12,8 +13,9 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::type_config::alias::{SnapshotOf, VoteOf};
-use openraft::{RaftNetworkFactory, RaftNetworkV2};
+use openraft::type_config::alias::{EntryOf, SnapshotOf, VoteOf};
+use openraft::{EntryPayload, RaftNetworkFactory, RaftNetworkV2};
+use tokio::sync::Notify;
 
 use super::{AnyData, Node, Raft, Types};
 use crate::{
@@ -54,6 +56,15 @@ pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport<AnyData>>,
     pub(crate) timeout: Duration,
     pub(crate) outages: Outages,
+    pub(crate) commits: Arc<Commits>,
+}
+
+/// What the appends to any replica have reported as committed.
+#[derive(Default)]
+pub(crate) struct Commits {
+    entries: AtomicU64,
+    /// At each multiple of [`REST_ENTRIES`].
+    passed: Notify,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -123,6 +134,7 @@ impl RaftNetworkV2<Types> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
+        let appends = rest_when_spare(appends, Arc::clone(&self.network.commits));
         stream_append_sequential(self, piggyback_commits(appends), option)
     }
 
@@ -179,6 +191,34 @@ impl RaftNetworkV2<Types> for Peer {
         let delays = std::iter::successors(Some(BACKOFF_FIRST), |delay| Some(BACKOFF_MAX.min(*delay * 2)));
         Some(Backoff::new(delays))
     }
+}
+
+/// A replica whose response came after the commit was not needed for the quorum. It gets its next entries after a rest, all in one
+/// append, which saves most of its work and of the leader's work for it. The replicas that completed the quorum never rest.
+///
+/// The stream is polled for an append when the one before has been answered.
+fn rest_when_spare(
+    appends: impl Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+    commits: Arc<Commits>,
+) -> BoxStream<'static, AppendEntriesRequest<Types>> {
+    Box::pin(stream::unfold((appends, commits, None), |(mut appends, commits, sent)| async move {
+        if sent.is_some_and(|sent| sent < commits.entries.load(Ordering::Relaxed)) {
+            let _elapsed = tokio::time::timeout(REST, commits.passed.notified()).await;
+        }
+        let append = appends.next().await?;
+        let committed = append.leader_commit.map_or(0, |last| last.index + 1);
+        if commits.entries.fetch_max(committed, Ordering::Relaxed) / REST_ENTRIES < committed / REST_ENTRIES {
+            commits.passed.notify_waiters();
+        }
+        // A large append gains nothing from a rest, and its replica may be catching up.
+        let bytes = |entry: &EntryOf<Types>| match &entry.payload {
+            EntryPayload::Normal(command) => command.0.len(),
+            _ => REST_BELOW_BYTES,
+        };
+        let is_small = append.entries.iter().map(bytes).sum::<usize>() < REST_BELOW_BYTES;
+        let sent = append.entries.last().map(|last| last.log_id.index).filter(|_| is_small);
+        Some((append, (appends, commits, sent)))
+    }))
 }
 
 /// After each commit openraft sends an append without entries, which would double the messages and delay the next entry by a round
@@ -269,6 +309,11 @@ fn unreachable(reason: &str) -> openraft::errors::Unreachable<Types> {
 
 /// Followers apply an entry at most this much later than they could. No caller waits for that.
 const COMMIT_DELAY_MAX: Duration = Duration::from_millis(50);
+/// If a replica of the quorum stalls, a commit waits at most this long for a spare one.
+const REST: Duration = Duration::from_millis(20);
+/// A rest also ends within this many commits, so that a spare replica of a busy group still counts as caught up.
+const REST_ENTRIES: u64 = 8;
+const REST_BELOW_BYTES: usize = 64 << 10;
 const BACKOFF_FIRST: Duration = Duration::from_millis(25);
 /// A replica that returns waits at most this long for its entries.
 const BACKOFF_MAX: Duration = Duration::from_millis(400);

@@ -8,6 +8,7 @@ use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver,
 use openraft::{AsyncRuntime, OptionalSend, OptionalSync, TokioRuntime as Tokio};
 
 use super::quiet::Quiet;
+use crate::BoxFuture;
 
 #[derive(Debug)]
 pub(crate) struct Runtime(Tokio);
@@ -30,7 +31,9 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        Tokio::spawn(Quiet::new(Box::pin(future)))
+        // Without its type, so that tokio's code for a task is compiled once for each output.
+        let future: BoxFuture<'static, T::Output> = Box::pin(future);
+        Tokio::spawn(Quiet::new(future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

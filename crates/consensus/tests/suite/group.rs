@@ -109,6 +109,8 @@ pub(crate) struct Network {
     pub(crate) cut: BTreeSet<ReplicaId>,
     pub(crate) loses_hand_overs: bool,
     pub(crate) extra_latency: Duration,
+    /// Messages to this replica take three times as long.
+    pub(crate) distant: Option<ReplicaId>,
     pub(crate) requests: Vec<(ReplicaId, Request)>,
     pub(crate) snapshots: usize,
 }
@@ -198,7 +200,8 @@ impl Link {
     /// One direction of a round trip.
     async fn travel(&self, to: ReplicaId) -> Result<Replica<Machine>, Unreachable> {
         let latency = LATENCY + self.group.network().extra_latency;
-        sleep(latency).await;
+        let is_distant = self.group.network().distant == Some(to);
+        sleep(if is_distant { 3 * latency } else { latency }).await;
         let network = self.group.network();
         let is_cut = network.cut.contains(&to) || network.cut.contains(&self.from);
         network.members.get(&to).filter(|_| !is_cut).map(|member| member.replica.clone()).ok_or(Unreachable)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{Config, Entry, Error, Payload, Request, Role, Vote};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::group::{A, B, C, Group, position, settle, state_at};
 
@@ -21,6 +21,29 @@ async fn an_idle_group_is_silent_and_its_leader_still_writes() {
     settle().await;
     assert_eq!([A, B, C].map(|id| group.commands(id)), [["one"]; 3]);
     assert_eq!(group.replica(A).status().matched, [A, B, C].map(|id| (id, Some(at.index))).into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spare_replica_gets_entries_in_bulk_and_steps_in_when_the_other_falls_silent() {
+    let group = Group::led_by_first(&[A, B, C]).await;
+    group.write(A, "renews the lease").await;
+    group.network().distant = Some(C);
+    group.network().requests.clear();
+    let began = Instant::now();
+    for _ in 0..100 {
+        group.write(A, "x").await;
+    }
+    assert_eq!(began.elapsed(), Duration::from_millis(200), "each write takes one round trip to B");
+    let to_spare = group.network().requests.iter().filter(|(to, _)| *to == C).count();
+    assert!(to_spare <= 14, "{to_spare} appends");
+
+    group.network().cut.insert(B);
+    for limit_ms in [32, 6, 6] {
+        let write = timeout(Duration::from_millis(limit_ms + 1), group.write(A, "x"));
+        write.await.expect("only the first write waits for the rest");
+    }
+    settle().await;
+    assert_eq!(group.commands(C).len(), 104);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
 //! The keys that have a task, and the work that waits for each. No key can use up what the keys of a shard share.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use genserver::Callers;
 use keyed::Key;
 use netkernel::Responder;
-use netkernel::host::Limit;
+use netkernel::host::{self, Limit};
 use netkernel::trace::Trace;
 use tokio::time::Instant;
 
@@ -21,7 +21,7 @@ use crate::wire::{self, Call, Discard, Reply};
 
 #[derive(Default)]
 pub(crate) struct Mailboxes {
-    active: BTreeMap<Key, Mailbox>,
+    active: HashMap<Key, Mailbox>,
     /// The size of all calls in the mailboxes.
     waiting_bytes: usize,
     /// The mailboxes that are `is_reminded`, by kind.
@@ -216,7 +216,7 @@ impl Mailboxes {
     /// Takes all calls whose callers have given up.
     pub(super) fn take_abandoned(&mut self) -> Vec<Job> {
         let mut abandoned = Vec::new();
-        for mailbox in self.active.values_mut() {
+        for mailbox in host::values(&mut self.active) {
             for job in std::mem::take(&mut mailbox.calls) {
                 if job.is_abandoned() {
                     (mailbox.bytes, self.waiting_bytes) =
@@ -232,7 +232,7 @@ impl Mailboxes {
 
     /// Removes all keys, and returns their calls.
     pub(super) fn clear(&mut self) -> Vec<Job> {
-        std::mem::take(self).active.into_values().flat_map(|mailbox| mailbox.calls).collect()
+        host::values(std::mem::take(self).active).flat_map(|mailbox| mailbox.calls).collect()
     }
 
     pub(crate) fn activity(&self, key: &Key) -> Option<&Activity> {
@@ -241,10 +241,10 @@ impl Mailboxes {
 
     /// Some of the keys whose turn takes long.
     pub(super) fn stuck(&self) -> impl Iterator<Item = Problem> {
-        let stuck = |(key, mailbox): (&Key, &Mailbox)| {
-            Some(Problem::Stuck { key: key.to_string(), running: mailbox.activity.stuck_for()? })
-        };
-        self.active.iter().filter_map(stuck).take(REPORTED_MAX)
+        let stuck =
+            self.active.iter().filter_map(|(key, mailbox)| Some((key, mailbox.activity.stuck_for()?)));
+        let stuck = stuck.collect::<BTreeMap<_, _>>().into_iter().take(REPORTED_MAX);
+        stuck.map(|(key, running)| Problem::Stuck { key: key.to_string(), running })
     }
 
     pub(crate) fn len(&self) -> usize {

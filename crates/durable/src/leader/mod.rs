@@ -108,13 +108,17 @@ impl Leader {
 
     /// Commits batches until one fails.
     async fn commit_all(self: Arc<Self>) {
+        let mut round = None;
         loop {
-            let Some(entry) = self.state().gate.dispatch() else {
+            if self.state().gate.is_empty() {
+                round = None;
                 self.submitted.notified().await;
                 // Calls that arrived together get their turns first, and share the entry.
                 tokio::task::yield_now().await;
                 continue;
-            };
+            }
+            round = Some(self.term.next_round(round).await);
+            let entry = self.state().gate.dispatch().expect("only this task empties the gate");
             if !self.term.replicate(entry).await {
                 if self.term.keeps(Rule::FailedEntryEndsServers) {
                     return;

@@ -44,6 +44,17 @@ impl View {
 
     /// The first rows of `from..until` under `top`: at most `limit`, and about a batch's limit in bytes.
     pub(crate) fn scan(&self, top: &Layer, from: &[u8], until: &[u8], limit: usize) -> Result<Page, Broken> {
+        self.scan_under([top], from, until, limit)
+    }
+
+    /// Like [`scan`](Self::scan), under several layers. The last is on top.
+    pub(crate) fn scan_under<'a>(
+        &'a self,
+        tops: impl IntoIterator<Item = &'a Layer>,
+        from: &[u8],
+        until: &[u8],
+        limit: usize,
+    ) -> Result<Page, Broken> {
         if from >= until {
             return Ok(Page::default());
         }
@@ -54,7 +65,7 @@ impl View {
                 break;
             }
         }
-        for layer in [&self.frozen, &self.fresh, top] {
+        for layer in [&self.frozen, &self.fresh].into_iter().chain(tops) {
             merge.cover(layer, from);
         }
         Ok(merge.finish())
@@ -96,7 +107,8 @@ impl Merge {
         self.taken = (0, 0);
         let until = self.until.clone();
         for (key, value) in layer.range::<[u8], _>((Bound::Included(from), Bound::Excluded(&until[..]))) {
-            if !self.add(key.clone(), value.clone()) {
+            // A row is a slice of its entry. A reader that keeps it would keep the whole entry in memory.
+            if !self.add(Bytes::copy_from_slice(key), value.as_deref().map(Bytes::copy_from_slice)) {
                 break;
             }
         }

@@ -112,14 +112,21 @@ impl StateMachine for Machine {
     }
 
     fn apply(&self, entry: &Entry) -> Bytes {
-        let mut writes = Vec::new();
+        let mut current = locked(&self.rows.0);
         if let Payload::Command(command) = &entry.payload {
             // After a failure nothing is stored or acknowledged, so the gap that this leaves is never seen.
-            writes = self.disk.health.decode::<Vec<Write>>(command).unwrap_or_default();
+            let writes = postcard::from_bytes::<Vec<(&[u8], Option<&[u8]>)>>(command).map_err(|error| {
+                self.disk.health.fail(format_args!("an entry of the log is damaged: {error}"))
+            });
+            // The log keeps the entry until the next checkpoint anyway, so the rows are slices of it.
+            for (row, value) in writes.unwrap_or_default() {
+                current
+                    .view
+                    .fresh
+                    .insert(command.slice_ref(row), value.map(|value| command.slice_ref(value)));
+            }
             self.disk.applied(command.len());
         }
-        let mut current = locked(&self.rows.0);
-        current.view.fresh.extend(writes);
         current.applied.advance(entry);
         if matches!(&entry.payload, Payload::Command(command) if *command == AUDIT_MARKER) {
             current.marked = Some((entry.position.index, current.view.clone()));

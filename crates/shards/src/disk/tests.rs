@@ -75,6 +75,21 @@ fn assert_atomic(volume: &Volume, before: u64, after: Option<u64>, step: impl Fn
 }
 
 #[test]
+fn a_replica_confirms_a_leader_only_until_it_votes_for_another_or_closes() {
+    let _process = Volume::new(1).mount().enter();
+    let ((_disk, machine), leader) = (found(), Vote { term: TERM, committed: true });
+    assert!(machine.follows(leader));
+    let candidate = Vote { term: Term { number: 2, leader: ReplicaId(2) }, committed: false };
+    machine.log.write(LogWrite::Vote(candidate), None);
+    assert!(!machine.follows(leader) && !machine.follows(candidate));
+    let elected = Vote { committed: true, ..candidate };
+    machine.log.write(LogWrite::Vote(elected), None);
+    assert!(machine.follows(elected));
+    machine.log.close();
+    assert!(!machine.follows(elected));
+}
+
+#[test]
 fn a_power_loss_at_any_step_loses_nothing_that_was_flushed() {
     let volume = Volume::new(1);
     let _process = volume.mount().enter();

@@ -22,8 +22,6 @@ use crate::format::rows::{self, BATCH_BYTES_MAX, Counters, Page, Write};
 pub struct Gate<R> {
     rows: Arc<Rows>,
     health: Health,
-    /// The writes of all batches, the newest on top.
-    uncommitted: Layer,
     /// The first may be in flight. Writes join the last.
     batches: VecDeque<Batch<R>>,
     /// The application changes its totals here, and they commit with the next writes that it submits.
@@ -63,7 +61,6 @@ impl<R: Release> Gate<R> {
         Ok(Self {
             rows,
             health,
-            uncommitted: Layer::new(),
             batches: VecDeque::new(),
             counters,
             numbers: Arc::new(AtomicU64::new(next_number)),
@@ -78,7 +75,7 @@ impl<R: Release> Gate<R> {
 
     /// The encoded value of a row.
     pub fn bytes(&self, row: &[u8]) -> Result<Option<Bytes>, Broken> {
-        match self.uncommitted.get(row) {
+        match self.batches.iter().rev().find_map(|batch| batch.writes.get(row)) {
             Some(value) => Ok(value.clone()),
             None => self.rows.read(|view| view.get(row)),
         }
@@ -86,7 +83,8 @@ impl<R: Release> Gate<R> {
 
     /// The first rows of `from..until`, at most `limit`.
     pub fn scan(&self, from: &[u8], until: &[u8], limit: usize) -> Result<Page, Broken> {
-        self.rows.read(|view| view.scan(&self.uncommitted, from, until, limit))
+        self.rows
+            .read(|view| view.scan_under(self.batches.iter().map(|batch| &batch.writes), from, until, limit))
     }
 
     /// The first row of `from..until`.
@@ -138,7 +136,6 @@ impl<R: Release> Gate<R> {
         }
         for (row, value) in writes {
             assert!(row != rows::COUNTERS && row != rows::REPLICATED, "only the shard writes its own rows");
-            self.uncommitted.insert(row.clone(), value.clone());
             batch.writes.insert(row, value);
         }
     }
@@ -154,6 +151,12 @@ impl<R: Release> Gate<R> {
         self.submit(Vec::new(), []);
         // `dispatch` fills it in.
         self.batches.back_mut().expect("one was just added").writes.insert(rows::COUNTERS, None);
+    }
+
+    /// Whether there is no batch to [dispatch](Self::dispatch) or in flight.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.batches.is_empty()
     }
 
     /// Whether the leader should wait before it submits more.
@@ -178,7 +181,8 @@ impl<R: Release> Gate<R> {
         assert!(next_number >= batch.counters.next_number, "no number is given out twice");
         let counters = Counters { time_ms, next_number, ..batch.counters };
         batch.writes.insert(rows::COUNTERS, Some(encode(&counters)));
-        Some(Entry(Some(encode(&batch.writes.iter().collect::<Vec<_>>()))))
+        // postcard encodes a map as it does a list of pairs.
+        Some(Entry(Some(encode(&batch.writes))))
     }
 
     /// The batch in flight is applied. Returns what has waited for it.
@@ -189,12 +193,6 @@ impl<R: Release> Gate<R> {
     pub fn committed(&mut self) -> Vec<R> {
         let batch =
             self.batches.pop_front().filter(|batch| batch.is_in_flight).expect("a batch is in flight");
-        for row in batch.writes.keys() {
-            if self.batches.iter().all(|later| !later.writes.contains_key(row)) {
-                self.uncommitted.remove(row);
-            }
-        }
-        assert!(!self.batches.is_empty() || self.uncommitted.is_empty(), "every write is in a batch");
         batch.releases
     }
 

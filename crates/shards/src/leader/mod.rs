@@ -1,21 +1,29 @@
 //! The leader's side of a shard, and the traits through which an application runs on it.
 
 mod gate;
+mod rounds;
+mod voters;
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{Replica, Term};
 use netkernel::host::Tasks;
 use netkernel::{BoxFuture, Responder, Role};
+use tokio::time::Instant;
 
 pub use self::gate::{Entry, Gate, Release};
+pub use self::rounds::Round;
+pub(crate) use self::rounds::Rounds;
+pub(crate) use self::voters::Voters;
 use crate::clock::Clock;
 use crate::disk::{Broken, Health, Layer, Machine, Rows, View};
 use crate::format::rows::Page;
 use crate::format::{ShardId, StoreInfo};
 use crate::settings::{Rule, Rules};
+use crate::sync::locked;
 
 /// What runs on the leaders of a store's shards.
 pub trait Application: Send + Sync + 'static {
@@ -60,6 +68,10 @@ pub struct Leadership {
     pub(crate) replica: Arc<Replica<Machine>>,
     pub(crate) term: Term,
     pub(crate) rules: Rules,
+    pub(crate) rounds: Arc<Rounds>,
+    pub(crate) voters: Voters,
+    /// How long the last batch took.
+    pub(crate) latency: Mutex<Duration>,
 }
 
 /// The committed rows of a shard at one moment. The database cannot reuse their pages until it is dropped.
@@ -76,14 +88,24 @@ impl Leadership {
         Gate::new(Arc::clone(&self.rows), self.health.clone(), self.generation)
     }
 
+    /// Waits until the shards that this node leads send their next batches together. Call it before [`Gate::dispatch`].
+    ///
+    /// `previous` is the round of the last batch, if the gate has not been empty since.
+    pub async fn next_round(&self, previous: Option<Round>) -> Round {
+        let patience = (*locked(&self.latency) * 2).clamp(PATIENCE_MIN, PATIENCE_MAX);
+        self.rounds.next(previous, patience).await
+    }
+
     /// Commits and applies a batch. One without writes only has a quorum confirm this leader. After `false` the batch may still
     /// commit, and the leadership is over.
     pub async fn replicate(&self, Entry(entry): Entry) -> bool {
+        let began = Instant::now();
         let result = match entry {
             Some(entry) => self.replica.propose(self.term, entry).await.map(drop),
-            None if self.keeps(Rule::ConfirmReads) => self.replica.confirm(self.term).await,
+            None if self.keeps(Rule::ConfirmReads) => self.voters.confirm(&self.replica, self.term).await,
             None => Ok(()),
         };
+        *locked(&self.latency) = began.elapsed();
         if let Err(error) = &result {
             tracing::debug!(shard = self.shard, error = error.to_string(), "a durable shard's entry failed");
         }
@@ -136,3 +158,7 @@ impl fmt::Debug for Snapshot {
         formatter.debug_struct("Snapshot").finish_non_exhaustive()
     }
 }
+
+/// A shard waits for a round twice as long as its own last batch took, within these bounds. Timers are no finer than the minimum.
+const PATIENCE_MIN: Duration = Duration::from_millis(1);
+const PATIENCE_MAX: Duration = Duration::from_millis(20);

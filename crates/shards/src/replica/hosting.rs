@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::{Config, Replica, ReplicaId, Snapshot, Vote};
+use consensus::{Config, Replica, ReplicaId, Request, Response, Snapshot, Vote};
 use netkernel::{NodeId, Responder, host};
 
 use super::shard::Shard;
@@ -51,6 +51,18 @@ impl Node {
         // Its heartbeat would have shown that this node's folder is a restored copy.
         if *from != self.context.me && !locked(&self.peers).knows(from) {
             return Answer::retry("the nodes have not completed their handshake yet").send(responder);
+        }
+        // A leader confirms its reads with a heartbeat that changes nothing, so it needs neither a task nor Raft.
+        if let ReplicaRequest::Raft {
+            to,
+            request: Request::Append { vote, previous: None, entries, committed: None },
+        } = &request
+            && entries.is_empty()
+            && self.shard(shard).is_some_and(|shard| {
+                shard.replica.id() == *to && !shard.replica.is_in_doubt() && shard.machine.follows(*vote)
+            })
+        {
+            return Answer::done(&Response::Appended).send(responder);
         }
         let node = Arc::clone(self);
         self.spawn(async move {

@@ -39,7 +39,7 @@ use crate::clock::Clock;
 use crate::disk::{Broken, Disk, Machine};
 use crate::error::Error;
 use crate::format::{Answer, Factor, Greeting, Map, Request, ShardId, encode, server_name};
-use crate::leader::Application;
+use crate::leader::{Application, Rounds};
 use crate::router::{self, Router};
 use crate::settings::{Settings, Topology};
 use crate::status::Problem;
@@ -67,6 +67,7 @@ pub(crate) struct Node {
     audits: Audits,
     full_peers: Mutex<FullPeers>,
     clock: Arc<Clock>,
+    rounds: Arc<Rounds>,
     /// Shared, so that an unreachable node is logged once and not once for each shard.
     outages: Outages,
     /// What leaders place their replicas by.
@@ -100,6 +101,7 @@ impl Node {
             audits: Audits::default(),
             full_peers: Mutex::default(),
             clock: Arc::default(),
+            rounds: Arc::default(),
             outages: Outages::new("the durable store"),
             layout: watch::Sender::new(Arc::default()),
             news: Notify::new(),

@@ -1,6 +1,6 @@
 //! What a shard's leader does for callers: it waits for its replicas, and runs the application.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use consensus::Term;
@@ -9,7 +9,7 @@ use super::Node;
 use super::shard::{RETRY, Shard};
 use crate::disk::Broken;
 use crate::format::{encode, rows};
-use crate::leader::{Leadership, Serving};
+use crate::leader::{Leadership, Serving, Voters};
 use crate::settings::Rule;
 use crate::sync::locked;
 
@@ -46,6 +46,13 @@ impl Shard {
                     replica: Arc::clone(&self.replica),
                     term,
                     rules,
+                    rounds: Arc::clone(&node.rounds),
+                    voters: Voters::new(
+                        Arc::clone(&node.context.net),
+                        self.store.id,
+                        Arc::clone(&self.machine),
+                    ),
+                    latency: Mutex::default(),
                 };
                 let serving = node.context.application.lead(leadership)?;
                 self.enter(Phase::Serving(Arc::clone(&serving)));

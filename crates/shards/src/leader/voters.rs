@@ -1,0 +1,91 @@
+//! Confirms a leader for its reads, with one small message to as few voters as make a quorum.
+//!
+//! The message is a Raft heartbeat that carries only the leader's vote. A voter accepts it unless it has seen a higher vote. If a quorum
+//! accepts it, no later leader was elected before it was sent. No clock is involved.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use consensus::{Log, Replica, Response, Term, Vote};
+use netkernel::{Net, ServerName, host};
+
+use crate::disk::Machine;
+use crate::format::{Answer, ReplicaRequest, Request, encode, server_name};
+
+/// The voters of a shard, as its leader asks them.
+pub(crate) struct Voters {
+    net: Arc<dyn Net>,
+    layer: ServerName,
+    store: u64,
+    machine: Arc<Machine>,
+    /// How often the chosen voters were too slow. It chooses the next ones.
+    misses: AtomicUsize,
+}
+
+impl Voters {
+    pub(crate) fn new(net: Arc<dyn Net>, store: u64, machine: Arc<Machine>) -> Self {
+        Self { net, layer: server_name(), store, machine, misses: AtomicUsize::new(0) }
+    }
+
+    /// Like [`Replica::confirm`], for a leader that has applied all its writes. That method asks all voters, and is the fallback.
+    pub(super) async fn confirm(
+        &self,
+        replica: &Replica<Machine>,
+        term: Term,
+    ) -> Result<(), consensus::Error> {
+        let fallback = async |delay: Duration| {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+            self.misses.fetch_add(1, Ordering::Relaxed);
+            replica.confirm(term).await
+        };
+        host::select! {
+            biased;
+            is_confirmed = self.ask(replica, term) => if is_confirmed { Ok(()) } else { fallback(Duration::ZERO).await },
+            result = fallback(FALLBACK_AFTER) => result,
+        }
+    }
+
+    async fn ask(&self, replica: &Replica<Machine>, term: Term) -> bool {
+        let (membership, vote) = (replica.status().membership, Vote { term, committed: true });
+        let [voters] = &membership.voters[..] else { return false };
+        if replica.leading() != Some(term) || !voters.contains(&term.leader) || !self.machine.follows(vote) {
+            return false;
+        }
+        // In the order of their nodes, so that the messages of all shards share packets.
+        let mut others: Vec<_> =
+            membership.nodes.iter().filter(|(id, _)| voters.contains(id) && **id != term.leader).collect();
+        others.sort_unstable_by_key(|(_, node)| *node);
+        let first = self.misses.load(Ordering::Relaxed) % others.len().max(1);
+        let call = |(to, node): &(&_, &_)| {
+            let request =
+                consensus::Request::Append { vote, previous: None, entries: Vec::new(), committed: None };
+            let request = ReplicaRequest::Raft { to: **to, request };
+            let request = encode(&Request::Replica { store: self.store, shard: self.machine.shard, request });
+            self.net.call(node, &self.layer, request, ANSWER_WITHIN)
+        };
+        let calls: Vec<_> = others.iter().cycle().skip(first).take(voters.len() / 2).map(call).collect();
+        for call in calls {
+            if !call.await.is_ok_and(|reply| matches!(Answer::decode(&reply), Ok(Response::Appended))) {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+impl Machine {
+    /// Whether the highest vote that this replica has accepted is that of `leader`. The log has each vote before it is granted.
+    pub(crate) fn follows(&self, leader: Vote) -> bool {
+        leader.committed
+            && self.log.state().vote == Some(leader)
+            && !self.log.is_closed()
+            && self.disk.health.check().is_ok()
+    }
+}
+
+/// A voter that stops answering delays the reads of a shard once, by this much.
+const FALLBACK_AFTER: Duration = Duration::from_millis(20);
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
