@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use gossip::{RingName, RingNameError};
 use netkernel::{
-    Address, AddressError, BindError, Config, Cookie, CookieError, Kernel, KeyRing, KeyRingError, NodeId,
-    Noise, Role, Security, Tcp, Transport, host,
+    Address, AddressError, BindError, BoxFuture, Config, Cookie, CookieError, Kernel, KeyRing, KeyRingError,
+    NodeId, Noise, Role, Security, Tcp, Transport, host,
 };
 use thiserror::Error;
 
@@ -123,6 +123,15 @@ impl Builder {
     ///
     /// Dropping it leaves nothing running.
     pub async fn connect(self) -> Result<Client, ConnectError> {
+        self.connect_boxed().await
+    }
+
+    /// An `async fn` is compiled in the crate that awaits it. The box keeps a whole client out of each program's build.
+    fn connect_boxed(self) -> BoxFuture<'static, Result<Client, ConnectError>> {
+        Box::pin(self.connect_client())
+    }
+
+    async fn connect_client(self) -> Result<Client, ConnectError> {
         if self.seeds.is_empty() {
             return Err(ConnectError::NoSeed);
         }
