@@ -36,11 +36,11 @@ impl File {
         Ok(file)
     }
 
-    /// The folder of the crate whose source this is: `vclock`.
+    /// The folder of the crate whose source this is: `vclock`. `testkit` is test code, and not published.
     pub(super) fn crate_name(&self) -> Option<&str> {
         let (name, rest) = self.path.strip_prefix("crates/")?.split_once('/')?;
         let is_source = rest.starts_with("src/") && rest.ends_with(".rs") && !rest.ends_with("/tests.rs");
-        is_source.then_some(name)
+        (is_source && name != "testkit").then_some(name)
     }
 
     /// Whether one of the folders it stands in has this name.

@@ -61,7 +61,7 @@ const BANS: &[Ban] = &[
         why: "only a secret comes straight from the system: use `netkernel::host::random`",
     },
     Ban {
-        files: |file| file.crate_name().is_some_and(|name| name != "cli" && name != "testkit"),
+        files: |file| file.crate_name().is_some_and(|name| name != "cli"),
         words: &["print!(", "println!(", "eprint!(", "eprintln!("],
         comments: false,
         why: "a library returns what it has to say, or makes it a tracing event",
