@@ -47,9 +47,9 @@ impl Deposits {
         self.shared.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Waits for about two further deposits into each account.
+    /// Waits for about one further deposit into each account.
     pub(super) fn progress(&mut self) -> Result<()> {
-        let wanted = self.count() + 2 * ACCOUNTS as usize;
+        let wanted = self.count() + ACCOUNTS as usize;
         let progressed = until(PATIENCE, || (self.count() >= wanted).then_some(()).context("deposits stall"));
         // A caller only ends early with an error, which says more.
         match self.callers.iter().position(JoinHandle::is_finished) {

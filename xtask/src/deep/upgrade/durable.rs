@@ -123,12 +123,15 @@ impl Store<'_> {
         let before = files(&folder)?;
         let mut command = self.site.start_command(self.released, id);
         let node = self.site.spawn(id, command.args(STORE))?;
-        let said = node.document()?;
-        ensure!(said["ok"] == false, "the release has opened the upgraded store of `{id}`: {said}");
-        ensure!(node.wait().is_err(), "the release has refused the store, but exited with success");
+        // It runs without the store.
+        node.ready()?;
+        let refusal = || node.log().contains(REFUSAL).then_some(()).with_context(|| node.log());
+        until(OBSERVED, refusal)
+            .with_context(|| format!("the release has not refused the store of `{id}`"))?;
+        self.site.stop(id)?;
         are_unchanged(&before, &files(&folder)?)?;
         self.start(id, Run::New)?;
-        self.settle(id, &format!("{id}: {stop:?}, then the release says {}", said["error"]["message"]))
+        self.settle(id, &format!("{id}: {stop:?}, and the release refuses its unchanged files"))
     }
 
     /// A released node with an empty folder gets no replica. Returns the deposits that go through it.
@@ -211,6 +214,7 @@ fn are_unchanged(before: &Files, after: &Files) -> Result<()> {
 }
 
 const STORE: &[&str] = &["--durable", IDS[0], "--demo-accounts"];
+const REFUSAL: &str = "which a newer release wrote";
 /// The released node that joins after the version has risen.
 const LATE: &str = "dogwood";
 /// Longer than the store takes to raise its version, or to give a new member a replica.
