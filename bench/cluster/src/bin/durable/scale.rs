@@ -7,7 +7,7 @@ use clusterluck_bench_cluster::counter::{Command, call};
 use clusterluck_bench_cluster::load::{Call, ROUND, Until, run};
 use clusterluck_bench_cluster::{CALLERS, Failure};
 use testkit::Process;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::store::{FILLERS, Load, Store};
 use crate::{KEYS, Options, SHARDS};
@@ -20,6 +20,7 @@ pub async fn large_state(options: &Options) -> Result<(), Failure> {
 /// Grows one store to each of these numbers of keys.
 pub async fn many_keys(options: &Options, sizes: &[usize]) -> Result<Store, Failure> {
     let store = Store::start(3, SHARDS).await?;
+    let scrubbing = Instant::now() + FIRST_SCRUB;
     // Otherwise the median round would be one without a checkpoint.
     let round = options.round.max(CHECKPOINT_PERIOD);
     let options = &Options { rows: Vec::new(), rounds: options.rounds, round, released: None };
@@ -28,6 +29,7 @@ pub async fn many_keys(options: &Options, sizes: &[usize]) -> Result<Store, Fail
     println!("  p99: {:.1} × the median", few.p99.div_duration_f64(few.median));
     for &keys in sizes {
         store.create(std::mem::replace(&mut created, keys)..keys).await?;
+        sleep_until(scrubbing).await;
         let many = store.row(&format!("64 callers, {keys} keys"), writes(keys), options).await?;
         println!(
             "  {:.2} of the rate at 256 keys; p99: {:.1} × the median; resident: {:?} MB",
@@ -72,3 +74,5 @@ fn writes(keys: usize) -> Load {
 
 const FEW_KEYS: usize = 256;
 const CHECKPOINT_PERIOD: Duration = Duration::from_secs(5);
+/// After the start of a node. A pass over many keys outlasts their row.
+const FIRST_SCRUB: Duration = Duration::from_secs(60);
