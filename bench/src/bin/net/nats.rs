@@ -1,12 +1,12 @@
 //! NATS through its broker, by the text protocol itself: no client library stands in its way.
 
 use std::collections::HashMap;
-use std::net::TcpListener;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::{Buf, Bytes, BytesMut};
+use testkit::{PATIENCE, Process, free_ports, until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedReadHalf;
@@ -17,34 +17,24 @@ use crate::drive::{self, Client};
 const ADDRESS: &str = "CLUSTERLUCK_BENCH_NATS";
 
 /// A broker that lives as long as this.
-pub struct Server(Child);
+pub struct Server {
+    _broker: Process,
+}
 
 impl Server {
     pub fn start() -> Self {
-        let free =
-            TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr()).expect("a port is free");
-        let config = std::env::temp_dir().join(format!("clusterluck-bench-nats-{}.conf", free.port()));
+        let [port] = free_ports().expect("a port is free");
+        let config = std::env::temp_dir().join(format!("clusterluck-bench-nats-{port}.conf"));
         std::fs::write(&config, "max_payload: 2MB\nwrite_deadline: \"20s\"\nmax_pending: 256MB\n")
             .expect("the folder for temporary files is writable");
-        let broker = Command::new("nats-server")
-            .args(["-a", "127.0.0.1", "-p", &free.port().to_string(), "-c"])
-            .arg(&config)
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("the broker starts");
+        let mut command = Command::new("nats-server");
+        command.args(["-a", "127.0.0.1", "-p", &port.to_string(), "-c"]).arg(&config);
+        let (_broker, address) =
+            (Process::silent(&mut command).expect("the broker starts"), format!("127.0.0.1:{port}"));
         // SAFETY: no other thread of this program reads or writes the environment.
-        unsafe { std::env::set_var(ADDRESS, free.to_string()) };
-        while std::net::TcpStream::connect(free).is_err() {
-            std::thread::sleep(std::time::Duration::from_millis(20));
-        }
-        Self(broker)
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _gone = self.0.kill();
-        let _ended = self.0.wait();
+        unsafe { std::env::set_var(ADDRESS, &address) };
+        until(PATIENCE, || Ok(std::net::TcpStream::connect(&address)?)).expect("the broker listens");
+        Self { _broker }
     }
 }
 

@@ -1,59 +1,22 @@
 //! A run of a receiver and a sender: what both report, or why they do not.
 
-use std::io::{BufRead, BufReader, Read};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::Command;
+
+use testkit::Process;
 
 use crate::job::{Outcome, Usage};
 
-/// A receiving process, which ends with this.
-struct Receiver {
-    process: Child,
-    said: BufReader<ChildStdout>,
-}
-
-impl Receiver {
-    fn start(command: &mut Command) -> Self {
-        let mut process =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the receiver starts");
-        let said = BufReader::new(process.stdout.take().expect("its output is piped"));
-        Self { process, said }
-    }
-
-    /// Its first line, said when it is ready.
-    fn address(&mut self) -> Result<String, String> {
-        let mut line = String::new();
-        let read = self.said.read_line(&mut line);
-        if read.is_ok_and(|bytes| bytes > 0) {
-            Ok(line.trim().to_owned())
-        } else {
-            Err("its receiver ended before it was ready".to_owned())
-        }
-    }
-
-    /// Lets it end, and gives what it used.
-    fn usage(&mut self) -> Result<Usage, String> {
-        drop(self.process.stdin.take());
-        let mut report = String::new();
-        let _cut = self.said.read_to_string(&mut report);
-        serde_json::from_str(report.trim()).map_err(|_| "its receiver ended without a report".to_owned())
-    }
-}
-
-impl Drop for Receiver {
-    fn drop(&mut self) {
-        let _ended = self.process.kill();
-        let _status = self.process.wait();
-    }
-}
-
 /// Starts the receiver, then the sender with the receiver's first line.
 pub fn run(receiver: &mut Command, sender: impl FnOnce(&str) -> Command) -> Result<Outcome, String> {
-    let mut receiver = Receiver::start(receiver);
-    let sent = sender(&receiver.address()?).output().expect("the sender runs");
+    let mut receiver = Process::spawn(receiver).expect("the receiver starts");
+    let address = receiver.line().map_err(|_| "its receiver ended before it was ready")?;
+    let sent = sender(address.trim()).output().expect("the sender runs");
     let outcome: Result<Outcome, _> = serde_json::from_slice(&sent.stdout);
     let mut outcome =
         outcome.map_err(|_| why(&String::from_utf8_lossy(&[sent.stderr, sent.stdout].concat())))?;
-    let usage = receiver.usage()?;
+    receiver.end_input();
+    let usage = receiver.document().ok().and_then(|report| serde_json::from_value(report).ok());
+    let usage: Usage = usage.ok_or("its receiver ended without a report")?;
     outcome.cpu_us = (outcome.cpu_us + usage.cpu_us) / outcome.messages as f64;
     outcome.receiver_peak_mb = usage.peak_mb;
     Ok(outcome)
