@@ -63,9 +63,8 @@ impl<'a> Application<'a> {
 }
 
 fn top(place: &Place, node: &Node<'_>) -> Command {
-    let mut command = place.binary();
-    command.args(["-p", &node.port, "--timeout", "60s", "--cookie-file"]).arg(place.cookie());
-    command.args(["top", "--interval", "200ms"]);
+    let mut command = place.towards(&node.port);
+    command.args(["--timeout", "60s", "top", "--interval", "200ms"]);
     command
 }
 
@@ -93,9 +92,7 @@ async fn top_fits_a_terminal_and_shows_a_hostile_key_as_text() {
 
     let update = application.entry.data(&["top", "-n", "1", "--interval", "200ms", "--timeout", "60s"]).await;
     assert_eq!(update["hot_keys"][0]["key"], KEY, "{update}");
-    let port = application.shop.address().port().to_string();
-    let cookie = place.cookie().display().to_string();
-    let inspected = place.run(&["--text", "-p", &port, "--cookie-file", &cookie, "inspect"]).await.out;
+    let inspected = place.run_at(application.shop.address().port(), &["--text", "inspect"]).await.out;
     assert!(inspected.contains("tables with 1 replica,"), "{inspected}");
     assert!(!application.entry.run(&["--text", "inspect"]).await.out.contains("replica"));
 }

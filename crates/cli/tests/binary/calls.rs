@@ -1,7 +1,5 @@
 //! `call`, `cast` and `servers <name>`, to a program's own gen_servers.
 
-use std::process::Stdio;
-
 use clusterluck::Cluster;
 use clusterluck::genserver::{
     Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Request, Routes, Wire,
@@ -9,10 +7,9 @@ use clusterluck::genserver::{
 use clusterluck::netkernel::Cookie;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tokio::io::AsyncWriteExt;
 
 use crate::schemas::assert_valid;
-use crate::support::{Place, Run, finished, in_time};
+use crate::support::{Place, Run, finished, piped};
 
 /// Answers a text, so many times over.
 #[derive(Serialize, Deserialize)]
@@ -134,16 +131,7 @@ impl Bank {
     }
 
     async fn piped(&self, arguments: &[&str], input: &[u8]) -> Run {
-        let mut command = self.command(arguments);
-        let mut child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut stdin = child.stdin.take().unwrap();
-        // What is refused need not have been read to its end.
-        let _refused = stdin.write_all(input).await;
-        drop(stdin);
-        let output = in_time(child.wait_with_output()).await.unwrap();
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        Run { success: output.status.success(), out: text(output.stdout), err: text(output.stderr) }
+        piped(&mut self.command(arguments), input).await
     }
 }
 
@@ -165,8 +153,7 @@ async fn a_shell_calls_what_rust_calls_and_numbers_stay_exact() {
         assert!(called.err.is_empty(), "{called:?}");
     }
     let session = bank.piped(&[], b"call account withdraw 1 --fail\nping\ncall account wait -\n").await;
-    let documents: Vec<serde_json::Value> =
-        serde_json::Deserializer::from_str(&session.out).into_iter().collect::<Result<_, _>>().unwrap();
+    let documents = session.documents();
     assert_eq!((session.success, documents.len(), &documents[1]["data"]), (false, 3, &json!("pong")));
     assert!(documents[2]["error"]["message"].as_str().unwrap().starts_with("in a session"), "{documents:?}");
 }

@@ -25,11 +25,11 @@ pub(crate) fn on_a_disk(place: &Place, options: &str, arguments: &[&str]) -> Com
 }
 
 /// A node whose data folder is a disk of 64 KiB.
-async fn node_on_a_small_disk(place: &Place) -> Node<'_> {
+pub(crate) async fn node_on_a_disk<'a>(place: &'a Place, id: &str, size: &str, more: &[&str]) -> Node<'a> {
     let (cookie, data) = paths(place);
-    let arguments = ["--json", "start", "n1", "--listen", "127.0.0.1:0", "--stop-on-eof"];
-    let more = ["--cookie-file", &cookie, "--data-dir", &data];
-    place.started("n1", on_a_disk(place, "size=64k", &[arguments.as_slice(), &more].concat())).await
+    let start = ["--json", "start", id, "--listen", "127.0.0.1:0", "--stop-on-eof"];
+    let arguments = [&start[..], &["--cookie-file", &cookie, "--data-dir", &data], more].concat();
+    place.started(id, on_a_disk(place, size, &arguments)).await
 }
 
 /// Fills the node's disk to its last byte, and gives the file that does.
@@ -48,7 +48,7 @@ async fn a_node_whose_disk_is_full_refuses_changes_and_serves_on() {
         return;
     }
     let place = Place::new();
-    let node = node_on_a_small_disk(&place).await;
+    let node = node_on_a_disk(&place, "n1", "size=64k", &[]).await;
     node.change(&["insert", "away", "192.0.2.1", "1"]).await;
     let ballast = fill(&place, &node);
     for command in [
@@ -102,7 +102,7 @@ async fn half_a_cookie_is_not_left_on_a_full_disk() {
         return;
     }
     let place = Place::new();
-    let node = node_on_a_small_disk(&place).await;
+    let node = node_on_a_disk(&place, "n1", "size=64k", &[]).await;
     let ballast = fill(&place, &node);
     let path = ballast.with_file_name("cookie").display().to_string();
     let run = place.run(&["--text", "cookie", "new", &path]).await;

@@ -290,9 +290,8 @@ async fn words_that_are_no_text_are_named_and_keys_need_not_be_text() {
     let mut command = place.binary();
     let run = finished(command.args(["--text", "get"]).arg(no_text)).await;
     assert_eq!(run.error_line(), "`\u{fffd}\u{fffd}` is not UTF-8");
-    let mut command = place.binary();
-    command.args(["-p", &node.port, "--cookie-file"]).arg(place.cookie()).arg("owner").arg(no_text);
-    assert_eq!(finished(&mut command).await.document()["data"][0]["id"], "n1");
+    let run = finished(place.towards(&node.port).arg("owner").arg(no_text)).await;
+    assert_eq!(run.document()["data"][0]["id"], "n1");
 }
 
 /// Only Linux has a device that is always full.

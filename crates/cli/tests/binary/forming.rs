@@ -49,8 +49,7 @@ async fn simultaneous_meets_end_in_one_ring() {
     let mut meets = JoinSet::new();
     for (at, node) in nodes.iter().enumerate() {
         let next = &nodes[(at + 3) % nodes.len()];
-        let mut command = place.binary();
-        command.args(["-p", &node.port, "--cookie-file"]).arg(place.cookie());
+        let mut command = place.towards(&node.port);
         command.args(["meet", &format!("127.0.0.1:{}", next.port)]);
         meets.spawn(async move { command.output().await.unwrap() });
     }

@@ -21,8 +21,7 @@ async fn groups_are_listed_with_their_nodes() {
         node.groups().join("room:7", &guest).unwrap();
         guests.push(guest);
     }
-    let (port, cookie) = (node.address().port().to_string(), place.cookie().display().to_string());
-    let run = async |format| place.run(&["-p", &port, "--cookie-file", &cookie, format, "groups"]).await;
+    let run = async |format| place.run_at(node.address().port(), &[format, "groups"]).await;
     let document = run("--json").await.document();
     assert_valid("groups", &document);
     assert_eq!(document["data"], json!([{"name": "room:7", "members": {"host": 2}}]));

@@ -205,12 +205,7 @@ async fn a_voter_whose_disk_is_full_holds_nobody_up() {
         return;
     }
     let (place, voters) = (Place::new(), VOTERS.join(","));
-    let (cookie, data) =
-        (place.cookie().display().to_string(), place.path().join("data").display().to_string());
-    let arguments =
-        ["--json", "start", "ash", "--listen", "127.0.0.1:0", "--stop-on-eof", "--locks", &voters];
-    let arguments = [&arguments[..], &["--cookie-file", &cookie, "--data-dir", &data]].concat();
-    let mut full = place.started("ash", disk::on_a_disk(&place, "size=8m", &arguments)).await;
+    let mut full = disk::node_on_a_disk(&place, "ash", "size=8m", &["--locks", &voters]).await;
     let meet = format!("127.0.0.1:{}", full.port);
     let birch = place.node("birch", &["--locks", &voters, "--meet", &meet]).await;
     let _cedar = place.node("cedar", &["--locks", &voters, "--meet", &meet]).await;

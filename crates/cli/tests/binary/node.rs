@@ -157,8 +157,7 @@ async fn a_node_says_truly_what_it_leaves_behind() {
         assert!(ready.contains(&look), "{ready}");
         if !in_ring {
             let port = ready.split([',', ':']).nth(1).expect("its port is told");
-            let cookie = place.cookie().display().to_string();
-            let run = place.run(&["-p", port, "--cookie-file", &cookie, "leave"]).await;
+            let run = place.run_at(port, &["leave"]).await;
             assert!(run.success, "{run:?}");
         }
         node.signal(Signal::TERM).unwrap();

@@ -4,7 +4,7 @@ use clusterluck::Cluster;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::disk::{fill, on_a_disk};
+use crate::disk::{fill, node_on_a_disk};
 use crate::doctor::codes;
 use crate::metrics::{answer, exporter_of};
 use crate::mounts;
@@ -206,11 +206,7 @@ async fn a_full_disk_is_found_and_keeps_others_from_leaving_their_data_to_it() {
         return;
     }
     let place = Place::new();
-    let (cookie, data) =
-        (place.cookie().display().to_string(), place.path().join("data").display().to_string());
-    let arguments = ["--json", "start", "n1", "--listen", "127.0.0.1:0", "--stop-on-eof", "--table", "t"];
-    let more = ["--cookie-file", &cookie, "--data-dir", &data];
-    let one = place.started("n1", on_a_disk(&place, "size=8m", &[&arguments[..], &more].concat())).await;
+    let one = node_on_a_disk(&place, "n1", "size=8m", &["--table", "t"]).await;
     let two = joined(&place, "n2", &one, &["--table", "t"]).await;
     set(&one, "key").await;
     fill(&place, &one);

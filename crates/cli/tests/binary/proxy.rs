@@ -1,21 +1,15 @@
 //! `proxy`: nodes that know nothing of the network between them, which fails when it is told to.
 
-use std::process::Stdio;
-
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
-use tokio::process::{Child, ChildStdin, ChildStdout};
+use testkit::Process;
 
-use crate::schemas::assert_valid;
-use crate::support::{Node, Place, eventually, in_time};
+use crate::support::{Node, Place, eventually, line_of, piped};
 
 /// Nodes that reach each other by way of a proxy.
 pub(crate) struct Proxied<'a> {
     pub(crate) nodes: Vec<Node<'a>>,
     fronts: Value,
-    script: ChildStdin,
-    said: Lines<BufReader<ChildStdout>>,
-    proxy: Child,
+    proxy: Process,
 }
 
 impl<'a> Proxied<'a> {
@@ -33,16 +27,10 @@ impl<'a> Proxied<'a> {
     /// A network for nodes of these ids, which are yet to be started.
     pub(crate) async fn between(place: &'a Place, ids: &[String]) -> Self {
         let mut command = place.binary();
-        command
-            .args(["--json", "--timeout", "60s", "--cookie-file"])
-            .arg(place.cookie())
-            .arg("proxy")
-            .args(ids);
-        let mut proxy = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (script, said) =
-            (proxy.stdin.take().unwrap(), BufReader::new(proxy.stdout.take().unwrap()).lines());
-        let mut proxied = Self { nodes: Vec::new(), fronts: Value::Null, script, said, proxy };
-        proxied.fronts = proxied.answer().await["nodes"].take();
+        command.args(["--json", "--timeout", "60s", "--cookie-file"]).arg(place.cookie());
+        let proxy = Process::spawn(command.arg("proxy").args(ids).as_std_mut()).unwrap();
+        let mut proxied = Self { nodes: Vec::new(), fronts: Value::Null, proxy };
+        proxied.fronts = line_of(&mut proxied.proxy, "proxy").await["nodes"].take();
         proxied
     }
 
@@ -64,15 +52,8 @@ impl<'a> Proxied<'a> {
 
     /// Has an order carried out.
     pub(crate) async fn order(&mut self, line: &str) {
-        self.script.write_all(format!("{line}\n").as_bytes()).await.unwrap();
-        assert_eq!(self.answer().await["order"], line);
-    }
-
-    async fn answer(&mut self) -> Value {
-        let line = in_time(self.said.next_line()).await.unwrap().expect("the proxy goes on");
-        let document: Value = serde_json::from_str(&line).unwrap();
-        assert_valid("proxy", &document);
-        document["data"].clone()
+        self.proxy.send(line).unwrap();
+        assert_eq!(line_of(&mut self.proxy, "proxy").await["order"], line);
     }
 }
 
@@ -103,9 +84,8 @@ async fn a_script_parts_slows_and_heals_a_network() {
         one[1]["connected"] == false && cluster.nodes[1].data(&["members"]).await[0]["connected"] == false
     })
     .await;
-    let Proxied { script, mut proxy, .. } = cluster;
-    drop(script);
-    assert!(in_time(proxy.wait()).await.unwrap().success(), "the end of the script is the end of the proxy");
+    cluster.proxy.end_input();
+    assert!(cluster.proxy.exited().await.success(), "the end of the script is the end of the proxy");
 }
 
 #[tokio::test]
@@ -114,17 +94,13 @@ async fn a_script_with_a_line_that_means_nothing_is_not_begun() {
     let cookie = place.cookie().display().to_string();
     let mut command = place.binary();
     command.args(["--text", "--cookie-file", &cookie, "proxy", "ash", "birch=192.0.2.1:7022"]);
-    let mut child =
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    child.stdin.take().unwrap().write_all(b"wait 1ms\ncut ash | elm\n").await.unwrap();
-    let output = in_time(child.wait_with_output()).await.unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert!(!output.status.success());
+    let run = piped(&mut command, b"wait 1ms\ncut ash | elm\n").await;
+    assert!(!run.success);
     assert_eq!(
-        said,
+        run.err,
         "error: none of these 2 lines was executed: line 2: no node `elm` is behind this proxy: ash, birch\n"
     );
-    assert!(String::from_utf8(output.stdout).unwrap().starts_with("ash: --advertise 127.0.0.1:"));
+    assert!(run.out.starts_with("ash: --advertise 127.0.0.1:"));
 }
 
 #[tokio::test]
@@ -133,16 +109,12 @@ async fn whoever_mistypes_an_order_keeps_the_network() {
     let mut cluster = Proxied::start(&place, 2).await;
     let links = async |cluster: &Proxied<'_>| cluster.nodes[0].data(&["info"]).await["links"].take();
     let before = links(&cluster).await;
-    cluster.script.write_all(b"heel\n").await.unwrap();
-    let mut said = String::new();
-    while serde_json::from_str::<Value>(&said).is_err() {
-        said += &in_time(cluster.said.next_line()).await.unwrap().expect("the proxy goes on");
-    }
+    cluster.proxy.send("heel").unwrap();
+    let said = cluster.proxy.next_document().await.to_string();
     assert!(said.contains("`heel` is not a command"), "{said}");
     cluster.order("slow n1 = n2 5ms +-1ms").await;
     let after = links(&cluster).await;
     assert_eq!((&after[0]["connected"], &after[0]["sessions"]), (&json!(true), &before[0]["sessions"]));
-    let Proxied { script, mut proxy, .. } = cluster;
-    drop(script);
-    assert!(!in_time(proxy.wait()).await.unwrap().success(), "one order was none");
+    cluster.proxy.end_input();
+    assert!(!cluster.proxy.exited().await.success(), "one order was none");
 }

@@ -110,16 +110,15 @@ async fn an_older_node_says_which_commands_it_lacks() {
     let place = Place::new();
     let node = node_that_answers(&place, unknown_command("watch")).await;
     let port = node.local().address.port().to_string();
-    let cookie = place.cookie().display().to_string();
     for command in ["servers", "members"] {
-        let run = place.run(&["--text", "-p", &port, "--cookie-file", &cookie, command]).await;
+        let run = place.run_at(&port, &["--text", command]).await;
         assert_eq!(
             run.error_line(),
             "this node (clusterluck 0.0.9) does not know the command `watch`; it knows: ping: it is older than \
              this command line: upgrade it, or use the command line of its release"
         );
     }
-    let run = place.run(&["--json", "-p", &port, "--cookie-file", &cookie, "members"]).await;
+    let run = place.run_at(&port, &["--json", "members"]).await;
     let advice = "it is older than this command line: upgrade it, or use the command line of its release";
     assert_eq!(run.document()["error"]["advice"], advice);
 }
@@ -188,11 +187,10 @@ async fn a_newer_node_is_understood_as_far_as_both_know() {
     let answer = [vec![0], sized([vec![2], newer("a"), newer("b")].concat())].concat();
     let node = node_that_answers(&place, answer).await;
     let port = node.local().address.port().to_string();
-    let cookie = place.cookie().display().to_string();
-    let run = place.run(&["-p", &port, "--cookie-file", &cookie, "nodes"]).await;
+    let run = place.run_at(&port, &["nodes"]).await;
     let known = |id: &str| json!({"id": id, "host": "192.0.2.1", "port": 7});
     assert_eq!(run.document()["data"], json!([known("a"), known("b")]));
-    let run = place.run(&["--text", "-p", &port, "--cookie-file", &cookie, "members"]).await;
+    let run = place.run_at(&port, &["--text", "members"]).await;
     // It has nothing of what a member is but its place.
     assert!(run.error_line().contains("differ in version"), "{run:?}");
 }

@@ -80,14 +80,11 @@ async fn a_rolling_restart_under_load_moves_no_key_and_loses_no_call() {
 
     for at in 0..count {
         let node = nodes.remove(at);
-        let listen = format!("127.0.0.1:{}", node.port);
+        let port = node.port.clone();
         node.signal(Signal::TERM);
         let (in_order, log) = node.ended().await;
         assert!(in_order, "{log}");
-        let mut command = place.binary();
-        command.args(["--json", "start", &format!("n{at}"), "--listen", &listen, "--stop-on-eof"]);
-        command.arg("--data-dir").arg(data(at)).arg("--cookie-file").arg(place.cookie());
-        nodes.insert(at, place.started(&format!("n{at}"), command).await);
+        nodes.insert(at, place.node_at(&format!("n{at}"), &port, &["--data-dir", &data(at)]).await);
         all_alive(&nodes).await;
     }
     stop.store(true, Ordering::Relaxed);

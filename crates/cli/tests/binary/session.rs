@@ -6,32 +6,18 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 
-use crate::support::{Node, Place, in_time};
+use crate::support::{Place, in_time, piped};
 use crate::terminal::Terminal;
-
-/// The binary, set to talk to the node.
-fn towards(place: &Place, node: &Node<'_>) -> tokio::process::Command {
-    let mut command = place.binary();
-    command.args(["-p", &node.port, "--cookie-file"]).arg(place.cookie());
-    command
-}
 
 #[tokio::test]
 async fn piped_commands_give_a_document_each() {
     let place = Place::new();
     let node = place.node("n1", &[]).await;
-    let mut command = towards(&place, &node);
-    let mut child =
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut input = child.stdin.take().unwrap();
     // The first lines end, and the text begins, as Windows writes them.
     let lines = "\u{feff}ping\r\n\r\nget 'n2'\nfrobnicate\nget \"n\nhas n1\nexit\nping\n";
-    input.write_all(lines.as_bytes()).await.unwrap();
-    drop(input);
-    let output = in_time(child.wait_with_output()).await.unwrap();
-    assert!(!output.status.success() && output.stderr.is_empty(), "{output:?}");
-    let documents: Vec<Value> =
-        serde_json::Deserializer::from_slice(&output.stdout).into_iter().collect::<Result<_, _>>().unwrap();
+    let run = piped(&mut place.towards(&node.port), lines.as_bytes()).await;
+    assert!(!run.success && run.err.is_empty(), "{run:?}");
+    let documents = run.documents();
     let [ping, get, unknown, quote, has] = documents.as_slice() else { panic!("{documents:?}") };
     assert_eq!(*ping, json!({"ok": true, "data": "pong"}));
     assert_eq!(get["error"]["message"], "'n2' is not defined in this ring.");
@@ -47,7 +33,7 @@ async fn piped_commands_give_a_document_each() {
 async fn a_typed_session_completes_remembers_and_outlives_its_failures() {
     let place = Place::new();
     let node = place.node("node-one", &[]).await;
-    let mut command = towards(&place, &node);
+    let mut command = place.towards(&node.port);
     let state = place.path().join("state");
     let mut terminal = Terminal::run(command.env("XDG_STATE_HOME", &state));
     let lines = [
@@ -81,16 +67,12 @@ async fn a_typed_session_completes_remembers_and_outlives_its_failures() {
 async fn what_is_piped_in_need_not_be_text() {
     let place = Place::new();
     let node = place.node("n1", &[]).await;
-    let mut command = towards(&place, &node);
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    child.stdin.take().unwrap().write_all(b"ping\n\xff\xfe\nping\n").await.unwrap();
-    let output = in_time(child.wait_with_output()).await.unwrap();
-    let documents: Vec<Value> =
-        serde_json::Deserializer::from_slice(&output.stdout).into_iter().collect::<Result<_, _>>().unwrap();
+    let run = piped(&mut place.towards(&node.port), b"ping\n\xff\xfe\nping\n").await;
+    let documents = run.documents();
     let [before, line, after] = documents.as_slice() else { panic!("{documents:?}") };
     assert_eq!((&before["data"], &after["data"]), (&json!("pong"), &json!("pong")));
     assert!(line["error"]["message"].as_str().unwrap().starts_with("this line is not UTF-8"), "{line}");
-    assert!(!output.status.success());
+    assert!(!run.success);
 }
 
 #[tokio::test]
@@ -98,7 +80,7 @@ async fn nothing_is_run_for_a_reader_that_is_gone() {
     let place = Place::new();
     let node = place.node("n1", &[]).await;
     for line in [&b"ping\n"[..], b"get nobody\n"] {
-        let mut command = towards(&place, &node);
+        let mut command = place.towards(&node.port);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         drop(child.stdout.take());
         // It stays open: only that nobody reads can end the session.
@@ -112,7 +94,7 @@ async fn nothing_is_run_for_a_reader_that_is_gone() {
 async fn an_interrupt_ends_a_command_and_not_the_session() {
     let place = Place::new();
     let node = place.node("n1", &[]).await;
-    let mut command = towards(&place, &node);
+    let mut command = place.towards(&node.port);
     let state = place.path().join("state");
     command.args(["--timeout", "30m"]).env("XDG_STATE_HOME", &state);
     let mut terminal = Terminal::run(&mut command);
@@ -156,9 +138,7 @@ async fn an_interrupt_ends_a_command_and_not_the_session() {
 async fn a_session_is_not_opened_where_nobody_answers() {
     let place = Place::new();
     let port = place.node("n1", &[]).await.port.clone();
-    let mut command = place.binary();
-    command.args(["-p", &port, "--cookie-file"]).arg(place.cookie());
-    let (shown, in_good_order) = Terminal::run(&mut command).ended().await;
+    let (shown, in_good_order) = Terminal::run(&mut place.towards(&port)).ended().await;
     assert!(!in_good_order && shown.contains("error:") && shown.contains("no node answers"), "{shown}");
 }
 
@@ -166,10 +146,11 @@ async fn a_session_is_not_opened_where_nobody_answers() {
 async fn a_terminal_shows_colours_unless_told_not_to() {
     let place = Place::new();
     let node = place.node("n1", &[]).await;
-    let (shown, _) = Terminal::run(towards(&place, &node).arg("inspect")).ended().await;
+    let (shown, _) = Terminal::run(place.towards(&node.port).arg("inspect")).ended().await;
     assert!(shown.contains("\u{1b}[1m") && shown.contains('█'), "{shown:?}");
-    let (shown, _) = Terminal::run(towards(&place, &node).arg("inspect").env("NO_COLOR", "1")).ended().await;
+    let (shown, _) =
+        Terminal::run(place.towards(&node.port).arg("inspect").env("NO_COLOR", "1")).ended().await;
     assert!(!shown.contains('\u{1b}') && shown.contains('█'), "{shown:?}");
-    let (shown, _) = Terminal::run(towards(&place, &node).args(["--json", "ping"])).ended().await;
+    let (shown, _) = Terminal::run(place.towards(&node.port).args(["--json", "ping"])).ended().await;
     assert_eq!(serde_json::from_str::<Value>(&shown).unwrap()["data"], "pong");
 }

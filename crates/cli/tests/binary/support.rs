@@ -12,6 +12,7 @@ use serde_json::Value;
 use tempfile::{TempDir, TempPath};
 use testkit::{Port, Process, Signal};
 pub(crate) use testkit::{eventually, in_time, not_tested, poll_pause};
+use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::{Interval, MissedTickBehavior};
 
@@ -75,6 +76,11 @@ impl Place {
         let mut command = self.binary();
         command.args(["-p", port, "--cookie-file"]).arg(self.cookie());
         command
+    }
+
+    /// Runs a command on the node at this port.
+    pub(crate) async fn run_at(&self, port: impl ToString, arguments: &[&str]) -> Run {
+        finished(self.towards(&port.to_string()).args(arguments)).await
     }
 
     /// Runs the binary to its end.
@@ -192,7 +198,19 @@ pub(crate) struct Run {
     pub(crate) err: String,
 }
 
+impl From<Output> for Run {
+    fn from(Output { status, stdout, stderr }: Output) -> Self {
+        let text = |bytes| String::from_utf8(bytes).unwrap();
+        Self { success: status.success(), out: text(stdout), err: text(stderr) }
+    }
+}
+
 impl Run {
+    /// The documents of a session.
+    pub(crate) fn documents(&self) -> Vec<Value> {
+        serde_json::Deserializer::from_str(&self.out).into_iter().collect::<Result<_, _>>().unwrap()
+    }
+
     /// The one document on standard output.
     pub(crate) fn document(&self) -> Value {
         serde_json::from_str(&self.out).unwrap_or_else(|error| panic!("{error} in {self:?}"))
@@ -220,9 +238,16 @@ impl Run {
 
 /// Runs a command to its end.
 pub(crate) async fn finished(command: &mut Command) -> Run {
-    let Output { status, stdout, stderr } = in_time(command.output()).await.unwrap();
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    Run { success: status.success(), out: text(stdout), err: text(stderr) }
+    in_time(command.output()).await.unwrap().into()
+}
+
+/// Runs a command to its end, with this input in a pipe.
+pub(crate) async fn piped(command: &mut Command, input: &[u8]) -> Run {
+    let mut child =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    // Input that is rejected need not be read to its end.
+    let _rejected = child.stdin.take().unwrap().write_all(input).await;
+    in_time(child.wait_with_output()).await.unwrap().into()
 }
 
 /// Starts a command that goes on, such as a watch. Its standard error is discarded.

@@ -1,20 +1,16 @@
 //! Backups, exports and imports of tables, and values from standard input.
 
-use std::fs::File;
-
 use serde_json::{Value, json};
 
 use crate::guide::from_runbooks;
-use crate::support::{Node, Place, Run, finished};
+use crate::support::{Node, Place, Run, piped};
 
 fn file(place: &Place, name: &str, content: &str) -> String {
     place.private_file(name, content).display().to_string()
 }
 
 async fn with_input(place: &Place, node: &Node<'_>, arguments: &[&str], input: &str) -> Run {
-    let mut command = place.binary();
-    command.args(["-p", &node.port, "--cookie-file"]).arg(place.cookie()).args(arguments);
-    finished(command.stdin(File::open(file(place, "input", input)).unwrap())).await
+    piped(place.towards(&node.port).args(arguments), input.as_bytes()).await
 }
 
 /// The exported lines, without their expiry times. Each line says whether it had any.

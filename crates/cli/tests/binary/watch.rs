@@ -60,12 +60,7 @@ async fn a_watcher_outlives_the_node_and_says_so() {
     one.signal(Signal::KILL);
     let lost = watcher.until("connection_lost").await;
     assert_eq!(lost["node"], "n1");
-    let listen = format!("127.0.0.1:{port}");
-    let mut again = place.binary();
-    again
-        .args(["--json", "start", "n1", "--listen", &listen, "--stop-on-eof", "--cookie-file"])
-        .arg(place.cookie());
-    let _again = place.started("n1", again).await;
+    let _again = place.node_at("n1", &port, &[]).await;
     watcher.until("connection_back").await;
     watcher.until("node_restarted").await;
     watcher.interrupt().await;
