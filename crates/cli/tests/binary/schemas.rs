@@ -1,6 +1,5 @@
-//! Every document the tests see is checked against its schema.
+//! Every document the tests see is checked against its schema. A unit test generates the schemas from the types.
 
-use jsonschema::Validator;
 use serde_json::{Value, json};
 
 use crate::support::{Place, Run};
@@ -13,38 +12,67 @@ pub(crate) fn assert_valid(command: &str, document: &Value) {
         }
         other => other,
     };
-    let errors: Vec<String> = schema(name)
-        .iter_errors(document)
-        .map(|error| format!("{error} at {}", error.instance_path()))
-        .collect();
-    assert!(
-        errors.is_empty(),
-        "`{command}` printed {document}, which breaks schemas/{name}.json: {errors:?}"
-    );
-}
-
-fn schema(name: &str) -> Validator {
     let path = format!("{}/schemas/{name}.json", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
-    jsonschema::validator_for(&serde_json::from_str(&text).unwrap()).unwrap()
+    let schema = serde_json::from_str(&text).unwrap();
+    assert!(fits(document, &schema), "`{command}` printed {document}, which breaks schemas/{name}.json");
+}
+
+/// Knows only the keywords that are generated. A complete validator takes longer to compile than these tests take to run.
+fn fits(value: &Value, schema: &Value) -> bool {
+    let Some(keywords) = schema.as_object() else { return *schema == true };
+    let fields = || value.as_object().into_iter().flatten();
+    let has_type = |name: &Value| match value {
+        Value::Null => name == "null",
+        Value::Bool(_) => name == "boolean",
+        Value::Number(number) => name == "number" || name == "integer" && !number.is_f64(),
+        Value::String(_) => name == "string",
+        Value::Array(_) => name == "array",
+        Value::Object(_) => name == "object",
+    };
+    keywords.iter().all(|(keyword, rule)| {
+        let mut listed = rule.as_array().into_iter().flatten();
+        match keyword.as_str() {
+            "$schema" | "title" | "description" => true,
+            "type" => has_type(rule) || listed.any(has_type),
+            "const" => value == rule,
+            "enum" => listed.any(|possible| possible == value),
+            "anyOf" => listed.any(|schema| fits(value, schema)),
+            "oneOf" => listed.filter(|schema| fits(value, schema)).count() == 1,
+            "minimum" => !value.is_number() || value.as_f64() >= rule.as_f64(),
+            "maximum" => !value.is_number() || value.as_f64() <= rule.as_f64(),
+            "items" => value.as_array().into_iter().flatten().all(|item| fits(item, rule)),
+            "uniqueItems" => value
+                .as_array()
+                .is_none_or(|items| (1..items.len()).all(|at| !items[..at].contains(&items[at]))),
+            "required" => !value.is_object() || listed.all(|name| fields().any(|(field, _)| name == field)),
+            "properties" => {
+                fields().all(|(name, field)| rule.get(name).is_none_or(|schema| fits(field, schema)))
+            }
+            "additionalProperties" => {
+                fields().all(|(name, field)| schema["properties"].get(name).is_some() || fits(field, rule))
+            }
+            _ => panic!("this test does not know the keyword `{keyword}`"),
+        }
+    })
 }
 
 #[test]
-fn every_schema_refuses_what_it_should() {
-    let folder = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/schemas")).unwrap();
-    for file in folder {
-        let name = file.unwrap().file_name().into_string().unwrap();
-        let schema = schema(name.strip_suffix(".json").expect("schemas are JSON"));
-        for wrong in [
-            json!({}),
-            json!({"ok": true, "data": {"more": "x"}}),
-            json!({"ok": true, "error": {}}),
-            json!([]),
-        ] {
-            // A gen_server may reply anything.
-            let may_be = name == "call.json" && wrong.get("data").is_some();
-            assert_eq!(schema.is_valid(&wrong), may_be, "{name}: {wrong}");
-        }
+fn a_schema_refuses_what_it_should() {
+    let schema = serde_json::from_str(include_str!("../../schemas/owner.json")).unwrap();
+    let of = |node| json!({"ok": true, "data": [node]});
+    assert!(fits(&of(json!({"id": "a", "host": "h", "port": 1, "keyed": ["k"]})), &schema));
+    for wrong in [
+        json!([]),
+        json!({"ok": false, "data": []}),
+        of(json!({"id": "a", "host": "h"})),
+        of(json!({"id": "a", "host": "h", "port": 1.5})),
+        of(json!({"id": "a", "host": "h", "port": -1})),
+        of(json!({"id": "a", "host": "h", "port": 65_536})),
+        of(json!({"id": "a", "host": "h", "port": 1, "keyed": null})),
+        of(json!({"id": "a", "host": "h", "port": 1, "more": 1})),
+    ] {
+        assert!(!fits(&wrong, &schema), "{wrong}");
     }
 }
 
