@@ -4,7 +4,7 @@
 //!
 //! | letters | owner |
 //! |---|---|
-//! | `C`, `Y` | the [shard itself](shards::rows) |
+//! | `A`, `C`, `Y` | the [shard itself](shards::rows) |
 //! | `I`, `R`, `S` | `turns`: states and receipts |
 //! | `D`, `F`, `M`, `N`, `T`, `W` | `reminders`: reminders and inboxes, with their indexes |
 //! | `H`, `O` | `messages`: messages between shards |

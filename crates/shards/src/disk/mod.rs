@@ -29,10 +29,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::Applied;
+use netkernel::host::Limit;
 use redb::WriteTransaction;
 use storage::Checksums;
 
@@ -286,7 +286,7 @@ impl Disk {
     /// Waits until the next checkpoint is due.
     pub(crate) async fn checkpoint_due(&self) {
         let _elapsed =
-            tokio::time::timeout(CHECKPOINT_PERIOD, self.journal.checkpoint_wanted.notified()).await;
+            tokio::time::timeout(CHECKPOINT_PERIOD.millis(), self.journal.checkpoint_wanted.notified()).await;
     }
 }
 
@@ -295,4 +295,4 @@ fn borrowed(layer: &Layer) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
 }
 
 /// A restart replays at most this much.
-const CHECKPOINT_PERIOD: Duration = Duration::from_secs(5);
+const CHECKPOINT_PERIOD: Limit = Limit::new("ms between checkpoints", 5_000, 250);

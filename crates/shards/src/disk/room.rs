@@ -12,6 +12,7 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use netkernel::host::Limit;
 use storage::Space;
 use tokio::sync::Notify;
 
@@ -50,7 +51,7 @@ impl Room {
     pub(super) fn new() -> Self {
         Self {
             usage: Mutex::default(),
-            checkpoint_bytes: CHECKPOINT_BYTES_MAX.into(),
+            checkpoint_bytes: CHECKPOINT_BYTES_MAX.get().into(),
             changed: Notify::new(),
         }
     }
@@ -77,7 +78,7 @@ impl Room {
             total_bytes: space.total_bytes,
         });
         let bytes = volume.and_then(|volume| usize::try_from(volume.available_bytes / 128).ok());
-        let bytes = bytes.unwrap_or(usize::MAX).clamp(CHECKPOINT_BYTES_MIN, CHECKPOINT_BYTES_MAX);
+        let bytes = bytes.unwrap_or(usize::MAX).max(CHECKPOINT_BYTES_MIN).min(CHECKPOINT_BYTES_MAX.get());
         self.checkpoint_bytes.store(bytes, Ordering::Relaxed);
         locked(&self.usage).set_volume(volume);
     }
@@ -181,7 +182,7 @@ impl Volume {
 }
 
 /// Applied changes stay in memory until a checkpoint, once as entries and once as rows.
-const CHECKPOINT_BYTES_MAX: usize = 16 << 20;
+const CHECKPOINT_BYTES_MAX: Limit = Limit::new("bytes between checkpoints", 16 << 20, 2 << 10);
 /// Less would make a checkpoint of every entry.
 const CHECKPOINT_BYTES_MIN: usize = 64 << 10;
 /// Room for one batch, in the journal and in the state.

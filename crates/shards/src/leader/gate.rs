@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use netkernel::host::{self, Limit};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -122,7 +123,7 @@ impl<R: Release> Gate<R> {
     /// Queues writes that commit together, and what is released after them.
     pub fn submit(&mut self, writes: Vec<Write>, releases: impl IntoIterator<Item = R>) {
         let (bytes, counters) = (rows::size(&writes), self.counters);
-        let has_room = |batch: &Batch<R>| !batch.is_in_flight && batch.bytes + bytes <= BATCH_BYTES_MAX;
+        let has_room = |batch: &Batch<R>| !batch.is_in_flight && batch.bytes + bytes <= BATCH_BYTES.get();
         if !self.batches.back().is_some_and(has_room) {
             let (writes, releases) = (Layer::new(), Vec::new());
             self.batches.push_back(Batch { writes, bytes: 0, counters, releases, is_in_flight: false });
@@ -162,7 +163,11 @@ impl<R: Release> Gate<R> {
     /// Whether the leader should wait before it submits more.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.batches.len() >= BATCHES_MAX
+        let is_full = self.batches.len() >= BATCHES_MAX.get();
+        if is_full {
+            host::reached("the gate is full");
+        }
+        is_full
     }
 
     /// Puts the next batch in flight.
@@ -209,5 +214,6 @@ impl<R> fmt::Debug for Gate<R> {
 }
 
 /// With a batch of about 1 MiB, this bounds the memory of a leader whose disks or followers are slow.
-const BATCHES_MAX: usize = 4;
+const BATCHES_MAX: Limit = Limit::new("batches of the gate", 4, 1);
+const BATCH_BYTES: Limit = Limit::new("bytes of a batch", BATCH_BYTES_MAX, 64);
 const RELEASE_BYTES: usize = 128;

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use consensus::Membership;
+use netkernel::host::Limit;
 use netkernel::{NodeId, host};
 use tokio::time::Instant;
 
@@ -88,11 +89,15 @@ impl Node {
 
     /// Reads a little of the files in each tick, and rests between two passes.
     pub(super) async fn scrub(self: Arc<Self>) -> Result<(), Broken> {
-        let mut pause = SCRUB_REST;
+        let mut pause = SCRUB_REST.millis();
         loop {
             tokio::time::sleep(pause).await;
             let scrub = Arc::clone(&self.disk.scrub);
-            pause = if self.disk.health.blocking(move || scrub.step()).await? { SCRUB_REST } else { TICK };
+            pause = if self.disk.health.blocking(move || scrub.step()).await? {
+                SCRUB_REST.millis()
+            } else {
+                TICK
+            };
         }
     }
 
@@ -157,7 +162,7 @@ fn has_room(membership: &Membership, is_full: impl Fn(&NodeId) -> Option<bool>) 
 
 /// With 512 KiB a step, the scrub reads 21 GiB a day.
 const TICK: Duration = Duration::from_secs(2);
-const SCRUB_REST: Duration = Duration::from_secs(60);
+const SCRUB_REST: Limit = Limit::new("ms between scrubs", 60_000, 1_000);
 const NOTICE_LIFE: Duration = TICK.saturating_mul(4);
 const MEASURE_PAUSE: Duration = Duration::from_millis(5);
 /// Leaves the disk to the journal for most of the time.
