@@ -34,12 +34,12 @@ pub(super) fn found() -> (Arc<Disk>, Machine) {
 }
 
 /// Sets the row `n` to its index.
-fn entry(index: u64) -> Entry {
+pub(super) fn entry(index: u64) -> Entry {
     let command = encode(&[(Bytes::from_static(b"n"), Some(encode(&index)))].as_slice());
     Entry { position: Position { term: TERM, index }, payload: Payload::Command(command) }
 }
 
-fn append(disk: &Disk, machine: &Machine, index: u64) {
+pub(super) fn append(disk: &Disk, machine: &Machine, index: u64) {
     machine.log.write(LogWrite::Append(vec![entry(index)]), None);
     disk.journal.flush().unwrap();
     machine.apply(&entry(index));
@@ -64,7 +64,7 @@ fn recovered(volume: &Volume) -> Option<u64> {
 }
 
 /// Runs `step`, and checks that a power loss at any point of it leaves the state from before or after it.
-fn assert_atomic(volume: &Volume, before: u64, after: Option<u64>, step: impl FnOnce()) {
+pub(super) fn assert_atomic(volume: &Volume, before: u64, after: Option<u64>, step: impl FnOnce()) {
     let recording = volume.record();
     step();
     for image in recording.crash_images(3) {

@@ -13,6 +13,7 @@ use super::Node;
 use super::peers::{ROUND, SILENCE};
 use super::shard::{RETRY, Shard};
 use crate::format::{ReplicaRequest, Request, Survivor};
+use crate::settings::Rule;
 
 /// What is known of one voter.
 #[derive(Clone)]
@@ -32,6 +33,9 @@ pub(super) async fn resolve(node: Arc<Node>, shard: Arc<Shard>) {
     let (term, last) = loop {
         if let Some(bound) = bound(&survey(&node, &shard).await) {
             break bound;
+        }
+        if !node.settings.rules.keep(Rule::AskWhenInDoubt) {
+            break (None, None);
         }
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(ROUND);

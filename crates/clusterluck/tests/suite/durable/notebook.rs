@@ -4,7 +4,9 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use clusterluck::durable::{Durable, DurableAddr, DurableCx, Error, Kind, Pending, Schedule, Store};
+use clusterluck::durable::{
+    Durable, DurableAddr, DurableCx, Error, Kind, Pending, Schedule, Settings, Status, Store,
+};
 use clusterluck::genserver::{
     Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Request, Routes, Wire,
 };
@@ -180,8 +182,16 @@ impl App {
         builder: Builder,
         kind: impl FnOnce(Kind<Notebook>) -> Kind<Notebook>,
     ) -> sim::Result<Self> {
+        Self::start_with(builder, |settings| settings, kind).await
+    }
+
+    pub(super) async fn start_with(
+        builder: Builder,
+        settings: impl FnOnce(Settings) -> Settings,
+        kind: impl FnOnce(Kind<Notebook>) -> Kind<Notebook>,
+    ) -> sim::Result<Self> {
         let cluster = builder.start().await?;
-        let store = cluster.durable().founder("n1").shards(4).open().await?;
+        let store = cluster.durable().founder("n1").shards(4).settings(settings).open().await?;
         let kind = kind(Kind::new(|_| Notebook::default()).resource(cluster.id().to_string()));
         Ok(Self { notes: store.spawn(KIND, kind)?, cluster, store })
     }
@@ -243,6 +253,10 @@ impl Site {
         let other =
             self.world.members().into_iter().find(|member| *member != leader).unwrap_or(leader.clone());
         (leader, other)
+    }
+
+    pub(super) async fn status(&self, node: &str) -> Status {
+        self.on(node, |app| async move { app.store.status() }).await.unwrap().unwrap()
     }
 
     /// The codes and texts of a node's findings.

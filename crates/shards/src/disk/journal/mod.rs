@@ -6,6 +6,8 @@
 
 pub(super) mod database;
 mod queue;
+#[cfg(test)]
+mod tests;
 
 use std::ops::Range;
 use std::path::PathBuf;

@@ -1,0 +1,114 @@
+//! The last record of a journal is unreadable after a crash.
+
+use clusterluck::durable::{Problem, Rule};
+use clusterluck::sim::{self, Damage, Place, SECOND, World};
+
+use super::notebook::Step::Write;
+use super::notebook::{App, Site, in_a_world};
+
+const LOG: &str = "/data/durable/journal.wal";
+
+/// One shard on three nodes, with a first line. Version 1 has the log's first layout, and version 2 its second.
+async fn start(world: &World, version: u32, without: Option<Rule>) -> sim::Result<Site> {
+    let service = move |builder| {
+        App::start_with(
+            builder,
+            move |all| all.shards(1).hold_version(version == 1).without(without),
+            |kind| kind,
+        )
+    };
+    let site = Site::of(world, world.start(3, service).await?).await?;
+    site.call("n1", "ada", [Write("first".into())]).await?;
+    assert_eq!(site.status("n1").await.version, version);
+    Ok(site)
+}
+
+async fn is_in_doubt(site: &Site, node: &str) -> bool {
+    site.status(node).await.problems.contains(&Problem::InDoubt { shards: vec![0] })
+}
+
+/// The leader and one follower acknowledge a line and crash, and the follower's record of it is damaged. Returns the lines in the end.
+async fn damage_a_follower(site: &Site, damage: Damage, expects_doubt: bool) -> sim::Result<Vec<String>> {
+    let (world, (leader, damaged)) = (&site.world, site.leader("n1", "ada").await);
+    let lagging = world.members().into_iter().find(|node| ![&leader, &damaged].contains(&node)).unwrap();
+    world.crash(&lagging);
+    site.call(&leader, "ada", [Write("second".into())]).await?;
+    [&leader, &damaged].into_iter().for_each(|node| world.crash(node));
+    assert!(world.damage_file(&damaged, LOG, damage, Place::LastWrite));
+    // The second start no longer finds the record, and has to remember the doubt.
+    for _ in 0..2 {
+        [&damaged, &lagging].into_iter().for_each(|node| world.restart(node));
+        world.run_for(4 * SECOND).await;
+        assert_eq!(is_in_doubt(site, &damaged).await, expects_doubt);
+        world.crash(&damaged);
+    }
+    [&damaged, &leader].into_iter().for_each(|node| world.restart(node));
+    world.run_for(5 * SECOND).await;
+    assert!(!is_in_doubt(site, &damaged).await);
+    // The damaged replica counts again.
+    world.crash(&leader);
+    world.run_for(3 * SECOND).await;
+    Ok(site.lines(&damaged, "ada").await)
+}
+
+#[test]
+fn a_damaged_last_record_loses_no_acknowledged_write() {
+    for (version, damage) in [(1, Damage::Bit), (2, Damage::Bit), (2, Damage::Sector)] {
+        in_a_world(move |world| async move {
+            let site = start(&world, version, None).await?;
+            assert_eq!(damage_a_follower(&site, damage, true).await?, ["first", "second"]);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_replica_that_asks_nobody_erases_the_write_from_the_healthy_disk() {
+    in_a_world(|world| async move {
+        let site = start(&world, 2, Some(Rule::AskWhenInDoubt)).await?;
+        assert_eq!(damage_a_follower(&site, Damage::Bit, false).await?, ["first"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn nodes_that_are_all_in_doubt_need_no_operator() {
+    in_a_world(|world| async move {
+        let site = start(&world, 2, None).await?;
+        site.call("n1", "other", [Write("not acknowledged, if the disks tore it".into())]).await?;
+        world.run_for(SECOND / 10).await;
+        for node in world.members() {
+            world.crash(&node);
+            assert!(world.damage_file(&node, LOG, Damage::Sector, Place::LastWrite));
+        }
+        world.restart("n1");
+        world.restart("n2");
+        world.run_for(3 * SECOND).await;
+        assert!(is_in_doubt(&site, "n1").await && is_in_doubt(&site, "n2").await);
+        world.restart("n3");
+        world.run_for(4 * SECOND).await;
+        assert_eq!(site.call("n3", "ada", [Write("second".into())]).await?, ["first", "second"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_replica_in_doubt_and_a_lost_disk_are_a_lost_quorum() {
+    in_a_world(|world| async move {
+        let site = start(&world, 2, None).await?;
+        world.run_for(SECOND / 10).await;
+        world.crash("n1");
+        world.crash("n2");
+        world.lose_disk("n3");
+        assert!(world.damage_file("n2", LOG, Damage::Bit, Place::LastWrite));
+        world.members().iter().for_each(|node| world.restart(node));
+        world.run_for(5 * SECOND).await;
+        assert!(is_in_doubt(&site, "n2").await && site.call("n1", "ada", []).await.is_err());
+        let recovered =
+            site.on("n1", |app| async move { app.store.recover_accepting_loss().await }).await??;
+        assert_eq!(recovered[0].survivor.as_ref().unwrap().as_str(), "n1");
+        world.run_for(3 * SECOND).await;
+        assert_eq!(site.lines("n2", "ada").await, ["first"]);
+        Ok(())
+    });
+}

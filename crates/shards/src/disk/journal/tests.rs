@@ -1,0 +1,84 @@
+//! Drains, and the log's layout and size.
+
+use std::path::Path;
+
+use consensus::{Log, LogWrite, StateMachine};
+use storage::Checksums;
+use storage::sim::Disk as Volume;
+
+use crate::disk::tests::{FOLDER, append, assert_atomic, entry, found, open_as};
+use crate::error::OpenError;
+
+#[test]
+fn only_entries_that_are_not_purged_reach_the_database() {
+    let volume = Volume::new(1);
+    let _process = volume.mount().enter();
+    let (disk, machine) = found();
+    (1..=40).for_each(|index| append(&disk, &machine, index));
+    disk.checkpoint().unwrap();
+    append(&disk, &machine, 41);
+    machine.log.write(LogWrite::Purge(entry(39).position), None);
+    assert!(!disk.drain_journal(false).unwrap(), "a sixth of the log is not worth a commit");
+    assert_atomic(&volume, 41, Some(41), || assert!(disk.drain_journal(true).unwrap()));
+    assert_eq!(disk.journal.read(machine.rows.stored().id, 0..99).unwrap(), [entry(40), entry(41)]);
+    assert!(!disk.drain_journal(true).unwrap(), "an idle node writes nothing");
+}
+
+#[test]
+fn a_power_loss_during_an_upgrade_loses_nothing() {
+    let volume = Volume::new(2);
+    let _process = volume.mount().enter();
+    let (disk, machine) = found();
+    append(&disk, &machine, 1);
+    assert_eq!((disk.version(), disk.journal.checksums()), (1, Checksums::PerRecord));
+    assert_atomic(&volume, 1, Some(1), || disk.upgrade().unwrap());
+    assert_atomic(&volume, 1, Some(2), || append(&disk, &machine, 2));
+    drop((disk, machine));
+    let (disk, _) = open_as("a").unwrap();
+    assert_eq!((disk.version(), disk.journal.checksums()), (2, Checksums::PerSector));
+}
+
+#[test]
+fn a_log_that_fills_quickly_grows_if_the_volume_has_room() {
+    for (capacity, expected) in [(64 << 20, 1 << 20), (1 << 30, 4 << 20)] {
+        let volume = Volume::new(3);
+        volume.set_capacity(Some(capacity));
+        let _process = volume.mount().enter();
+        let (disk, machine) = found();
+        (1..=128).for_each(|index| append(&disk, &machine, index));
+        assert!(disk.drain_journal(false).unwrap());
+        assert_eq!(storage::read(&Path::new(FOLDER).join("journal.wal")).unwrap().len(), 4_096 + expected);
+    }
+}
+
+#[test]
+fn a_doubt_lasts_through_restarts_until_it_is_ended() {
+    let volume = Volume::new(4);
+    let _process = volume.mount().enter();
+    let (disk, machine) = found();
+    append(&disk, &machine, 1);
+    drop((disk, machine));
+    volume.corrupt(&Path::new(FOLDER).join("journal.wal"), |bytes| bytes[2 * 4_096 + 40] ^= 1).unwrap();
+    for (expected, ends) in [(true, false), (true, true), (false, false)] {
+        let (disk, machines) = open_as("a").unwrap();
+        assert_eq!(machines[0].log.is_in_doubt(), expected);
+        if ends {
+            disk.journal.end_doubt(machines[0].rows.stored().id).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_state_that_is_older_than_the_purged_log_is_damage() {
+    let volume = Volume::new(5);
+    let _process = volume.mount().enter();
+    let (disk, machine) = found();
+    machine.log.write(LogWrite::Append(vec![entry(1)]), None);
+    machine.apply(&entry(1));
+    machine.log.write(LogWrite::Purge(entry(1).position), None);
+    disk.journal.flush().unwrap();
+    drop((disk, machine));
+    assert!(
+        matches!(open_as("a"), Err(OpenError::Damaged { reason, .. }) if reason.contains("last checkpoint"))
+    );
+}
