@@ -1,18 +1,21 @@
 //! A bank of durable servers under a nemesis.
 
+use std::path::Path;
 use std::time::Duration;
 
-use clusterluck::durable::{Kind, Rule, Store};
+use clusterluck::durable::{Kind, Problem, Rule, Settings, Store};
 use clusterluck::sim::bank::{self, Account};
 use clusterluck::sim::{self, Faults, Nodes, SECOND, Simulation, World};
 use clusterluck::{Builder, client};
 
-/// Four nodes and a client, all with load on the accounts. The journal is tiny, so that replicas which lag need snapshots.
+/// Four nodes and a client, all with load on the accounts. The journal is tiny, so that replicas which lag need snapshots, and
+/// replicas compare their rows often.
 pub(crate) async fn start(world: &World, without: Option<Rule>) -> sim::Result<Nodes<Store>> {
     let service = move |builder: Builder| async move {
         let open = builder.start().await?.durable().founder("n1").shards(4);
-        let store =
-            open.settings(|settings| settings.journal_bytes(16 << 10).without(without)).open().await?;
+        let settings =
+            |settings: Settings| settings.journal_bytes(16 << 10).audit_period(10 * SECOND).without(without);
+        let store = open.settings(settings).open().await?;
         // Shorter than most hangs of the nemesis, so that turns are ended too.
         store.spawn("accounts", Kind::new(Account::new).turn_timeout(SECOND / 2))?;
         Ok(store)
@@ -27,23 +30,65 @@ pub(crate) async fn start(world: &World, without: Option<Rule>) -> sim::Result<N
 }
 
 /// The faults last for `storm`. Then the cluster has `recovery` to serve everybody again, and the books must balance.
+///
+/// Odd seeds shrink the limits. The summary counts the `branches`.
 pub(crate) fn simulation(
     faults: Faults,
     storm: Duration,
     recovery: Duration,
-    without: Option<Rule>,
+    branches: &'static [&str],
 ) -> Simulation {
     Simulation::new(move |world| {
         let faults = faults.clone();
         async move {
-            let nodes = start(&world, without).await?;
+            if world.seed() % 2 == 1 {
+                world.shrink_limits();
+            }
+            branches.iter().for_each(|branch| world.must_reach(branch));
+            let nodes = start(&world, None).await?;
             nodes.each(|store| bank::rollbacks_and_deletions(store.kind("accounts")));
             nodes.each(|store| bank::registers(store.registers("registers")));
             world.nemesis(faults, storm).await;
             world.settle(recovery).await?;
+            // A rebuild would hide a fault that makes replicas differ.
+            world.always(rebuilt(&nodes).await?.len() <= 1, "only the damaged node is rebuilt");
+            for node in nodes.names() {
+                let problems = nodes
+                    .on(&node, |store| async move { store.status() })
+                    .await?
+                    .map(|status| status.problems);
+                let differs = |problem: &Problem| matches!(problem, Problem::ReplicasDiffer { .. });
+                world.always(
+                    !problems.iter().flatten().any(differs),
+                    "a quorum of replicas has the same rows",
+                );
+            }
             nodes
                 .on(&world.members()[0], |store| async move { bank::audit(&store.kind("accounts")).await })
                 .await?
         }
     })
 }
+
+/// The nodes that have set their files aside.
+pub(crate) async fn rebuilt(nodes: &Nodes<Store>) -> sim::Result<Vec<String>> {
+    let mut rebuilt = Vec::new();
+    for node in nodes.names() {
+        let has_set_aside =
+            nodes.on(&node, |_| async { storage::exists(Path::new("/data/durable/state.redb.damaged")) });
+        rebuilt.extend(has_set_aside.await?.then_some(node));
+    }
+    Ok(rebuilt)
+}
+
+/// No fault of the nemesis changes a row, because every read is verified. So this branch shows a fault of the store.
+pub(crate) const DIVERGENCE: &str = "a replica differs from its quorum";
+/// The rare branches that are counted. The bank reaches all but the first.
+pub(crate) const BRANCHES: &[&str] = &[
+    DIVERGENCE,
+    "the gate is full",
+    "the outbox is full",
+    "a row expires",
+    "a snapshot has several pages",
+    "a quorum of replicas has one hash",
+];

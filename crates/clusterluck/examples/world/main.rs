@@ -57,7 +57,7 @@ fn run(mut arguments: impl Iterator<Item = String>) -> Result<bool, Error> {
         }
     }
     let simulation = match story.as_str() {
-        "durable" => bank::simulation(faults, storm, recovery, None),
+        "durable" => bank::simulation(faults, storm, recovery, if count == 1 { &[] } else { bank::BRANCHES }),
         name => named(&[Story::Everything, Story::Table, Story::Sessions, Story::Voters], name)?
             .simulation(faults, storm, recovery, disabled),
     };
@@ -76,8 +76,8 @@ fn run(mut arguments: impl Iterator<Item = String>) -> Result<bool, Error> {
     }
     let (summary, failures) = simulation.survey(seeds);
     failures.iter().for_each(|failure| println!("{failure}"));
-    println!("{:?}\n{summary}; {} seeds failed", summary.faults, failures.len());
-    Ok(failures.is_empty())
+    println!("{:?}\n{:?}\n{summary}; {} seeds failed", summary.claims, summary.faults, failures.len());
+    Ok(failures.is_empty() && summary.claims.get(bank::DIVERGENCE).is_none_or(|count| *count == 0))
 }
 
 fn kinds(list: &str) -> Result<Vec<Fault>, String> {

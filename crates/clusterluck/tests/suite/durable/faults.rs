@@ -18,11 +18,12 @@ fn the_bank_keeps_every_promise_under_all_faults() {
             .without(left_out[usize::from(seed % 2 == 1)].iter().copied())
             .each_once();
         // It does not shrink, which would take minutes. The example `world` does, with `--story durable --each-once`.
-        let simulation = bank::simulation(faults, 12 * SECOND, 10 * SECOND, None).self_check(0);
+        let simulation = bank::simulation(faults, 12 * SECOND, 10 * SECOND, bank::BRANCHES).self_check(0);
         let (counts, failures) = simulation.survey(seed..seed + 1);
         assert!(failures.is_empty(), "{}", failures[0]);
         summary += counts;
     }
+    assert_eq!(summary.claims[bank::DIVERGENCE], 0);
     assert!(summary.operations > 500 + summary.failed_operations, "{summary}");
     println!("{summary}");
 }
