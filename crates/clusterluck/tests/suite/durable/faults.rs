@@ -8,25 +8,28 @@ use super::bank;
 
 #[test]
 fn the_bank_keeps_every_promise_under_all_faults() {
-    // A seed destroys one disk at most, and four members can spare one. A fault may also find its machine down.
-    let left_out = [&[Fault::Remove][..], &[Fault::LostDisk, Fault::Leave]];
-    let mut summary = Summary::default();
-    while let Some(kind) = Fault::KINDS[..20].iter().find(|kind| !summary.faults.contains_key(kind)) {
-        let seed = summary.seeds;
-        assert!(seed < 4, "no {kind:?} has had an effect: {summary}");
-        let faults = Faults::only(Fault::KINDS[..20].iter().copied())
-            .without(left_out[usize::from(seed % 2 == 1)].iter().copied())
-            .each_once();
-        // It does not shrink, which would take minutes. The example `world` does, with `--story durable --each-once`.
+    // A seed destroys one disk at most, and a fault may find its machine down. Later seeds plan the kinds that are still missing.
+    let (mut summary, mut missing) = (Summary::default(), Fault::KINDS.to_vec());
+    while !missing.is_empty() {
+        let seed = FIRST_SEED + summary.seeds;
+        assert!(summary.seeds < 5, "{missing:?} have had no effect: {summary}");
+        let faults = Faults::only(missing.clone()).each_once();
+        // A failure is not minimised, which would take minutes. The example `world` does, with `--story durable --each-once`.
         let simulation = bank::simulation(faults, 12 * SECOND, 10 * SECOND, bank::BRANCHES).self_check(0);
         let (counts, failures) = simulation.survey(seed..seed + 1);
         assert!(failures.is_empty(), "{}", failures[0]);
         summary += counts;
+        missing.retain(|kind| !summary.faults.contains_key(kind));
     }
-    assert_eq!(summary.claims[bank::DIVERGENCE], 0);
+    for branch in bank::BRANCHES {
+        assert_eq!(summary.claims[*branch] > 0, *branch != bank::DIVERGENCE, "{branch}");
+    }
     assert!(summary.operations > 500 + summary.failed_operations, "{summary}");
     println!("{summary}");
 }
+
+/// It shrinks the gate, the outbox, the pages of snapshots and the life of receipts. The draw depends only on the names of the limits.
+const FIRST_SEED: u64 = 17_889;
 
 /// The first failure of a busy bank without a rule, in a few rounds of one fault.
 fn failure_without(rule: Rule, fault: fn(&World, &str), pause_ms: u32) -> String {
