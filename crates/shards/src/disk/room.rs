@@ -122,9 +122,14 @@ impl Usage {
         is_low.then_some(Problem::DiskLow { available_bytes })
     }
 
-    /// How much of the volume the entries for lagging replicas may take. With none, a short lag would cost a snapshot.
-    pub(crate) fn spare_bytes(self) -> u64 {
-        self.volume.map_or(u64::MAX, |volume| volume.available_bytes / 8)
+    /// How much each of `replicas` may keep of its log for those that lag.
+    pub(crate) fn log_bytes(self, replicas: u64) -> u64 {
+        self.volume.map_or(u64::MAX, |volume| (volume.available_bytes / 8 / replicas).max(LOG_BYTES_MIN))
+    }
+
+    /// Whether a page of a snapshot leaves the room in which the node's other replicas work.
+    pub(crate) fn takes_snapshot_page(self, bytes: u64) -> bool {
+        self.fits(0) && self.fits((2 * bytes + self.margin_bytes()).saturating_sub(self.reusable_bytes))
     }
 
     /// A count reads all rows, so it waits until a part of them has been deleted.
@@ -144,12 +149,18 @@ impl Usage {
 
     /// Whether only compaction can end the shortage. The free pages do not help: redb may prefer the holes of a sparse file.
     pub(super) fn needs_compaction(self) -> bool {
-        !self.fits(0) && self.volume.is_some_and(|volume| self.reusable_bytes >= volume.floor_bytes())
+        let has_free_pages = self.volume.is_some_and(|volume| self.reusable_bytes >= volume.floor_bytes());
+        has_free_pages && !self.fits(self.margin_bytes())
     }
 
     /// Whether the files should be reopened, which compacts them. Only new deletes are a reason to try that again.
     pub(crate) fn needs_reopening(self) -> bool {
         self.has_shrunk && self.needs_compaction()
+    }
+
+    /// What a full node must regain. A node at the limit would otherwise take and hand over its shards all the time.
+    fn margin_bytes(self) -> u64 {
+        self.volume.filter(|_| self.is_full).map_or(0, |volume| volume.reserve_bytes() / 8)
     }
 
     fn live_bytes(self) -> u64 {
@@ -159,8 +170,7 @@ impl Usage {
     fn set_volume(&mut self, volume: Option<Volume>) {
         self.volume = volume;
         self.is_full = volume.is_some_and(|volume| {
-            // A node at the limit would otherwise take and hand over its shards all the time.
-            let margin_bytes = if self.is_full { volume.reserve_bytes() / 8 } else { 0 };
+            let margin_bytes = self.margin_bytes();
             !self.fits(margin_bytes)
                 || volume.available_bytes + self.reusable_bytes < volume.reserve_bytes() + margin_bytes
         });
@@ -189,6 +199,8 @@ const CHECKPOINT_BYTES_MIN: usize = 64 << 10;
 const RESERVE_BYTES_MIN: u64 = 2 << 20;
 /// Several checkpoints at full speed.
 const RESERVE_BYTES_MAX: u64 = 256 << 20;
+/// Two batches. With less a short lag would cost a snapshot, which takes far more space.
+const LOG_BYTES_MIN: u64 = 2 << 20;
 const WARNING_BYTES_MAX: u64 = 4 << 30;
 const COUNT_BYTES_MIN: u64 = 512 << 10;
 /// Less is not worth a new file.

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use super::open::STATE;
 use super::state_file::Rewrite;
 use super::{Broken, Disk, aside, state};
 use crate::sync::locked;
@@ -26,9 +27,11 @@ impl Disk {
         locked(&self.contents).file.read(state::tables)
     }
 
-    /// The size of a table's pages. It reads all of them, which delays checkpoints and no write.
+    /// The size of a table's pages. It reads all of them, and holds no lock meanwhile.
     pub(crate) fn count_pages(&self, table: u64) -> Result<u64, Broken> {
-        locked(&self.contents).file.read(|read| state::page_bytes(read, table))
+        let read = locked(&self.contents).file.begin_read()?;
+        state::page_bytes(&read, table)
+            .map_err(|error| self.health.fail(format_args!("cannot read {STATE}: {error}")))
     }
 
     pub(crate) fn counted(&self, live_bytes: u64) -> Result<(), Broken> {

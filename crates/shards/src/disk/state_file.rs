@@ -48,8 +48,12 @@ impl StateFile {
         &self,
         work: impl FnOnce(&ReadTransaction) -> Result<T, redb::Error>,
     ) -> Result<T, Broken> {
-        let read = self.current.database.begin_read().map_err(redb::Error::from);
-        read.and_then(|read| work(&read)).map_err(|error| self.fail(error))
+        work(&self.begin_read()?).map_err(|error| self.fail(error))
+    }
+
+    /// It must end before a rewrite does.
+    pub(super) fn begin_read(&self) -> Result<ReadTransaction, Broken> {
+        self.current.database.begin_read().map_err(|error| self.fail(error.into()))
     }
 
     /// The rows of a table after the last commit. redb reuses no page that is freed later until they are dropped.

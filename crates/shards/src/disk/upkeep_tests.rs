@@ -196,3 +196,20 @@ fn the_journal_shrinks_once_its_entries_are_purged() {
     assert!(volume.used_bytes() - log_bytes < 1 << 20, "{}", volume.used_bytes());
     assert_eq!(disk.journal.read(machine.rows.stored().id, 0..999).unwrap(), [entry(400)]);
 }
+
+#[test]
+fn a_full_node_with_many_free_pages_always_has_a_way_out_and_takes_no_snapshot_that_would_stop_it() {
+    let volume = Volume::new(8);
+    let _process = volume.mount().enter();
+    for available_bytes in (0..2 << 20).step_by(64 << 10) {
+        volume.set_capacity(Some(available_bytes));
+        let (room, space) = (Room::new(), storage::free_space(Path::new("/")).ok());
+        room.measured(space, 0);
+        assert!(room.usage().is_full() && !room.usage().takes_snapshot_page(1 << 20));
+        room.committed(16 << 20, -(8 << 20));
+        room.measured(space, 0);
+        let usage = room.usage();
+        assert_eq!(usage.is_full(), usage.needs_reopening(), "{usage:?}");
+        assert!(usage.is_full() || usage.takes_snapshot_page(1 << 20), "{usage:?}");
+    }
+}

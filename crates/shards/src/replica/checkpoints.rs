@@ -37,8 +37,9 @@ pub(super) async fn run(node: Arc<Node>) -> Result<(), Broken> {
         }
         let disk = Arc::clone(&node.disk);
         if health.blocking(move || disk.drain_journal(is_idle)).await? {
-            let budget = node.settings.journal_bytes.min(node.disk.room.usage().spare_bytes())
-                / shards.len().max(1) as u64;
+            let replicas = shards.len().max(1) as u64;
+            let budget =
+                (node.settings.journal_bytes / replicas).min(node.disk.room.usage().log_bytes(replicas));
             for (shard, index) in stored {
                 if let Some(index) = shard.machine.log.checkpointed(index, budget) {
                     shard.replica.compact(index).await;

@@ -164,7 +164,7 @@ impl Node {
         self.unstage(staged).await
     }
 
-    /// Stores one page of a snapshot. False if it does not continue the pages before.
+    /// Stores one page of a snapshot. False if it does not continue the pages before, or the disk has no room for it.
     async fn stage(
         &self,
         shard: &Shard,
@@ -172,6 +172,10 @@ impl Node {
         rows: Vec<(Bytes, Bytes)>,
     ) -> Result<bool, Broken> {
         let mut staging = shard.staging.lock().await;
+        let bytes: usize = rows.iter().map(|(key, value)| key.len() + value.len()).sum();
+        if !self.disk.room.usage().takes_snapshot_page(bytes as u64) {
+            return self.unstage(staging.take()).await.map(|()| false);
+        }
         if page == 0 && !shard.machine.log.is_closed() {
             self.unstage(staging.replace(Staging { transfer, table: host::random(), pages: 0 })).await?;
         }
