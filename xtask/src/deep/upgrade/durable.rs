@@ -41,15 +41,18 @@ pub(super) fn upgrade(released: &Path, new: &Path, folder: &Path) -> Result<u64>
     until(RISES_WITHIN, || has_version(&store.status(ash)?, 2)).context("the version has not risen")?;
     store.settle(ash, "the version has risen to 2")?;
 
-    store.release_refuses(ash, Stop::Graceful)?;
-    store.release_refuses(cedar, Stop::Kill)?;
+    let files = [store.release_refuses(ash, Stop::Graceful)?, store.release_refuses(cedar, Stop::Kill)?];
     let late = store.release_joins()?;
     let Store { site, deposits, .. } = store;
     let mut receipts = deposits.stop()?;
     receipts.extend(late.stop()?);
-    deposits::audit(receipts, |key| {
+    let audited = deposits::audit(receipts, |key| {
         until(PATIENCE, || site.ask(new, ash, &["call", "accounts", "balance", "--key", key]))
-    })
+    })?;
+    println!("{audited} deposits were acknowledged, and each was applied once");
+    // Last, so that a failure also shows whether the changes did harm.
+    files.iter().try_for_each(|[before, after]| are_unchanged(before, after))?;
+    Ok(audited)
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -117,7 +120,9 @@ impl Store<'_> {
     }
 
     /// The release does not open the upgraded store of this node, and the new build opens it afterwards.
-    fn release_refuses(&mut self, id: &str, stop: Stop) -> Result<()> {
+    ///
+    /// Returns the files before and after the release ran.
+    fn release_refuses(&mut self, id: &str, stop: Stop) -> Result<[Files; 2]> {
         self.stop(id, stop)?;
         let folder = self.site.data_dir(id).join("durable");
         let before = files(&folder)?;
@@ -129,9 +134,10 @@ impl Store<'_> {
         until(OBSERVED, refusal)
             .with_context(|| format!("the release has not refused the store of `{id}`"))?;
         self.site.stop(id)?;
-        are_unchanged(&before, &files(&folder)?)?;
+        let after = files(&folder)?;
         self.start(id, Run::New)?;
-        self.settle(id, &format!("{id}: {stop:?}, and the release refuses its unchanged files"))
+        self.settle(id, &format!("{id}: {stop:?}, and the release refuses its files"))?;
+        Ok([before, after])
     }
 
     /// A released node with an empty folder gets no replica. Returns the deposits that go through it.
