@@ -237,7 +237,8 @@ impl Site<'_> {
         let mut node = self.place.spawn(id, "", command);
         node.port = node.process.line_with(LISTENS).await.replace(LISTENS, "");
         let ping = from_runbooks("ping --ready", &[]);
-        eventually("the node is ready", async || node.run(&ping).await.success).await;
+        let is_ready = async || Some(node.run(&ping).await).filter(|run| !run.success).map_or(Ok(()), Err);
+        testkit::until_ok(is_ready).await.unwrap_or_else(|run| panic!("`{id}` is not ready: {}", run.out));
         self.nodes.push(node);
     }
 
