@@ -92,10 +92,11 @@ impl DurableLayer {
         self.backups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether this node has store files that are not open, so that it cannot report on them.
+    /// Whether this node may have store files that are not open, so that it cannot report on them.
     async fn has_closed_files(&self) -> bool {
         let service = self.service.clone();
-        self.base.data_dir.is_some() && host::blocking(move || service.has_files()).await.unwrap_or(true)
+        let look = || tokio::time::timeout(LISTED_WITHIN, host::blocking(move || service.has_files()));
+        self.base.data_dir.is_some() && !matches!(look().await, Ok(Ok(false)))
     }
 }
 
@@ -166,4 +167,6 @@ impl Layer for DurableLayer {
 
 /// After this an election is faster.
 const HAND_OVER_MAX: Duration = Duration::from_secs(2);
+/// Readiness must be reported even while the disk has stalled.
+const LISTED_WITHIN: Duration = Duration::from_secs(1);
 const LOG: &str = "clusterluck::layers::durable";

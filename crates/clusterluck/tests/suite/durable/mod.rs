@@ -1,5 +1,6 @@
 //! Durable servers, on whole nodes in the simulation.
 
+mod audits;
 mod backups;
 #[path = "../../../examples/world/bank.rs"]
 mod bank;
@@ -12,9 +13,12 @@ mod faults;
 mod golden;
 mod handles;
 mod isolation;
+mod last_record;
 mod limits;
 mod notebook;
 mod observing;
 mod operations;
 mod registers;
 mod reminders;
+mod stalls;
+mod versions;

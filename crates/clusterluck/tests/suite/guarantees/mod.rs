@@ -4,6 +4,7 @@ mod calls;
 mod locks;
 mod membership;
 mod names;
+mod stalls;
 mod tables;
 
 use clusterluck::Cluster;
