@@ -20,6 +20,7 @@ use openraft::{ChangeMembers, LinearizerOption, Precondition, RaftMetrics, ReadP
 use tokio::time::{sleep, timeout};
 
 use super::network::{Network, answer};
+use super::plausible;
 use super::quiet::{Quiet, quiet};
 use super::{AnyData, Command, LogStore, MachineStore, Node, Raft, Types, settings};
 use crate::{
@@ -267,6 +268,9 @@ impl Driver {
     pub(crate) fn handle(&self, request: Request) -> BoxFuture<'_, Result<Response, Error>> {
         quiet(async {
             self.admit(matches!(&request, Request::Append { entries, .. } if !entries.is_empty())).await?;
+            if !self.is_plausible(&request) {
+                return Err(Error::invalid("no replica can have sent this request"));
+            }
             answer(&self.raft, request).await
         })
     }
@@ -278,7 +282,8 @@ impl Driver {
     ) -> BoxFuture<'_, Result<Vote, Error>> {
         quiet(async move {
             let is_from_later_term = snapshot.applied.position.is_some_and(|last| last.term > vote.term);
-            if !vote.committed || vote.term.leader == self.id() || is_from_later_term {
+            let is_sound = !is_from_later_term && plausible::is_sound(vote, &snapshot.applied);
+            if !vote.committed || vote.term.leader == self.id() || !is_sound {
                 return Err(Error::invalid("no leader can have sent this snapshot"));
             }
             self.admit(false).await?;
@@ -299,6 +304,13 @@ impl Driver {
 
     pub(crate) fn pressure(&self) -> Pressure {
         self.machine.pressure()
+    }
+
+    fn is_plausible(&self, request: &Request) -> bool {
+        let progress = self.progress.borrow();
+        let (term, committed) =
+            (Vote::from_raft(progress.vote).term, progress.local_committed.map(Position::from_raft));
+        plausible::is_in_range(request) && !committed.is_some_and(|at| plausible::rewrites(request, term, at))
     }
 
     /// openraft queues all requests while it waits for the disk, and their senders retry.

@@ -5,6 +5,7 @@ mod driver;
 mod log;
 mod machine;
 mod network;
+mod plausible;
 mod quiet;
 mod runtime;
 
