@@ -120,6 +120,10 @@ impl<R: Read> Frames<R> {
         }
         let records: Vec<Record> =
             postcard::from_bytes(&frame).map_err(|_| self.damaged("a record is malformed"))?;
+        let mut later = records.iter().rev().enumerate();
+        if later.any(|(after, record)| matches!(record, Record::End { next_number } if after > 0 || *next_number > NUMBER_MAX)) {
+            return Err(self.damaged("its end is malformed"));
+        }
         self.offset = self.hasher.count();
         if matches!(records.last(), Some(Record::End { .. })) && self.read(1).is_ok() {
             return Err(self.damaged("data follows the end of the backup"));
@@ -207,4 +211,6 @@ impl Rebuilt {
 }
 
 const FRAME_BYTES_MAX: usize = 8 * TURN_BYTES_MAX;
+/// The restored store must have room to count on.
+const NUMBER_MAX: u64 = 1 << 62;
 const PROGRESS_BYTES: u64 = 8 << 20;

@@ -99,3 +99,21 @@ const HEARTBEAT: Duration = Duration::from_millis(200);
 const SILENCE: Duration = Duration::from_millis(800);
 /// One missed heartbeat, from a leader whose connection has closed.
 const SILENCE_DISCONNECTED: Duration = Duration::from_millis(250);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quorum_is_more_than_half_of_each_set() {
+        let elects = |sizes: &[u64], chosen: u64| {
+            let sets: Vec<_> = sizes.iter().map(|size| (0..*size).map(ReplicaId).collect()).collect();
+            has_quorum(&sets, |id| id.0 < chosen)
+        };
+        for (sizes, quorum) in
+            [(&[1][..], 1), (&[2], 2), (&[3], 2), (&[4], 3), (&[5], 3), (&[3, 5], 3), (&[5, 1], 3)]
+        {
+            assert!(elects(sizes, quorum) && !elects(sizes, quorum - 1), "{sizes:?}");
+        }
+    }
+}

@@ -189,3 +189,6 @@ pub(super) fn size(entry: &Entry) -> usize {
 
 /// What an entry takes besides its command.
 const ENTRY_BYTES: usize = 64;
+
+#[cfg(test)]
+mod tests;

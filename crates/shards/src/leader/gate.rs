@@ -57,15 +57,19 @@ impl<R: Release> Gate<R> {
     pub(crate) fn new(rows: Arc<Rows>, health: Health, generation: u64) -> Result<Self, Broken> {
         let stored = rows.read(|view| view.get(&rows::COUNTERS))?;
         let counters: Counters = stored.map(|stored| health.decode(&stored)).transpose()?.unwrap_or_default();
+        let Counters { time_ms, next_number, keys, outbox_bytes } = counters;
+        if [time_ms, next_number, keys, outbox_bytes].into_iter().any(|counter| counter > COUNTER_MAX) {
+            return Err(health.fail("the counters of a shard are out of range"));
+        }
         // A generation holds the time of its recovery. So no number is given out again, even if no replica has survived.
-        let next_number = counters.next_number.max(1 + (generation >> 6));
+        let next_number = next_number.max(1 + (generation >> 6));
         Ok(Self {
             rows,
             health,
             batches: VecDeque::new(),
             counters,
             numbers: Arc::new(AtomicU64::new(next_number)),
-            began: (counters.time_ms, Instant::now()),
+            began: (time_ms, Instant::now()),
         })
     }
 
@@ -216,4 +220,9 @@ impl<R> fmt::Debug for Gate<R> {
 /// With a batch of about 1 MiB, this bounds the memory of a leader whose disks or followers are slow.
 const BATCHES_MAX: Limit = Limit::new("batches of the gate", 4, 1);
 const BATCH_BYTES: Limit = Limit::new("bytes of a batch", BATCH_BYTES_MAX, 64);
+/// No counter gets near it by counting, and adding to it cannot overflow.
+const COUNTER_MAX: u64 = u64::MAX / 2;
 const RELEASE_BYTES: usize = 128;
+
+#[cfg(test)]
+mod tests;

@@ -114,7 +114,7 @@ impl Node {
         let counters: Counters =
             counters.map(|counters| health.decode(&counters)).transpose()?.unwrap_or_default();
         // The numbers of lost writes are not given out again.
-        let counters = Counters { next_number: counters.next_number + (1 << 32), ..counters };
+        let counters = Counters { next_number: counters.next_number.saturating_add(1 << 32), ..counters };
         rows.overwrite(vec![(rows::COUNTERS, Some(encode(&counters))), (rows::REPLICATED, None)]);
         self.start_replica(health.blocking(move || disk.refound(number, head)).await?).await?;
         Ok(true)
@@ -143,3 +143,6 @@ pub(crate) fn has_quorum(survivors: &BTreeMap<&NodeId, Survivor>, doubting: &BTr
 }
 
 const WITHIN: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests;

@@ -65,7 +65,7 @@ impl<E> Environment<E> {
     pub fn next_until(&mut self, end: u64) -> Option<E> {
         let due = self.queue.first_entry().filter(|entry| entry.key().0 <= end);
         self.now = due.as_ref().map_or(end, |entry| entry.key().0);
-        due.map(|entry| entry.remove())
+        Some(due?.remove())
     }
 
     /// The scheduled events, in order.

@@ -1,0 +1,180 @@
+//! The gate against a model: a map of all submitted writes, and the order of the releases.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::disk::{Disk, Head};
+use crate::format::StoreInfo;
+
+/// A release of this many bytes. It must not leave before so many submissions are committed.
+#[derive(Debug, PartialEq)]
+struct Waits(usize, u64);
+
+impl Release for Waits {
+    fn bytes(&self) -> usize {
+        self.0
+    }
+}
+
+/// Runs a test with the gate of an empty shard.
+fn with_gate(test: impl AsyncFnOnce(Gate<Waits>)) {
+    let _process = storage::sim::Disk::new(1).mount().enter();
+    let node = "a".parse().unwrap();
+    let (disk, _) = Disk::open(Path::new("/durable"), &node).unwrap();
+    let heads = BTreeMap::from([(0, Head::founding(0, &node))]);
+    let machine = disk.join(StoreInfo { id: 7, shards: 1, copies: 1 }, heads).unwrap().remove(0);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    runtime.unwrap().block_on(async { test(successor(&machine.rows, &disk.health, 0)).await });
+}
+
+fn successor(rows: &Arc<Rows>, health: &Health, generation: u64) -> Gate<Waits> {
+    Gate::new(Arc::clone(rows), health.clone(), generation).unwrap()
+}
+
+fn apply(gate: &mut Gate<Waits>, entry: Entry) -> Vec<Waits> {
+    entry.0.iter().for_each(|entry| gate.rows.overwrite(postcard::from_bytes(entry).unwrap()));
+    gate.committed()
+}
+
+fn commit(gate: &mut Gate<Waits>) -> Vec<Waits> {
+    let entry = gate.dispatch().unwrap();
+    apply(gate, entry)
+}
+
+fn row(number: u8) -> Bytes {
+    vec![b'r', number].into()
+}
+
+fn write_of(bytes: usize) -> Vec<Write> {
+    vec![(row(0), Some(vec![0; bytes - row(0).len()].into()))]
+}
+
+/// Each submission sets or deletes a row, and stores its own number in the counters.
+#[derive(Default)]
+struct Model {
+    rows: BTreeMap<Bytes, Bytes>,
+    /// The last submission that has written each row.
+    writers: BTreeMap<u8, u64>,
+    submitted: u64,
+    waiting: usize,
+    in_flight: Option<Entry>,
+}
+
+impl Model {
+    fn committed(gate: &Gate<Waits>) -> u64 {
+        successor(&gate.rows, &gate.health, 0).counters.keys
+    }
+
+    fn step(&mut self, gate: &mut Gate<Waits>, (kind, number): (u8, u8)) {
+        match kind {
+            0..=2 => {
+                self.submitted += 1;
+                gate.counters.keys = self.submitted;
+                self.writers.insert(number, self.submitted);
+                let value = (kind > 0).then(|| encode(&self.submitted));
+                self.rows.remove(&row(number));
+                self.rows.extend(value.clone().map(|value| (row(number), value)));
+                // A large release closes its batch.
+                let bytes = if kind == 2 { BATCH_BYTES_MAX } else { 0 };
+                gate.submit(vec![(row(number), value)], [Waits(bytes, self.submitted)]);
+                self.waiting += 1;
+            }
+            3 => {
+                let writer = self.writers.get(&number).copied().unwrap_or(0);
+                let waits = gate.await_row(&row(number), || Waits(0, writer));
+                assert_eq!(waits, writer > Self::committed(gate));
+                self.waiting += usize::from(waits);
+            }
+            _ => match self.in_flight.take() {
+                None => self.in_flight = gate.dispatch(),
+                Some(entry) => {
+                    let released = apply(gate, entry);
+                    assert!(released.iter().all(|Waits(_, needs)| *needs <= Self::committed(gate)));
+                    self.waiting -= released.len();
+                }
+            },
+        }
+        let rows: Vec<_> = self.rows.clone().into_iter().collect();
+        assert_eq!(gate.scan(b"r", b"s", 100).unwrap().rows, rows);
+        assert_eq!(gate.first(row(0), b"s").unwrap().as_ref(), rows.first());
+        assert_eq!(
+            gate.get::<u64>(&row(number)).unwrap().map(|n| encode(&n)).as_ref(),
+            self.rows.get(&row(number))
+        );
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+    #[test]
+    fn reads_see_every_write_and_no_release_leaves_before_its_writes(
+        steps in proptest::collection::vec((0..7_u8, 0..4_u8), 0..80),
+    ) {
+        with_gate(async |mut gate| {
+            let mut model = Model::default();
+            steps.into_iter().chain([(4, 0); 162]).for_each(|step| model.step(&mut gate, step));
+            assert_eq!((model.waiting, Model::committed(&gate)), (0, model.submitted));
+        });
+    }
+}
+
+#[test]
+fn a_batch_takes_writes_up_to_its_limit_and_counts_its_releases() {
+    for (excess, batches) in [(0, 1), (1, 2)] {
+        with_gate(async |mut gate| {
+            gate.submit(write_of(100), [Waits(7, 0)]);
+            gate.submit(write_of(BATCH_BYTES_MAX - 107 - RELEASE_BYTES + excess), []);
+            assert_eq!(gate.batches.len(), batches);
+        });
+    }
+}
+
+#[test]
+fn a_gate_is_full_with_four_batches_and_hands_back_all_releases_at_its_end() {
+    with_gate(async |mut gate| {
+        for _ in 0..BATCHES_MAX.get() {
+            assert!(!gate.is_full());
+            gate.submit(Vec::new(), [Waits(BATCH_BYTES_MAX, 0)]);
+        }
+        assert!(gate.is_full());
+        assert_eq!((gate.abandon().len(), gate.abandon().len()), (BATCHES_MAX.get(), 0));
+    });
+}
+
+#[test]
+fn a_read_waits_for_a_confirmation_that_begins_after_it() {
+    with_gate(async |mut gate| {
+        gate.submit(Vec::new(), [Waits(0, 1)]);
+        let entry = gate.dispatch().unwrap();
+        gate.submit(Vec::new(), [Waits(0, 2)]);
+        assert_eq!(entry.0, None);
+        assert_eq!([apply(&mut gate, entry), commit(&mut gate)], [[Waits(0, 1)], [Waits(0, 2)]]);
+    });
+}
+
+#[test]
+fn the_next_leader_continues_the_time_and_the_numbers() {
+    with_gate(async |mut gate| {
+        assert_eq!([gate.next_number(), gate.numbers().fetch_add(1, Ordering::Relaxed)], [1, 2]);
+        tokio::time::advance(Duration::from_millis(70)).await;
+        gate.save_time();
+        commit(&mut gate);
+        tokio::time::advance(Duration::from_secs(9)).await;
+        let next = successor(&gate.rows, &gate.health, 0);
+        tokio::time::advance(Duration::from_millis(5)).await;
+        assert_eq!((next.time_ms(), next.next_number()), (75, 3));
+        assert_eq!(successor(&gate.rows, &gate.health, 100 << 6).next_number(), 101);
+    });
+}
+
+#[test]
+fn the_first_row_is_found_behind_many_deleted_ones() {
+    with_gate(async |mut gate| {
+        gate.submit((0..=200).map(|number| (row(number), (number == 200).then(Bytes::new))).collect(), []);
+        assert_eq!(gate.first(row(0), b"s").unwrap(), Some((row(200), Bytes::new())));
+    });
+}
