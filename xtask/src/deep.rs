@@ -3,6 +3,7 @@
 mod fuzz;
 mod liveness;
 mod miri;
+mod mutants;
 mod runbooks;
 mod sim;
 mod upgrade;
@@ -38,6 +39,8 @@ enum Kind {
     Fuzz,
     /// The tests of the crates without I/O under miri (nightly with the miri component)
     Miri,
+    /// Mutants of the gate, receipts, the outbox, the journal and quorum arithmetic (cargo-mutants)
+    Mutants,
     /// Rolling upgrades from the latest release to today's build, with calls, tables, locks and durable servers under load
     Upgrade,
     /// Elections among lock voters of the latest release and of today's build
@@ -55,7 +58,7 @@ pub(crate) struct Arguments {
     /// Everything random in the run derives from it
     #[arg(long, default_value = "1")]
     seed: NonZeroU32,
-    /// Run only the miri packages or fuzz targets whose name contains this; for `upgrade`, only `traffic` or `durable`
+    /// Run only the miri packages, fuzz targets or mutated parts whose name contains this; for `upgrade`, only `traffic` or `durable`
     #[arg(long, default_value = "")]
     only: String,
     /// For the simulators: run exactly this many seeds, and fail if the time runs out first
@@ -70,8 +73,8 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let seed = arguments.seed.get();
     let only = &arguments.only;
     ensure!(
-        only.is_empty() || matches!(arguments.kind, Kind::Fuzz | Kind::Miri | Kind::Upgrade),
-        "--only is for fuzz, miri and upgrade"
+        only.is_empty() || matches!(arguments.kind, Kind::Fuzz | Kind::Miri | Kind::Mutants | Kind::Upgrade),
+        "--only is for fuzz, miri, mutants and upgrade"
     );
     let seeds = arguments.seeds.map(NonZeroU64::get);
     let verdict = match arguments.kind {
@@ -85,6 +88,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         Kind::Liveness => liveness::run(root, limit, seed)?,
         Kind::Fuzz => fuzz::run(root, limit, seed, only)?,
         Kind::Miri => miri::run(root, limit, seed, only)?,
+        Kind::Mutants => mutants::run(root, limit, only)?,
         Kind::Runbooks => runbooks::run(root, limit)?,
         Kind::Upgrade => upgrade::run(root, limit, &arguments.prebuilt, only)?,
         Kind::MixedVoters => upgrade::mixed_voters(root, limit, &arguments.prebuilt)?,
