@@ -26,7 +26,13 @@
 //! - [`server`] is the node's end. It receives the commands and executes them.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+// The fuzz target shares its decoders with `corpus`, and knows this crate by its name.
+#[cfg(test)]
+extern crate self as control;
+
 mod client;
+#[cfg(test)]
+mod corpus;
 mod health;
 pub mod metrics;
 mod node;

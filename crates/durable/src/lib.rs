@@ -24,9 +24,18 @@
 //!   `backup` is a feature with its own rows and operations. The crate [`shards`] replicates the rows.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+// The fuzz targets share `decoders`, and know this crate by its name.
+#[cfg(test)]
+extern crate self as durable;
+
 mod address;
 mod backup;
 mod client;
+#[cfg(test)]
+mod corpus;
+#[cfg(test)]
+#[path = "../tests/decoders/mod.rs"]
+mod decoders;
 mod effects;
 mod error;
 mod kind;

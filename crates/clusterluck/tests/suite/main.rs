@@ -9,6 +9,8 @@ mod cluster;
 #[path = "../common/mod.rs"]
 mod common;
 mod control;
+#[cfg(all(feature = "durable", feature = "locks", feature = "sim", feature = "table"))]
+mod corpus;
 #[cfg(feature = "sim")]
 mod cut_link;
 mod dns;

@@ -1,5 +1,6 @@
 //! Groups in memory, on virtual time.
 
+mod corpus;
 mod doubt;
 mod elections;
 mod group;

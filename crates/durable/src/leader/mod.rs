@@ -7,6 +7,8 @@ mod expiry;
 mod leaders;
 pub(crate) mod mailbox;
 mod queries;
+#[cfg(test)]
+pub(crate) mod testing;
 
 use std::sync::{Arc, Mutex, MutexGuard};
 

@@ -189,3 +189,6 @@ const PAGE_ROWS: Limit = Limit::new("rows of a page of the outbox", 256, 1);
 const SEND_WITHIN: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const ROOM_CHECK: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+mod tests;

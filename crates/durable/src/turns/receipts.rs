@@ -122,6 +122,9 @@ pub(super) fn write_receipt(state: &State, answer: &Answer, writes: &mut Vec<Wri
 const IDEMPOTENCY_KEY_LIFE: Duration = Duration::from_secs(24 * 3_600);
 
 #[cfg(test)]
+mod stored;
+
+#[cfg(test)]
 mod tests {
     use keyed::Key;
 

@@ -3,6 +3,7 @@
 
 mod changes;
 mod common;
+mod corpus;
 mod deadlines;
 mod founders;
 mod golden;

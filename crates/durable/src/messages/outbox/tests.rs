@@ -1,0 +1,136 @@
+//! The outbox of a real leader, which sends to a second shard.
+
+use genserver::Tagged;
+use tokio::time::sleep;
+
+use super::*;
+use crate::kind::Kind;
+use crate::leader::testing::{key_in, with_leader};
+use crate::registers::Register;
+use crate::store::Caller;
+use crate::wire::BackupStep;
+
+/// No server handles it, so it stays in its inbox.
+fn message(to: &Key, bytes: usize) -> Message {
+    Message {
+        to: to.clone(),
+        message: Tagged { tag: "m".to_owned(), version: 1, body: vec![0; bytes].into() },
+    }
+}
+
+fn try_prepare(leader: &Leader, sender: (&Key, bool), message: &Message) -> Result<Outgoing, Failure> {
+    prepare(leader, &leader.state(), sender, std::slice::from_ref(message))
+}
+
+/// Commits a turn that sends these messages. Without `forwards`, its leader ends before it forwards them.
+fn turn(leader: &Leader, messages: &[Message], forwards: bool) {
+    let mut state = leader.state();
+    let outgoing = prepare(leader, &state, (&key_in(leader, 0, "sender"), false), messages).ok().unwrap();
+    let (writes, releases) = send(&mut state, outgoing);
+    leader.submit(&mut state, writes, releases.into_iter().filter(|_| forwards));
+}
+
+/// The total of the counters, and the estimate for shard 1.
+fn queued(leader: &Leader) -> (u64, Option<u64>) {
+    let state = leader.state();
+    (state.gate.counters.outbox_bytes, state.outbox.queued.get(&1).copied())
+}
+
+async fn received(caller: &Caller, key: &Key) -> u64 {
+    caller.kind::<Register>(key.kind()).key(key.name()).inspect().await.unwrap().pending.len() as u64
+}
+
+/// Shard 1 accepts no messages between `Pause` and `Resume`.
+async fn backup(leader: &Leader, step: BackupStep) {
+    let (client, step) = (&leader.node.client, Operation::Backup(1, step));
+    client.send(leader.term.store.id, 1, &step, Instant::now() + SEND_WITHIN).await.unwrap();
+}
+
+#[test]
+fn messages_are_kept_and_counted_until_their_shard_accepts_them() {
+    with_leader(async |leader, caller| {
+        let to = key_in(leader, 1, "$r");
+        let bytes = encode(&message(&to, 9)).len() as u64;
+        backup(leader, BackupStep::Pause).await;
+        for count in [2, PAGE_ROWS.get()] {
+            turn(leader, &vec![message(&to, 9); count], true);
+            sleep(SEND_WITHIN / 5 * 3).await;
+        }
+        let count = PAGE_ROWS.get() as u64 + 2;
+        assert_eq!((received(&caller, &to).await, queued(leader)), (0, (count * bytes, Some(count * bytes))));
+        backup(leader, BackupStep::Resume).await;
+        sleep(SEND_WITHIN).await;
+        assert_eq!((received(&caller, &to).await, queued(leader)), (count, (0, None)));
+        assert_eq!(leader.state().gate.first(outbox(1, 0), b"P").unwrap(), None);
+
+        // The next task must pass over the deleted rows.
+        turn(leader, &[message(&to, 9)], true);
+        sleep(SEND_WITHIN).await;
+        assert_eq!((received(&caller, &to).await, queued(leader)), (count + 1, (0, None)));
+        assert!(leader.state().outbox.forwarding.is_empty());
+    });
+}
+
+#[test]
+fn a_new_leader_forwards_what_the_last_one_has_left() {
+    with_leader(async |leader, caller| {
+        let to = key_in(leader, 1, "$r");
+        turn(leader, &[message(&to, 9)], false);
+        sleep(SEND_WITHIN).await;
+        let before = queued(leader);
+        leader.state().outbox = Outbox::default();
+        resume(leader).unwrap();
+        assert_eq!(queued(leader), before);
+        sleep(SEND_WITHIN).await;
+        assert_eq!((received(&caller, &to).await, queued(leader)), (1, (0, None)));
+    });
+}
+
+#[test]
+fn a_full_outbox_rejects_only_messages_to_a_shard_that_lags() {
+    with_leader(async |leader, _| {
+        let message = message(&key_in(leader, 1, "$r"), 9);
+        let fits = (64 << 20) - encode(&message).len() as u64;
+        for (total, lag, is_accepted) in
+            [(fits, fits, true), (fits + 1, 256 << 10, true), (fits + 1, (256 << 10) + 1, false)]
+        {
+            leader.state().gate.counters.outbox_bytes = total;
+            leader.state().outbox.queued = [(0, total), (1, lag)].into();
+            assert_eq!(
+                try_prepare(leader, (&message.to, false), &message).is_ok(),
+                is_accepted,
+                "{total} {lag}"
+            );
+        }
+    });
+}
+
+#[test]
+fn a_full_inbox_accepts_only_a_draining_sender_that_it_waits_for() {
+    with_leader(async |leader, _| {
+        let [to, awaited, other] = ["to", "awaited", "other"].map(|kind| key_in(leader, 1, kind));
+        leader.state().outbox.full.insert(to.clone(), vec![awaited.clone()]);
+        let sends = |sender| try_prepare(leader, sender, &message(&to, 9));
+        assert!(sends((&to, true)).is_ok() && sends((&awaited, true)).is_ok());
+        for sender in [(&to, false), (&awaited, false), (&other, true)] {
+            assert!(
+                matches!(sends(sender), Err(Failure::FullInbox(keys)) if keys == [to.clone(), awaited.clone()])
+            );
+        }
+    });
+}
+
+#[test]
+fn an_inbox_is_reported_as_full_until_it_has_room() {
+    with_leader(async |leader, caller| {
+        leader.node.add_kind("small", Arc::new(Kind::new(|_| Register::default()).inbox(1))).unwrap();
+        let (to, full) =
+            (key_in(leader, 1, "small"), || leader.state().outbox.full_inboxes().collect::<Vec<_>>());
+        turn(leader, &[message(&to, 9)], true);
+        sleep(ROOM_CHECK * 3).await;
+        assert_eq!(full(), [Problem::FullInbox { key: to.to_string() }]);
+        caller.kind::<Register>("small").key(to.name()).discard_failing().await.unwrap();
+        sleep(ROOM_CHECK * 2).await;
+        assert_eq!(full(), []);
+    });
+}

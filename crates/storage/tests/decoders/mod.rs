@@ -1,0 +1,54 @@
+//! Opens write-ahead logs with arbitrary damage, for the tests here and for the fuzz target.
+#![expect(clippy::unwrap_used, reason = "test support fails by panicking")]
+
+use std::path::Path;
+
+use storage::sim::Disk;
+use storage::{Checksums, WriteAheadLog};
+
+/// The first byte selects the layout. Each further four are a step that writes to the log, or damages it afterwards. The log must
+/// not return a record that was not written, unless a checksum is forged. Returns whether it opens.
+pub(crate) fn write_ahead(script: &[u8]) -> bool {
+    let Some((layout, steps)) = script.split_first() else { return false };
+    let (path, disk, steps) = (Path::new("/log"), Disk::new(0), steps.as_chunks().0);
+    let steps =
+        steps.iter().map(|&[kind, low, high, byte]| (kind, u16::from_le_bytes([low, high]).into(), byte));
+    let _entered = disk.mount().enter();
+    let checksums = if layout % 2 == 0 { Checksums::PerRecord } else { Checksums::PerSector };
+    WriteAheadLog::create_with(path, OWNER, 24 << 10, checksums).unwrap();
+    let (mut log, mut written) = WriteAheadLog::open(path, OWNER, 0).unwrap();
+    log.begin(1);
+    for (kind, length, byte) in steps.clone() {
+        if kind == APPEND && log.append(&vec![byte; length]).unwrap() {
+            written.push(vec![byte; length]);
+        } else if kind == BEGIN {
+            log.begin(log.epoch() + 1);
+            written.clear();
+        }
+    }
+    disk.corrupt(path, |file| steps.clone().for_each(|step| damage(file, step))).unwrap();
+    let Ok((_, records)) = WriteAheadLog::open(path, OWNER, log.epoch()) else { return false };
+    assert!(written.starts_with(&records) || steps.clone().any(|(kind, ..)| kind == FORGE));
+    true
+}
+
+fn damage(file: &mut Vec<u8>, (kind, at, byte): (u8, usize, u8)) {
+    match (kind, file.chunks_exact_mut(512).nth(at)) {
+        (FLIP, _) => file.get_mut(at).into_iter().for_each(|old| *old ^= byte),
+        (FILL, Some(sector)) => sector.fill(byte),
+        (FORGE, Some(sector)) => {
+            let checksum = xxhash_rust::xxh3::xxh3_64(&sector[8..]) ^ OWNER ^ (512 * at as u64);
+            sector[..8].copy_from_slice(&checksum.to_le_bytes());
+        }
+        (TRUNCATE, _) => file.truncate(at),
+        _ => {}
+    }
+}
+
+const OWNER: u64 = 7;
+const APPEND: u8 = 0;
+const BEGIN: u8 = 1;
+const FLIP: u8 = 2;
+const FILL: u8 = 3;
+const FORGE: u8 = 4;
+const TRUNCATE: u8 = 5;

@@ -1,0 +1,8 @@
+#![no_main]
+
+#[path = "../../crates/consensus/tests/decoders/mod.rs"]
+mod decoders;
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    decoders::requests(bytes);
+});
