@@ -37,7 +37,8 @@ fn seeds_repeat_on_another_thread_and_in_another_process() {
         world.nemesis(Faults::all(), SECOND).await;
         Ok(())
     });
-    let repeated = if std::env::var_os(CHILD).is_some() { 0 } else { 8 };
+    // The digest of the other process covers all seeds, so only the first ones run a third time.
+    let repeated = if std::env::var_os(CHILD).is_some() { 0 } else { 2 };
     let summary = simulation.self_check(repeated).run(0..8);
     assert!(summary.faults.len() > 3, "{summary}");
     assert_repeats_in_another_process(summary.digest);
@@ -188,7 +189,10 @@ fn found(story: Story, faults: &[Fault], sabotage: fn()) -> String {
             Ok(())
         }
     });
-    simulation.self_check(0).shrinking_runs(0).try_run(0..200).unwrap_err().rule().to_owned()
+    // One seed at a time, because `try_run` would start further seeds beside the failing one, and repeat that.
+    let simulation = simulation.self_check(0);
+    let failure = (0..200).find_map(|seed| simulation.survey(seed..seed + 1).1.pop()).expect("a seed fails");
+    failure.message.split_once(':').unwrap().0.to_owned()
 }
 
 #[test]
