@@ -203,6 +203,7 @@ mod tests {
     fn no_voter_is_given_up_without_a_replacement() {
         assert_eq!(step("ab", "abc", "abc", ""), Step::Rest);
         assert_eq!(step("", "abc", "abc", ""), Step::Rest);
+        assert_eq!(step_to(2, "a", "ab", "abc", ""), Step::SetVoters(ids("ab")), "a live voter stays");
     }
 
     #[test]
@@ -239,6 +240,7 @@ mod tests {
 
     #[test]
     fn a_new_replication_factor_adds_or_removes_voters() {
+        assert_eq!(Layout::default().copies(StoreInfo { id: 1, shards: 1, copies: 3 }), 3);
         assert_eq!(step_to(5, "abcde", "abcDE", "abc", ""), add("abc", "de"));
         assert_eq!(step_to(3, "abcde", "abcde", "abcde", ""), Step::SetVoters(ids("abc")));
         assert_eq!(step_to(1, "bac", "abc", "abc", ""), Step::SetVoters(ids("ab")));

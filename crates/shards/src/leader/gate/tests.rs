@@ -152,7 +152,9 @@ fn a_read_waits_for_a_confirmation_that_begins_after_it() {
         let entry = gate.dispatch().unwrap();
         gate.submit(Vec::new(), [Waits(0, 2)]);
         assert_eq!(entry.0, None);
+        assert!(!gate.is_empty());
         assert_eq!([apply(&mut gate, entry), commit(&mut gate)], [[Waits(0, 1)], [Waits(0, 2)]]);
+        assert!(gate.is_empty());
     });
 }
 
