@@ -31,8 +31,15 @@ pub(crate) fn run(root: &Path) -> Result<Outcome> {
     let targets = metadata.packages.iter().flat_map(|package| &package.targets);
     let names: Vec<&str> = targets.filter(|target| target.is_example()).map(|target| &*target.name).collect();
     check_names(&names)?;
-    // With the features of `cargo test --workspace`, which has built nearly all of them.
-    cargo::run(cargo(root).args(["build", "--workspace", "--examples", "--locked", "--quiet"]))?;
+    // With the features and the profile of `cargo test --workspace`, which has built nearly all of them.
+    cargo::run(cargo(root).args([
+        "build",
+        "--profile=test",
+        "--workspace",
+        "--examples",
+        "--locked",
+        "--quiet",
+    ]))?;
     let target = metadata.target_directory.as_std_path();
     let failures: Vec<String> = names
         .iter()

@@ -54,10 +54,11 @@ fn libraries(root: &Path) -> Result<Vec<OsString>> {
     let xtask = metadata.packages.iter().find(|package| package.name.as_str() == "xtask");
     let foreign = &xtask.context("xtask is in the workspace")?.dependencies;
 
-    // `--workspace` selects the features that the tests have, so that nothing is built twice.
+    // The features and the profile are those of the tests, so that nothing is built twice.
     let mut build = cargo(root);
     build.args([
         "build",
+        "--profile=test",
         "--workspace",
         "--example",
         "traffic",

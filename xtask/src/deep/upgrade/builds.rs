@@ -72,7 +72,15 @@ fn released_program(root: &Path, name: &str, package: &Path) -> Result<PathBuf> 
 
 fn new_program(root: &Path, name: &str) -> Result<PathBuf> {
     // With the features that the tests have: so most of it is built already.
-    cargo::run(cargo(root).args(["build", "--workspace", "--bin", "clusterluck", "--example", "traffic"]))?;
+    cargo::run(cargo(root).args([
+        "build",
+        "--profile=test",
+        "--workspace",
+        "--bin",
+        "clusterluck",
+        "--example",
+        "traffic",
+    ]))?;
     Ok(root.join(if name == "traffic" { "target/debug/examples" } else { "target/debug" }).join(name))
 }
 
