@@ -13,7 +13,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use netkernel::{Address, Connection};
+use netkernel::{Address, BoxFuture, Connection};
 
 use crate::cluster::Cluster;
 
@@ -45,8 +45,13 @@ impl Exporter {
     ///
     /// Dropping the future closes all connections.
     pub async fn serve(&mut self, cluster: &Cluster) {
-        self.0.serve(|connection| serve(connection, cluster.clone())).await;
+        self.0.serve(|connection| serve_boxed(connection, cluster.clone())).await;
     }
+}
+
+/// An `async fn` is compiled in the crate that awaits it. The box keeps hyper out of each program's build.
+fn serve_boxed(connection: Connection, cluster: Cluster) -> BoxFuture<'static, ()> {
+    Box::pin(serve(connection, cluster))
 }
 
 async fn serve(Connection { read, write, .. }: Connection, cluster: Cluster) {
