@@ -144,10 +144,10 @@ impl World {
     ///
     /// # Panics
     ///
-    /// Unless the rate is between 0.1 and 10.
+    /// Unless the rate is between 0.1 and 100.
     #[track_caller]
     pub fn set_clock_rate(&self, name: &str, rate: f64) {
-        assert!((0.1..=10.0).contains(&rate), "a clock's rate must be between 0.1 and 10, not {rate}");
+        assert!((0.1..=100.0).contains(&rate), "a clock's rate must be between 0.1 and 100, not {rate}");
         self.with(name, |state, machine| state.set_drift(machine, ((rate - 1.0) * 1e6).round() as i64));
     }
 

@@ -16,8 +16,8 @@ const HOUR: Duration = Duration::from_secs(3_600);
 /// Lets time pass on a paused node, with a fast clock, which is cheap to simulate. Then it has time to delete what has expired.
 async fn skip(site: &Site, time: Duration) {
     site.world.pause("n1");
-    site.world.set_clock_rate("n1", 10.0);
-    site.world.run_for(time / 10).await;
+    site.world.set_clock_rate("n1", 100.0);
+    site.world.run_for(time / 100).await;
     site.world.set_clock_rate("n1", 1.0);
     site.world.resume("n1");
     site.world.run_for(30 * SECOND).await;
@@ -37,7 +37,7 @@ fn an_idempotency_key_lasts_a_day() {
         assert_eq!(order().await??, ["x", "x"]);
         Ok(())
     };
-    Simulation::new(test).self_check(0).time_limit(3 * HOUR).run(0..1);
+    Simulation::new(test).self_check(0).time_limit(HOUR).run(0..1);
 }
 
 #[test]
