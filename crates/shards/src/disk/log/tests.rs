@@ -108,3 +108,19 @@ fn the_log_of_a_replica_that_no_longer_exists_is_deleted_at_the_start() {
     let state = disk.journal.state(stray).unwrap();
     assert_eq!((state.vote, state.last), (None, None));
 }
+
+#[test]
+fn a_membership_in_a_checkpoint_protects_the_replica_after_a_restart() {
+    let _process = Volume::new(6).mount().enter();
+    let files = found();
+    let change = Entry { payload: Payload::Membership(files.1.applied().membership), ..entry(1) };
+    files.1.log.write(LogWrite::Append(vec![change.clone()]), None);
+    files.0.journal.flush().unwrap();
+    files.1.apply(&change);
+    assert_eq!(
+        [(2, u64::MAX), (3, 1)].map(|(last, budget)| checkpoint(&files, last, budget)),
+        [None, Some(3)]
+    );
+    drop(files);
+    assert!(!open_as("a").unwrap().1[0].log.close_if_removed_at(0));
+}
