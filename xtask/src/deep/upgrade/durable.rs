@@ -41,7 +41,8 @@ pub(super) fn upgrade(released: &Path, new: &Path, folder: &Path) -> Result<u64>
     until(RISES_WITHIN, || has_version(&store.status(ash)?, 2)).context("the version has not risen")?;
     store.settle(ash, "the version has risen to 2")?;
 
-    let files = [store.release_refuses(ash, Stop::Graceful)?, store.release_refuses(cedar, Stop::Kill)?];
+    store.release_refuses(ash, Stop::Graceful)?;
+    store.release_refuses(cedar, Stop::Kill)?;
     let late = store.release_joins()?;
     let Store { site, deposits, .. } = store;
     let mut receipts = deposits.stop()?;
@@ -50,8 +51,6 @@ pub(super) fn upgrade(released: &Path, new: &Path, folder: &Path) -> Result<u64>
         until(PATIENCE, || site.ask(new, ash, &["call", "accounts", "balance", "--key", key]))
     })?;
     println!("{audited} deposits were acknowledged, and each was applied once");
-    // Last, so that a failure also shows whether the changes did harm.
-    files.iter().try_for_each(|[before, after]| are_unchanged(before, after))?;
     Ok(audited)
 }
 
@@ -119,10 +118,11 @@ impl Store<'_> {
         self.settle(via, &format!("the version stays 1 while {because}"))
     }
 
-    /// The release does not open the upgraded store of this node, and the new build opens it afterwards.
+    /// The release does not open the upgraded store of this node, and damages nothing.
     ///
-    /// Returns the files before and after the release ran.
-    fn release_refuses(&mut self, id: &str, stop: Stop) -> Result<[Files; 2]> {
+    /// It opens both databases before it reads the format, so redb rewrites their headers. But the new build verifies every page,
+    /// and would set damaged files aside.
+    fn release_refuses(&mut self, id: &str, stop: Stop) -> Result<()> {
         self.stop(id, stop)?;
         let folder = self.site.data_dir(id).join("durable");
         let before = files(&folder)?;
@@ -134,10 +134,10 @@ impl Store<'_> {
         until(OBSERVED, refusal)
             .with_context(|| format!("the release has not refused the store of `{id}`"))?;
         self.site.stop(id)?;
-        let after = files(&folder)?;
+        is_intact(&before, &files(&folder)?)?;
         self.start(id, Run::New)?;
         self.settle(id, &format!("{id}: {stop:?}, and the release refuses its files"))?;
-        Ok([before, after])
+        has_same_names(&before, &files(&folder)?)
     }
 
     /// A released node with an empty folder gets no replica. Returns the deposits that go through it.
@@ -211,9 +211,17 @@ fn files(folder: &Path) -> Result<Files> {
     Ok(found)
 }
 
-fn are_unchanged(before: &Files, after: &Files) -> Result<()> {
+fn has_same_names(before: &Files, after: &Files) -> Result<()> {
     ensure!(!before.is_empty(), "the store has no files");
-    match before.keys().chain(after.keys()).find(|path| before.get(*path) != after.get(*path)) {
+    ensure!(before.keys().eq(after.keys()), "the store now has the files {:?}", after.keys());
+    Ok(())
+}
+
+/// The same files exist, and only databases have changed.
+fn is_intact(before: &Files, after: &Files) -> Result<()> {
+    has_same_names(before, after)?;
+    let is_database = |path: &Path| path.extension().is_some_and(|extension| extension == "redb");
+    match before.keys().find(|path| !is_database(path) && before[*path] != after[*path]) {
         Some(path) => bail!("the release has changed {}", path.display()),
         None => Ok(()),
     }
@@ -239,7 +247,7 @@ mod tests {
     fn a_changed_a_new_and_a_missing_file_are_found() {
         let files =
             |named: &[(&str, u8)]| named.iter().map(|(name, byte)| (name.into(), vec![*byte])).collect();
-        let passes = |after| are_unchanged(&files(&[("a", 1), ("b", 2)]), &files(after)).is_ok();
+        let passes = |after| is_intact(&files(&[("a", 1), ("b", 2)]), &files(after)).is_ok();
         assert!(passes(&[("a", 1), ("b", 2)]));
         assert!(!passes(&[("a", 1), ("b", 3)]));
         assert!(!passes(&[("a", 1), ("b", 2), ("c", 3)]));
