@@ -5,10 +5,9 @@ use std::path::PathBuf;
 
 use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
 /// Why a request has no answer from its shard. An application's own error begins with the same two variants, so this list is closed.
-#[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum Error {
     /// No leader accepted the request. It did not take effect.
     #[error("not executed: {reason}")]
@@ -31,7 +30,7 @@ impl Error {
 }
 
 /// Why the replication factor was not changed. Only after [`Error::Unknown`] may it still change.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FactorError {
     /// It is not 1, 3 or 5.
@@ -63,7 +62,7 @@ pub enum FactorError {
 }
 
 /// Why the store cannot be opened on this node. Its files are unchanged.
-#[derive(Debug, Error)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
     /// The node has no data directory.

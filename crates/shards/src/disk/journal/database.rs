@@ -86,7 +86,7 @@ pub(super) fn write_changes(write: &WriteTransaction, changes: &[Change]) -> Res
             }
             Some(LogWrite::Vote(vote)) => drop(write.open_table(VOTES)?.insert(id, &encode(vote)[..])?),
             Some(LogWrite::Truncate { from }) => {
-                entries.retain_in((id, *from)..=(id, u64::MAX), |_, _| false)?
+                entries.retain_in((id, *from)..=(id, u64::MAX), |_, _| false)?;
             }
             Some(LogWrite::Purge(position)) => {
                 entries.retain_in((id, 0)..=(id, position.index), |_, _| false)?;

@@ -1,7 +1,7 @@
 use std::path::Path;
 
 use netkernel::host;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::idle;
 use crate::{Damage, Fault, Faults, Place, SECOND, run};
@@ -17,7 +17,7 @@ fn a_stalled_disk_holds_blocking_work_back_and_nothing_else() {
         });
         assert!(!writing.await? && !exists().await?);
         world.repair_disk("c1");
-        sleep(SECOND).await;
+        world.run_for(SECOND).await;
         assert!(exists().await?);
         Ok(())
     });
@@ -62,7 +62,9 @@ fn the_nemesis_restarts_no_process_after_a_fault_of_its_disk() {
     let summary = run(0..2, move |world| async move {
         let nodes = idle(&world, 1).await?;
         let nemesis = world.nemesis(Faults::only(kinds).each_once(), 5 * SECOND);
-        Ok(tokio::join!(nodes.on("c1", |_| sleep(6 * SECOND)), nemesis).0?)
+        let lives =
+            nodes.on("c1", |_| async { drop(timeout(6 * SECOND, std::future::pending::<()>()).await) });
+        Ok(tokio::join!(lives, nemesis).0?)
     });
     assert!(summary.faults.keys().eq(&kinds), "{:?}", summary.faults);
 }
