@@ -117,10 +117,11 @@ impl Disk {
 
     /// Drains the journal if that is due, and returns whether it was.
     pub(crate) fn drain_journal(&self, is_idle: bool) -> Result<bool, Broken> {
-        let checksums = if self.version() > 1 { Checksums::PerSector } else { Checksums::PerRecord };
-        let is_due = self.journal.needs_drain(is_idle) || self.journal.checksums() != checksums;
+        let layout =
+            Some(Checksums::PerSector).filter(|new| self.version() > 1 && self.journal.checksums() != *new);
+        let is_due = self.journal.needs_drain(is_idle) || layout.is_some();
         if is_due {
-            self.journal.drain(checksums)?;
+            self.journal.drain(layout)?;
         }
         Ok(is_due)
     }

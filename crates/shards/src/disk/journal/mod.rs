@@ -35,6 +35,8 @@ pub(crate) struct Journal {
     pub(super) checkpoint_wanted: Notify,
     /// Keeps the flushes in the order of the queue.
     writer: Mutex<Writer>,
+    /// A drain lets go of `writer` for a while, and no other may begin then. Take this first.
+    draining: Mutex<()>,
 }
 
 /// `journal.wal`, as it was opened.
@@ -52,6 +54,13 @@ struct Writer {
     has_filled: bool,
 }
 
+/// The first changes of an epoch, which the database has.
+#[derive(Clone, Copy)]
+struct Committed {
+    epoch: u64,
+    changes: usize,
+}
+
 /// A write of a replica. `None` deletes all that the replica has written.
 type Change = (ReplicaId, Option<LogWrite>);
 
@@ -67,8 +76,8 @@ impl Drop for Flusher {
 impl Journal {
     pub(super) fn new(file: DatabaseFile, database: Database, log: LogFile, health: Health) -> Self {
         let writer = Mutex::new(Writer { file: log, logged: Vec::new(), has_filled: false });
-        let (queue, queued, checkpoint_wanted) = Default::default();
-        Self { database: database.into(), file, health, queue, queued, checkpoint_wanted, writer }
+        let (queue, queued, checkpoint_wanted, draining) = Default::default();
+        Self { database: database.into(), file, health, queue, queued, checkpoint_wanted, writer, draining }
     }
 
     /// Commits the records that the log held when it was opened. If more may have followed, all `replicas` are in doubt. It blocks.
@@ -148,13 +157,16 @@ impl Journal {
 
     /// When this returns, all that was pushed before can be read. Flushes wait only for its last, small commit. It blocks.
     ///
-    /// It also gives the log the layout `checksums`, and enlarges a log that fills quickly.
-    pub(crate) fn drain(&self, checksums: Checksums) -> Result<(), Broken> {
+    /// It also gives the log a new layout, and enlarges a log that fills quickly.
+    pub(crate) fn drain(&self, layout: Option<Checksums>) -> Result<(), Broken> {
+        let _draining = locked(&self.draining);
         self.flush()?;
         let mut writer = locked(&self.writer);
-        let capacity = writer.next_capacity();
+        let (capacity, checksums) = (writer.next_capacity(), layout.unwrap_or(writer.file.log.checksums()));
         if writer.is_used(8) {
-            writer = self.commit_logged(writer)?;
+            let committed = self.commit_logged(writer)?;
+            writer = locked(&self.writer);
+            writer.forget(committed);
         }
         self.begin_epoch(&mut writer, |_| Ok(()))?;
         writer.has_filled = false;
@@ -178,7 +190,7 @@ impl Journal {
     }
 
     /// Commits what is logged so far, while flushes go on.
-    fn commit_logged<'a>(&'a self, writer: MutexGuard<'a, Writer>) -> Result<MutexGuard<'a, Writer>, Broken> {
+    fn commit_logged(&self, writer: MutexGuard<'_, Writer>) -> Result<Committed, Broken> {
         let (epoch, changes) = (writer.file.log.epoch(), writer.logged.clone());
         self.using(|database| {
             // redb has one writer. So a flush that finds the log full commits after this, and never before.
@@ -187,11 +199,7 @@ impl Journal {
             database::write_changes(&write, &changes)?;
             Ok(write.commit()?)
         })?;
-        let mut writer = locked(&self.writer);
-        if writer.file.log.epoch() == epoch {
-            writer.logged.drain(..changes.len());
-        }
-        Ok(writer)
+        Ok(Committed { epoch, changes: changes.len() })
     }
 
     /// Commits the logged changes together with `work`, and empties the log.
@@ -278,6 +286,13 @@ impl Journal {
 }
 
 impl Writer {
+    fn forget(&mut self, Committed { epoch, changes }: Committed) {
+        // A flush may have found the log full meanwhile. What is logged is then all new.
+        if self.file.log.epoch() == epoch {
+            self.logged.drain(..changes);
+        }
+    }
+
     /// Whether at least one of this many parts of the log is used.
     fn is_used(&self, parts: u64) -> bool {
         let log = &self.file.log;

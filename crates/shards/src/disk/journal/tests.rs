@@ -1,13 +1,15 @@
 //! Drains, and the log's layout and size.
 
 use std::path::Path;
+use std::sync::Arc;
 
-use consensus::{Log, LogWrite, StateMachine};
+use consensus::{Flushed, Log, LogWrite, StateMachine};
 use storage::Checksums;
 use storage::sim::Disk as Volume;
 
 use crate::disk::tests::{FOLDER, append, assert_atomic, entry, found, open_as};
 use crate::error::OpenError;
+use crate::sync::locked;
 
 #[test]
 fn only_entries_that_are_not_purged_reach_the_database() {
@@ -81,4 +83,38 @@ fn a_state_that_is_older_than_the_purged_log_is_damage() {
     assert!(
         matches!(open_as("a"), Err(OpenError::Damaged { reason, .. }) if reason.contains("last checkpoint"))
     );
+}
+
+#[test]
+fn flushes_during_a_drain_are_kept_whether_or_not_they_fill_the_log() {
+    for last in [50, 300] {
+        let volume = Volume::new(6);
+        let _process = volume.mount().enter();
+        let (disk, machine) = found();
+        (1..=40).for_each(|index| append(&disk, &machine, index));
+        let committed = disk.journal.commit_logged(locked(&disk.journal.writer)).unwrap();
+        (41..=last).for_each(|index| append(&disk, &machine, index));
+        locked(&disk.journal.writer).forget(committed);
+        disk.journal.drain(None).unwrap();
+        let entries = disk.journal.read(machine.rows.stored().id, 0..999).unwrap();
+        assert_eq!(entries, Vec::from_iter((1..=last).map(entry)));
+    }
+}
+
+#[tokio::test]
+async fn only_a_write_that_somebody_waits_for_needs_a_flush() {
+    let volume = Volume::new(7);
+    let ((disk, machine), (sender, flushed)) = {
+        let _process = volume.mount().enter();
+        (found(), tokio::sync::oneshot::channel())
+    };
+    machine.log.write(LogWrite::Truncate { from: 1 }, None);
+    assert!(!locked(&disk.journal.queue).is_awaited());
+    let report = Flushed::new(|result| sender.send(result.is_ok()).unwrap());
+    machine.log.write(LogWrite::Append(vec![entry(1)]), Some(report));
+    assert!(locked(&disk.journal.queue).is_awaited() && disk.journal.backlog().bytes > 0);
+    tokio::select! {
+        () = Arc::clone(&disk.journal).run() => panic!("the disk has failed"),
+        is_flushed = flushed => assert!(is_flushed.unwrap() && disk.journal.backlog().bytes == 0),
+    }
 }
