@@ -11,11 +11,13 @@ use super::Verdict;
 use crate::cargo::{self, cargo};
 
 /// The parts in the order of their runs: a name, the crate, and a pattern for the files and functions of its mutants.
-const PARTS: [(&str, &str, &str); 8] = [
+const PARTS: [(&str, &str, &str); 10] = [
     ("gate", "shards", "leader/gate.rs"),
     ("receipts", "durable", "turns/receipts.rs"),
     ("outbox", "durable", "messages/outbox.rs"),
     ("shards-quorum", "shards", "replica/placement.rs|replica/recovery.rs.*has_quorum"),
+    ("read-quorum", "shards", "leader/voters.rs"),
+    ("upkeep-quorum", "shards", "replica/audit.rs.*agreed_by_quorum|replica/upkeep.rs.*has_room"),
     ("lock-quorum", "lock", "has_quorum"),
     ("table-quorum", "table", "proto/sources.rs|Copies::of|ReplicaSet::quorum"),
     ("control-quorum", "control", "health/risk.rs.*(quorums|no_successors)"),

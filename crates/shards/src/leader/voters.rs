@@ -58,7 +58,6 @@ impl Voters {
         let mut others: Vec<_> =
             membership.nodes.iter().filter(|(id, _)| voters.contains(id) && **id != term.leader).collect();
         others.sort_unstable_by_key(|(_, node)| *node);
-        let first = self.misses.load(Ordering::Relaxed) % others.len().max(1);
         let call = |(to, node): &(&_, &_)| {
             let request =
                 consensus::Request::Append { vote, previous: None, entries: Vec::new(), committed: None };
@@ -66,7 +65,8 @@ impl Voters {
             let request = encode(&Request::Replica { store: self.store, shard: self.machine.shard, request });
             self.net.call(node, &self.layer, request, ANSWER_WITHIN)
         };
-        let calls: Vec<_> = others.iter().cycle().skip(first).take(voters.len() / 2).map(call).collect();
+        let calls: Vec<_> =
+            choose(&others, voters.len(), self.misses.load(Ordering::Relaxed)).map(call).collect();
         for call in calls {
             if !call.await.is_ok_and(|reply| matches!(Answer::decode(&reply), Ok(Response::Appended))) {
                 return false;
@@ -74,6 +74,11 @@ impl Voters {
         }
         true
     }
+}
+
+/// The fewest of `others` that make a majority of `voters` with the leader. Each miss moves the choice on by one.
+fn choose<T>(others: &[T], voters: usize, misses: usize) -> impl Iterator<Item = &T> {
+    others.iter().cycle().skip(misses % others.len().max(1)).take(voters / 2)
 }
 
 impl Machine {
@@ -89,3 +94,21 @@ impl Machine {
 /// A voter that stops answering delays the reads of a shard once, by this much.
 const FALLBACK_AFTER: Duration = Duration::from_millis(20);
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_chosen_voters_and_the_leader_are_the_smallest_majority() {
+        // The leader is voter 1.
+        let chosen = |voters, misses| {
+            let others: Vec<usize> = (2..=voters).collect();
+            choose(&others, voters, misses).copied().collect::<Vec<_>>()
+        };
+        assert!(chosen(1, 0).is_empty() && chosen(1, 1).is_empty());
+        assert_eq!([0, 1, 2].map(|misses| chosen(3, misses)), [[2], [3], [2]]);
+        assert_eq!([0, 1, 2, 3].map(|misses| chosen(4, misses)), [[2, 3], [3, 4], [4, 2], [2, 3]]);
+        assert_eq!([0, 1, 3, 4].map(|misses| chosen(5, misses)), [[2, 3], [3, 4], [5, 2], [2, 3]]);
+    }
+}
