@@ -8,7 +8,7 @@ use netkernel::{Executed, NodeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::registers::Version;
+use crate::version::Version;
 
 /// Why a request to the durable store failed. [`executed`](Self::executed) says whether it may have taken effect.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]

@@ -53,6 +53,7 @@ mod status;
 mod store;
 mod sync;
 mod turns;
+mod version;
 mod wire;
 
 pub use address::{Durable, DurableAddr, DurableCall};
@@ -60,7 +61,7 @@ pub use backup::{Backup, Contents, RestoreError, restore};
 pub use effects::DurableCx;
 pub use error::{Error, SpawnError};
 pub use kind::Kind;
-pub use registers::{Change, Entries, Read, Registers, Version, Watch, Write};
+pub use registers::{Change, Entries, Read, Registers, Watch, Write};
 pub use reminders::Retry;
 pub use scan::Keys;
 pub use schedule::{Schedule, ScheduleError};
@@ -71,3 +72,4 @@ pub use shards::{
 };
 pub use status::{Counts, Failing, Inspected, Pending, Problem, Status, StoredState};
 pub use store::{Caller, Store};
+pub use version::Version;

@@ -25,27 +25,13 @@ use crate::effects::Effects;
 use crate::error::Error;
 use crate::rows::Expiring;
 use crate::scan::Scan;
+use crate::version::Version;
 use crate::wire::Message;
 
 /// Keys with values of one type. Each key is linearizable, and a write is on a quorum of disks when it returns.
 pub struct Registers<T> {
     servers: Durable<Register>,
     value: PhantomData<fn(T) -> T>,
-}
-
-/// Identifies one write of a register. Later writes have higher versions, also after the key was removed in between.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Version(pub u64);
-
-impl Version {
-    /// The version of a key without a value.
-    pub const ABSENT: Self = Self(0);
-}
-
-impl fmt::Display for Version {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(formatter)
-    }
 }
 
 /// The value of a register, if it has one, and its version.
