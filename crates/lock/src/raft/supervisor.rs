@@ -13,9 +13,9 @@ use tokio::time::timeout;
 
 use super::{Timing, Voter};
 
-/// The current voter of a node, if it has one.
+/// Holds the current voter of a node, if it has one, and restarts it.
 #[derive(Default)]
-pub(crate) struct Seat {
+pub(crate) struct Supervisor {
     voter: RwLock<Option<Arc<Voter>>>,
     /// Held during the first start.
     starting: tokio::sync::Mutex<()>,
@@ -30,7 +30,7 @@ pub(crate) struct Settings {
     pub(crate) tasks: Tasks,
 }
 
-impl Seat {
+impl Supervisor {
     pub(crate) fn get(&self) -> Option<Arc<Voter>> {
         self.voter.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
