@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use clusterluck::Builder;
-use clusterluck::durable::{Error, OpenError, Problem, Status};
+use clusterluck::durable::{Error, OpenError, Problem, ShardStatus, Status};
 use clusterluck::sim::{self, Damage, Place, SECOND};
 
 use super::notebook::Step::Write;
@@ -52,7 +52,7 @@ async fn until(site: &Site, node: &str, seconds: u32, holds: impl Fn(&Status) ->
 }
 
 fn is_rebuilt(status: &Status) -> bool {
-    let is_whole = |shard: &clusterluck::durable::ShardStatus| {
+    let is_whole = |shard: &ShardStatus| {
         shard.is_serving
             && shard.replicas.len() == 3
             && shard.replicas.iter().all(|replica| replica.behind == Some(0))

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use clusterluck::durable::Error;
+use clusterluck::durable::{Error, ShardStatus};
 use clusterluck::sim::{self, SECOND};
 
 use super::notebook::Step::Write;
@@ -15,7 +15,7 @@ async fn set_factor(site: &Site, node: &str, copies: u8) -> Result<(), Error> {
 
 async fn has_voters(site: &Site, node: &str, copies: u8) -> bool {
     let status = site.status(node).await;
-    let is_settled = |shard: &clusterluck::durable::ShardStatus| {
+    let is_settled = |shard: &ShardStatus| {
         shard.is_serving
             && shard.replicas.len() == usize::from(copies)
             && shard.replicas.iter().all(|replica| replica.is_voter)
