@@ -9,7 +9,7 @@ use std::time::Duration;
 use netkernel::{Net, NodeId};
 use serde::de::DeserializeOwned;
 
-use crate::format::{Answer, Map, ReplicaRequest, Request, Survivor, Trailer, encode, server_name};
+use crate::format::{Answer, Doubt, Map, ReplicaRequest, Request, Survivor, Trailer, encode, server_name};
 use crate::replica::has_quorum;
 
 /// Why the other members cannot rebuild this node now. `None` if they can.
@@ -27,11 +27,11 @@ pub(crate) async fn obstacle(net: &dyn Net, others: &[NodeId]) -> Option<String>
     let mut silent: BTreeSet<&NodeId> = others.iter().filter(|member| !hosts.contains(member)).collect();
     for shard in 0..store.shards {
         let request = Request::Replica { store: store.id, shard, request: ReplicaRequest::Describe };
-        let (mut survivors, mut doubting) = (BTreeMap::new(), BTreeSet::new());
+        let (mut survivors, mut doubting) = (BTreeMap::new(), BTreeMap::new());
         for host in &hosts {
-            match ask::<(Option<Survivor>, Trailer<bool>)>(net, host, &request).await {
-                Some((Some(survivor), Trailer(is_in_doubt))) => {
-                    doubting.extend((is_in_doubt == Some(true)).then_some(survivor.id));
+            match ask::<(Option<Survivor>, Trailer<Option<Doubt>>)>(net, host, &request).await {
+                Some((Some(survivor), Trailer(doubt))) => {
+                    doubting.extend(doubt.flatten().map(|doubt| (survivor.id, doubt)));
                     survivors.insert(*host, survivor);
                 }
                 Some((None, _)) => {}

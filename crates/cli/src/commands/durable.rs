@@ -78,7 +78,7 @@ enum Online {
     ReplicationFactor(ReplicationFactor),
     /// List the shards that have permanently lost their quorum, and recreate them
     Recover {
-        /// Recreate them from their most advanced replicas; their last writes may be lost
+        /// Recreate them from their most advanced replicas; their last writes may be lost, and a shard without a replica is emptied
         #[arg(long)]
         accept_loss: bool,
     },
@@ -223,6 +223,9 @@ async fn recover(session: &Session, accepts_loss: bool, format: Format) -> Resul
         table.row([shard.to_string().into(), survivor]);
     }
     let verdict = match accepts_loss {
+        true if lost.iter().any(|shard| shard.survivor.is_none()) => {
+            "These shards were recreated, and those without a replica are empty. The others may have lost their last writes, and their messages may be lost or duplicated."
+        }
         true => {
             "These shards were recreated. Their last writes may be lost, and their messages lost or duplicated."
         }

@@ -137,7 +137,7 @@ const STALLED: &str =
 const DIFFER: &str = "nothing was deleted: stop the nodes and copy their data directories, check their memory and disks, and restore a backup";
 const DISK_LOW: &str = "all calls still work: free space, enlarge the volume, or delete keys";
 const DISK_FULL: &str = "reads and deletes still work: free space, enlarge the volume, or delete keys; never delete files of the folder `durable`";
-const IN_DOUBT: &str = "this ends when all other replicas of these shards have answered, so start them; if one is permanently lost, see `clusterluck durable recover`";
+const IN_DOUBT: &str = "this ends when all other replicas of these shards have answered, so start them; if one is permanently lost or a majority stays in doubt, keep the files and see `clusterluck durable recover`";
 const DISK: &str = "free space or repair the disk; the node retries automatically";
 const RESTORED: &str =
     "stop the node, delete its folder `durable`, and start it: the other replicas rebuild it";

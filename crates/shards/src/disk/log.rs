@@ -9,6 +9,7 @@ use consensus::{Applied, BoxFuture, Entry, Flushed, Log, LogState, LogWrite, Pay
 
 use super::health::Broken;
 use super::journal::Journal;
+use crate::format::Doubt;
 use crate::format::rows::BATCH_BYTES_MAX;
 use crate::sync::locked;
 
@@ -16,7 +17,8 @@ pub(crate) struct ReplicaLog {
     id: ReplicaId,
     journal: Arc<Journal>,
     tail: Mutex<Tail>,
-    was_in_doubt: bool,
+    /// As it was loaded.
+    pub(crate) doubt: Option<Doubt>,
 }
 
 #[derive(Default)]
@@ -41,8 +43,8 @@ impl ReplicaLog {
         let state = journal.state(id)?;
         let tail =
             Tail { state: state.clone(), before: stored.position, membership_index, ..Tail::default() };
-        let was_in_doubt = journal.is_in_doubt(id)?;
-        let log = Self { id, journal: Arc::clone(journal), tail: Mutex::new(tail), was_in_doubt };
+        let doubt = journal.doubt(id)?;
+        let log = Self { id, journal: Arc::clone(journal), tail: Mutex::new(tail), doubt };
         if let Some(position) = stored.position.filter(|position| state.purged != Some(*position)) {
             let entry = journal.read(id, position.index..position.index + 1)?.pop();
             if entry.map(|entry| entry.position) != Some(position) {
@@ -179,7 +181,7 @@ impl Log for ReplicaLog {
     }
 
     fn is_in_doubt(&self) -> bool {
-        self.was_in_doubt
+        self.doubt.is_some()
     }
 }
 

@@ -50,8 +50,8 @@ impl Disk {
 fn pressure(Backlog { bytes, waited }: Backlog, unsaved: usize, job: Option<Duration>) -> Pressure {
     // Without a job no checkpoint is overdue, and nothing would end the wait.
     let is_full = bytes >= QUEUED_BYTES_MAX || (unsaved >= UNSAVED_BYTES_MAX && job.is_some());
-    let longest = waited.max(job.unwrap_or_default());
-    let is_stalled = waited >= FLUSH_MAX || longest >= if is_full { BLOCKED_MAX } else { JOB_MAX };
+    let (flush_max, job_max) = if is_full { (BLOCKED_MAX, BLOCKING_JOB_MAX) } else { (FLUSH_MAX, JOB_MAX) };
+    let is_stalled = waited >= flush_max || job >= Some(job_max);
     Pressure { is_full, is_stalled }
 }
 
@@ -62,6 +62,8 @@ const UNSAVED_BYTES_MAX: usize = 32 << 20;
 const FLUSH_MAX: Duration = Duration::from_secs(5);
 /// Callers wait meanwhile, so it is shorter than their default timeout.
 const BLOCKED_MAX: Duration = Duration::from_secs(3);
+/// The checkpoints of all replicas are slow under the same load. Then writes only wait, and reads go on.
+const BLOCKING_JOB_MAX: Duration = Duration::from_secs(20);
 /// A checkpoint of many scattered rows takes long on a slow disk, and delays no caller.
 const JOB_MAX: Duration = Duration::from_secs(60);
 
@@ -77,8 +79,8 @@ mod tests {
             ((16, 2), (0, None), (true, false)),
             ((16, 3), (0, None), (true, true)),
             ((0, 5), (0, None), (false, true)),
-            ((0, 0), (32, Some(2)), (true, false)),
-            ((0, 0), (32, Some(3)), (true, true)),
+            ((0, 0), (32, Some(19)), (true, false)),
+            ((0, 0), (32, Some(20)), (true, true)),
             ((0, 0), (0, Some(60)), (false, true)),
             ((0, 0), (32, None), (false, false)),
         ] {

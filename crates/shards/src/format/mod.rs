@@ -52,6 +52,15 @@ pub(crate) struct Factor {
     pub(crate) copies: u8,
 }
 
+/// Why a replica may have lost the last record of its journal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Doubt {
+    /// The log of version 1 cannot tell the two apart.
+    TornOrDamaged,
+    /// No power loss explains it.
+    Damaged,
+}
+
 /// Encodes a row's value or a message.
 ///
 /// # Panics

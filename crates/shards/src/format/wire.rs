@@ -144,7 +144,7 @@ pub(crate) enum ReplicaRequest {
     Stage { to: ReplicaId, transfer: u64, page: u64, rows: Vec<(Bytes, Bytes)> },
     /// The receiver's `Vote`.
     Install { to: ReplicaId, transfer: u64, pages: u64, vote: Vote, applied: Applied },
-    /// An `Option` of a [`Survivor`]. Since 0.1.3 a trailer says whether the replica is in doubt.
+    /// An `Option` of a [`Survivor`]. Since 0.1.3 a trailer has an `Option` of its [`Doubt`](super::Doubt).
     Describe,
     /// Nothing. Founds the shard again from this replica, or empty.
     Refound { from: Option<ReplicaId>, generation: u64 },

@@ -11,7 +11,7 @@ use crate::disk::Broken;
 use crate::sync::locked;
 
 pub(super) async fn run(node: Arc<Node>) -> Result<(), Broken> {
-    let health = &node.disk.health;
+    let (health, mut idle_rounds) = (&node.disk.health, 0_u64);
     loop {
         node.disk.checkpoint_due().await;
         let (shards, disk) = (node.shards(), Arc::clone(&node.disk));
@@ -20,6 +20,11 @@ pub(super) async fn run(node: Arc<Node>) -> Result<(), Broken> {
             health.blocking(move || disk.checkpoint()).await?;
         } else if locked(&node.disk.seen).has_changed {
             health.blocking(move || disk.store_seen()).await?;
+        }
+        idle_rounds = if is_idle { idle_rounds + 1 } else { 0 };
+        if idle_rounds == IDLE_ROUNDS {
+            let journal = Arc::clone(&node.disk.journal);
+            health.blocking(move || journal.shrink_log()).await?;
         }
         let (mut stored, mut is_purging) = (Vec::new(), false);
         for shard in &shards {
@@ -69,5 +74,7 @@ fn replicated(node: &Node, shard: &Shard) -> Option<u64> {
     others.map(applied).fold(Some(u64::MAX), Option::min)
 }
 
+/// Five minutes without a change. A log that grows again pauses the node's writes for a moment.
+const IDLE_ROUNDS: u64 = 60;
 /// Raft purges a moment after it is asked to. An entry whose purge comes later is only written once more.
 const PURGE_TIME: Duration = Duration::from_millis(5);

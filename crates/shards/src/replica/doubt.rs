@@ -1,7 +1,7 @@
 //! A replica that may have lost the last record of its journal asks the other voters how much that can have held.
 //!
 //! [`Replica::bound_doubt`](consensus::Replica::bound_doubt) needs the answers of all of them. The record may also have held a change
-//! of membership, so the voters of each answer are asked too.
+//! of membership. So learners are asked too, and the replicas that each answer names.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,20 +12,27 @@ use netkernel::NodeId;
 use super::Node;
 use super::peers::{ROUND, SILENCE};
 use super::shard::{RETRY, Shard};
-use crate::format::{ReplicaRequest, Request, Survivor};
+use crate::format::{Doubt, ReplicaRequest, Request, Survivor, Trailer};
 use crate::settings::Rule;
 
-/// What is known of one voter.
+/// What is known of one replica.
 #[derive(Clone)]
 enum Report {
     Known {
         term: Option<Term>,
         last: Option<Position>,
         membership: Membership,
+        doubt: Option<Doubt>,
     },
     /// Its node has answered without it, or has left the cluster.
     Gone,
     Silent,
+}
+
+impl Shard {
+    pub(super) fn doubt(&self) -> Option<Doubt> {
+        self.machine.log.doubt.filter(|_| self.replica.is_in_doubt())
+    }
 }
 
 pub(super) async fn resolve(node: Arc<Node>, shard: Arc<Shard>) {
@@ -51,11 +58,16 @@ pub(super) async fn resolve(node: Arc<Node>, shard: Arc<Shard>) {
     node.news.notify_one();
 }
 
-/// The reports of this replica, and of every voter that any report names.
+/// The reports of this replica, and of every other that any report names.
 async fn survey(node: &Node, shard: &Shard) -> BTreeMap<ReplicaId, Report> {
     let (own, membership) = (shard.machine.log.state(), shard.replica.status().membership);
-    let mut unasked = voters(&membership);
-    let own = Report::Known { term: own.vote.map(|vote| vote.term), last: own.last, membership };
+    let mut unasked = replicas(&membership);
+    let own = Report::Known {
+        term: own.vote.map(|vote| vote.term),
+        last: own.last,
+        membership,
+        doubt: shard.doubt(),
+    };
     let mut reports = BTreeMap::from([(shard.replica.id(), own)]);
     while let Some((id, at)) = unasked.pop() {
         if reports.contains_key(&id) {
@@ -67,21 +79,21 @@ async fn survey(node: &Node, shard: &Shard) -> BTreeMap<ReplicaId, Report> {
             None => Report::Gone,
         };
         if let Report::Known { membership, .. } = &report {
-            unasked.extend(voters(membership));
+            unasked.extend(replicas(membership));
         }
         reports.insert(id, report);
     }
     reports
 }
 
-fn voters(membership: &Membership) -> Vec<(ReplicaId, NodeId)> {
-    let nodes = membership.nodes.iter().filter(|(id, _)| membership.is_voter(**id));
-    nodes.map(|(id, node)| (*id, node.clone())).collect()
+fn replicas(membership: &Membership) -> Vec<(ReplicaId, NodeId)> {
+    membership.nodes.clone().into_iter().collect()
 }
 
 async fn ask(node: &Node, shard: &Shard, id: ReplicaId, at: &NodeId) -> Option<Report> {
     let request = |request| Request::Replica { store: shard.store.id, shard: shard.number, request };
-    let survivor: Option<Survivor> = node.ask(at, &request(ReplicaRequest::Describe), SILENCE).await.ok()?;
+    let (survivor, Trailer(doubt)): (Option<Survivor>, Trailer<Option<Doubt>>) =
+        node.ask(at, &request(ReplicaRequest::Describe), SILENCE).await.ok()?;
     let Some(Survivor { last, membership, .. }) = survivor.filter(|survivor| survivor.id == id) else {
         return Some(Report::Gone);
     };
@@ -89,15 +101,18 @@ async fn ask(node: &Node, shard: &Shard, id: ReplicaId, at: &NodeId) -> Option<R
     let vote = Vote { term: Term { number: 0, leader: shard.replica.id() }, committed: false };
     let probe = ReplicaRequest::Raft { to: id, request: consensus::Request::PreVote { vote, last: None } };
     match node.ask(at, &request(probe), SILENCE).await.ok()? {
-        Response::Voted { vote, .. } => Some(Report::Known { term: Some(vote.term), last, membership }),
+        Response::Voted { vote, .. } => {
+            Some(Report::Known { term: Some(vote.term), last, membership, doubt: doubt.flatten() })
+        }
         _ => None,
     }
 }
 
-/// The highest term and the latest entry that the replica can have lost. `None` while a voter's answer is missing.
+/// The highest term and the latest entry that the replica can have lost. `None` while an answer is missing, and
+/// if a write may be lost for good.
 fn bound(reports: &BTreeMap<ReplicaId, Report>) -> Option<(Option<Term>, Option<Position>)> {
     let known = reports.values().filter_map(|report| match report {
-        Report::Known { term, last, membership } => Some((*term, *last, membership)),
+        Report::Known { term, last, membership, .. } => Some((*term, *last, membership)),
         Report::Gone | Report::Silent => None,
     });
     let (_, last, newest) = known.clone().max_by_key(|(_, last, _)| *last)?;
@@ -107,7 +122,18 @@ fn bound(reports: &BTreeMap<ReplicaId, Report>) -> Option<(Option<Term>, Option<
         Report::Gone => !newest.is_voter(*id),
         Report::Silent => false,
     };
-    reports.iter().all(is_settled).then(|| (known.filter_map(|(term, ..)| term).max(), last))
+    let is_damaged =
+        |id: &ReplicaId| matches!(reports.get(id), Some(Report::Known { doubt: Some(Doubt::Damaged), .. }));
+    (reports.iter().all(is_settled) && !is_quorum_damaged(newest, is_damaged))
+        .then(|| (known.filter_map(|(term, ..)| term).max(), last))
+}
+
+/// Whether the damaged voters alone can have committed an entry. Only an operator may accept that loss.
+pub(super) fn is_quorum_damaged(membership: &Membership, is_damaged: impl Fn(&ReplicaId) -> bool) -> bool {
+    membership
+        .voters
+        .iter()
+        .any(|voters| voters.iter().filter(|id| is_damaged(id)).count() > voters.len() / 2)
 }
 
 #[cfg(test)]
@@ -121,7 +147,12 @@ mod tests {
     fn known(number: u64, index: u64, voters: &[u64]) -> Report {
         let voters = vec![voters.iter().copied().map(ReplicaId).collect()];
         let membership = Membership { voters, nodes: BTreeMap::new() };
-        Report::Known { term: Some(term(number)), last: Some(Position { term: term(1), index }), membership }
+        Report::Known {
+            term: Some(term(number)),
+            last: Some(Position { term: term(1), index }),
+            membership,
+            doubt: None,
+        }
     }
 
     fn bound_of(reports: &[Report]) -> Option<(u64, u64)> {
@@ -142,6 +173,20 @@ mod tests {
         let answered = known(1, 4, &[1, 2, 3, 4, 5]);
         for missing in [Report::Silent, Report::Gone] {
             assert_eq!(bound_of(&[&vec![answered.clone(); 4][..], &[missing]].concat()), None);
+        }
+    }
+
+    #[test]
+    fn a_quorum_may_be_torn_and_must_not_be_damaged() {
+        for (doubt, count, is_bounded) in
+            [(Doubt::TornOrDamaged, 3, true), (Doubt::Damaged, 1, true), (Doubt::Damaged, 2, false)]
+        {
+            let mut reports = vec![known(1, 4, &[1, 2, 3]); 3];
+            for report in &mut reports[..count] {
+                let Report::Known { doubt: own, .. } = report else { unreachable!() };
+                *own = Some(doubt);
+            }
+            assert_eq!(bound_of(&reports).is_some(), is_bounded);
         }
     }
 

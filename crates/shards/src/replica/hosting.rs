@@ -98,10 +98,10 @@ impl Node {
                 }
                 None => None,
             },
-            ReplicaRequest::Describe => {
-                let is_in_doubt = self.shard(number).is_some_and(|shard| shard.replica.is_in_doubt());
-                Some(Answer::done(&(self.survivor(number), is_in_doubt)))
-            }
+            ReplicaRequest::Describe => Some(Answer::done(&(
+                self.survivor(number),
+                self.shard(number).and_then(|shard| shard.doubt()),
+            ))),
             ReplicaRequest::Hash { to, index } => {
                 named(to).map(|shard| Answer::done(&self.audits.hash(&shard, index)))
             }

@@ -1,6 +1,6 @@
 //! Founding a shard again after the quorum of its voters is lost for good.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,12 +8,13 @@ use consensus::{Log, Payload, ReplicaId};
 use netkernel::{NodeId, host};
 
 use super::Node;
+use super::doubt::is_quorum_damaged;
 use super::peers::Standing;
 use crate::clock;
 use crate::disk::{Broken, Head};
 use crate::error::Error;
 use crate::format::rows::{self, Counters, Write};
-use crate::format::{ReplicaRequest, Request, ShardId, Survivor, Trailer, encode};
+use crate::format::{Doubt, ReplicaRequest, Request, ShardId, Survivor, Trailer, encode};
 use crate::sync::locked;
 
 /// A shard that has permanently lost its quorum.
@@ -33,13 +34,11 @@ impl Node {
         let (hosts, mut recoveries) = (self.hosts()?, Vec::new());
         for shard in 0..store.shards {
             let ask = |request| Request::Replica { store: store.id, shard, request };
-            let (mut survivors, mut doubting) = (BTreeMap::new(), BTreeSet::new());
+            let (mut survivors, mut doubting) = (BTreeMap::new(), BTreeMap::new());
             for host in &hosts {
-                let (survivor, Trailer(is_in_doubt)): (Option<Survivor>, _) =
+                let (survivor, Trailer(doubt)): (Option<Survivor>, Trailer<Option<Doubt>>) =
                     self.ask(host, &ask(ReplicaRequest::Describe), WITHIN).await.map_err(|_| silent(host))?;
-                doubting.extend(
-                    survivor.as_ref().filter(|_| is_in_doubt == Some(true)).map(|survivor| survivor.id),
-                );
+                doubting.extend(survivor.as_ref().map(|survivor| survivor.id).zip(doubt.flatten()));
                 survivors.extend(survivor.map(|survivor| (host, survivor)));
             }
             if has_quorum(&survivors, &doubting) {
@@ -133,11 +132,16 @@ fn most_advanced<'a>(survivors: &'a BTreeMap<&NodeId, Survivor>) -> Option<(&'a 
 }
 
 /// Whether the survivors can elect a leader by the membership of the most advanced one. A replica in doubt needs all other voters.
-pub(crate) fn has_quorum(survivors: &BTreeMap<&NodeId, Survivor>, doubting: &BTreeSet<ReplicaId>) -> bool {
+pub(crate) fn has_quorum(
+    survivors: &BTreeMap<&NodeId, Survivor>,
+    doubting: &BTreeMap<ReplicaId, Doubt>,
+) -> bool {
     let Some((_, best)) = most_advanced(survivors) else { return false };
     let survives = |id: &ReplicaId| survivors.values().any(|survivor| survivor.id == *id);
-    let all_survive = best.membership.voter_ids().iter().all(survives);
-    let votes = |id: &&ReplicaId| survives(id) && (all_survive || !doubting.contains(id));
+    let is_damaged = |id: &ReplicaId| doubting.get(id) == Some(&Doubt::Damaged);
+    let can_recover =
+        best.membership.voter_ids().iter().all(survives) && !is_quorum_damaged(&best.membership, is_damaged);
+    let votes = |id: &&ReplicaId| survives(id) && (can_recover || !doubting.contains_key(id));
     let voters = &best.membership.voters;
     best.last.is_some() && voters.iter().all(|voters| voters.iter().filter(votes).count() > voters.len() / 2)
 }

@@ -108,7 +108,10 @@ impl Node {
             if self.disk.room.usage().needs_count() {
                 let mut live_bytes = 0;
                 for table in self.on_disk(Disk::tables).await? {
-                    live_bytes += self.on_disk(move |disk| disk.count_pages(table)).await?;
+                    // It reads a whole table, so its duration must not count as a stall.
+                    let disk = Arc::clone(&self.disk);
+                    let counted = host::blocking(move || disk.count_pages(table)).await;
+                    live_bytes += counted.map_err(|error| self.disk.health.fail(error))??;
                 }
                 self.on_disk(move |disk| disk.counted(live_bytes)).await?;
             }

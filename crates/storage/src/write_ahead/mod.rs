@@ -183,6 +183,11 @@ impl WriteAheadLog {
             return Ok(false);
         }
         self.end = self.size;
+        if self.checksums == Checksums::PerRecord && end < self.size {
+            self.file
+                .write_all_at(end, &records::end_mark(end, self.owner))
+                .map_err(failed("write", &self.path))?;
+        }
         self.file.write_all_at(header.offset, &bytes).map_err(failed("write", &self.path))?;
         self.file.sync().map_err(failed("synchronise", &self.path))?;
         self.end = end;

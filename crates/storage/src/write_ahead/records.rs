@@ -11,6 +11,11 @@ pub(super) fn encode(header: Header, record: &[u8], owner: u64) -> Vec<u8> {
     bytes
 }
 
+/// An empty record of epoch 0, which follows the last record. Otherwise the middle of an earlier record would look like a damaged one.
+pub(super) fn end_mark(offset: u64, owner: u64) -> Vec<u8> {
+    encode(Header { epoch: 0, offset, length: 0 }, &[], owner)
+}
+
 pub(super) fn read(file: &[u8], owner: u64, epoch: u64) -> Result<Contents, &'static str> {
     let (mut records, mut end) = (Vec::new(), BLOCK_BYTES);
     for offset in (BLOCK_BYTES..file.len()).step_by(BLOCK_BYTES) {
@@ -24,7 +29,7 @@ pub(super) fn read(file: &[u8], owner: u64, epoch: u64) -> Result<Contents, &'st
             Some(_) | None => {}
         }
     }
-    // Anything else may be the middle of an earlier epoch's record, or the remains of one of this epoch.
+    // Release 0.1.2 writes no end mark, so the middle of one of its earlier records also causes doubt.
     let is_unused = file.get(end..end + BLOCK_BYTES).is_none_or(|block| block == [0; BLOCK_BYTES]);
     Ok(Contents { records, is_in_doubt: !is_unused && parse(file, end, owner).is_none() })
 }

@@ -149,3 +149,15 @@ fn a_sector_at_the_wrong_place_is_damage() {
     disk.corrupt(Path::new(PATH), |bytes| bytes.copy_within(BLOCK..BLOCK + 512, BLOCK + 512)).unwrap();
     assert!(read(&disk, 1).unwrap().is_empty() && is_in_doubt(&disk, 1));
 }
+
+#[test]
+fn a_log_that_ends_within_a_record_of_an_earlier_epoch_is_not_in_doubt() {
+    for checksums in LAYOUTS {
+        let disk = Disk::new(7);
+        let mut log = create(&disk, checksums);
+        assert!(log.append(&[1; 3 * BLOCK]).unwrap());
+        log.begin(2);
+        assert!(!is_in_doubt(&disk, 2));
+        assert!(log.append(b"short").unwrap() && !is_in_doubt(&disk, 2));
+    }
+}

@@ -71,23 +71,45 @@ fn a_replica_that_asks_nobody_erases_the_write_from_the_healthy_disk() {
     });
 }
 
+/// All nodes crash, and the last record of each is unreadable.
+async fn damage_all(site: &Site) -> sim::Result {
+    let world = &site.world;
+    site.call("n1", "other", [Write("last".into())]).await?;
+    world.run_for(SECOND / 10).await;
+    for node in world.members() {
+        world.crash(&node);
+        assert!(world.damage_file(&node, LOG, Damage::Bit, Place::LastWrite));
+    }
+    world.restart("n1");
+    world.restart("n2");
+    world.run_for(3 * SECOND).await;
+    assert!(is_in_doubt(site, "n1").await && is_in_doubt(site, "n2").await);
+    world.restart("n3");
+    world.run_for(4 * SECOND).await;
+    Ok(())
+}
+
 #[test]
-fn nodes_that_are_all_in_doubt_need_no_operator() {
+fn records_that_a_power_loss_may_have_torn_on_all_nodes_need_no_operator() {
+    in_a_world(|world| async move {
+        let site = start(&world, 1, None).await?;
+        damage_all(&site).await?;
+        assert_eq!(site.call("n3", "ada", [Write("second".into())]).await?, ["first", "second"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn records_that_are_damaged_on_a_majority_wait_for_an_operator() {
     in_a_world(|world| async move {
         let site = start(&world, 2, None).await?;
-        site.call("n1", "other", [Write("not acknowledged, if the disks tore it".into())]).await?;
-        world.run_for(SECOND / 10).await;
-        for node in world.members() {
-            world.crash(&node);
-            assert!(world.damage_file(&node, LOG, Damage::Sector, Place::LastWrite));
-        }
-        world.restart("n1");
-        world.restart("n2");
+        damage_all(&site).await?;
+        assert!(is_in_doubt(&site, "n3").await && site.call("n3", "ada", []).await.is_err());
+        let recovered =
+            site.on("n1", |app| async move { app.store.recover_accepting_loss().await }).await??;
+        assert_eq!(recovered.len(), 1);
         world.run_for(3 * SECOND).await;
-        assert!(is_in_doubt(&site, "n1").await && is_in_doubt(&site, "n2").await);
-        world.restart("n3");
-        world.run_for(4 * SECOND).await;
-        assert_eq!(site.call("n3", "ada", [Write("second".into())]).await?, ["first", "second"]);
+        assert_eq!(site.lines("n3", "ada").await, ["first"]);
         Ok(())
     });
 }

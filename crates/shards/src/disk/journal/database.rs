@@ -10,16 +10,16 @@ use redb::{
 };
 
 use super::Change;
-use crate::format::encode;
 use crate::format::rows::BATCH_BYTES_MAX;
+use crate::format::{Doubt, encode};
 
 const ENTRIES: TableDefinition<'_, (u64, u64), &[u8]> = TableDefinition::new("entries");
 const VOTES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("votes");
 const PURGED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("purged");
 const FOLDER: TableDefinition<'_, (), u64> = TableDefinition::new("folder");
 const EPOCH: TableDefinition<'_, (), u64> = TableDefinition::new("epoch");
-/// The replicas that may have lost acknowledged writes. Release 0.1.2 ignores it.
-const DOUBTS: TableDefinition<'_, u64, ()> = TableDefinition::new("doubts");
+/// The replicas that may have lost acknowledged writes, and whether damage is certain. Release 0.1.2 ignores it.
+const DOUBTS: TableDefinition<'_, u64, bool> = TableDefinition::new("doubts");
 
 /// The encoded parts of one replica's log.
 pub(super) struct Stored {
@@ -103,9 +103,13 @@ pub(super) fn write_changes(write: &WriteTransaction, changes: &[Change]) -> Res
     Ok(())
 }
 
-pub(super) fn write_doubts(write: &WriteTransaction, replicas: &[ReplicaId]) -> Result<(), redb::Error> {
+pub(super) fn write_doubts(
+    write: &WriteTransaction,
+    replicas: &[ReplicaId],
+    doubt: Doubt,
+) -> Result<(), redb::Error> {
     let mut doubts = write.open_table(DOUBTS)?;
-    replicas.iter().try_for_each(|ReplicaId(id)| Ok(doubts.insert(id, ()).map(drop)?))
+    replicas.iter().try_for_each(|ReplicaId(id)| Ok(doubts.insert(id, doubt == Doubt::Damaged).map(drop)?))
 }
 
 pub(super) fn delete_doubt(write: &WriteTransaction, ReplicaId(id): ReplicaId) -> Result<(), redb::Error> {
@@ -113,8 +117,12 @@ pub(super) fn delete_doubt(write: &WriteTransaction, ReplicaId(id): ReplicaId) -
     Ok(())
 }
 
-pub(super) fn is_in_doubt(database: &Database, ReplicaId(id): ReplicaId) -> Result<bool, redb::Error> {
-    Ok(database.begin_read()?.open_table(DOUBTS)?.get(id)?.is_some())
+pub(super) fn read_doubt(
+    database: &Database,
+    ReplicaId(id): ReplicaId,
+) -> Result<Option<Doubt>, redb::Error> {
+    let is_damaged = database.begin_read()?.open_table(DOUBTS)?.get(id)?.map(|row| row.value());
+    Ok(is_damaged.map(|is_damaged| if is_damaged { Doubt::Damaged } else { Doubt::TornOrDamaged }))
 }
 
 pub(super) fn read_log(database: &Database, ReplicaId(id): ReplicaId) -> Result<Stored, redb::Error> {

@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 pub(crate) use self::queue::Backlog;
 use self::queue::Queue;
 use super::health::{Broken, Health};
-use crate::format::encode;
+use crate::format::{Doubt, encode};
 use crate::sync::locked;
 
 pub(crate) struct Journal {
@@ -87,13 +87,16 @@ impl Journal {
             writer.logged.extend(self.health.decode::<Vec<Change>>(record)?);
         }
         let doubted = if writer.file.log.is_in_doubt() { replicas } else { &[] };
+        let is_damage = writer.file.log.checksums() == Checksums::PerSector;
+        let doubt = if is_damage { Doubt::Damaged } else { Doubt::TornOrDamaged };
         if !doubted.is_empty() {
             tracing::warn!(
                 path = writer.file.path.display().to_string(),
-                "the last record of the journal is torn or damaged; this node's replicas vote again once all other voters have answered"
+                ?doubt,
+                "the last record of the journal is unreadable; this node's replicas vote again once all other voters have answered"
             );
         }
-        self.begin_epoch(&mut writer, |write| database::write_doubts(write, doubted))
+        self.begin_epoch(&mut writer, |write| database::write_doubts(write, doubted, doubt))
     }
 
     /// A write without `flushed` waits for the next flush, and causes none.
@@ -177,6 +180,17 @@ impl Journal {
         self.shrink()
     }
 
+    /// Returns the space of a log that has grown. It blocks.
+    pub(crate) fn shrink_log(&self) -> Result<(), Broken> {
+        let (_draining, mut writer) = (locked(&self.draining), locked(&self.writer));
+        let (capacity, checksums) = (LOG_BYTES_MIN as u64, writer.file.log.checksums());
+        if writer.file.log.capacity_bytes() > capacity {
+            self.begin_epoch(&mut writer, |_| Ok(()))?;
+            self.replace_log(&mut writer, capacity, checksums)?;
+        }
+        Ok(())
+    }
+
     /// Returns the space that a lagging replica has needed. It waits until few entries are left, so it is quick, and flushes go on.
     fn shrink(&self) -> Result<(), Broken> {
         let used_bytes = self.file.used_bytes().map_err(|error| self.health.fail_file(&error.into()))?;
@@ -238,8 +252,8 @@ impl Journal {
     }
 
     /// Whether a replica may have lost acknowledged writes. It blocks.
-    pub(super) fn is_in_doubt(&self, replica: ReplicaId) -> Result<bool, Broken> {
-        self.using(|database| database::is_in_doubt(database, replica))
+    pub(super) fn doubt(&self, replica: ReplicaId) -> Result<Option<Doubt>, Broken> {
+        self.using(|database| database::read_doubt(database, replica))
     }
 
     /// The replica has written again all that it may have lost. It blocks.

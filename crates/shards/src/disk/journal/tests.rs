@@ -41,7 +41,7 @@ fn a_power_loss_during_an_upgrade_loses_nothing() {
 }
 
 #[test]
-fn a_log_that_fills_quickly_grows_if_the_volume_has_room() {
+fn a_log_that_fills_quickly_grows_if_the_volume_has_room_and_shrinks_again() {
     for (capacity, expected) in [(64 << 20, 1 << 20), (1 << 30, 4 << 20)] {
         let volume = Volume::new(3);
         volume.set_capacity(Some(capacity));
@@ -49,7 +49,12 @@ fn a_log_that_fills_quickly_grows_if_the_volume_has_room() {
         let (disk, machine) = found();
         (1..=128).for_each(|index| append(&disk, &machine, index));
         assert!(disk.drain_journal(false).unwrap());
-        assert_eq!(storage::read(&Path::new(FOLDER).join("journal.wal")).unwrap().len(), 4_096 + expected);
+        let capacity = || storage::read(&Path::new(FOLDER).join("journal.wal")).unwrap().len() - 4_096;
+        assert_eq!(capacity(), expected);
+        append(&disk, &machine, 129);
+        disk.journal.shrink_log().unwrap();
+        assert_eq!((capacity(), machine.log.recent().len()), (1 << 20, 129));
+        assert_eq!(disk.journal.read(machine.rows.stored().id, 129..130).unwrap(), [entry(129)]);
     }
 }
 

@@ -35,8 +35,8 @@ fn successor(rows: &Arc<Rows>, health: &Health, generation: u64) -> Gate<Waits> 
     Gate::new(Arc::clone(rows), health.clone(), generation).unwrap()
 }
 
-fn apply(gate: &mut Gate<Waits>, entry: Entry) -> Vec<Waits> {
-    entry.0.iter().for_each(|entry| gate.rows.overwrite(postcard::from_bytes(entry).unwrap()));
+fn apply(gate: &mut Gate<Waits>, Entry(entry): Entry) -> Vec<Waits> {
+    entry.into_iter().for_each(|entry| gate.rows.overwrite(postcard::from_bytes(&entry).unwrap()));
     gate.committed()
 }
 
