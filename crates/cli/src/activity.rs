@@ -218,6 +218,7 @@ document! {
         key: String,
         on: String = on.to_owned(),
         /// An estimate.
+        #[cfg_attr(test, schemars(range(min = 0)))]
         per_second: f64,
         /// Messages in its mailbox; null for a durable server.
         waiting: Option<u64>,
@@ -227,14 +228,19 @@ document! {
 
     struct RateDocument(rate: &Rate) {
         /// Including failed operations.
+        #[cfg_attr(test, schemars(range(min = 0)))]
         per_second: f64,
+        #[cfg_attr(test, schemars(range(min = 0)))]
         errors_per_second: f64 = rate.errors_per_second(),
         /// Per second, by error.
+        #[cfg_attr(test, schemars(extend("additionalProperties" = {"type": "number", "minimum": 0})))]
         errors: BTreeMap<String, f64>,
         /// Received calls that have no reply yet.
         pending: u64,
+        #[cfg_attr(test, schemars(range(min = 0)))]
         p50_seconds: Option<f64> = rate.latency.quantile(0.5).map(|time| time.as_secs_f64()),
         /// At most 10.
+        #[cfg_attr(test, schemars(range(min = 0)))]
         p99_seconds: Option<f64> = rate.latency.quantile(0.99).map(|time| time.as_secs_f64()),
     }
 }

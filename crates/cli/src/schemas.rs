@@ -23,6 +23,14 @@ macro_rules! schemas {
     ($($name:literal, $title:literal: $($data:ty)|+;)+) => { [$(($name, $title, vec![$(of::<$data>()),+])),+] };
 }
 
+#[derive(JsonSchema)]
+#[schemars(with = "String", extend("const" = "pong"))]
+struct Pong;
+
+#[derive(JsonSchema)]
+#[schemars(with = "u32", extend("maximum" = 65_535))]
+struct Weight;
+
 fn generated() -> BTreeMap<String, String> {
     let schemas = schemas! {
         "bench", "bench: call and cast throughput between two members; latencies cover only calls": bench::Document;
@@ -50,7 +58,7 @@ fn generated() -> BTreeMap<String, String> {
         "ok-to-stop", "ok-to-stop: whether data or a quorum depends on these members": ok_to_stop::Document;
         "owner", "owner: the replicas of a key, the owner first; last, any node that has yet to hand off the key's keyed servers":
             Vec<owner::Replica>;
-        "ping", "ping: the node answers `pong`": String;
+        "ping", "ping: the node answers `pong`": Pong;
         "proxy", "proxy: the addresses that the nodes must advertise, then each executed command; one document on each line":
             proxy::Fronts | proxy::Executed;
         "ring", "ring plan: the plan and its effects; `ring commit` reads the same document": ring::plan::Document;
@@ -63,8 +71,8 @@ fn generated() -> BTreeMap<String, String> {
         "top", "top: the activity of all members since the previous update; one document on each line": top::Document;
         "ui", "ui: the dashboard's address; printed on one line once it is served": ui::Served;
         "watch", "watch: an event; one document on each line": watch::Document;
-        "weight", "weight: a member's number of points": u32;
-        "weights", "weights: each member's number of points, by id": BTreeMap<String, u32>;
+        "weight", "weight: a member's number of points": Weight;
+        "weights", "weights: each member's number of points, by id": BTreeMap<String, Weight>;
         "why", "why: each member's view of one member, and that member's recent events": why::Document;
     };
     let file = |(name, title, mut data): (&str, &str, Vec<Value>)| {
@@ -94,7 +102,7 @@ fn of<T: JsonSchema>() -> Value {
 /// Drops Rust's names, and states that no other field is printed, and that an optional field is absent rather than null.
 fn tighten(schema: &mut Schema) {
     let Some(schema) = schema.as_object_mut() else { return };
-    schema.retain(|keyword, _| keyword != "title" && keyword != "format");
+    schema.retain(|keyword, rule| keyword != "title" && (keyword != "format" || rule == "date-time"));
     if let Some(Value::String(description)) = schema.get_mut("description") {
         *description = description.replace('\n', " ");
     }

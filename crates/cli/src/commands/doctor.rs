@@ -155,6 +155,7 @@ document! {
     struct Document(survey: &Survey, findings: &[Finding]) {
         ring: String,
         /// The number of members queried.
+        #[cfg_attr(test, schemars(range(min = 1)))]
         asked: usize = survey.members.len(),
         /// Members that did not answer.
         silent: Vec<String> = each(survey.members.iter().filter(|(_, member)| member.said.is_none()), |(id, _)| id.clone()),
@@ -166,6 +167,7 @@ document! {
 
     struct FindingDocument(finding: &Finding) {
         /// The kind of finding; the guide lists the codes.
+        #[cfg_attr(test, schemars(regex(pattern = "^[a-z-]+$")))]
         code: &'static str,
         severity: &'static str as ["fault", "warning"] = match finding.severity {
             Severity::Fault => "fault",

@@ -32,6 +32,7 @@ document! {
     struct Group(group: &control::GroupInfo) {
         name: String,
         /// The number of group members on each node, by node id.
+        #[cfg_attr(test, schemars(extend("additionalProperties" = {"type": "integer", "minimum": 1})))]
         members: BTreeMap<String, u64>,
     }
 }

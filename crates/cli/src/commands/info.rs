@@ -110,6 +110,7 @@ document! {
 
     /// `sent`, `received` and `dropped` count messages, and `sessions` the sessions established.
     struct Link(link: &LinkInfo) {
+        #[cfg_attr(test, schemars(length(min = 1, max = 255)))]
         id: String,
         role: Option<String> as ["node", "client", ()],
         connected: bool,
@@ -127,6 +128,7 @@ document! {
         /// The type tag of its values.
         r#type: String = table.tag.clone(),
         /// The replication factor.
+        #[cfg_attr(test, schemars(range(min = 1)))]
         copies: u32,
         /// Keys stored on the node.
         keys: u64,

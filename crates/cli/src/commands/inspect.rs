@@ -39,6 +39,7 @@ document! {
     /// The node.js library has only the first three fields.
     struct Document(ring: &Inspection) {
         /// The default weight of a node, in points.
+        #[cfg_attr(test, schemars(range(max = 65_535)))]
         rfactor: u32 = ring.default_weight,
         /// Replicas of a key besides its owner, in the node's table with the highest replication factor. Without tables, the number
         /// of nodes that a call by key tries after the owner.
@@ -51,6 +52,7 @@ document! {
         /// null: the node is in no ring.
         ring: Option<String>,
         /// Hexadecimal, and equal on nodes that place keys identically.
+        #[cfg_attr(test, schemars(regex(pattern = "^[0-9a-f]{64}$")))]
         fingerprint: String,
         /// Ordered by id.
         members: Vec<Member> = each(&ring.members, Member::new),
@@ -58,6 +60,7 @@ document! {
 
     struct Point {
         /// The position: base64 of eight big-endian bytes.
+        #[cfg_attr(test, schemars(regex(pattern = "^[A-Za-z0-9+/]{11}=$")))]
         key: String,
         value: Node,
     }
@@ -65,8 +68,10 @@ document! {
     struct Member(member: &InspectedMember) {
         #[serde(flatten)]
         node: Node = Node::new(&member.node),
+        #[cfg_attr(test, schemars(range(max = 65_535)))]
         weight: u32,
         /// The fraction of all keys that it owns.
+        #[cfg_attr(test, schemars(range(min = 0, max = 1)))]
         ownership: f64,
         /// joining: inserted but not yet reached, so it has no points.
         status: &'static str as ["joining", "member"] = if member.joining { "joining" } else { "member" },

@@ -196,27 +196,44 @@ struct Uses {
 document! {
     #[derive(Default, Clone)]
     struct Key {
+        #[cfg_attr(test, schemars(inner(length(min = 1, max = 255))))]
         accepted_by: BTreeSet<String>,
         /// Members that use it for outgoing connections.
+        #[cfg_attr(test, schemars(inner(length(min = 1, max = 255))))]
         primary_on: BTreeSet<String>,
         /// Nodes that share only this key with a connected member.
+        #[cfg_attr(test, schemars(inner(length(min = 1, max = 255))))]
         needed_by: BTreeSet<String>,
         /// Clients that share only this key with a member; the maximum over all members.
         clients: u64,
     }
 
     struct Applied {
+        #[cfg_attr(test, schemars(regex(pattern = "^[0-9a-f]{8}$")))]
         name: String,
         /// Members that have applied the step.
+        #[cfg_attr(test, schemars(inner(length(min = 1, max = 255))))]
         members: BTreeSet<String>,
         /// Members without a data directory, which lose the change when they stop.
+        #[cfg_attr(test, schemars(inner(length(min = 1, max = 255))))]
         not_kept_by: BTreeSet<String>,
         missed: Vec<Missed>,
     }
 
     struct Listed { keys: Vec<Named>, missed: Vec<Missed> }
-    struct Named { name: String, #[serde(flatten)] key: Key }
-    struct Missed { id: String, reason: String }
+
+    struct Named {
+        #[cfg_attr(test, schemars(regex(pattern = "^[0-9a-f]{8}$")))]
+        name: String,
+        #[serde(flatten)]
+        key: Key,
+    }
+
+    struct Missed {
+        #[cfg_attr(test, schemars(length(min = 1, max = 255)))]
+        id: String,
+        reason: String,
+    }
 }
 
 impl Uses {

@@ -134,6 +134,7 @@ fn one_lock_text(name: &str, lock: Option<&LockInfo>) -> String {
 
 document! {
     struct Document(locks: &LocksInfo) {
+        #[cfg_attr(test, schemars(length(min = 1, max = 255)))]
         leader: String,
         voters: Vec<Voter> = each(&locks.voters, Voter::new),
         /// Processes that may hold locks.
@@ -147,6 +148,7 @@ document! {
     }
 
     struct Voter(voter: &control::VoterInfo) {
+        #[cfg_attr(test, schemars(length(min = 1, max = 255)))]
         id: String,
         /// Log entries behind the leader; null: it does not answer, or is waiting for a full sync after losing its disk.
         behind: Option<u64>,
@@ -154,8 +156,10 @@ document! {
 
     /// The lists may be truncated, and the totals are not.
     struct Lock(lock: &LockInfo) {
+        #[cfg_attr(test, schemars(length(min = 1, max = 255)))]
         name: String,
         /// The number of slots of a semaphore.
+        #[cfg_attr(test, schemars(range(min = 1)))]
         slots: Option<u32>,
         holders: Vec<Holder> = each(&lock.holders, Holder::new),
         holders_total: u64,
@@ -163,7 +167,17 @@ document! {
         waiting_total: u64,
     }
 
-    struct Holder(holder: &LockHolderInfo) { id: String, mode: String as ["read", "write", "slot"], token: u64 }
+    struct Holder(holder: &LockHolderInfo) {
+        #[cfg_attr(test, schemars(length(min = 1, max = 255)))]
+        id: String,
+        mode: String as ["read", "write", "slot"],
+        #[cfg_attr(test, schemars(range(min = 1)))]
+        token: u64,
+    }
 
-    struct Waiter(waiter: &control::LockWaiterInfo) { id: String, mode: String as ["read", "write", "slot"] }
+    struct Waiter(waiter: &control::LockWaiterInfo) {
+        #[cfg_attr(test, schemars(length(min = 1, max = 255)))]
+        id: String,
+        mode: String as ["read", "write", "slot"],
+    }
 }

@@ -68,6 +68,7 @@ document! {
         connected: bool,
         /// Identifies this run of the node.
         incarnation: u64,
+        #[cfg_attr(test, schemars(range(max = 65_535)))]
         weight: u32,
         zone: Option<String>,
         /// Its protocol version; 0 until it has been reached.

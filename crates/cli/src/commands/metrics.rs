@@ -32,6 +32,7 @@ impl Metrics {
 
 document! {
     struct Document(metric: &Metric) {
+        #[cfg_attr(test, schemars(regex(pattern = "^clusterluck_[a-z_]+$")))]
         name: String,
         kind: &'static str as ["counter", "gauge"] = match metric.kind {
             Kind::Counter => "counter",

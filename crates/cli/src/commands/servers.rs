@@ -182,6 +182,7 @@ document! {
     }
 
     struct Message(message: &MessageInfo) {
+        #[cfg_attr(test, schemars(length(min = 1, max = 64)))]
         tag: String,
         version: u16,
         /// Whether the gen_server accepts it as a call.

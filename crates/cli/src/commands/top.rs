@@ -37,6 +37,7 @@ document! {
         #[serde(flatten)]
         rates: RatesDocument,
         /// RFC 3339.
+        #[cfg_attr(test, schemars(extend("format" = "date-time")))]
         at: String,
     }
 }

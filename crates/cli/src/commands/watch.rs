@@ -108,7 +108,9 @@ fn print(event: &WatchedEvent, format: Format) -> Result<()> {
 document! {
     struct Document(event: &WatchedEvent, at: String) {
         /// RFC 3339.
+        #[cfg_attr(test, schemars(extend("format" = "date-time")))]
         at: String = at,
+        #[cfg_attr(test, schemars(regex(pattern = "^[a-z_]+$")))]
         event: String,
         /// The node that the event concerns.
         node: Option<String>,

@@ -52,16 +52,20 @@ pub(crate) use document;
 
 document! {
     struct Node(node: &NodeInfo) {
+        #[cfg_attr(test, schemars(length(min = 1, max = 255)))]
         id: String,
         host: String,
+        #[cfg_attr(test, schemars(range(min = 1)))]
         port: u16,
     }
 
     struct Failure {
+        #[cfg_attr(test, schemars(length(min = 1)))]
         message: String,
         _error: bool as [true],
         /// The suggested fix, for messages that keep the node.js library's wording and contain none.
         #[serde(skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(test, schemars(length(min = 1)))]
         advice: Option<&'static str>,
     }
 }

@@ -76,7 +76,10 @@ document! {
     }
 
     struct Replicated { replication_factor: u8 }
-    struct Discarded { discarded: u64 }
+    struct Discarded {
+        #[cfg_attr(test, schemars(range(min = 1)))]
+        discarded: u64,
+    }
     struct Retried { retried: u64 }
     struct Ended { ended: bool as [true] }
 }

@@ -23,6 +23,7 @@ document! {
         /// Whether all replicas have answered and are equal.
         equal: bool,
         /// Partitions whose replicas are not equal.
+        #[cfg_attr(test, schemars(range(max = 1_024)))]
         differing: u64,
         copies: Vec<Replica>,
     }
@@ -61,8 +62,14 @@ document! {
     struct Dropped { unreached: Vec<String> }
 
     /// After replicas: the replication factor.
-    struct Replicated { replicas: u8 }
+    struct Replicated {
+        #[cfg_attr(test, schemars(range(min = 1)))]
+        replicas: u8,
+    }
 
     /// After repair: the lowest token that can claim the key.
-    struct Repaired { token: u64 }
+    struct Repaired {
+        #[cfg_attr(test, schemars(range(min = 1)))]
+        token: u64,
+    }
 }

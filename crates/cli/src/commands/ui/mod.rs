@@ -65,8 +65,10 @@ pub(crate) struct Ui {
 document! {
     struct Served {
         /// The URL to open in a browser.
+        #[cfg_attr(test, schemars(regex(pattern = r"^http://127\.0\.0\.1:[0-9]+/\?token=[0-9a-f]{64}$")))]
         url: String,
         /// The token that programs send as `Authorization: Bearer …`.
+        #[cfg_attr(test, schemars(regex(pattern = "^[0-9a-f]{64}$")))]
         token: String,
     }
 }
