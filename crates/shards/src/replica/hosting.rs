@@ -142,7 +142,10 @@ impl Node {
     pub(super) async fn delete_closed(self: Arc<Self>, shard: Arc<Shard>) -> Result<(), Broken> {
         let _hosting = self.hosting.lock().await;
         match self.shard(shard.number).is_some_and(|current| Arc::ptr_eq(&current, &shard)) {
-            true => self.delete(&shard).await,
+            true => {
+                host::reached("a replica outside its membership is deleted");
+                self.delete(&shard).await
+            }
             false => Ok(()),
         }
     }

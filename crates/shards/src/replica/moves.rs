@@ -67,6 +67,15 @@ impl Shard {
             let (id, Trailer(version)) = node.ask(to, &request, SILENCE).await.ok()?;
             // That heartbeat may even be of an earlier process, with another release.
             (version.unwrap_or(1_u32) >= node.disk.version()).then_some(())?;
+            // Any other change of membership before the one that adds it would make its node delete the new replica.
+            if !status.membership.nodes.contains_key(&id) {
+                let is_lost =
+                    |(other, at): &(&ReplicaId, &NodeId)| *at == to && !status.membership.is_voter(**other);
+                if let Some((lost, _)) = status.membership.nodes.iter().find(is_lost) {
+                    return self.replica.remove_learners(BTreeSet::from([*lost])).await.ok();
+                }
+                self.replica.add_learner(id, to.clone()).await.ok()?;
+            }
             target.insert(id, to.clone());
         }
         target.keys().ne(&status.membership.voter_ids()).then_some(())?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clusterluck::durable::{Error, ShardStatus};
-use clusterluck::sim::{self, SECOND};
+use clusterluck::sim::{self, SECOND, Simulation};
 
 use super::notebook::Step::Write;
 use super::notebook::{App, Site, in_a_world, on_nodes};
@@ -128,4 +128,16 @@ fn an_impossible_replication_factor_is_refused() {
         assert!(has_voters(&site, "n1", 3).await);
         Ok(())
     });
+}
+
+#[test]
+fn shards_that_grow_to_their_replication_factor_delete_none_of_their_new_replicas() {
+    const DELETED: &str = "a replica outside its membership is deleted";
+    let simulation = Simulation::new(|world| async move {
+        world.must_reach(DELETED);
+        let service = |builder| App::start_with(builder, |all| all.shards(16), |kind| kind);
+        Site::of(&world, world.start(3, service).await?).await.map(drop)
+    });
+    let report = simulation.self_check(0).try_run(0..2).unwrap_err().to_string();
+    assert!(report.contains(&format!("`{DELETED}` held in none of 2 seeds")), "{report}");
 }
