@@ -2,13 +2,14 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
 
 use super::Verdict;
 use crate::cargo::{self, cargo};
+use crate::stopwatch::Stopwatch;
 
 /// The parts in the order of their runs: a name, the crate, and a pattern for the files and functions of its mutants.
 const PARTS: [(&str, &str, &str); 10] = [
@@ -32,7 +33,7 @@ pub(super) fn run(root: &Path, limit: Duration, only: &str) -> Result<Verdict> {
     );
     let parts: Vec<_> = PARTS.into_iter().filter(|(name, ..)| name.contains(only)).collect();
     ensure!(!parts.is_empty(), "no part has `{only}` in its name");
-    let (end, mut figures, mut missed) = (Instant::now() + limit, Vec::new(), String::new());
+    let (stopwatch, mut figures, mut missed) = (Stopwatch::start(), Vec::new(), String::new());
     for (done, (name, package, pattern)) in parts.iter().enumerate() {
         let output = root.join("target/mutants").join(name);
         drop(fs::remove_dir_all(&output));
@@ -50,7 +51,7 @@ pub(super) fn run(root: &Path, limit: Duration, only: &str) -> Result<Verdict> {
         ]);
         command.arg(format!("--package=clusterluck-{package}")).arg("--output").arg(&output);
         command.env("CARGO_INCREMENTAL", "1");
-        let share = end.saturating_duration_since(Instant::now()) / u32::try_from(parts.len() - done)?;
+        let share = limit.saturating_sub(stopwatch.passed()) / u32::try_from(parts.len() - done)?;
         run_for(&mut command, share)?;
 
         let read =
@@ -73,9 +74,9 @@ pub(super) fn run(root: &Path, limit: Duration, only: &str) -> Result<Verdict> {
 /// Interrupts the command when its time is up. It then ends its builds and tests, and deletes its copy.
 fn run_for(command: &mut Command, time: Duration) -> Result<()> {
     println!("$ {}", cargo::show(command));
-    let (mut child, end) = (command.spawn().context("starting cargo")?, Instant::now() + time);
+    let (mut child, stopwatch) = (command.spawn().context("starting cargo")?, Stopwatch::start());
     while child.try_wait()?.is_none() {
-        if Instant::now() >= end {
+        if stopwatch.passed() >= time {
             cargo::run(Command::new("kill").args(["-INT", &child.id().to_string()]))?;
             child.wait()?;
         }

@@ -15,15 +15,7 @@ pub(super) fn run(root: &Path, limit: Duration) -> Result<Verdict> {
     // The whole workspace, so that the build of `cargo test --workspace` serves.
     test.args(["test", "--workspace", "--test", "binary"]).env("TEST_UNREADABLE_MS", "5000");
     test.env("TEST_FULL_SIZE", "1");
-    // At full size, one test of the runbooks follows them all.
-    test.args([
-        "--",
-        "runbooks::scaling_by_leave",
-        "rolling::",
-        "durable_faults::",
-        "--test-threads=1",
-        "--nocapture",
-    ]);
+    test.args(["--", "runbooks::", "rolling::", "durable_faults::", "--test-threads=1", "--nocapture"]);
     let (stopwatch, mut rounds) = (Stopwatch::start(), 0);
     while rounds == 0 || stopwatch.passed() < limit {
         rounds += 1;

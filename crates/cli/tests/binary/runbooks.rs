@@ -1,7 +1,9 @@
 //! The guide's runbooks on real processes, while every layer carries data under load. The operator waits only for what the guide says.
 //!
 //! With `TEST_UNREADABLE_MS=5000` a key that is unreadable for longer fails the test. That needs an idle machine, so the gate only
-//! prints the longest time, and `cargo xtask deep runbooks` sets it. At its full size, one cluster follows all runbooks.
+//! prints the longest time, and `cargo xtask deep runbooks` sets it.
+//!
+//! One cluster follows all runbooks. Five clusters at once would starve each other on a small machine.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,34 +48,14 @@ const ALL: [Runbook; 5] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rolling_restart_loses_no_write_or_lock() {
+async fn no_runbook_loses_a_write_or_a_lock() {
     match std::env::var(NODE) {
         Ok(settings) => serve(&settings).await,
-        Err(_) => follow_under_load(Runbook::RestartWithDisks).await,
+        Err(_) => follow_under_load().await,
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_rolling_restart_with_empty_disks_loses_no_write_or_lock() {
-    follow_under_load(Runbook::RestartWithEmptyDisks).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn scaling_by_leave_loses_no_write_or_lock() {
-    follow_under_load(Runbook::ScaleByLeave).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn scaling_by_a_ring_commit_loses_no_write_or_lock() {
-    follow_under_load(Runbook::ScaleByRingCommit).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn replacing_a_dead_node_loses_no_write_or_lock() {
-    follow_under_load(Runbook::ReplaceDeadNode).await;
-}
-
-async fn follow_under_load(runbook: Runbook) {
+async fn follow_under_load() {
     let place = Place::new();
     let voters: Vec<String> = ["a", "b", "c"].map(String::from).into();
     let program = declared("load", &place.cookie().display().to_string(), &voters).durable("a").weight(0);
@@ -88,7 +70,7 @@ async fn follow_under_load(runbook: Runbook) {
     program.names().unwrap().register(KIND, &named).await.unwrap();
     program.groups().join(KIND, &named).unwrap();
     let mut counters = Counters::default();
-    for runbook in sized(vec![runbook], ALL.into()) {
+    for runbook in ALL {
         let excused = unagreed(&place).len();
         let mut load = Load::start(&program, format!("{runbook:?}"), counters).await;
         load.take_turns(locks.clone());
@@ -232,7 +214,7 @@ impl Site<'_> {
         let data = self.place.path().join(id);
         let settings = json!([id, self.place.cookie(), data, self.seed, self.voters]);
         let mut command =
-            self.place.command(&testkit::this_test("runbooks::a_rolling_restart_loses_no_write_or_lock"));
+            self.place.command(&testkit::this_test("runbooks::no_runbook_loses_a_write_or_a_lock"));
         command.env(NODE, settings.to_string());
         let mut node = self.place.spawn(id, "", command);
         node.port = node.process.line_with(LISTENS).await.replace(LISTENS, "");
