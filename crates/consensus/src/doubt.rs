@@ -40,7 +40,9 @@ impl Doubt {
     pub(crate) fn admit(self, request: &Request) -> Admission {
         match (self, request) {
             (Self::None, _) | (Self::UpTo(_), Request::Append { .. }) => Admission::Handle,
-            (Self::UpTo(bound), Request::Vote { last, .. } | Request::PreVote { last, .. }) if *last >= Some(bound) => {
+            (Self::UpTo(bound), Request::Vote { last, .. } | Request::PreVote { last, .. })
+                if *last >= Some(bound) =>
+            {
                 Admission::Handle
             }
             (_, Request::Vote { .. } | Request::PreVote { .. }) => Admission::Deny,

@@ -11,8 +11,8 @@ use netkernel::NodeId;
 use crate::doubt::{Admission, Doubt};
 use crate::raft::{AnyMachine, AnyTransport, Driver};
 use crate::{
-    Config, Error, Log, LogState, Position, Pressure, ReplicaId, Request, Response, Snapshot, StateMachine, Status,
-    Term, Transport, Vote,
+    Config, Error, Log, LogState, Position, Pressure, ReplicaId, Request, Response, Snapshot, StateMachine,
+    Status, Term, Transport, Vote,
 };
 
 /// One member of a Raft group. Clones share it, and dropping the last one stops it.
@@ -68,7 +68,10 @@ impl<M: StateMachine> Replica<M> {
             let nobody = Term { number: term.number + 1, leader: ReplicaId(0) };
             let vote = Vote { term: if term.leader == self.id() { nobody } else { term }, committed: false };
             let adopted = self.driver.handle(Request::Vote { vote, last: own.last, hand_over: true }).await?;
-            assert!(matches!(adopted, Response::Voted { granted: true, .. }), "a higher vote with the same log is granted");
+            assert!(
+                matches!(adopted, Response::Voted { granted: true, .. }),
+                "a higher vote with the same log is granted"
+            );
         }
         *self.doubt() = last.map_or(Doubt::None, Doubt::UpTo);
         Ok(())
@@ -254,7 +257,12 @@ impl<M: StateMachine> Replica<M> {
 
 impl<M: StateMachine> Clone for Replica<M> {
     fn clone(&self) -> Self {
-        Self { driver: self.driver.clone(), log: self.log.clone(), doubt: self.doubt.clone(), machine: PhantomData }
+        Self {
+            driver: self.driver.clone(),
+            log: self.log.clone(),
+            doubt: self.doubt.clone(),
+            machine: PhantomData,
+        }
     }
 }
 

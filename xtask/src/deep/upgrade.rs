@@ -69,7 +69,10 @@ fn repeat(root: &Path, limit: Duration, mut round: impl FnMut(&Path) -> Result<S
                 return Verdict::Passed(format!("{rounds} upgrades of three nodes from {LATEST}; {figures}"));
             }
             Err(error) => {
-                return Verdict::Failed(format!("upgrade {rounds}: {error:#} (logs in {})", folder.display()));
+                return Verdict::Failed(format!(
+                    "upgrade {rounds}: {error:#} (logs in {})",
+                    folder.display()
+                ));
             }
         }
     }

@@ -40,7 +40,7 @@ async fn after_a_loss() -> Group {
     member.replica.shutdown().await;
     member.log.write(LogWrite::Truncate { from: lost.index }, None);
     let stored = state_at(position(0, ReplicaId(0), 0), &[A, B, C]);
-    group.start(B, Arc::new(Doubted(member.log)), Some(stored)).await.unwrap();
+    group.start(B, Arc::new(Doubted(member.log)), Some(stored)).await.expect("it restarts");
     group
 }
 

@@ -124,7 +124,7 @@ impl Running {
 
     /// Lets due items run, and then writes, reports and reads all rows.
     async fn exercise(self) -> Result<(), Error> {
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        node::let_tasks_run().await;
         let result = write_and_back_up(self.service.caller()).await;
         drop(self.service.status());
         self.service.shutdown().await;

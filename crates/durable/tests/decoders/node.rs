@@ -61,3 +61,8 @@ impl Owners for Alone {
         Some(here())
     }
 }
+
+/// The clock of [`run`] is paused, so this takes no time.
+pub(crate) async fn let_tasks_run() {
+    tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+}
