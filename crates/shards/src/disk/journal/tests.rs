@@ -54,6 +54,7 @@ fn a_log_that_fills_quickly_grows_if_the_volume_has_room_and_shrinks_again() {
         append(&disk, &machine, 129);
         disk.journal.shrink_log().unwrap();
         assert_eq!((capacity(), machine.log.recent().len()), (1 << 20, 129));
+        disk.journal.drain(None).unwrap();
         assert_eq!(disk.journal.read(machine.rows.stored().id, 129..130).unwrap(), [entry(129)]);
     }
 }
