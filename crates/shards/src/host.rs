@@ -371,7 +371,7 @@ impl Dispatch for Inbox {
             (_, Request::Hello(_)) => {
                 Answer::done(&Greeting::Closed { has_files: shared.has_files() }).send(responder);
             }
-            // A recovery need not wait for replicas that will never start again.
+            // A recovery need not wait for replicas that will never restart.
             (
                 Phase::Failed(Problem::Damaged { .. }),
                 Request::Replica { request: ReplicaRequest::Describe, .. },

@@ -59,7 +59,7 @@ impl<M: StateMachine> Host<M> {
         }
     }
 
-    /// A leader was heard, or an election has begun. The silence starts again.
+    /// A leader was heard, or an election has begun. The election timer is reset.
     pub fn hear_leader(&self) {
         self.timers().hear_leader(Instant::now());
     }

@@ -121,7 +121,7 @@ pub enum Fate {
 }
 
 impl Tcp {
-    /// A connection breaks after so many retransmissions of one packet: after 63 times the first timeout.
+    /// A connection breaks after this many retransmissions of one packet: after 63 times the first timeout.
     pub const RETRIES: u32 = 5;
 
     /// Delays in microseconds, for packets that take from `least_ms` to `most_ms`. The least delay is that of a switch or

@@ -10,7 +10,7 @@ use super::*;
 use crate::disk::{Disk, Head};
 use crate::format::StoreInfo;
 
-/// A release of this many bytes. It must not leave before so many submissions are committed.
+/// A release of this many bytes. It must not leave before this number of submissions is committed.
 #[derive(Debug, PartialEq)]
 struct Waits(usize, u64);
 
