@@ -81,8 +81,13 @@ pub(crate) struct Work {
 
 /// Puts a call into its key's mailbox, or rejects it.
 pub(crate) fn admit(leader: &Arc<Leader>, job: Job) {
-    if matches!(job.call.identity, Identity::Part { is_retry: true, .. }) {
-        return Reply::done(&Ran::Unknown).send(job.responder);
+    match job.call.identity {
+        Identity::Part { is_retry: true, .. } => return Reply::done(&Ran::Unknown).send(job.responder),
+        // Nobody would ever decide it.
+        Identity::Part { attempt, .. } if attempt.home >= leader.term.store.shards => {
+            return Reply::Failed(Error::invalid("the transaction's home is no shard")).send(job.responder);
+        }
+        _ => {}
     }
     if !leader.owns(&job.call.key) {
         return Reply::Failed(Error::invalid("the key belongs to another shard")).send(job.responder);

@@ -19,6 +19,8 @@ pub(crate) mod home;
 pub(crate) mod locks;
 mod refusals;
 pub(crate) mod rows;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 use std::future::IntoFuture;
