@@ -18,6 +18,8 @@ use crate::support::{Place, not_tested};
 pub(crate) enum Step<'a> {
     /// The block of a page that begins with this line, as it stands.
     Block(&'static str, &'static str),
+    /// Commands and their output in the form of a block, which no page shows.
+    Typed(&'static str),
     /// The block that starts a node, but for its id, its machine, and the folder of its data: all run on one machine.
     Node(&'static str, &'static str),
     /// What the text tells of around its blocks.
@@ -25,7 +27,7 @@ pub(crate) enum Step<'a> {
     /// A block without prompts or output, except for its calls of cargo.
     Script(&'static str, &'static str),
 }
-use Step::{Block, Node, Script, Shell};
+use Step::{Block, Node, Script, Shell, Typed};
 
 #[tokio::test]
 async fn two_nodes_by_hand() {
@@ -88,6 +90,7 @@ pub(crate) async fn assert_transcripts(name: &str, steps: &[Step<'_>]) -> String
     for step in steps {
         match step {
             Block(page, begins) => type_in(&block(page, begins), &mut script, &mut shown),
+            Typed(block) => type_in(block, &mut script, &mut shown),
             Node(id, machine) => {
                 let block = block("three-machines", "$ export CLUSTERLUCK_COOKIE_FILE");
                 let block = block.replace("ash", id).replace("-11", &format!("-{machine}"));

@@ -88,6 +88,7 @@ async fn an_operator_finds_draws_and_retries_runs_without_their_types() {
     lists_have_the_most_urgent_first_and_every_run_once(&entry).await;
     mistakes_are_errors(&entry).await;
     journals_are_drawn_and_paged(&place, &entry).await;
+    a_wait_for_a_paused_run_says_why(&place, &entry).await;
     doctor_and_metrics_report_workflows_and_no_reminder(&entry, &shop).await;
     has_courier.store(true, Ordering::Relaxed);
     the_page_leads_to_a_stuck_run_and_retries_it(&place, &entry).await;
@@ -227,6 +228,14 @@ async fn journals_are_drawn_and_paged(place: &Place, node: &Node<'_>) {
     assert_eq!([&first["earlier"], &first["entries"][0]["value"], &first["entries"][4]["value"]], [0, 0, 4]);
     let mut follow = running(place.towards(&node.port).args(["workflow", "follow", "orders", "c"]));
     assert_eq!(line_of(&mut follow, "workflow").await["value"], json!({"value": ["reserve", "shelf 4"]}));
+}
+
+async fn a_wait_for_a_paused_run_says_why(place: &Place, node: &Node<'_>) {
+    let mut command = place.towards(&node.port);
+    let mut waiting = Terminal::run(command.args(["--timeout", "60s", "workflow", "result", "orders", "b"]));
+    waiting.until("the run is paused: ").await;
+    waiting.until("no courier").await;
+    waiting.child.kill().await.unwrap();
 }
 
 async fn doctor_and_metrics_report_workflows_and_no_reminder(node: &Node<'_>, shop: &Cluster) {

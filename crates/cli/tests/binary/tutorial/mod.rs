@@ -5,7 +5,7 @@ use shop::ledger::{Cart, Status};
 use shop::shop::Shop;
 
 use crate::guide::read;
-use crate::transcripts::Step::{Block, Script, Shell};
+use crate::transcripts::Step::{Block, Script, Shell, Typed};
 use crate::transcripts::assert_transcripts;
 
 mod counters {
@@ -69,10 +69,25 @@ fn an_order_of_the_shop_survives_a_kill_and_a_deploy() {
         Block("tutorial", "$ curl -s -X POST"),
         Shell("clusterluck workflow result orders 17 >result.out 2>&1"),
         Block("tutorial", "$ curl -s http:"),
+        Typed(MISTAKES_IN_THE_SHOP),
         Shell("kill ${pid[@]}; wait"),
     ];
     tokio::runtime::Runtime::new().unwrap().block_on(assert_transcripts("the tutorial's shop", &steps));
 }
+
+/// A product without a price, another cart for a known order, and the shipment of an unknown and of a terminated order.
+const MISTAKES_IN_THE_SHOP: &str = r#"$ status() { curl -s -o /dev/null -w '%{http_code}\n' "$@"; }
+$ status 127.0.0.1:8001/products/jam --json '{"count": 1}'
+422
+$ status -X PUT 127.0.0.1:8001/orders/17 --json '{"customer": "ada", "lines": {"tea": 1}}'
+409
+$ status -X POST 127.0.0.1:8001/orders/18/shipped
+404
+$ status -X PUT 127.0.0.1:8001/orders/18 --json '{"customer": "ada", "lines": {"tea": 1}}'
+200
+$ clusterluck workflow terminate orders 18 >/dev/null; status -X POST 127.0.0.1:8001/orders/18/shipped
+409
+"#;
 
 async fn notifying_order(wf: Workflow, shop: Shop, cart: Cart) -> Result<Status, Failure> {
     let _ = shop.outside.step(&wf, "notify", [wf.key()]).uncancellable().await;
