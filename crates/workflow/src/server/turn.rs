@@ -142,8 +142,9 @@ impl Turn<'_> {
         }
         let signals = replay.waiting().filter(|id| id.sort == Sort::Wait);
         let phase = Phase::Waiting(signals.map(|id| (id.name.clone(), Pending::new(id))).collect());
-        // A deploy has removed these steps.
-        self.run.pending.retain(|_, pending| pending.is_parked());
+        // A deploy has removed these steps, or put a wait before them. Their followers still need a mark.
+        self.run.pending.retain(|_, pending| pending.is_parked() || pending.has_progress);
+        self.run.pending.values_mut().filter(|step| !step.is_parked()).for_each(|step| step.failures = 0);
         self.run.losses = 0;
         Next::Wait(phase)
     }

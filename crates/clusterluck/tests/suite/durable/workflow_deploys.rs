@@ -1,7 +1,7 @@
 //! Workflows whose function or clock changes while they run.
 
 use clusterluck::sim::SECOND;
-use clusterluck::workflow::{Status, Workflow};
+use clusterluck::workflow::{Progress, Status, Workflow};
 
 use super::flows::*;
 
@@ -149,6 +149,43 @@ fn retry_wakes_a_run_whose_wait_a_deploy_has_removed_and_it_gets_the_end_of_a_ch
             let result =
                 site.with(async |store| tokio::time::timeout(SECOND, run(&store, "a").result()).await);
             assert_eq!(result.await??, "child");
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn a_step_marks_its_restart_also_if_a_deploy_adds_a_wait_before_it() {
+    async fn talk(wf: Workflow, is_new: bool) -> Outcome {
+        if is_new {
+            wf.sleep("breath", SECOND).await?;
+        }
+        let talk = wf.step("talk", |step| async move {
+            step.emit(&is_new).await?;
+            if is_new { Ok(String::new()) } else { std::future::pending().await }
+        });
+        talk.await
+    }
+    on_flows(
+        1,
+        |wf, _, _| talk(wf, false),
+        defaults,
+        async |site, ran| {
+            site.with(async |store| run(&store, "a").start(&0).await).await?;
+            site.world.run_for(SECOND).await;
+            site.switch_to(build(&ran, |wf, _, _| talk(wf, true), defaults)).await;
+            site.with(async |store| {
+                let (mut follower, name) = (run(&store, "a").follow::<bool>(0), || "talk".to_owned());
+                for progress in [
+                    Progress::Value(name(), false),
+                    Progress::Restarted(name()),
+                    Progress::Value(name(), true),
+                    Progress::Ended(name()),
+                ] {
+                    assert_eq!(follower.next().await.unwrap().1, progress);
+                }
+            })
+            .await;
             Ok(())
         },
     );
