@@ -1,6 +1,7 @@
 //! A bank of durable servers under a nemesis.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clusterluck::durable::{Kind, Problem, Rule, Settings, Store};
@@ -52,22 +53,24 @@ pub(crate) fn simulation(
             world.settle(recovery).await?;
             // A rebuild would hide a fault that makes replicas differ.
             world.always(rebuilt(&nodes).await?.len() <= 1, "only the damaged node is rebuilt");
-            for node in nodes.names() {
-                let problems = nodes
-                    .on(&node, |store| async move { store.status() })
-                    .await?
-                    .map(|status| status.problems);
-                let differs = |problem: &Problem| matches!(problem, Problem::ReplicasDiffer { .. });
-                world.always(
-                    !problems.iter().flatten().any(differs),
-                    "a quorum of replicas has the same rows",
-                );
+            let differs = |problem: &Problem| matches!(problem, Problem::ReplicasDiffer { .. });
+            world.always(!problems(&nodes).await?.iter().any(differs), "a quorum of replicas has the same rows");
+            let audit = |store: Arc<Store>| async move { bank::audit(&store.kind("accounts")).await };
+            match nodes.on(&world.members()[0], audit).await? {
+                Ok(()) => Ok(()),
+                Err(error) => Err(format!("{error}; the nodes report {:?}", problems(&nodes).await?).into()),
             }
-            nodes
-                .on(&world.members()[0], |store| async move { bank::audit(&store.kind("accounts")).await })
-                .await?
         }
     })
+}
+
+async fn problems(nodes: &Nodes<Store>) -> sim::Result<Vec<Problem>> {
+    let mut problems = Vec::new();
+    for node in nodes.names() {
+        let status = nodes.on(&node, |store| async move { store.status() }).await?;
+        problems.extend(status.into_iter().flat_map(|status| status.problems));
+    }
+    Ok(problems)
 }
 
 /// The nodes that have set their files aside.

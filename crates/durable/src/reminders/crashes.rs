@@ -239,11 +239,16 @@ fn is_running(node: &Node, (id, incarnation): &Process) -> bool {
 
 /// How long an item is held back. Each retry may end a process, so that is far rarer than after other failures.
 pub(super) fn hold(crashes: u32) -> Duration {
-    HOLD_MIN * (1 << crashes.saturating_sub(CRASHES_MAX).min(12))
+    match crashes.saturating_sub(CRASHES_MAX) {
+        0 => FIRST_HOLD,
+        further => SECOND_HOLD * (1 << (further - 1).min(12)),
+    }
 }
 
 /// Counted from the first mark. With the turn before that, an item ends three processes.
 const CRASHES_MAX: u32 = 2;
-const HOLD_MIN: Duration = Duration::from_secs(3_600);
+/// Short, because repeated power losses make a healthy item look fatal, and its key's messages wait behind it.
+const FIRST_HOLD: Duration = Duration::from_secs(60);
+const SECOND_HOLD: Duration = Duration::from_secs(3_600);
 /// A turn that takes longer may hang, and lets the next begin.
 const ALONE_MAX: Duration = Duration::from_secs(60);

@@ -104,6 +104,42 @@ fn the_items_that_run_beside_a_fatal_one_are_not_held_back() {
 }
 
 #[test]
+fn a_healthy_item_that_three_power_losses_have_interrupted_runs_after_a_minute() {
+    with_kind(
+        1,
+        |kind| kind,
+        |site, _| async move {
+            site.cast("n1", "ada", [Sleep(5 * SECOND), Write("done".into())]).await?;
+            for _ in 0..3 {
+                site.world.crash("n1");
+                supervise(&site, 4).await;
+            }
+            assert!(site.findings("n1").await.contains("held back"));
+            site.world.run_for(65 * SECOND).await;
+            assert_eq!(site.lines("n1", "ada").await, ["done"]);
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn a_fatal_item_is_tried_after_a_minute_and_then_after_an_hour() {
+    with_kind(
+        1,
+        |kind| kind,
+        |site, marks| async move {
+            site.call("n1", "ada", [Remind("r".into(), SECOND, fatal())]).await?;
+            for (ahead_s, deaths) in [(0, 3), (60, 4), (3_500, 4), (3_700, 5)] {
+                site.world.set_clock_ahead("n1", ahead_s * SECOND);
+                supervise(&site, 20).await;
+                assert_eq!(marks.count(ABORTED), deaths, "after {ahead_s} s");
+            }
+            Ok(())
+        },
+    );
+}
+
+#[test]
 fn a_long_turn_is_not_blamed_for_graceful_restarts() {
     for nodes in [1, 3] {
         with_kind(
