@@ -38,7 +38,7 @@ impl Shard {
 pub(super) async fn resolve(node: Arc<Node>, shard: Arc<Shard>) {
     let mut pause = RETRY;
     let (term, last) = loop {
-        if let Some(bound) = bound(&survey(&node, &shard).await) {
+        if let Some(bound) = bound(shard.replica.id(), &survey(&node, &shard).await) {
             break bound;
         }
         if !node.settings.rules.keep(Rule::AskWhenInDoubt) {
@@ -110,16 +110,18 @@ async fn ask(node: &Node, shard: &Shard, id: ReplicaId, at: &NodeId) -> Option<R
 
 /// The highest term and the latest entry that the replica can have lost. `None` while an answer is missing, and
 /// if a write may be lost for good.
-fn bound(reports: &BTreeMap<ReplicaId, Report>) -> Option<(Option<Term>, Option<Position>)> {
+fn bound(me: ReplicaId, reports: &BTreeMap<ReplicaId, Report>) -> Option<(Option<Term>, Option<Position>)> {
     let known = reports.values().filter_map(|report| match report {
         Report::Known { term, last, membership, .. } => Some((*term, *last, membership)),
         Report::Gone | Report::Silent => None,
     });
     let (_, last, newest) = known.clone().max_by_key(|(_, last, _)| *last)?;
+    // A promotion commits on a quorum of the old voters. So no acknowledgement has counted of a replica that all know as a learner.
+    let is_learner = known.clone().all(|(.., membership)| !membership.is_voter(me));
     // A voter that was lost may have had the only other copy of an entry. One that was removed has passed its entries on.
     let is_settled = |(id, report): (&ReplicaId, &Report)| match report {
         Report::Known { .. } => true,
-        Report::Gone => !newest.is_voter(*id),
+        Report::Gone => is_learner || !newest.is_voter(*id),
         Report::Silent => false,
     };
     let is_damaged =
@@ -156,7 +158,7 @@ mod tests {
     }
 
     fn bound_of(reports: &[Report]) -> Option<(u64, u64)> {
-        let (term, last) = bound(&(1..).map(ReplicaId).zip(reports.iter().cloned()).collect())?;
+        let (term, last) = bound(ReplicaId(1), &(1..).map(ReplicaId).zip(reports.iter().cloned()).collect())?;
         Some((term?.number, last?.index))
     }
 
@@ -188,6 +190,14 @@ mod tests {
             }
             assert_eq!(bound_of(&reports).is_some(), is_bounded);
         }
+    }
+
+    #[test]
+    fn a_lost_voter_delays_a_learner_only_if_a_promotion_may_have_committed() {
+        let reports =
+            |voters| [known(1, 4, &[2, 3, 4]), known(1, 8, voters), known(1, 9, &[2, 3, 4]), Report::Gone];
+        assert_eq!(bound_of(&reports(&[2, 3, 4])), Some((1, 9)));
+        assert_eq!(bound_of(&reports(&[1, 2, 3])), None);
     }
 
     #[test]

@@ -134,3 +134,34 @@ fn a_replica_in_doubt_and_a_lost_disk_are_a_lost_quorum() {
         Ok(())
     });
 }
+
+#[test]
+fn a_learner_in_doubt_replaces_the_voter_that_its_node_has_lost() {
+    in_a_world(|world| async move {
+        let site = start(&world, 2, None).await?;
+        let (leader, other) = site.leader("n1", "ada").await;
+        let third = world.members().into_iter().find(|node| ![&leader, &other].contains(&node)).unwrap();
+        // Nothing commits meanwhile, so the new replica stays a learner.
+        world.stall_disk(&third);
+        world.lose_disk(&other);
+        world.restart(&other);
+        world.run_for(SECOND).await;
+        let last_record = site.call(&leader, "bob", [Write("uncommitted".into())]);
+        tokio::time::timeout(SECOND / 2, last_record).await.unwrap_err();
+        world.crash(&other);
+        assert!(world.damage_file(&other, LOG, Damage::Bit, Place::LastWrite));
+        // The next leader does not know how far the learner has come.
+        world.crash(&leader);
+        world.repair_disk(&third);
+        world.restart(&other);
+        world.run_for(SECOND).await;
+        assert!(is_in_doubt(&site, &other).await);
+        world.restart(&leader);
+        world.run_for(5 * SECOND).await;
+        assert!(!is_in_doubt(&site, &other).await);
+        world.crash(&leader);
+        world.run_for(3 * SECOND).await;
+        assert_eq!(site.lines(&other, "ada").await, ["first"]);
+        Ok(())
+    });
+}
