@@ -24,7 +24,8 @@ impl Leader {
         let prepared = match &operation {
             Operation::Call(_) | Operation::Transact { .. } => Vec::new(),
             _ if self.state().gate.is_full() => {
-                return Reply::Retry { leader: None, cause: Error::Overloaded }.send(responder);
+                return Reply::retry("the shard's leader has a backlog of uncommitted writes")
+                    .send(responder);
             }
             Operation::Prepare { .. } | Operation::Finish { .. } => Vec::new(),
             other => self.state().locks.read_by(other),
