@@ -130,7 +130,7 @@ impl Load {
             let run = orders(&caller).key(key);
             let seen = match tokio::time::timeout_at(deadline, run.result()).await {
                 Ok(result) => ending(result),
-                Err(_) => Seen::NoResult(format!("{:?}", run.describe().await?)),
+                Err(_) => Seen::NoResult(format!("{:?}", run.describe().await)),
             };
             self.history.begin(key, Ask::Result).done(seen);
         }
@@ -222,5 +222,6 @@ async fn effects(caller: &Caller) -> sim::Result<BTreeMap<String, (Vec<String>, 
     Ok(effects)
 }
 
-/// How long all runs may take to end in a settled cluster. Timers that a wrong clock has set are late by as long as it was wrong.
-const PATIENCE: Duration = Duration::from_secs(40);
+/// How long all runs may take to end in a settled cluster. Timers that a wrong clock has set are late by as long as it was wrong, and
+/// a run that three crashes in a row have interrupted is held back for a minute.
+const PATIENCE: Duration = Duration::from_secs(40 + 60);
