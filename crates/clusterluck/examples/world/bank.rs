@@ -54,7 +54,10 @@ pub(crate) fn simulation(
             // A rebuild would hide a fault that makes replicas differ.
             world.always(rebuilt(&nodes).await?.len() <= 1, "only the damaged node is rebuilt");
             let differs = |problem: &Problem| matches!(problem, Problem::ReplicasDiffer { .. });
-            world.always(!problems(&nodes).await?.iter().any(differs), "a quorum of replicas has the same rows");
+            world.always(
+                !problems(&nodes).await?.iter().any(differs),
+                "a quorum of replicas has the same rows",
+            );
             let audit = |store: Arc<Store>| async move { bank::audit(&store.kind("accounts")).await };
             match nodes.on(&world.members()[0], audit).await? {
                 Ok(()) => Ok(()),

@@ -9,6 +9,7 @@ use clusterluck::durable::{Batch, Caller, Durable, Error, Event};
 use clusterluck::host;
 use clusterluck::sim::history::{History, Pending};
 use clusterluck::sim::{self, Random, SECOND, World};
+use tokio::sync::Mutex;
 
 use super::check::{Ask, Seen, Shelves};
 use super::shelf::{End, Shelf, Step, Turn, WHOLE_STREAM};
@@ -20,11 +21,18 @@ pub(crate) struct Load {
     history: History<Shelves>,
     /// Callers rest while the cluster recovers, which saves most of a seed's work.
     is_stormy: Arc<AtomicBool>,
+    /// The last turns run one at a time. All at once would fill the short stream of a healthy cluster.
+    last_turn: Arc<Mutex<()>>,
 }
 
 impl Load {
     pub(crate) fn new(world: &World) -> Self {
-        Self { world: world.clone(), history: world.history(), is_stormy: Arc::new(AtomicBool::new(true)) }
+        Self {
+            world: world.clone(),
+            history: world.history(),
+            is_stormy: Arc::new(AtomicBool::new(true)),
+            last_turn: Arc::default(),
+        }
     }
 
     pub(crate) fn is_stormy(&self) -> bool {
@@ -49,6 +57,7 @@ impl Load {
             self.turn(&caller, key, end, &mut random).await;
         }
         self.until_settled().await;
+        let _alone = self.last_turn.lock().await;
         self.turn(&caller, random.below(KEYS), End::Commit, &mut random).await;
     }
 
