@@ -85,8 +85,10 @@ impl Node {
                 Some(shard) => shard.handle(request).await.map(|response| Answer::done(&response)),
                 None => None,
             },
+            ReplicaRequest::Host { .. } if !self.may_host(number) => None,
             ReplicaRequest::Host { generation, since } => Box::pin(self.host(number, generation, since))
                 .await?
+                .filter(|_| self.may_host(number))
                 .map(|id| Answer::done(&(id, self.disk.version()))),
             ReplicaRequest::Stage { to, transfer, page, rows } => match named(to) {
                 Some(shard) => self.stage(&shard, (transfer, page), rows).await?.then(|| Answer::done(&())),
@@ -113,6 +115,15 @@ impl Node {
             ReplicaRequest::Refound { from, generation } => {
                 Box::pin(self.refound(number, from, generation)).await?.then(|| Answer::done(&()))
             }
+        })
+    }
+
+    /// A node that leaves gives up its weight, and then waits until it has no replica. The leader may not know that yet. So this is
+    /// also checked after a replica's creation, which that wait may have missed.
+    fn may_host(&self, number: ShardId) -> bool {
+        self.disk.store().is_some_and(|store| {
+            let preferences = self.context.topology.preferences(store.shards);
+            preferences.get(usize::from(number)).is_some_and(|nodes| nodes.contains(&self.context.me))
         })
     }
 

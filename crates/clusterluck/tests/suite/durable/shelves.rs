@@ -18,6 +18,16 @@ fn collections_indexes_and_streams_keep_every_promise_under_faults() {
     assert!(summary.operations > 100 + summary.failed_operations, "{summary}");
 }
 
+/// In 993 a reader meets a leader without a quorum. In 2843 a leader wants a voter on a node that has already drained.
+#[test]
+fn seeds_that_have_failed_pass() {
+    for seed in [993, 2_843] {
+        let simulation = story::simulation(Faults::all(), 12 * SECOND, 20 * SECOND, &[]).self_check(0);
+        let (_, failures) = simulation.survey(seed..seed + 1);
+        assert!(failures.is_empty(), "{}", failures[0]);
+    }
+}
+
 /// It shrinks the limits, and mixes builds with and without the index.
 const SEED: u64 = 3;
 
