@@ -56,6 +56,8 @@ fn an_order_of_the_shop_survives_a_kill_and_a_deploy() {
     let page = read("docs/pages/tutorial.md");
     let added = page.split_once("```text\n").and_then(|(_, rest)| rest.lines().next()).unwrap();
     assert!(include_str!("mod.rs").contains(added), "the page adds another step");
+    let address = page.split_once("/products/").and_then(|(before, _)| before.rsplit(' ').next()).unwrap();
+    let address = format!("shop={address}");
     let [first, second] = ["", "IS_SECOND_BUILD=1"]
         .map(|variable| build("shop", "an_order_of_the_shop_survives_a_kill_and_a_deploy", variable));
     let steps = [
@@ -69,6 +71,7 @@ fn an_order_of_the_shop_survives_a_kill_and_a_deploy() {
         Block("tutorial", "$ curl -s -X POST"),
         Shell("clusterluck workflow result orders 17 >result.out 2>&1"),
         Block("tutorial", "$ curl -s http:"),
+        Shell(&address),
         Typed(MISTAKES_IN_THE_SHOP),
         Shell("kill ${pid[@]}; wait"),
     ];
@@ -77,15 +80,15 @@ fn an_order_of_the_shop_survives_a_kill_and_a_deploy() {
 
 /// A product without a price, another cart for a known order, and the shipment of an unknown and of a terminated order.
 const MISTAKES_IN_THE_SHOP: &str = r#"$ status() { curl -s -o /dev/null -w '%{http_code}\n' "$@"; }
-$ status 127.0.0.1:8001/products/jam --json '{"count": 1}'
+$ status $shop/products/jam --json '{"count": 1}'
 422
-$ status -X PUT 127.0.0.1:8001/orders/17 --json '{"customer": "ada", "lines": {"tea": 1}}'
+$ status -X PUT $shop/orders/17 --json '{"customer": "ada", "lines": {"tea": 1}}'
 409
-$ status -X POST 127.0.0.1:8001/orders/18/shipped
+$ status -X POST $shop/orders/18/shipped
 404
-$ status -X PUT 127.0.0.1:8001/orders/18 --json '{"customer": "ada", "lines": {"tea": 1}}'
+$ status -X PUT $shop/orders/18 --json '{"customer": "ada", "lines": {"tea": 1}}'
 200
-$ clusterluck workflow terminate orders 18 >/dev/null; status -X POST 127.0.0.1:8001/orders/18/shipped
+$ clusterluck workflow terminate orders 18 >/dev/null; status -X POST $shop/orders/18/shipped
 409
 "#;
 
