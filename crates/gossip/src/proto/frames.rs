@@ -16,7 +16,7 @@ use crate::proto::rules::Rule;
 enum Verdict {
     /// It is a member, according to the local record merged with the frame's.
     Member,
-    /// It left the ring itself: only its own record is merged.
+    /// It left the ring itself: only its own record and the leaves of others are merged.
     Leaver,
     /// It was a member once: nothing is merged.
     Removed,
@@ -33,13 +33,12 @@ impl Verdict {
         let tried = brought.filter(|_| keeps(Rule::BroughtIsTried));
         let trial = tried.and_then(|brought| roster.trial(brought).ok()?.0);
         let entry = trial.as_ref().or(here);
-        let has_left = |entry: &Entry| entry.removal().is_some_and(|(by, _)| by == from);
         let is_past =
             |dot| here.is_some_and(|here| here.versions().contains(dot)) || roster.has_seen_dot(dot);
         let was_here = here.is_some() || !header.own.is_empty();
         if !keeps(Rule::RemovedBringsNothing) || entry.is_some_and(|entry| entry.membership().is_some()) {
             Self::Member
-        } else if entry.is_some_and(has_left) && matches!(message, Message::Rumor { .. }) {
+        } else if entry.is_some_and(Entry::has_left) && matches!(message, Message::Rumor { .. }) {
             Self::Leaver
         } else if brought.is_some() || was_here && header.own.iter().all(is_past) {
             Self::Removed
@@ -119,7 +118,8 @@ impl Machine {
         match (Verdict::of(&self.roster, from, header, &message), message) {
             (Verdict::Removed, _) => self.send_removed(from, header),
             (Verdict::Leaver, Message::Rumor { mut records, mut facts }) => {
-                records.retain(|record| record.id == *from);
+                let is_leave = |record: &Record| matches!(self.roster.trial(record), Ok((Some(entry), _)) if entry.has_left());
+                records.retain(|record| record.id == *from || is_leave(record));
                 facts.retain(|fact| fact.id == *from);
                 self.on_leaver(from, &records, facts, now);
             }

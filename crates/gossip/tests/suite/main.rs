@@ -14,6 +14,7 @@ mod figures;
 #[path = "../hand/mod.rs"]
 mod hand;
 mod healing;
+mod leaving;
 mod limits;
 mod liveness;
 mod operations;

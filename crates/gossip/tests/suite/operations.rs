@@ -7,15 +7,15 @@ use bytes::Bytes;
 use gossip::liveness::Detector;
 use gossip::proto::{Affiliation, Command, Insertion, Machine, Operation, Outcome, Protocols, Reach};
 use gossip::sim::{Disk, Ix, Violation, World, address};
-use gossip::{Event, JoinError, LeaveError, RingName, Status};
+use gossip::{Event, JoinError, RingName, Status};
 
-type Result<T = ()> = std::result::Result<T, Violation>;
+pub(crate) type Result<T = ()> = std::result::Result<T, Violation>;
 
 fn name() -> RingName {
     RingName::new("ring").expect("a short name")
 }
 
-fn add(world: &mut World, detector: &Detector) -> Result<Ix> {
+pub(crate) fn add(world: &mut World, detector: &Detector) -> Result<Ix> {
     let ix = world.add(|settings| {
         settings.ring = Some(name());
         settings.detector = detector.clone();
@@ -25,11 +25,11 @@ fn add(world: &mut World, detector: &Detector) -> Result<Ix> {
 }
 
 /// Four nodes that agree.
-fn formed(seed: u64) -> Result<World> {
+pub(crate) fn formed(seed: u64) -> Result<World> {
     formed_with(seed, &Detector::none())
 }
 
-fn formed_with(seed: u64, detector: &Detector) -> Result<World> {
+pub(crate) fn formed_with(seed: u64, detector: &Detector) -> Result<World> {
     let mut world = World::new(seed);
     for ix in 0..4 {
         add(&mut world, detector)?;
@@ -47,7 +47,7 @@ fn insertion(world: &World, ix: Ix) -> Insertion {
 }
 
 /// Asks and waits for what comes of it.
-fn ask(world: &mut World, by: Ix, command: Command) -> Result<Outcome> {
+pub(crate) fn ask(world: &mut World, by: Ix, command: Command) -> Result<Outcome> {
     let before = world.outcomes().len();
     world.command(by, command)?;
     for _ in 0..80 {
@@ -88,15 +88,15 @@ fn machine(world: &World, ix: Ix) -> &Machine {
     world.running().find(|(running, _)| *running == ix).expect("the node runs").1
 }
 
-fn members(world: &World, ix: Ix) -> BTreeSet<String> {
+pub(crate) fn members(world: &World, ix: Ix) -> BTreeSet<String> {
     machine(world, ix).members().map(|member| member.id.to_string()).collect()
 }
 
-fn names<const N: usize>(numbers: [Ix; N]) -> BTreeSet<String> {
+pub(crate) fn names<const N: usize>(numbers: [Ix; N]) -> BTreeSet<String> {
     numbers.iter().map(|ix| format!("n{ix}")).collect()
 }
 
-fn heard(world: &World, ix: Ix, event: impl Fn(&Event) -> bool) -> usize {
+pub(crate) fn heard(world: &World, ix: Ix, event: impl Fn(&Event) -> bool) -> usize {
     world.events(ix).iter().filter(|heard| event(heard)).count()
 }
 
@@ -218,66 +218,6 @@ fn concurrent_updates_conflict_until_a_later_one_covers_both() -> Result {
         let outcome = ask(&mut world, 1, Command::Update { id: id.clone(), weight: 30 })?;
         spreads(&mut world, 1, &outcome)?;
         assert!((0..4).all(|ix| machine(&world, ix).conflicts().count() == 0));
-    }
-    Ok(())
-}
-
-#[test]
-fn a_node_leaves_though_another_is_down() -> Result {
-    let mut world = formed_with(9, &Detector::default())?;
-    world.crash(3, Disk::Kept);
-    world.run_for(30_000)?;
-    assert_eq!(heard(&world, 2, |event| matches!(event, Event::Down { .. })), 1);
-    let outcome = ask(&mut world, 2, Command::Leave { force: false })?;
-    assert!(matches!(outcome, Outcome::Leave(Ok(_))), "{outcome:?}");
-    world.run_for(1_000)?;
-    assert_eq!(members(&world, 0), names([0, 1, 3]));
-    // With nobody to hear it, it stays.
-    world.crash(1, Disk::Kept);
-    world.run_for(30_000)?;
-    world.crash(2, Disk::Kept);
-    let outcome = ask(&mut world, 0, Command::Leave { force: false })?;
-    assert!(matches!(outcome, Outcome::Leave(Err(LeaveError::NotAcknowledged { .. }))), "{outcome:?}");
-    Ok(())
-}
-
-#[test]
-fn a_leave_survives_an_immediate_crash_of_all_other_members() -> Result {
-    let mut world = formed(9)?;
-    let outcome = ask(&mut world, 2, Command::Leave { force: false })?;
-    assert!(matches!(outcome, Outcome::Leave(Ok(_))), "{outcome:?}");
-    (0..4).for_each(|ix| world.crash(ix, Disk::Kept));
-    for ix in [0, 1, 3] {
-        world.restart(ix, |_| {})?;
-    }
-    world.run_for(50)?;
-    for ix in [0, 1, 3] {
-        assert_eq!(members(&world, ix), names([0, 1, 3]));
-    }
-    Ok(())
-}
-
-#[test]
-fn a_leave_during_the_first_meet_leaves_no_member_behind() -> Result {
-    for delay_ms in 0..40 {
-        let mut world = formed(9)?;
-        let newcomer = add(&mut world, &Detector::none())?;
-        world.command(newcomer, Command::Meet { address: address(0), expected: None })?;
-        world.run_for(delay_ms)?;
-        world.command(newcomer, Command::Leave { force: false })?;
-        let has_left = |(_, outcome): &(Ix, Outcome)| matches!(outcome, Outcome::Leave(Ok(_)));
-        for _ in 0..1_000 {
-            if world.outcomes().iter().any(has_left) {
-                break;
-            }
-            world.run_for(1)?;
-        }
-        assert!(world.outcomes().iter().any(has_left), "after {delay_ms} ms: {:?}", world.outcomes());
-        world.crash(newcomer, Disk::Kept);
-        world.run_for(5_000)?;
-        for ix in 0..4 {
-            assert_eq!(members(&world, ix), names([0, 1, 2, 3]), "after {delay_ms} ms");
-        }
     }
     Ok(())
 }

@@ -214,7 +214,7 @@ impl Machine {
         self.send_as(from, &header, &Message::Stranger);
     }
 
-    fn send_gone(&mut self, to: &NodeId) {
+    pub(crate) fn send_gone(&mut self, to: &NodeId) {
         let record = self.roster.get(&self.settings.id).map(|entry| Box::new(entry.record().clone()));
         let floor = self.roster.floor(&self.settings.id).map(|floor| Box::new(floor.clone()));
         let known = self.roster.members().filter(|(id, _)| *id != to);
@@ -348,6 +348,11 @@ impl Machine {
         if self.ring().is_none() {
             return self.out.complete(token, Outcome::Leave(Err(LeaveError::NotInRing)));
         }
+        // They wait for an acknowledgement that may never be sent.
+        for id in std::mem::take(&mut self.spreading.leavers).into_keys() {
+            self.send_gone(&id);
+            self.links.touch(id);
+        }
         let others = self.others();
         let operation = self.spreading.propagation.begin(facts.to_vec());
         if force || (others.is_empty() && self.meetings.greeted().is_empty()) {
@@ -356,11 +361,15 @@ impl Machine {
             }
             return self.leave_done(token, operation);
         }
-        // Down members cannot answer. At least one answer is still required, or no member would learn of the leave.
-        let reachable = others.iter().filter(|id| self.liveness.of(id) != Liveness::Down).count();
-        let reach = Reach::Members(reachable.clamp(1, LEAVE_ACKNOWLEDGED_BY));
+        let reach = self.leave_reach();
         self.spreading.propagation.wait(token, operation, reach, now.mono_ms + self.settings.leave_ms);
         self.leaving = Some(Leaving { token, operation });
+    }
+
+    /// Members that are down or have left meanwhile cannot answer. One answer is still required, or no member would learn of the leave.
+    pub(crate) fn leave_reach(&self) -> Reach {
+        let reachable = self.others().iter().filter(|id| self.liveness.of(id) != Liveness::Down).count();
+        Reach::Members(reachable.clamp(1, LEAVE_ACKNOWLEDGED_BY))
     }
 
     pub(crate) fn on_leave_acknowledged(&mut self, result: &Result<(), PropagationError>) {

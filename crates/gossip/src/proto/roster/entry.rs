@@ -133,6 +133,11 @@ impl Entry {
         }
     }
 
+    /// Whether the node wrote its own removal.
+    pub(crate) fn has_left(&self) -> bool {
+        self.removal().is_some_and(|(by, _)| *by == self.record.id)
+    }
+
     /// Actors that the node retired last.
     pub(crate) fn ended(&self) -> &[Ended] {
         self.record.own.as_ref().map_or(&[], |own| &own.ended)

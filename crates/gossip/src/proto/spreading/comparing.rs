@@ -123,7 +123,7 @@ impl Machine {
 
     /// As much of this as fits a frame, and whether that is all. The own record of this node goes first, because a receiver
     /// that does not know it merges nothing else.
-    fn fit<'a>(
+    pub(super) fn fit<'a>(
         &self,
         floors: impl Iterator<Item = &'a Floor>,
         records: impl Iterator<Item = &'a Record>,

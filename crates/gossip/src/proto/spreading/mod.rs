@@ -12,7 +12,7 @@ use crate::proto::liveness::Liveness;
 use crate::proto::machine::Machine;
 use crate::proto::ports::{ImageId, Now, Outcome};
 use crate::proto::random::Random;
-use crate::proto::roster::{Fact, Record, What};
+use crate::proto::roster::{Entry, Fact, Record, What};
 
 mod capacity;
 mod comparing;
@@ -194,7 +194,15 @@ impl Machine {
 
     pub(crate) fn send_rumour(&mut self, to: &NodeId, facts: Vec<Fact>) {
         let ids: BTreeSet<_> = facts.iter().map(|fact| &fact.id).collect();
-        let records = ids.into_iter().filter_map(|id| Some(self.roster.get(id)?.record().clone())).collect();
+        let is_own_leave = ids.contains(&self.settings.id)
+            && self.roster.get(&self.settings.id).is_some_and(Entry::has_left);
+        let records = if is_own_leave {
+            // This node may be the only one that has acknowledged the other leaves.
+            let entries = self.roster.iter().filter(|(id, entry)| ids.contains(id) || entry.has_left());
+            self.fit(std::iter::empty(), entries.map(|(_, entry)| entry.record())).1
+        } else {
+            ids.into_iter().filter_map(|id| Some(self.roster.get(id)?.record().clone())).collect()
+        };
         self.send(to, &Message::Rumor { records, facts });
     }
 
@@ -216,6 +224,10 @@ impl Machine {
         facts.retain(|fact| self.roster.covers(fact));
         if facts.is_empty() {
             return;
+        }
+        if self.leaving.is_some() {
+            // The members may have acknowledged this node's leave already, so it cannot promise to pass another on.
+            return self.send_gone(from);
         }
         if self.writer.durable() == self.roster.seen_hash() {
             return self.send(from, &Message::Known { learned: facts, already: Vec::new() });
@@ -247,6 +259,9 @@ impl Machine {
         let mut others = self.others();
         if others.is_empty() && self.leaving.is_some() {
             others = self.meetings.greeted();
+        }
+        if let Some(leaving) = &self.leaving {
+            self.spreading.propagation.set_reach(leaving.token, self.leave_reach());
         }
         let is_up = |id: &&NodeId| self.liveness.of(id) != Liveness::Down;
         let reachable: Vec<_> = others.iter().filter(is_up).cloned().collect();

@@ -115,6 +115,10 @@ impl Propagation {
         ended
     }
 
+    pub(crate) fn set_reach(&mut self, token: Token, reach: Reach) {
+        self.waiting.iter_mut().filter(|wait| wait.token == token).for_each(|wait| wait.reach = reach);
+    }
+
     /// Ends a wait without a result.
     pub(crate) fn forget(&mut self, token: Token) {
         self.waiting.retain(|wait| wait.token != token);
