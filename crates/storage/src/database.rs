@@ -266,7 +266,8 @@ impl DatabaseFile {
     /// Classifies an error of this database as an I/O error or as damage.
     #[must_use]
     pub fn classify(&self, error: redb::Error) -> DatabaseError {
-        let io = |source| failed("use", &self.path)(source).into();
+        let attempt = if self.locked.has_failed_read.swap(false, Ordering::SeqCst) { "read" } else { "use" };
+        let io = |source| failed(attempt, &self.path)(source).into();
         match error {
             redb::Error::Io(error) => io(error),
             redb::Error::Backend(error) => io(io::Error::other(error)),
@@ -295,6 +296,7 @@ impl DatabaseFile {
             file,
             pages: Arc::default(),
             is_cache_suspect: AtomicBool::new(true),
+            has_failed_read: AtomicBool::new(false),
             is_sparse: AtomicBool::new(false),
         });
         Ok(Self { path: path.to_owned(), cache_bytes, locked })
@@ -370,6 +372,8 @@ struct Locked {
     pages: Arc<Pages>,
     /// Whether the page cache may hold data that is not on the disk and will never be written.
     is_cache_suspect: AtomicBool,
+    /// redb does not say which operation an I/O error comes from.
+    has_failed_read: AtomicBool,
     is_sparse: AtomicBool,
 }
 
@@ -406,7 +410,8 @@ impl StorageBackend for Backend {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
-        if fill(&*self.0.file, offset, out)? < out.len() {
+        let filled = fill(&*self.0.file, offset, out);
+        if filled.inspect_err(|_| self.0.has_failed_read.store(true, Ordering::SeqCst))? < out.len() {
             return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
         }
         self.0.pages.check_read(offset, out).map_err(|changed| BackendError::Other(Box::new(changed)))

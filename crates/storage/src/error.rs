@@ -18,7 +18,18 @@ pub struct FileError {
     pub source: io::Error,
 }
 
+impl FileError {
+    /// Whether the disk cannot return stored bytes. A bad sector causes that, and so does rot on a file system with checksums.
+    #[must_use]
+    pub fn is_unreadable(&self) -> bool {
+        self.attempt == "read" && self.source.raw_os_error() == Some(MEDIUM_ERROR)
+    }
+}
+
 /// For `map_err`.
 pub(crate) fn failed(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> FileError {
     move |source| FileError { attempt, path: path.to_owned(), source }
 }
+
+/// `ERROR_CRC` or `EIO`.
+pub(crate) const MEDIUM_ERROR: i32 = if cfg!(windows) { 23 } else { 5 };

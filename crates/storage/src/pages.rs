@@ -30,7 +30,7 @@ struct Known {
     changed: Option<(usize, Hash)>,
 }
 
-type Hash = u32;
+pub(crate) type Hash = u32;
 
 impl Pages {
     /// Checks what redb has read. A page without a hash gets one: that happens while redb verifies its own checksums.
@@ -156,7 +156,7 @@ fn hash(page: &[u8]) -> Hash {
 
 /// redb's page size.
 pub(crate) const PAGE_BYTES: usize = 4_096;
-const UNKNOWN: Hash = 0;
+pub(crate) const UNKNOWN: Hash = 0;
 
 #[cfg(test)]
 mod tests {

@@ -8,7 +8,7 @@ use crate::database::DatabaseError;
 use crate::error::{FileError, failed};
 use crate::file_system::{File, Open, current};
 use crate::files::fill;
-use crate::pages::{PAGE_BYTES, Pages, offset_of};
+use crate::pages::{Hash, PAGE_BYTES, Pages, UNKNOWN, offset_of};
 
 /// Compares a database file with what was written to it, from [`DatabaseFile::scrubber`](crate::DatabaseFile::scrubber).
 ///
@@ -25,7 +25,7 @@ impl Scrubber {
     pub(crate) fn open(path: PathBuf, pages: Arc<Pages>) -> Result<Self, FileError> {
         let uncached = current().open(&path, Open::Uncached).and_then(|file| {
             // Some file systems accept the flag, and then reject the reads.
-            file.read_at(0, aligned(&mut vec![0; STEP_BYTES + PAGE_BYTES])).map(|_| file)
+            file.read_at(0, &mut aligned(&mut vec![0; STEP_BYTES + PAGE_BYTES])[..PAGE_BYTES]).map(|_| file)
         });
         let file = match uncached {
             Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => {
@@ -48,11 +48,23 @@ impl Scrubber {
         };
         let mut memory = vec![0; STEP_BYTES + PAGE_BYTES];
         let buffer = aligned(&mut memory);
-        let len = fill(&*self.file, offset_of(run.start), buffer).map_err(failed("read", &self.path))?;
+        let len = fill(&*self.file, offset_of(run.start), buffer)
+            .or_else(|_| self.read_known(run.start, &hashes, buffer))
+            .map_err(failed("read", &self.path))?;
         let verified = self.pages.check_run(run.start, &hashes, &buffer[..len]);
         let verified = verified.map_err(io::Error::other).map_err(failed("verify", &self.path))?;
         self.next_page = run.end;
         Ok(Some(verified))
+    }
+
+    /// Reads only the pages that have a hash, because a bad sector between them does no harm.
+    fn read_known(&self, first: usize, hashes: &[Hash], buffer: &mut [u8]) -> io::Result<usize> {
+        for ((page, hash), bytes) in (first..).zip(hashes).zip(buffer.chunks_exact_mut(PAGE_BYTES)) {
+            if *hash != UNKNOWN {
+                fill(&*self.file, offset_of(page), bytes)?;
+            }
+        }
+        Ok(buffer.len())
     }
 }
 

@@ -308,7 +308,8 @@ impl State {
             return false;
         };
         let unit = if damage == Damage::Bit { "a bit" } else { "a sector" };
-        let text = format!("{unit} of {} is damaged, at byte {offset}", file.display());
+        let fault = if damage == Damage::Unreadable { "unreadable" } else { "damaged" };
+        let text = format!("{unit} of {} is {fault}, at byte {offset}", file.display());
         let entry = self.record(machine, Kind::Fault, text);
         self.timeline.close(entry, self.now_ms);
         self.settled = None;

@@ -15,6 +15,8 @@ pub(super) struct Content {
     unsynced: Vec<Change>,
     /// The blocks that take no space, because they were added sparsely and never written.
     holes: BTreeSet<usize>,
+    /// The sectors whose reads fail until they are written again.
+    unreadable: BTreeSet<usize>,
     last_write: Option<SyncedWrite>,
 }
 
@@ -52,6 +54,7 @@ impl Content {
 
     pub(super) fn change(&mut self, change: Change) {
         change.blocks().for_each(|block| _ = self.holes.remove(&block));
+        self.unreadable.retain(|sector| !change.replaces(sector * SECTOR_BYTES));
         change.apply(&mut self.cached);
         self.unsynced.push(change);
         self.trim_holes();
@@ -80,6 +83,14 @@ impl Content {
         for file in [&mut self.cached, &mut self.durable] {
             file.iter_mut().skip(offset).zip(masks).for_each(|(byte, mask)| *byte ^= mask);
         }
+    }
+
+    pub(super) fn make_unreadable(&mut self, offset: usize) {
+        self.unreadable.insert(offset / SECTOR_BYTES);
+    }
+
+    pub(super) fn is_readable(&self, bytes: Range<usize>) -> bool {
+        self.unreadable.range(bytes.start / SECTOR_BYTES..bytes.end.div_ceil(SECTOR_BYTES)).next().is_none()
     }
 
     /// Some writes reach the disk, and the others are forgotten. All stay in the cache.
@@ -134,6 +145,14 @@ impl Change {
             Self::Write { offset, bytes } => {
                 offset / BLOCK_BYTES..offset.saturating_add(bytes.len()).div_ceil(BLOCK_BYTES)
             }
+        }
+    }
+
+    /// Whether it overwrites or removes the byte at this position.
+    fn replaces(&self, position: usize) -> bool {
+        match self {
+            Self::Resize(len) => *len <= position,
+            Self::Write { offset, bytes } => position.checked_sub(*offset).is_some_and(|at| at < bytes.len()),
         }
     }
 

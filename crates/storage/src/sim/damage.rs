@@ -1,4 +1,4 @@
-//! Silent damage to a file: the bytes change, and no operation returns an error.
+//! Damage to a file: its bytes change without an error, or cannot be read.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -16,6 +16,8 @@ pub enum Damage {
     Bit,
     /// Every byte of a 512-byte sector changes.
     Sector,
+    /// Reads of a sector fail with an I/O error, until it is written again.
+    Unreadable,
 }
 
 /// Where a file is damaged.
@@ -54,6 +56,7 @@ impl Disk {
         let offset = range.start + random.below(range.len() as u64) as usize;
         match damage {
             Damage::Bit => content.flip(offset, &[1 << random.below(8)]),
+            Damage::Unreadable => content.make_unreadable(offset),
             Damage::Sector => {
                 let masks: Vec<u8> = (0..SECTOR_BYTES).map(|_| 1 + random.below(255) as u8).collect();
                 content.flip(offset - offset % SECTOR_BYTES, &masks);

@@ -30,7 +30,7 @@
 //! - A killed process loses nothing that it wrote. Its writes stay unsynced.
 //! - After a failed sync, the file's unsynced writes stay readable, but any of them may never reach the disk. A later
 //!   successful sync does not write them. Linux behaves like this.
-//! - [Damage](Disk::damage) changes stored bytes, and reads return them without an error.
+//! - [Damage](Disk::damage) changes stored bytes, and reads return them without an error. It can also make a sector unreadable.
 //!
 //! Only the root directory exists at first. Relative paths start there. There are no links and no permissions.
 

@@ -10,6 +10,7 @@ use super::content::Change;
 use super::disk::State;
 use super::volume::{HandleId, MountId};
 use super::{Disk, Event};
+use crate::error::MEDIUM_ERROR;
 use crate::file_system::{File, FileSystem, Kind, Open, Permissions, Space};
 
 /// The connection of one simulated process to a [`Disk`]. Clones refer to the same process.
@@ -131,8 +132,12 @@ impl File for SimulatedFile {
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let mut state = self.mount.access()?;
-        let rest = state.volume.content(self.handle).bytes().get(position(offset)?..).unwrap_or_default();
+        let (content, start) = (state.volume.content(self.handle), position(offset)?);
+        let rest = content.bytes().get(start..).unwrap_or_default();
         let len = rest.len().min(buffer.len());
+        if !content.is_readable(start..start + len) {
+            return Err(io::Error::from_raw_os_error(MEDIUM_ERROR));
+        }
         buffer[..len].copy_from_slice(&rest[..len]);
         Ok(len)
     }

@@ -30,7 +30,9 @@ pub(super) fn read(file: &[u8], owner: u64, epoch: u64) -> Result<Contents, &'st
         }
     }
     // Release 0.1.2 writes no end mark, so the middle of one of its earlier records also causes doubt.
-    let is_unused = file.get(end..end + BLOCK_BYTES).is_none_or(|block| block == [0; BLOCK_BYTES]);
+    // A record whose first block reads as zeros still has its other blocks, or its end mark.
+    let is_unused =
+        file.chunks_exact(BLOCK_BYTES).skip(end / BLOCK_BYTES).all(|block| block == [0; BLOCK_BYTES]);
     Ok(Contents { records, is_in_doubt: !is_unused && parse(file, end, owner).is_none() })
 }
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
-use storage::sim::{Disk, SyncMode};
+use storage::sim::{Damage, Disk, Place, SyncMode};
 use storage::{DatabaseError, DatabaseFile};
 
 const PATH: &str = "numbers.redb";
@@ -195,22 +195,47 @@ fn a_page_that_rots_in_an_open_database_is_never_returned_and_its_commit_is_not_
     }
 }
 
+/// The numbers from 10 to 49 are only in free pages.
+fn with_free_pages(disk: &Disk) -> (DatabaseFile, Database) {
+    let (file, database) = open(disk).unwrap();
+    insert(&database, 1..60).unwrap();
+    let write = database.begin_write().unwrap();
+    write.open_table(NUMBERS).unwrap().retain_in(10..50, |_, _| false).unwrap();
+    write.commit().unwrap();
+    (file, database)
+}
+
 #[test]
 fn the_scrub_finds_rot_and_reopening_tells_a_free_page_from_damage() {
     for (number, is_free) in [(7, false), (27, true)] {
         let disk = Disk::new(1);
         let _process = disk.mount().enter();
-        let (file, database) = open(&disk).unwrap();
-        insert(&database, 1..60).unwrap();
-        let write = database.begin_write().unwrap();
-        write.open_table(NUMBERS).unwrap().retain_in(10..50, |_, _| false).unwrap();
-        write.commit().unwrap();
+        let (file, database) = with_free_pages(&disk);
         assert_eq!(scrub(&file).unwrap(), file.verified_bytes());
         disk.corrupt(Path::new(PATH), |bytes| rot(bytes, number)).unwrap();
         assert!(scrub(&file).unwrap_err().changed_page().is_some());
         drop(database);
         let reopened = file.reopen();
         assert_eq!((reopened.is_ok(), scrub(&file).is_ok()), (is_free, is_free), "{reopened:?}");
+    }
+}
+
+#[test]
+fn an_unreadable_sector_fails_the_next_open_and_its_scrub_only_if_the_page_is_in_use() {
+    for (number, is_free) in [(7, false), (27, true)] {
+        let disk = Disk::new(1);
+        let _process = disk.mount().enter();
+        let (file, database) = with_free_pages(&disk);
+        let (bytes, value) = (storage::read(Path::new(PATH)).unwrap(), value(number));
+        let offset = bytes.windows(value.len()).position(|found| found == value).unwrap();
+        disk.damage(Path::new(PATH), Damage::Unreadable, Place::Offset(offset as u64)).unwrap();
+        let is_unreadable = |error| matches!(error, DatabaseError::Io(error) if error.is_unreadable());
+        assert!(is_unreadable(scrub(&file).unwrap_err()));
+        drop((file, database));
+        match open(&disk) {
+            Ok((file, _database)) => assert!(is_free && scrub(&file).unwrap() == file.verified_bytes()),
+            Err(error) => assert!(!is_free && is_unreadable(error)),
+        }
     }
 }
 

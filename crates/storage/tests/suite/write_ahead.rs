@@ -126,17 +126,15 @@ fn a_flipped_bit_or_a_ruined_sector_in_the_last_record_leaves_the_log_in_doubt()
         assert!(log.append(b"first").unwrap() && log.append(&vec![1; size]).unwrap());
         assert!(!is_in_doubt(&disk, 2));
         let flips = (0..40).chain([size / 2, size]).map(|at| (at..at + 1, None));
-        let ruins = [(0..512, Some(0)), (0..512, Some(0xff)), (size / 512 * 512..size, Some(0))];
+        let ruins =
+            [(0..512, Some(0)), (0..BLOCK, Some(0)), (0..512, Some(0xff)), (size / 512 * 512..size, Some(0))];
         for (range, fill) in flips.chain(ruins) {
             let damaged = disk.copy();
             let damage = |byte: &mut u8| *byte = fill.unwrap_or(*byte ^ 4);
             let edit = |bytes: &mut Vec<u8>| bytes[2 * BLOCK..][range.clone()].iter_mut().for_each(damage);
             damaged.corrupt(Path::new(PATH), edit).unwrap();
             assert_eq!(read(&damaged, 2).unwrap(), [b"first"]);
-            // With a checksum for each record, a block of zeros looks unused.
-            let looks_unused =
-                checksums == Checksums::PerRecord && size == 100 && range == (0..512) && fill == Some(0);
-            assert_eq!(is_in_doubt(&damaged, 2), !looks_unused, "{checksums:?} {size} {range:?}");
+            assert!(is_in_doubt(&damaged, 2), "{checksums:?} {size} {range:?}");
         }
     }
 }

@@ -217,7 +217,7 @@ impl State {
             Fault::LostDisk => self.lose_disk(machine),
             Fault::StalledDisk => self.stall_disk(machine),
             Fault::DamagedFile => {
-                let damage = if random.one_in(2) { Damage::Bit } else { Damage::Sector };
+                let damage = [Damage::Bit, Damage::Sector, Damage::Unreadable][random.index(3)];
                 return self.damage_rebuilt_folder(machine, damage, Place::Random);
             }
             _ => return false,
