@@ -60,7 +60,7 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// [`Error::Stopped`]
+    /// [`Error::Stopped`], or [`Error::Stalled`], after which it can be retried.
     pub async fn bound_doubt(&self, term: Option<Term>, last: Option<Position>) -> Result<(), Error> {
         let own = self.log.state();
         if let Some(term) = term.filter(|term| Some(*term) > own.vote.map(|vote| vote.term)) {

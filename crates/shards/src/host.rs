@@ -238,7 +238,7 @@ impl Shared {
     ) {
         let mut reopening = Reopening::new(REOPEN_MAX);
         loop {
-            // Files that were condemned would pass their verification, so they never get one.
+            // Files that were condemned would pass a verification if that could not be recorded, so they get none.
             let mut checks = CHECKS_PER_VERIFICATION;
             if let Some(node) = running {
                 let problem = node.failure().await;
@@ -247,6 +247,7 @@ impl Shared {
                     "the durable store has stopped on this node; the other replicas continue to serve"
                 );
                 *locked(&self.phase) = Phase::Failed(problem.clone());
+                self.record_damage(&problem).await;
                 node.stop().await;
                 if problem == Problem::RestoredFolder {
                     return;
@@ -256,6 +257,18 @@ impl Shared {
             self.discard_if_damaged(checks).await;
             running = Some(reopening.retry(|| self.reopen(&settings, &application)).await);
             tracing::info!("the durable store is open again");
+        }
+    }
+
+    async fn record_damage(&self, problem: &Problem) {
+        let (Problem::Damaged { reason, .. }, Some(folder)) = (problem.clone(), self.folder.clone()) else {
+            return;
+        };
+        if let Ok(Err(error)) = netkernel::host::blocking(move || disk::condemn(&folder, &reason)).await {
+            tracing::error!(
+                error = error.to_string(),
+                "cannot record the damage: do not restart this node before its rebuild"
+            );
         }
     }
 

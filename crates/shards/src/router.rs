@@ -205,6 +205,12 @@ impl Router {
         locked(&self.map).as_ref().is_some_and(|map| map.store.id != store)
     }
 
+    /// The Raft term of a shard's leader, as far as this caller knows.
+    #[must_use]
+    pub fn term(&self, store: u64, shard: ShardId) -> Option<u64> {
+        self.leader(store, shard).map(|leader| leader.term.number)
+    }
+
     fn leader(&self, store: u64, shard: ShardId) -> Option<Leader> {
         let map = locked(&self.map);
         map.as_ref().filter(|map| map.store.id == store)?.leaders.get(usize::from(shard))?.clone()

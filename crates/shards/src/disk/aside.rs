@@ -6,6 +6,21 @@ use storage::FileError;
 
 use super::open::{LOG, STATE};
 
+/// Records that the files are wrong although they pass their verification, so that no restart opens them. It blocks.
+pub(crate) fn condemn(folder: &Path, reason: &str) -> Result<(), FileError> {
+    storage::replace(&folder.join(CONDEMNED), reason.as_bytes())
+}
+
+/// A new state does not inherit the verdict on one that an operator has removed.
+pub(super) fn clear_verdict(folder: &Path) -> Result<(), FileError> {
+    let path = folder.join(CONDEMNED);
+    if storage::exists(&path) && !storage::exists(&folder.join(STATE)) {
+        storage::remove(&path)
+    } else {
+        Ok(())
+    }
+}
+
 /// Renames the files of a store that is closed. They replace those of an earlier time. It blocks.
 ///
 /// The state goes first and the log last, so a crash in between leaves a folder that still counts as damaged.
@@ -29,4 +44,5 @@ pub(super) fn remove(folder: &Path) {
     }
 }
 
+pub(super) const CONDEMNED: &str = "state.condemned";
 const SUFFIX: &str = ".damaged";

@@ -36,7 +36,7 @@ use netkernel::host::Limit;
 use redb::WriteTransaction;
 use storage::Checksums;
 
-pub(crate) use self::aside::set_aside;
+pub(crate) use self::aside::{condemn, set_aside};
 pub use self::health::{Broken, Health};
 use self::journal::Journal;
 pub use self::layers::Reading;

@@ -9,6 +9,7 @@ use netkernel::{NodeId, host};
 use redb::{Database, ReadableDatabase};
 use storage::{DatabaseError, DatabaseFile, WriteAheadLog};
 
+use super::aside::CONDEMNED;
 use super::health::describe;
 use super::journal::{self, Journal, LOG_BYTES_MIN, LogFile};
 use super::state::{self, CURRENT_FORMAT, Meta};
@@ -96,6 +97,12 @@ fn open_databases(folder: &Path, node: &NodeId) -> Result<Databases, OpenError> 
     };
     let has = |name: &str| names.iter().any(|found| found == name);
     let missing = |name: &str| damaged(folder, format!("{name} is missing"));
+    if has(CONDEMNED) && has(STATE) {
+        return Err(damaged(
+            folder,
+            format!("its rows differ from those of a quorum, as {CONDEMNED} records"),
+        ));
+    }
     let new_journal = match has(STATE) {
         true => None,
         false if has(LOG) => return Err(missing(STATE)),
@@ -158,6 +165,7 @@ impl JournalFile {
         let initialize = |database: &Database| journal::database::initialize(database, host::random());
         let opened = DatabaseFile::open(&folder.join(JOURNAL), JOURNAL_CACHE_BYTES, initialize);
         let (file, database) = opened.map_err(|error| unusable(folder, &error))?;
+        aside::clear_verdict(folder).map_err(|error| unusable(folder, &error.into()))?;
         let (id, epoch) = journal::database::identify(&database)
             .map_err(|error| unusable(folder, &file.classify(error)))?;
         let id = id.ok_or_else(|| damaged(folder, format!("{JOURNAL} has no id")))?;
@@ -220,6 +228,7 @@ fn read_meta(
 
 pub(super) fn unusable(folder: &Path, error: &DatabaseError) -> OpenError {
     match error {
+        DatabaseError::Io(file) if file.is_unreadable() => damaged(folder, describe(error)),
         DatabaseError::Io(_) | DatabaseError::InUse { .. } => OpenError::Disk { reason: describe(error) },
         DatabaseError::Damaged { .. } | DatabaseError::Foreign { .. } => damaged(folder, error.to_string()),
     }

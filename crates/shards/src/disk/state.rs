@@ -87,7 +87,7 @@ pub(crate) struct Head {
     /// Rises when the shard is recovered by force.
     pub(crate) generation: u64,
     pub(crate) applied: Applied,
-    pub(super) table: u64,
+    pub(crate) table: u64,
 }
 
 impl Head {

@@ -296,3 +296,17 @@ async fn the_files_pass_the_storage_suite_of_openraft() {
     })
     .await;
 }
+
+#[test]
+fn condemned_files_do_not_open_and_a_store_that_is_restored_in_their_place_does() {
+    let (_process, folder) = (Volume::new(1).mount().enter(), Path::new(FOLDER));
+    drop(found());
+    condemn(folder, "the rows differ").unwrap();
+    assert!(matches!(open_as("a"), Err(OpenError::Damaged { .. })));
+    for name in ["state.redb", "journal.redb", "journal.wal"] {
+        storage::remove(&folder.join(name)).unwrap();
+    }
+    let settings = crate::Settings::default().shards(1);
+    restore::found::<()>(Path::new("/"), &"a".parse().unwrap(), &settings, |_| Ok(Ok(()))).unwrap();
+    assert_eq!(open_as("a").unwrap().1.len(), 1);
+}

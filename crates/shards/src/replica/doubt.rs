@@ -47,8 +47,11 @@ pub(super) async fn resolve(node: Arc<Node>, shard: Arc<Shard>) {
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(ROUND);
     };
-    if shard.replica.bound_doubt(term, last).await.is_err() {
-        return;
+    while let Err(error) = shard.replica.bound_doubt(term, last).await {
+        if !matches!(error, consensus::Error::Stalled) {
+            return;
+        }
+        tokio::time::sleep(ROUND).await;
     }
     while shard.replica.is_in_doubt() {
         tokio::time::sleep(RETRY).await;
@@ -111,17 +114,19 @@ async fn ask(node: &Node, shard: &Shard, id: ReplicaId, at: &NodeId) -> Option<R
 /// The highest term and the latest entry that the replica can have lost. `None` while an answer is missing, and
 /// if a write may be lost for good.
 fn bound(me: ReplicaId, reports: &BTreeMap<ReplicaId, Report>) -> Option<(Option<Term>, Option<Position>)> {
-    let known = reports.values().filter_map(|report| match report {
-        Report::Known { term, last, membership, .. } => Some((*term, *last, membership)),
+    let known = reports.iter().filter_map(|(id, report)| match report {
+        Report::Known { term, last, membership, .. } => Some((*term, *id, *last, membership)),
         Report::Gone | Report::Silent => None,
     });
-    let (_, last, newest) = known.clone().max_by_key(|(_, last, _)| *last)?;
     // A promotion commits on a quorum of the old voters. So no acknowledgement has counted of a replica that all know as a learner.
-    let is_learner = known.clone().all(|(.., membership)| !membership.is_voter(me));
+    let is_learner = |id| known.clone().all(|(.., membership)| !membership.is_voter(id));
+    // An entry that only a learner has is on no quorum, and no candidate could reach it.
+    let counted = known.clone().filter(|(_, id, ..)| *id == me || !is_learner(*id));
+    let (.., last, newest) = counted.max_by_key(|(.., last, _)| *last)?;
     // A voter that was lost may have had the only other copy of an entry. One that was removed has passed its entries on.
     let is_settled = |(id, report): (&ReplicaId, &Report)| match report {
         Report::Known { .. } => true,
-        Report::Gone => is_learner || !newest.is_voter(*id),
+        Report::Gone => is_learner(me) || !newest.is_voter(*id),
         Report::Silent => false,
     };
     let is_damaged =
@@ -168,6 +173,13 @@ mod tests {
             bound_of(&[known(1, 4, &[1, 2, 3]), known(7, 2, &[1, 2, 3]), known(2, 9, &[1, 2, 3])]),
             Some((7, 9))
         );
+    }
+
+    #[test]
+    fn an_entry_that_only_a_learner_has_is_not_awaited() {
+        let reports = |last| [vec![known(1, 4, &[1, 2, 3]); 3], vec![last]].concat();
+        assert_eq!(bound_of(&reports(known(2, 5, &[1, 2, 3]))), Some((2, 4)));
+        assert_eq!(bound_of(&reports(known(2, 5, &[1, 2, 3, 4]))), Some((2, 5)), "it may have been promoted");
     }
 
     #[test]

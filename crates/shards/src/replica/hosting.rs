@@ -13,6 +13,7 @@ use super::transport::Link;
 use super::{Node, doubt};
 use crate::disk::{Broken, Head, Image, Machine};
 use crate::format::{Answer, ReplicaRequest, ShardId, rows};
+use crate::rebuild;
 use crate::sync::locked;
 
 /// A snapshot that is being written to a table of its own.
@@ -20,6 +21,7 @@ pub(super) struct Staging {
     transfer: u64,
     table: u64,
     pages: u64,
+    bytes: u64,
 }
 
 impl Node {
@@ -101,6 +103,11 @@ impl Node {
                 }
                 None => None,
             },
+            ReplicaRequest::Describe
+                if self.shard(number).is_some_and(|shard| shard.is_yielding.load(Ordering::SeqCst)) =>
+            {
+                None
+            }
             ReplicaRequest::Describe => Some(Answer::done(&(
                 self.survivor(number),
                 self.shard(number).and_then(|shard| shard.doubt()),
@@ -181,18 +188,22 @@ impl Node {
 
     /// Stores one page of a snapshot. False if it does not continue the pages before, or the disk has no room for it.
     async fn stage(
-        &self,
-        shard: &Shard,
+        self: &Arc<Self>,
+        shard: &Arc<Shard>,
         (transfer, page): (u64, u64),
         rows: Vec<(Bytes, Bytes)>,
     ) -> Result<bool, Broken> {
         let mut staging = shard.staging.lock().await;
         let bytes: usize = rows.iter().map(|(key, value)| key.len() + value.len()).sum();
         if !self.disk.room.usage().takes_snapshot_page(bytes as u64) {
+            if let Some(staged) = staging.as_ref().filter(|staged| staged.transfer == transfer) {
+                self.spawn(Arc::clone(self).yield_to_snapshot(Arc::clone(shard), staged.bytes));
+            }
             return self.unstage(staging.take()).await.map(|()| false);
         }
         if page == 0 && !shard.machine.log.is_closed() {
-            self.unstage(staging.replace(Staging { transfer, table: host::random(), pages: 0 })).await?;
+            self.unstage(staging.replace(Staging { transfer, table: host::random(), pages: 0, bytes: 0 }))
+                .await?;
         }
         let Some(staging) =
             staging.as_mut().filter(|staging| (staging.transfer, staging.pages) == (transfer, page))
@@ -201,9 +212,32 @@ impl Node {
         };
         let (disk, table) = (Arc::clone(&self.disk), staging.table);
         self.disk.health.blocking(move || disk.stage(table, &rows)).await?;
-        staging.pages += 1;
+        (staging.pages, staging.bytes) = (staging.pages + 1, staging.bytes + bytes as u64);
         self.pages_staged.fetch_add(1, Ordering::Relaxed);
         Ok(true)
+    }
+
+    /// Deletes a replica whose snapshot does not fit beside its rows, by the rule for damaged files. Its leader then adds a new one.
+    async fn yield_to_snapshot(self: Arc<Self>, shard: Arc<Shard>, staged_bytes: u64) -> Result<(), Broken> {
+        let (disk, table) = (Arc::clone(&self.disk), shard.machine.rows.stored().table);
+        // In version 1 any torn write makes another voter wait for this one's answer.
+        if disk.version() == 1 || shard.is_yielding.swap(true, Ordering::SeqCst) {
+            return Ok(());
+        }
+        let counted = host::blocking(move || disk.count_pages(table)).await;
+        let mut others = self.context.topology.members();
+        others.retain(|member| *member != self.context.me);
+        let obstacle = match counted.map_err(|error| self.disk.health.fail(error))?? < staged_bytes {
+            true => Some("the shard has outgrown the disk".to_owned()),
+            false => rebuild::obstacle(&*self.context.net, &others).await,
+        };
+        let Some(obstacle) = obstacle else {
+            tracing::warn!(shard = shard.number, "replacing a replica to make room for its snapshot");
+            return self.delete_closed(shard).await;
+        };
+        tracing::warn!(shard = shard.number, obstacle, "no room for a snapshot: add disk space");
+        shard.is_yielding.store(false, Ordering::SeqCst);
+        Ok(())
     }
 
     async fn install(

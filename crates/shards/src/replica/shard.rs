@@ -1,6 +1,6 @@
 //! One replica on a node: it campaigns when its shard has no leader, and while it leads it serves and places the other replicas.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -29,6 +29,8 @@ pub(super) struct Shard {
     pub(super) since: AtomicU64,
     /// The snapshot that is arriving.
     pub(super) staging: tokio::sync::Mutex<Option<Staging>>,
+    /// It may be deleted in favour of a snapshot, so no other node may count on it.
+    pub(super) is_yielding: AtomicBool,
     pub(super) catch_ups: Arc<CatchUps>,
     pub(super) store: StoreInfo,
     pub(super) tasks: Tasks,
@@ -62,6 +64,7 @@ impl Shard {
             machine,
             since: AtomicU64::new(0),
             staging: tokio::sync::Mutex::new(None),
+            is_yielding: AtomicBool::new(false),
             catch_ups,
             store,
             tasks: node.tasks.child(),

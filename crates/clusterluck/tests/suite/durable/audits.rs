@@ -84,6 +84,38 @@ fn a_follower_or_leader_whose_rows_differ_from_a_quorum_is_rebuilt() {
 }
 
 #[test]
+fn a_restart_does_not_forget_that_the_rows_differ() {
+    in_a_world(|world| async move {
+        let nodes = diverge(&world, |_, node| node == "n3").await?;
+        let is_damaged = async || {
+            let status = nodes.on("n3", |store| async move { store.status() }).await.ok().flatten();
+            status.is_some_and(|status| matches!(status.problems[..], [Problem::Damaged { .. }]))
+        };
+        while !is_damaged().await {
+            assert!(world.elapsed() < 60 * SECOND, "no audit has found it");
+            world.run_for(SECOND / 1_000).await;
+        }
+        // Its rebuild has to wait, and no audit finds a quorum against it.
+        world.kill("n2");
+        world.run_for(SECOND).await;
+        world.crash("n3");
+        world.restart("n3");
+        world.run_for(8 * SECOND).await;
+        assert!(is_damaged().await);
+
+        world.restart("n2");
+        world.run_for(10 * SECOND).await;
+        assert_eq!(rebuilt(&nodes).await?, ["n3"]);
+        world.crash("n3");
+        world.restart("n3");
+        world.run_for(5 * SECOND).await;
+        let status = nodes.on("n3", |store| async move { store.status().unwrap() }).await?;
+        assert!(status.problems.is_empty() && status.disk.rebuilds == 0, "{status:?}");
+        Ok(())
+    });
+}
+
+#[test]
 fn replicas_without_an_agreeing_quorum_are_reported_and_kept() {
     in_a_world(|world| async move {
         let nodes = diverge(&world, |_, node| node != "n1").await?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use clusterluck::Builder;
 use clusterluck::durable::{Error, OpenError, Problem, ShardStatus, Status};
-use clusterluck::sim::{self, Damage, Place, SECOND};
+use clusterluck::sim::{self, Damage, Place, SECOND, World};
 
 use super::notebook::Step::Write;
 use super::notebook::{App, Site, in_a_world, on_nodes};
@@ -28,11 +28,15 @@ async fn state_file(site: &Site, node: &str) -> sim::Result<Vec<u8>> {
 
 /// Flips a bit of the line in a node's state.
 async fn rot(site: &Site, node: &str) -> sim::Result {
+    damage_secret(site, node, Damage::Bit).await
+}
+
+async fn damage_secret(site: &Site, node: &str, damage: Damage) -> sim::Result {
     let file = state_file(site, node).await?;
     let places: Vec<_> = (0..file.len()).filter(|at| file[*at..].starts_with(SECRET.as_bytes())).collect();
     assert!(!places.is_empty(), "{node} has not stored the line");
     for at in places {
-        assert!(site.world.damage_file(node, STATE, Damage::Bit, Place::Offset(at as u64)));
+        assert!(site.world.damage_file(node, STATE, damage, Place::Offset(at as u64)));
     }
     Ok(())
 }
@@ -51,12 +55,13 @@ async fn until(site: &Site, node: &str, seconds: u32, holds: impl Fn(&Status) ->
     panic!("{node} after {seconds} s: {:?}", status(site, node).await);
 }
 
+fn is_whole(shard: &ShardStatus) -> bool {
+    shard.is_serving
+        && shard.replicas.len() == 3
+        && shard.replicas.iter().all(|replica| replica.behind == Some(0))
+}
+
 fn is_rebuilt(status: &Status) -> bool {
-    let is_whole = |shard: &ShardStatus| {
-        shard.is_serving
-            && shard.replicas.len() == 3
-            && shard.replicas.iter().all(|replica| replica.behind == Some(0))
-    };
     status.disk.rebuilds == 1 && status.problems.is_empty() && status.shards.iter().all(is_whole)
 }
 
@@ -104,6 +109,28 @@ fn the_scrub_finds_a_byte_that_rots_on_a_running_leader_and_the_node_is_rebuilt(
         assert!(names.contains(&"state.redb.damaged".to_owned()), "{names:?}");
         site.world.kill(&other);
         assert_eq!(site.lines(&leader, "ada").await, [SECRET]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_node_with_an_unreadable_sector_is_rebuilt() {
+    on_nodes(3, |site| async move {
+        store_secret(&site).await?;
+        damage_secret(&site, "n2", Damage::Unreadable).await?;
+        until(&site, "n2", 90, is_rebuilt).await;
+
+        site.world.kill("n3");
+        assert!(site.world.damage_file(
+            "n3",
+            "/data/durable/journal.wal",
+            Damage::Unreadable,
+            Place::LastWrite
+        ));
+        site.world.restart("n3");
+        until(&site, "n3", 20, is_rebuilt).await;
+        site.world.kill("n1");
+        assert_eq!(site.lines("n2", "ada").await, [SECRET]);
         Ok(())
     });
 }
@@ -255,6 +282,51 @@ fn a_full_node_hands_over_and_its_shards_stop_growing_only_when_a_quorum_needs_i
         site.world.repair_disk(&leader);
         site.world.run_for(3 * SECOND).await;
         assert_eq!(site.call("n1", "ada", [Write("three".into())]).await?, ["one", "three"]);
+        Ok(())
+    });
+}
+
+/// One shard fills more than half of n3's disk. Then n3 is down until it needs a snapshot.
+async fn lag_on_a_filled_disk(world: &World) -> sim::Result<Site> {
+    let service = |builder| App::start_with(builder, |all| all.shards(1).journal_bytes(4 << 10), |kind| kind);
+    let site = Site::of(world, world.start(3, service).await?).await?;
+    world.limit_disk("n3", CAPACITY_BYTES);
+    for number in 0..64 {
+        set(&site, number).await?;
+        world.run_for(SECOND / 10).await;
+    }
+    world.shutdown("n3").await;
+    for number in 0..16 {
+        set(&site, number).await?;
+        world.run_for(2 * SECOND).await;
+    }
+    store_secret(&site).await?;
+    world.run_for(30 * SECOND).await;
+    Ok(site)
+}
+
+#[test]
+fn a_replica_whose_snapshot_does_not_fit_beside_it_is_replaced_once_the_others_have_a_quorum() {
+    in_a_world(|world| async move {
+        let site = lag_on_a_filled_disk(&world).await?;
+        let (_, follower) = site.leader("n1", "ada").await;
+        world.kill(&follower);
+        world.restart("n3");
+        world.run_for(3 * SECOND).await;
+        let kept = status(&site, "n3").await.unwrap();
+        assert!(
+            kept.pages_copied > 0
+                && kept.shards[0]
+                    .replicas
+                    .iter()
+                    .any(|replica| replica.node.as_str() == "n3" && replica.behind > Some(0)),
+            "{kept:?}"
+        );
+
+        world.restart(&follower);
+        until(&site, "n3", 60, |status| status.shards.first().is_some_and(is_whole)).await;
+        world.kill("n1");
+        assert_eq!(site.lines("n3", "ada").await, [SECRET]);
         Ok(())
     });
 }

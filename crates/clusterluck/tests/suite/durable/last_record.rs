@@ -165,3 +165,30 @@ fn a_learner_in_doubt_replaces_the_voter_that_its_node_has_lost() {
         Ok(())
     });
 }
+
+#[test]
+fn a_replica_in_doubt_whose_disk_stalls_takes_part_again_when_it_answers() {
+    in_a_world(|world| async move {
+        let site = start(&world, 2, None).await?;
+        world.run_for(SECOND / 10).await;
+        let (leader, _) = site.leader("n1", "ada").await;
+        let other = world.members().into_iter().find(|node| *node != leader).unwrap();
+        world.crash(&leader);
+        assert!(world.damage_file(&leader, LOG, Damage::Bit, Place::LastWrite));
+        // The others reach a term that it will have to store.
+        world.run_for(4 * SECOND).await;
+        world.crash(&other);
+        world.restart(&leader);
+        world.run_for(3 * SECOND).await;
+        world.stall_disk(&leader);
+        world.run_for(65 * SECOND).await;
+        assert!(site.status(&leader).await.problems.contains(&Problem::StalledDisk));
+        world.restart(&other);
+        world.run_for(5 * SECOND).await;
+        assert!(is_in_doubt(&site, &leader).await);
+        world.repair_disk(&leader);
+        world.run_for(5 * SECOND).await;
+        assert!(!is_in_doubt(&site, &leader).await);
+        Ok(())
+    });
+}
