@@ -157,6 +157,8 @@ pub enum Problem {
     Locked {
         /// The key, with its kind.
         key: String,
+        /// A random id, which all keys of the transaction share.
+        transaction: u64,
         /// The shard that decides the transaction.
         home: u16,
         /// For how long, under this leader.

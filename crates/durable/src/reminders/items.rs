@@ -60,6 +60,11 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// The standby reminders that it sets.
+    pub(crate) fn standby_names(&self) -> impl Iterator<Item = &String> {
+        self.due_times.iter().filter(|(_, due_ms)| *due_ms == Some(STANDBY_MS)).map(|(name, _)| name)
+    }
+
     /// Like [`Items::apply`], without the key's task.
     pub(crate) fn apply(self, state: &mut State, key: &Key) -> Vec<Write> {
         let Self { mut writes, earliest_ms, latest_set_ms, dequeued, .. } = self;
@@ -236,7 +241,7 @@ impl Items {
             let (row, old_ms) = (reminder(&key, &name), current.get(&name).copied());
             plan.write(row, Some(name), old_ms, new.as_ref());
         }
-        self.may_stand_by |= plan.due_times.iter().any(|(_, due_ms)| *due_ms == Some(STANDBY_MS));
+        self.may_stand_by |= plan.standby_names().next().is_some();
         Ok(Ok(()))
     }
 

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use keyed::Key;
 use shards::Broken;
 
-use super::rows::{NEVER_MS, due, parse_scheduled};
+use super::rows::{NEVER_MS, due, parse_scheduled, reminder};
 use crate::leader::Leader;
 use crate::leader::mailbox::Advance;
 use crate::rows;
@@ -13,14 +14,23 @@ use crate::transactions::locks;
 
 /// Makes those of earlier leaders due. The timers then wake their keys as there is room.
 pub(crate) async fn take_over(leader: Arc<Leader>) -> Result<(), Broken> {
-    let inherited = leader.state().locks.all();
-    advance_all(&leader).await?;
-    if inherited.is_empty() {
-        return Ok(());
+    let prepared = leader.state().locks.standby_reminders();
+    for (key, attempt, name) in prepared {
+        leader.spawn(advance_prepared(Arc::clone(&leader), (key, attempt), name));
     }
-    // A prepared turn may have set one.
-    locks::await_free(&leader, inherited).await;
     advance_all(&leader).await
+}
+
+/// The reminder of a turn that an earlier leader has prepared exists only once that has committed.
+async fn advance_prepared(
+    leader: Arc<Leader>,
+    (key, attempt): (Key, u64),
+    name: String,
+) -> Result<(), Broken> {
+    locks::await_free(&leader, vec![(key.clone(), attempt)]).await;
+    let advance = Advance { from_ms: STANDBY_MS, to_ms: leader.term.clock.now().earliest_ms };
+    leader.state().mailboxes.advance(&leader, &key, reminder(&key, &name), advance);
+    Ok(())
 }
 
 async fn advance_all(leader: &Arc<Leader>) -> Result<(), Broken> {

@@ -33,6 +33,8 @@ pub(crate) struct Running {
     attempts: BTreeSet<u64>,
     /// The row and the number of each one's receipt.
     requests: BTreeSet<(Bytes, u64)>,
+    /// The decisions that no shard needs any more.
+    finished: Vec<u64>,
     bytes: usize,
 }
 
@@ -101,7 +103,7 @@ pub(crate) fn begin(
 impl Transaction {
     async fn run(&self, mut responder: Responder) -> Result<(), Broken> {
         let (leader, mut pause) = (&self.leader, PAUSE_MIN);
-        let mut unanswered = 0;
+        let mut unanswered = BTreeMap::<ShardId, BTreeSet<_>>::new();
         leader.await_imminent_version().await?;
         if !leader.is_upgraded()? {
             Reply::Failed(leader.not_upgraded()).send(responder);
@@ -125,11 +127,16 @@ impl Transaction {
                 replies = self.run_parts(attempt, &mut held) => replies,
                 () = responder.cancelled() => Err(Abort::Again("its caller has left".to_owned())),
             };
-            unanswered += u32::from(matches!(replies, Err(Abort::Unanswered(_))));
-            if let (Err(Abort::Unanswered(key)), UNANSWERED_MAX) = (&replies, unanswered) {
-                replies = Err(Abort::Failed(Error::unavailable(format_args!(
-                    "{unanswered} turns of the transaction got no answer, the last at `{key}`: its handler may end the process"
-                ))));
+            if let Err(Abort::Unanswered(key)) = &replies {
+                let (store, router) = (leader.term.store, &leader.node.client.router);
+                let shard = store.shard_of(key.as_str());
+                let terms = unanswered.entry(shard).or_default();
+                terms.insert(router.term(store.id, shard));
+                if terms.len() >= UNANSWERED_MAX {
+                    replies = Err(Abort::Failed(Error::unavailable(format_args!(
+                        "the turn of `{key}` got no answer under {UNANSWERED_MAX} leaders: its handler may end the process"
+                    ))));
+                }
             }
             let Some(waiting) = self.decide(attempt.id, held, replies, responder)? else { return Ok(()) };
             host::reached("a transaction is attempted again");
@@ -244,13 +251,31 @@ pub(crate) async fn announce(leader: Arc<Leader>, attempt: u64, held: Held) -> R
             tokio::time::sleep(PAUSE_MAX).await;
         }
     };
-    let forget = || leader.submit(&mut leader.state(), vec![(decision(attempt), None)], []);
     if !leader.term.keeps(Rule::KeepDecisions) {
-        forget();
+        leader.submit(&mut leader.state(), vec![(decision(attempt), None)], []);
     }
     join_all(held.into_iter().map(tell)).await;
-    forget();
+    forget(&leader, attempt).await;
     Ok(())
+}
+
+/// Deletes decisions in batches, which saves most transactions an entry. A new leader only announces the rest again.
+async fn forget(leader: &Leader, attempt: u64) {
+    let count = {
+        let finished = &mut leader.state().transactions.finished;
+        finished.push(attempt);
+        finished.len()
+    };
+    match count {
+        1 => tokio::time::sleep(FORGET_AFTER).await,
+        FINISHED_MAX.. => {}
+        _ => return,
+    }
+    let state = &mut *leader.state();
+    if state.transactions.finished.contains(&attempt) {
+        let writes = state.transactions.finished.drain(..).map(|attempt| (decision(attempt), None)).collect();
+        leader.submit(state, writes, []);
+    }
 }
 
 /// Announces the decisions that earlier leaders have left.
@@ -286,8 +311,10 @@ const RUNNING_BYTES_MAX: usize = 64 << 20;
 /// What a running transaction and each of its calls take besides the messages.
 const TRANSACTION_BYTES: usize = 4_096;
 const PART_BYTES: usize = 512;
-/// As for a plain call.
-const UNANSWERED_MAX: u32 = 3;
+/// Leaders of one shard, as for a plain call.
+const UNANSWERED_MAX: usize = 3;
+const FORGET_AFTER: Duration = Duration::from_millis(500);
+const FINISHED_MAX: usize = 64;
 const MARGIN_MAX: Duration = Duration::from_millis(200);
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 pub(super) const PAUSE_MAX: Duration = Duration::from_millis(100);

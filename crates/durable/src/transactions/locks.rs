@@ -89,9 +89,12 @@ impl Locks {
         self.by_key.len()
     }
 
-    /// Each key with the attempt that has locked it.
-    pub(crate) fn all(&self) -> Vec<(Key, u64)> {
-        self.by_key.iter().map(|(key, lock)| (key.clone(), lock.turn.attempt.id)).collect()
+    /// The standby reminders that the turns would set: the key, the attempt and the reminder's name.
+    pub(crate) fn standby_reminders(&self) -> Vec<(Key, u64, String)> {
+        let reminders = self.by_key.iter().flat_map(|(key, Lock { turn, .. })| {
+            turn.record.items.standby_names().map(|name| (key.clone(), turn.attempt.id, name.clone()))
+        });
+        reminders.collect()
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -110,13 +113,14 @@ impl Locks {
     /// The prepared turns that a read would miss. Their callers may have a reply already.
     pub(crate) fn read_by(&self, operation: &Operation) -> Vec<(Key, u64)> {
         let is_read = |key: &Key, record: &TurnRecord| match operation {
+            Operation::Events { stream, waits: false, .. } => {
+                record.events.iter().any(|event| event.stream == *stream)
+            }
+            _ if !record.changes_rows() => false,
             Operation::Scan { prefix, .. } => key.as_str().starts_with(prefix),
             Operation::Page { table: Table::Collection { key: read, .. }, .. }
             | Operation::Follow { key: read, .. } => key == read,
             Operation::Page { table: Table::Index { kind, .. }, .. } => key.kind() == kind,
-            Operation::Events { stream, waits: false, .. } => {
-                record.events.iter().any(|event| event.stream == *stream)
-            }
             _ => false,
         };
         let read = self
@@ -131,6 +135,7 @@ impl Locks {
         self.by_key.iter().filter(move |(_, lock)| is_late(lock)).take(REPORTED_MAX).map(|(key, lock)| {
             Problem::Locked {
                 key: key.to_string(),
+                transaction: lock.turn.attempt.id,
                 home: lock.turn.attempt.home,
                 locked: lock.since.elapsed(),
                 is_prepared: lock.stage != Stage::Ran,

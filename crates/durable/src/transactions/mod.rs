@@ -39,6 +39,7 @@ pub(crate) use self::refusals::Refusals;
 use crate::address::DurableAddr;
 use crate::client::Client;
 use crate::error::Error;
+use crate::registers::KIND_PREFIX;
 use crate::wire::{Decided, Part, TURN_BYTES_MAX};
 
 /// Calls that take effect together, from [`Caller::atomically`](crate::Caller::atomically). Await it.
@@ -176,7 +177,7 @@ pub(crate) fn lock_order(parts: &[Part]) -> Result<Vec<usize>, Error> {
 }
 
 fn is_contended(key: &Key) -> bool {
-    key.kind().starts_with(CONTENDED) || key.name().starts_with(CONTENDED)
+    key.kind().trim_start_matches(KIND_PREFIX).starts_with(CONTENDED) || key.name().starts_with(CONTENDED)
 }
 
 const CONTENDED: char = '~';

@@ -21,7 +21,7 @@ pub(crate) struct TurnRecord {
     /// The rows of the state and its collections.
     pub(super) writes: Vec<Write>,
     pub(super) fate: StateFate,
-    pub(super) items: Plan,
+    pub(crate) items: Plan,
     pub(super) messages: Vec<Message>,
     pub(crate) events: Vec<Emitted>,
 }
@@ -50,6 +50,11 @@ pub(crate) struct Planned<'a> {
 }
 
 impl TurnRecord {
+    /// Whether it writes the state, a collection or an index.
+    pub(crate) fn changes_rows(&self) -> bool {
+        !self.writes.is_empty() || !matches!(self.fate, StateFate::Unchanged)
+    }
+
     /// It fails if the outbox, an inbox or a stream has no room. `is_draining`: the turn takes a message from its own inbox.
     pub(super) fn plan<'a>(
         self,

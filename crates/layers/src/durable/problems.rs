@@ -137,10 +137,10 @@ fn of_data(problem: &Problem, shards: &[ShardStatus]) -> Option<Described> {
         Problem::StreamFull { stream } => {
             ("stream-full", format!("rejects turns that emit to {stream:?}, which is full"), STREAM_FULL)
         }
-        Problem::Locked { key, home, is_orphaned: true, .. } => (
+        Problem::Locked { key, transaction, home, is_orphaned: true, .. } => (
             "orphaned-key",
             format!(
-                "keeps {key:?} locked: a forced recovery may have lost the decision of its transaction, whose home is shard {home}"
+                "keeps {key:?} locked: a forced recovery may have lost the decision of its transaction {transaction:016x}, whose home is shard {home}"
             ),
             ORPHANED,
         ),

@@ -140,6 +140,7 @@ mod tests {
         let text = || "orders".to_owned();
         let locked = |is_prepared, is_orphaned| Problem::Locked {
             key: text(),
+            transaction: 1,
             home: 3,
             locked: std::time::Duration::from_secs(6),
             is_prepared,

@@ -145,6 +145,23 @@ fn a_retried_transaction_without_a_receipt_takes_effect_twice() {
     });
 }
 
+#[test]
+fn resets_of_the_link_to_one_live_leader_do_not_fail_a_transaction() {
+    super::notebook::in_a_world(|world| async move {
+        let scene = Scene::start(world, 3, None).await?;
+        let (home, other) = scene.two_shards().await;
+        let (a, z) = (scene.key("a", other.id).await, scene.key("z", home.id).await);
+        scene.world.must_reach("a transaction is attempted again");
+        tokio::join!(scene.commit([slow(&a, 1_500), append(&z)]), async {
+            for _ in 0..5 {
+                scene.world.run_for(SECOND).await;
+                scene.world.reset_connections(&other.leader);
+            }
+        });
+        scene.end().await
+    });
+}
+
 /// Runs a schedule on a number of nodes. It must pass with all rules, and end with `violation` without `rule`.
 #[track_caller]
 fn needs<F: Future<Output = ()> + Send + 'static>(

@@ -54,6 +54,10 @@ impl Wallet {
         self.notes.push(format!("{text} at {}", self.cents));
     }
 
+    async fn stand_by(&mut self, cx: &mut Cx<Self>) {
+        cx.remind_after_loss("lost", WalletNote { text: "lost".into() });
+    }
+
     async fn dawdle(&mut self, time: Duration) {
         tokio::time::sleep(time).await;
         self.cents += 1;
@@ -100,6 +104,17 @@ async fn apart(store: &Store) -> [DurableAddr<Wallet>; 2] {
         }
     }
     unreachable!()
+}
+
+/// The two nodes that lead the keys of [`apart`].
+async fn leaders(site: &Site) -> (String, String) {
+    let leader = async |at: usize| {
+        let inspected = site.with(async move |store| apart(&store).await[at].inspect().await).await;
+        inspected.unwrap().leader.to_string()
+    };
+    let leaders = (leader(0).await, leader(1).await);
+    assert_ne!(leaders.0, leaders.1);
+    leaders
 }
 
 fn with_store<F: Future<Output = sim::Result> + Send + 'static>(test: fn(Store) -> F) {
@@ -261,15 +276,7 @@ fn keys_that_are_placed_beside_each_other_commit_without_being_prepared() {
 fn calls_messages_and_reads_of_a_prepared_key_wait_for_the_outcome_also_under_a_new_leader() {
     on_shelves(3, wallets(), |site| async move {
         site.world.run_for(2 * SECOND).await;
-        let leader = async |at: usize| {
-            site.with(async move |store| apart(&store).await[at].inspect().await)
-                .await
-                .unwrap()
-                .leader
-                .to_string()
-        };
-        let (victim, home) = (leader(0).await, leader(1).await);
-        assert_ne!(victim, home);
+        let (victim, home) = leaders(&site).await;
         let transaction = site.on(&home, async |app| {
             let [first, home] = apart(&app.store).await;
             app.store
@@ -301,6 +308,50 @@ fn calls_messages_and_reads_of_a_prepared_key_wait_for_the_outcome_also_under_a_
         let mut notes = site.on(&home, async |app| key(&app.store, "a").show().await).await??.2;
         notes.sort();
         assert_eq!(notes, ["cast at 1", "reminded at 1"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_key_that_a_transaction_only_reads_delays_no_query() {
+    with_store(|store| async move {
+        let [first, home] = apart(&store).await;
+        first.give(1).await?;
+        let query = async {
+            tokio::time::sleep(SECOND).await;
+            tokio::time::timeout(SECOND, store.kind::<Wallet>(KIND).index::<u64>("cents").take(9)).await
+        };
+        let slow = store.atomically((first.show(), home.dawdle(4 * SECOND)));
+        let (committed, indexed) = tokio::join!(biased; slow.into_future(), query);
+        committed??;
+        assert_eq!(indexed??, [(1, "a".to_owned())]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_prepared_turn_that_has_lost_its_server_reminds_its_own_key_and_no_other() {
+    on_shelves(3, wallets(), |site| async move {
+        site.world.run_for(2 * SECOND).await;
+        let (victim, home) = leaders(&site).await;
+        let healthy = |store: &Store| store.kind::<Wallet>(KIND).key_beside("healthy", &key(store, "a"));
+        let transaction = site.on(&home, async |app| {
+            let [first, home] = apart(&app.store).await;
+            app.store.atomically((first.stand_by(), home.dawdle(6 * SECOND))).timeout(60 * SECOND).await
+        });
+        let meanwhile = async {
+            site.world.run_for(SECOND).await;
+            site.world.kill(&victim);
+            site.world.run_for(3 * SECOND).await;
+            site.on(&home, async move |app| healthy(&app.store).stand_by().await).await.unwrap().unwrap();
+        };
+        tokio::join!(biased; transaction, meanwhile).0???;
+        site.world.run_for(2 * SECOND).await;
+        let shown = site.on(&home, async move |app| {
+            app.store.atomically([key(&app.store, "a").show(), healthy(&app.store).show()]).await
+        });
+        let shown = shown.await???;
+        assert!(shown[0].2 == ["lost at 0"] && shown[1].2.is_empty(), "{shown:?}");
         Ok(())
     });
 }
