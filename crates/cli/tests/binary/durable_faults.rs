@@ -20,7 +20,7 @@ use tokio::io::AsyncReadExt;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use self::transfers::{Progress, Wallet};
+use self::transfers::{Transfers, Wallet};
 use crate::lab::{Lab, address};
 use crate::support::{Node, Place, in_time, sized};
 
@@ -53,7 +53,7 @@ async fn run(lab: &Lab, count: usize) {
     println!("seed {seed}, {count} nodes");
     let (mut random, mut callers) = (Random::new(seed), JoinSet::new());
     let nodes = (0..count).map(|at| start(lab, &place, at, count)).collect();
-    let transfers = Progress::default();
+    let transfers = Arc::<Transfers>::default();
     for concurrent in sized(&[2, 1][..], &[3, 3, 3]) {
         let client = connect(&place, count).await;
         for _ in 0..*concurrent {
@@ -61,7 +61,7 @@ async fn run(lab: &Lab, count: usize) {
             let client = client.clone();
             callers.spawn(async move { drop((load.await, client)) });
         }
-        callers.spawn(transfers::load(client, random.fork(), Arc::clone(&transfers)));
+        callers.spawn(Arc::clone(&transfers).load(client, random.fork()));
     }
     let client = connect(&place, count).await;
     let mut bank = Bank {
@@ -102,7 +102,7 @@ struct Bank<'a> {
     /// Finds leaders and measures outages.
     client: Client,
     recording: Recording,
-    transfers: Progress,
+    transfers: Arc<Transfers>,
     random: Random,
     began: Instant,
     /// The longest, by fault.
@@ -164,7 +164,8 @@ impl Bank<'_> {
 
     /// The callers go on for a while: under each fault, and between two.
     async fn progress(&self) {
-        let (mut transfers, before) = (self.transfers.subscribe(), *self.transfers.borrow());
+        let (mut transfers, before) =
+            (self.transfers.committed.subscribe(), *self.transfers.committed.borrow());
         in_time(self.recording.progress(sized(30, 100))).await;
         in_time(transfers.wait_for(|now| *now >= before + 2)).await.unwrap();
     }

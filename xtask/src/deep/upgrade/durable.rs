@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use serde_json::Value;
+use serde_json::{Value, json};
 use testkit::{PATIENCE, Site, until};
 
 use super::deposits::{self, Deposits};
@@ -29,6 +29,7 @@ pub(super) fn upgrade(released: &Path, new: &Path, folder: &Path) -> Result<u64>
     store.replace(ash, Stop::Graceful, Run::New)?;
     store.replace(birch, Stop::Graceful, Run::New)?;
     store.keeps_its_version(ash, "cedar runs the release")?;
+    store.rejects_transactions(ash, cedar)?;
     store.replace(birch, Stop::Kill, Run::Released)?;
     store.replace(birch, Stop::Graceful, Run::Holding)?;
     store.replace(cedar, Stop::Graceful, Run::New)?;
@@ -40,6 +41,7 @@ pub(super) fn upgrade(released: &Path, new: &Path, folder: &Path) -> Result<u64>
     store.replace(birch, Stop::Graceful, Run::New)?;
     until(RISES_WITHIN, || has_version(&store.status(ash)?, 2)).context("the version has not risen")?;
     store.settle(ash, "the version has risen to 2")?;
+    until(PATIENCE, || store.transact(ash, 0)).context("a transaction fails at version 2")?;
 
     store.release_refuses(ash, Stop::Graceful)?;
     store.release_refuses(cedar, Stop::Kill)?;
@@ -116,6 +118,23 @@ impl Store<'_> {
         self.observe(via, |status| has_version(status, 1))
             .with_context(|| format!("the version must stay while {because}"))?;
         self.settle(via, &format!("the version stays 1 while {because}"))
+    }
+
+    /// A transaction fails and names the released member, whichever build leads its home.
+    fn rejects_transactions(&self, via: &str, released: &str) -> Result<()> {
+        for number in 0..HOMES_TRIED {
+            let error =
+                self.transact(via, number).err().context("a transaction has committed at version 1")?;
+            ensure!(error.to_string().contains(&format!("`{released}`")), "it names no member: {error}");
+        }
+        Ok(())
+    }
+
+    fn transact(&self, via: &str, number: u32) -> Result<Value> {
+        let deposit =
+            |key| json!({"call": "accounts", "key": key, "message": "deposit", "value": {"cents": 1}});
+        let calls = json!([deposit("first".to_owned()), deposit(format!("last{number}"))]);
+        self.site.ask(self.new, via, &["durable", "atomically", &calls.to_string()])
     }
 
     /// The release does not open the upgraded store of this node, and damages nothing.
@@ -233,14 +252,14 @@ const REFUSAL: &str = "which a newer release wrote";
 const LATE: &str = "dogwood";
 /// Longer than the store takes to raise its version, or to give a new member a replica.
 const OBSERVED: Duration = Duration::from_secs(10);
+/// Enough for each node to lead one.
+const HOMES_TRIED: u32 = 16;
 const RISES_WITHIN: Duration = Duration::from_secs(60);
 /// A replica under load is always a few entries behind.
 const BEHIND_MAX: u64 = 16;
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
