@@ -150,6 +150,16 @@ pub fn span<F: Future>(
     }
 }
 
+/// Begins a new trace, for work that no request has caused. Its first span ends at once. Without a tracer there is no trace.
+#[must_use]
+pub fn begin(name: &str, key: &str) -> Trace {
+    if TRACER.get().is_none() {
+        return Trace::NONE;
+    }
+    tracing::info_span!(parent: None, "operation", otel.name = name, otel.kind = "internal", key)
+        .in_scope(capture)
+}
+
 /// Encodes a trace for storage: the trace's id, the span's id, the flags and the `tracestate`. No trace has no bytes.
 #[must_use]
 pub fn encode(trace: &Trace) -> Vec<u8> {

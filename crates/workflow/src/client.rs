@@ -81,7 +81,7 @@ pub struct Run<I, O> {
 
 impl<I: Serialize, O> Run<I, O> {
     /// Starts the run, and returns when that is committed. A key starts once, so this is safe to repeat: the result is then
-    /// `false`, or [`Error::InputDiffers`].
+    /// `false`, or [`Error::InputDiffers`]. The order of elements counts, so use a `BTreeSet` and no `HashSet`.
     pub fn start(&self, input: &I) -> Command<bool> {
         Command(Payload::of(input).map(|input| self.address().call(Start::new(input, None))))
     }

@@ -244,7 +244,7 @@ impl Driver {
             return self.check(shared, None).map_or(Ok(true), Err);
         }
         let Shared { replay, stored_label, .. } = &mut *shared;
-        execution.definition.check_journal(replay.entries.len(), replay.bytes).map_err(End::Paused)?;
+        execution.definition.check_journal(replay.size()).map_err(End::Paused)?;
         if replay.allow() {
             (self.linger, shared.is_idle) = (None, false);
             return Ok(true);

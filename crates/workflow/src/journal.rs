@@ -31,6 +31,9 @@ pub struct Entry {
     pub result: Result<Payload, Failure>,
     /// For the input of a restart: how many of the earlier signals of each name are unread.
     pub(crate) unread: BTreeMap<String, usize>,
+    /// A deploy has put its operation before one that was recorded earlier.
+    #[serde(default)]
+    pub(crate) is_inserted: bool,
 }
 
 /// The sort of an operation, or of an entry.
@@ -120,6 +123,7 @@ impl Entry {
             last_error: None,
             result: Ok(value),
             unread: BTreeMap::new(),
+            is_inserted: false,
         }
     }
 

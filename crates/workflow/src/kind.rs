@@ -135,7 +135,7 @@ where
     }
 
     /// How many entries a journal may have, with 2 KiB for each on average and 4 MiB in any case. A run beyond that is paused.
-    /// Default 50,000. A long loop [restarts](Workflow::restart) instead.
+    /// Unread signals do not count. Default 50,000. A long loop [restarts](Workflow::restart) instead.
     pub fn journal_limit(mut self, entries: usize) -> Self {
         self.journal_limit = entries;
         self
@@ -192,13 +192,14 @@ impl Definition {
         }
     }
 
-    /// The same for two inputs that the function cannot tell apart.
-    pub(crate) fn digest(&self, input: Payload) -> u64 {
-        (self.canonical)(&input).unwrap_or(input).digest()
+    /// Whether the function cannot tell two inputs apart.
+    pub(crate) fn is_same_input(&self, one: Payload, other: Payload) -> bool {
+        let digest = |input: Payload| (self.canonical)(&input).unwrap_or(input).digest();
+        one == other || digest(one) == digest(other)
     }
 
     /// The error is why the run must pause.
-    pub(crate) fn check_journal(&self, entries: usize, bytes: usize) -> Result<(), String> {
+    pub(crate) fn check_journal(&self, (entries, bytes): (usize, usize)) -> Result<(), String> {
         if entries <= self.journal_limit && bytes <= self.journal_limit.saturating_mul(2 << 10).max(4 << 20) {
             return Ok(());
         }

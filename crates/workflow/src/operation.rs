@@ -62,7 +62,8 @@ impl<'a, T> Operation<'a, T> {
         self
     }
 
-    /// A [cancellation](crate::Run::cancel) passes it by, and reaches the next operation. Use it for compensations.
+    /// A [cancellation](crate::Run::cancel) passes it by, and fails the run's other waiting operations, or else its next one. Use it for
+    /// compensations.
     pub fn uncancellable(mut self) -> Self {
         self.options.is_cancellable = false;
         self

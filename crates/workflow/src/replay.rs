@@ -28,10 +28,11 @@ use crate::wire::{Recorded, Signal, Start};
 pub(crate) struct Replay {
     /// The journal, with the entries of turns that are not committed yet.
     pub(crate) entries: Vec<Entry>,
-    pub(crate) bytes: usize,
+    bytes: usize,
     /// The place of the input. Before it there may be unread signals from before a restart.
     pub(crate) input: usize,
-    /// The size of the signals that the function has not taken.
+    /// The number and the size of the signals that the function has not taken.
+    unread: usize,
     pub(crate) unread_bytes: usize,
     names: BTreeMap<String, Name>,
     waits: BTreeMap<String, Wait>,
@@ -49,7 +50,7 @@ pub(crate) struct Replay {
     pub(crate) is_cancelled: bool,
     /// An operation of this execution has failed as cancelled.
     pub(crate) has_seen_cancellation: bool,
-    /// The place of the latest result that the function has seen.
+    /// The place of the latest result that the function has seen, without inserted ones.
     place: usize,
     pub(crate) label: Option<String>,
     /// Why the function must not be polled again.
@@ -143,6 +144,7 @@ impl Replay {
             Sort::Input => {
                 for (text, name) in &mut self.names {
                     let read = name.unread.len().saturating_sub(entry.unread.get(text).copied().unwrap_or(0));
+                    self.unread -= read;
                     self.unread_bytes -=
                         name.unread.drain(..read).map(|place| self.entries[place].bytes()).sum::<usize>();
                     name.results.clear();
@@ -151,7 +153,7 @@ impl Replay {
             }
             Sort::Signal => {
                 self.name(&entry.name).unread.push_back(place);
-                self.unread_bytes += entry.bytes();
+                (self.unread, self.unread_bytes) = (self.unread + 1, self.unread_bytes + entry.bytes());
             }
             _ => drop(self.name(&entry.name).results.entry(entry.nth).or_insert(place)),
         }
@@ -161,6 +163,11 @@ impl Replay {
 
     fn name(&mut self, name: &str) -> &mut Name {
         self.names.entry(name.to_owned()).or_default()
+    }
+
+    /// The entries and bytes of the journal, without unread signals, which have a limit of their own.
+    pub(crate) fn size(&self) -> (usize, usize) {
+        (self.entries.len() - self.unread, self.bytes - self.unread_bytes)
     }
 
     pub(crate) fn is_recorded(&self, id: &Id) -> bool {
@@ -212,14 +219,17 @@ impl Replay {
         if entry.sort == Sort::Signal {
             let first = self.names.get_mut(name).and_then(|name| name.unread.pop_front());
             assert_eq!(first, Some(place), "signals are read in order");
-            self.unread_bytes -= entry.bytes();
+            (self.unread, self.unread_bytes) = (self.unread - 1, self.unread_bytes - entry.bytes());
         } else if entry.sort != id.sort {
             let reason = format!("`{name}` was recorded as a {}, and is now a {}", entry.sort, id.sort);
             self.stop.get_or_insert(End::Paused(reason));
             return Poll::Pending;
         }
         self.has_seen_cancellation |= entry.is_cancellation();
-        (self.place, self.clock_ms) = (self.place.max(place), self.clock_ms.max(entry.ended_ms));
+        self.clock_ms = self.clock_ms.max(entry.ended_ms);
+        if !entry.is_inserted {
+            self.place = self.place.max(place);
+        }
         Poll::Ready(entry.result.clone())
     }
 
@@ -316,17 +326,22 @@ impl Replay {
         if !self.is_cancelled || self.has_seen_cancellation {
             return Vec::new();
         }
-        // A deploy may have added a step before recorded ones or a running child. If that failed, the function would abandon them.
+        let is_cancellable = |id: &&Id| self.waits[&id.name].is_cancellable && !self.is_inserted(id);
+        self.waiting().filter(is_cancellable).cloned().collect()
+    }
+
+    /// Whether a deploy may have put this operation before a recorded one or a running child. If it were cancelled, the function would
+    /// abandon those. A wait does not count, because it may never end.
+    pub(crate) fn is_inserted(&self, id: &Id) -> bool {
+        if matches!(id.sort, Sort::Wait | Sort::Sleep | Sort::Child) {
+            return false;
+        }
         let is_unreached = |name: &String, nth| self.names.get(name).is_none_or(|name| name.begun <= nth);
         let mut later = self.entries.iter().skip(self.place + 1).take_while(|entry| !entry.is_cancellation());
         let mut children = self.pending.iter().filter(|(_, pending)| pending.child.is_some());
-        let is_behind = later.any(|entry| entry.sort != Sort::Signal && is_unreached(&entry.name, entry.nth))
-            || children.any(|(name, pending)| is_unreached(name, pending.nth));
-        let is_cancellable = |id: &&Id| {
-            self.waits[&id.name].is_cancellable
-                && (!is_behind || matches!(id.sort, Sort::Wait | Sort::Sleep | Sort::Child))
-        };
-        self.waiting().filter(is_cancellable).cloned().collect()
+        later.any(|entry| {
+            entry.sort != Sort::Signal && !entry.is_inserted && is_unreached(&entry.name, entry.nth)
+        }) || children.any(|(name, pending)| is_unreached(name, pending.nth))
     }
 
     pub(crate) fn expect_conclusion(&mut self, id: &Id, ticket: u64, conclude: Conclude) {
@@ -343,11 +358,11 @@ impl Replay {
     }
 
     /// The journal after a restart, and how many of its entries the old one ends with. Few unread signals are copied, so that
-    /// they do not keep the old entries.
-    pub(crate) fn restart(&self, mut input: Entry) -> (Vec<Entry>, usize) {
+    /// they do not keep the old entries. The turn also writes `other_bytes`.
+    pub(crate) fn restart(&self, mut input: Entry, other_bytes: usize) -> (Vec<Entry>, usize) {
         let mut places: Vec<_> = self.names.values().flat_map(|name| name.unread.iter().copied()).collect();
         places.sort_unstable();
-        if self.unread_bytes <= UNREAD_BYTES_MAX {
+        if self.unread_bytes + other_bytes <= UNREAD_BYTES_MAX {
             return (
                 [input]
                     .into_iter()

@@ -42,7 +42,7 @@ impl Slots {
                 };
                 let (mut holder, slot) = oneshot::channel();
                 drop(grant.send(slot));
-                drop(tokio::time::timeout(limit, holder.closed()).await);
+                drop(tokio::time::timeout(limit.max(HOLD_MIN), holder.closed()).await);
             });
             let mut slot: Slot = granted.await.ok()?;
             if slot.try_recv() == Err(TryRecvError::Empty) {
@@ -54,3 +54,5 @@ impl Slots {
 
 /// Further runs leave memory, so that they do not take the room of other kinds.
 const QUEUE_MAX: usize = 1_000;
+/// A slot must not expire before its step has seen it.
+const HOLD_MIN: Duration = Duration::from_secs(1);

@@ -52,8 +52,8 @@ pub(crate) struct Server {
     losses: u32,
     /// The size of the unread signals. It may be too high.
     unread_bytes: usize,
-    /// The number of restarts, and the digest of the first input.
-    restarts: Option<(u64, u64)>,
+    /// The number of restarts, and the first input in a row of its own.
+    restarts: Option<(u64, Log<Payload>)>,
     journal: Log<Entry>,
     progress: Log<Progress<Value>>,
     #[serde(skip)]
@@ -162,7 +162,7 @@ impl Server {
             reason: None,
             pending: BTreeMap::new(),
             entries: self.journal.len(),
-            restarts: self.restarts.map_or(0, |(count, _)| count),
+            restarts: self.restarts.as_ref().map_or(0, |(count, _)| *count),
             is_cancelling: self.is_cancelled,
             parent: self.parent.as_ref().and_then(|parent| parent.run.key()).map(ToString::to_string),
         };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use durable::{Conclusion, DurableCx, Schedule};
-use genserver::{Cx, HandleCall, HandleCast, Outcome, ReplyTo};
+use genserver::{Cx, HandleCall, HandleCast, Outcome, ReplyTo, trace};
 use netkernel::host;
 
 use super::{Dismiss, Flush, LOST, Phase, Server, TIMER, Until, definition, now_ms, own_key, tell};
@@ -25,6 +25,9 @@ impl Server {
         input.check()?;
         if matches!(self.phase, Phase::Absent) {
             (self.started_ms, self.parent, self.trace) = (now_ms(cx), parent, trace);
+            if self.trace.is_empty() {
+                self.trace = trace::encode(&trace::begin("workflow start", cx.key())).into();
+            }
             self.begin((vec![Entry::input(input, self.started_ms)], 0), cx);
             return Ok(true);
         }
@@ -32,7 +35,8 @@ impl Server {
             // The parent had dropped its wait, and a deploy has brought that back.
             tell(parent, outcome, cx);
         }
-        let is_same = self.first_input(cx).await == Some(definition(cx).digest(input));
+        let is_same =
+            self.first_input().await.is_some_and(|first| definition(cx).is_same_input(first, input));
         if is_same { Ok(false) } else { Err(Error::InputDiffers) }
     }
 

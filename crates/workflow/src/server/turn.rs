@@ -78,25 +78,29 @@ impl Server {
     }
 
     async fn restart(&mut self, input: Payload, cx: &mut Cx<Self>) {
-        let (count, first) = (self.restarts.map_or(0, |(count, _)| count), self.first_input(cx).await);
-        (self.restarts, self.losses) = (Some((count + 1, first.unwrap_or_default())), 0);
+        let first = if self.restarts.is_none() { self.first_input().await } else { None };
+        let first_bytes = first.as_ref().map_or(0, Payload::len);
+        let (count, kept) = self.restarts.get_or_insert_default();
+        (*count, self.losses) = (*count + 1, 0);
+        if let Some(first) = first {
+            kept.push(first);
+        }
         self.change(cx, |mut turn| turn.abandon_all());
         let (old, _stopped) = self.running.take().expect("the function has asked for it");
         let (journal, has_seen_cancellation) = {
             let replay = &old.lock().replay;
-            (replay.restart(Entry::input(input, now_ms(cx))), replay.has_seen_cancellation)
+            (replay.restart(Entry::input(input, now_ms(cx)), first_bytes), replay.has_seen_cancellation)
         };
         self.is_cancelled &= !has_seen_cancellation;
         self.begin(journal, cx);
     }
 
-    /// The digest of the input that the run was started with.
-    pub(super) async fn first_input(&mut self, cx: &mut Cx<Self>) -> Option<u64> {
-        if let Some((_, first)) = self.restarts {
-            return Some(first);
+    /// The input that the run was started with.
+    pub(super) async fn first_input(&mut self) -> Option<Payload> {
+        match &self.restarts {
+            Some((_, kept)) => kept.get(kept.numbers().start).await,
+            None => self.journal.get(self.journal.numbers().start).await?.result.ok(),
         }
-        let input = self.journal.get(self.journal.numbers().start).await?.result.ok()?;
-        Some(definition(cx).digest(input))
     }
 }
 
@@ -235,6 +239,7 @@ impl Turn<'_> {
             last_error,
             result,
             unread: BTreeMap::new(),
+            is_inserted: self.shared.as_ref().is_some_and(|shared| shared.replay.is_inserted(id)),
         });
     }
 
@@ -273,7 +278,7 @@ impl Turn<'_> {
     /// Ends the sleeps, and releases the retries, that are due by a time.
     pub(super) fn fire(&mut self, until_ms: u64) {
         let is_due = |pending: &Pending| {
-            let reached_ms = if pending.set_ms.is_some() { until_ms } else { self.now_ms };
+            let reached_ms = if pending.set_ms.is_some() { until_ms } else { until_ms.min(self.now_ms) };
             pending.due_ms.is_some_and(|due_ms| due_ms <= reached_ms)
         };
         let due = self.run.pending.iter().filter(|(_, pending)| is_due(pending));

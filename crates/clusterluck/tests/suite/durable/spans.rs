@@ -148,6 +148,11 @@ fn a_run_and_a_transaction_have_their_spans_in_the_trace_of_their_caller() {
         let expected =
             ["transfer".into(), transaction.into(), lock("ada"), turn("ada"), lock("bob"), turn("bob")];
         assert_eq!(paths(&transfer), expected);
+
+        site.on(survivor, async |app| run(&app.store, "18").start(&0).await).await??;
+        site.world.run_for(4 * SECOND).await;
+        let untraced = "workflow start: 18 > workflow flows: 18 > workflow step: rested";
+        assert!(SPANS.with_borrow(|spans| spans.iter().any(|span| span.path == untraced)));
         Ok(())
     });
 }

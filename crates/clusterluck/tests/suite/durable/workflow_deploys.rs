@@ -1,9 +1,16 @@
 //! Workflows whose function or clock changes while they run.
 
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use clusterluck::durable::Store;
 use clusterluck::sim::SECOND;
-use clusterluck::workflow::{Progress, Status, Workflow};
+use clusterluck::workflow::{Error, Failure, Kind, Progress, Status, Workflow, Workflows};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::flows::*;
+use super::shelf::{Build, on_shelves};
 
 #[test]
 fn runs_survive_a_deploy_that_adds_removes_and_reorders_steps_and_its_rollback() {
@@ -74,6 +81,128 @@ fn a_cancelled_run_compensates_also_if_a_deploy_adds_or_removes_steps() {
             Ok(())
         },
     );
+}
+
+#[test]
+fn a_cancellation_passes_by_all_the_steps_that_a_deploy_has_added_before_a_recorded_one() {
+    async fn saga(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
+        if is_new {
+            ran.step(&wf, "first").await?;
+            // The run leaves memory until the retry.
+            wf.step("flaky", async |_| if ran.note("flaky") > 1 { Ok(()) } else { Err("down".into()) })
+                .await?;
+            ran.step(&wf, "third").await?;
+        }
+        ran.step(&wf, "pay").await?;
+        let shipped = wf.signal("shipped").await;
+        ran.step(&wf, "refund").await?;
+        shipped
+    }
+    let old = |wf, Outside { ran, .. }, _| saga(wf, ran, false);
+    on_flows(1, old, defaults, async |site, ran| {
+        site.with(async |store| run(&store, "a").start(&0).await).await?;
+        site.world.run_for(SECOND).await;
+        site.switch_to(build(&ran, |wf, Outside { ran, .. }, _| saga(wf, ran, true), defaults)).await;
+        site.with(async |store| run(&store, "a").cancel().await).await?;
+        site.world.run_for(5 * SECOND).await;
+        assert_eq!(site.with(async |store| listed(&store, Status::Cancelled).await).await, ["a"]);
+        assert_eq!(ran.all(), ["pay", "first", "flaky", "flaky", "third", "refund"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn after_a_deploy_has_removed_the_last_recorded_step_a_wait_makes_steps_cancellable_again() {
+    async fn order(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
+        if is_new {
+            wf.sleep("breath", SECOND).await?;
+        } else {
+            ran.step(&wf, "reserve").await?;
+        }
+        wf.step("charge", async |_| Err("down".into())).await
+    }
+    let old = |wf, Outside { ran, .. }, _| order(wf, ran, false);
+    on_flows(1, old, defaults, async |site, ran| {
+        site.with(async |store| run(&store, "a").start(&0).await).await?;
+        site.world.run_for(SECOND).await;
+        site.switch_to(build(&ran, |wf, Outside { ran, .. }, _| order(wf, ran, true), defaults)).await;
+        site.world.run_for(10 * SECOND).await;
+        site.with(async |store| run(&store, "a").cancel().await).await?;
+        site.world.run_for(SECOND).await;
+        assert_eq!(site.with(async |store| listed(&store, Status::Cancelled).await).await, ["a"]);
+        Ok(())
+    });
+}
+
+/// A loop that restarts at each signal.
+fn endless<I: Serialize + DeserializeOwned + Send + Sync + 'static>() -> Build {
+    async fn round<I: Serialize + Sync>(wf: Workflow, input: I) -> Result<(), Failure> {
+        wf.signal::<()>("next").await?;
+        wf.restart(&input).await
+    }
+    Arc::new(|store| Ok(Workflows::spawn(store, "flows", Kind::new(round::<I>)).map(drop)?))
+}
+
+async fn start<I: Serialize + DeserializeOwned>(store: Store, input: I) -> Result<bool, Error> {
+    let start = Workflows::<I, ()>::new(&store, "flows").key("a").start(&input);
+    start.await
+}
+
+#[test]
+fn a_start_is_safe_to_repeat_after_a_restart_and_a_deploy_that_adds_a_field_to_the_input() {
+    #[derive(Serialize, Deserialize)]
+    struct Old {
+        size: u8,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct New {
+        size: u8,
+        colour: Option<u8>,
+    }
+    on_shelves(1, endless::<Old>(), async |site| {
+        assert!(site.with(|store| start(store, Old { size: 1 })).await?);
+        site.with(async |store| run(&store, "a").signal("next", &()).await).await?;
+        site.world.run_for(SECOND).await;
+        site.switch_to(endless::<New>()).await;
+        assert_eq!(site.with(async |store| run(&store, "a").describe().await).await?.restarts, 1);
+        for (colour, expected) in [(None, Ok(false)), (Some(2), Err(Error::InputDiffers))] {
+            assert_eq!(site.with(move |store| start(store, New { size: 1, colour })).await, expected);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn the_same_bytes_are_the_same_input_even_if_its_type_reorders_them() {
+    on_shelves(1, endless::<HashSet<u8>>(), async |site| {
+        for is_new in [true, false] {
+            assert_eq!(site.with(|store| start(store, Vec::from_iter(0..20_u8))).await, Ok(is_new));
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn the_earlier_deadline_wins_after_an_outage_that_outlasts_both() {
+    async fn race(wf: Workflow, _: Outside, _: u64) -> Outcome {
+        let later = wf.now("now").await + 30 * SECOND;
+        let race = async {
+            tokio::select! {
+                _ = wf.sleep("earlier", 20 * SECOND) => "earlier",
+                _ = wf.sleep_until("later", later) => "later",
+            }
+        };
+        Ok(tokio::join!(wf.sleep("first", 10 * SECOND), race).1.to_owned())
+    }
+    on_flows(1, race, defaults, async |site, _| {
+        site.with(async |store| run(&store, "a").start(&0).await).await?;
+        site.world.run_for(SECOND).await;
+        site.world.kill("n1");
+        site.world.run_for(40 * SECOND).await;
+        site.restart().await;
+        assert_eq!(site.with(async |store| run(&store, "a").result().await).await?, "earlier");
+        Ok(())
+    });
 }
 
 #[test]

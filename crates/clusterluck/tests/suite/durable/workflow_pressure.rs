@@ -62,6 +62,43 @@ fn a_step_that_nobody_polls_holds_its_slot_only_until_its_timeout() {
 }
 
 #[test]
+fn a_step_without_any_time_makes_its_attempt() {
+    async fn hurry(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+        ran.step(&wf, "ready").timeout(std::time::Duration::ZERO).await
+    }
+    with_flows(hurry, defaults, async |store, _| {
+        assert_eq!(tokio::time::timeout(SECOND, run(&store, "a").execute(&0)).await??, "ready");
+        Ok(())
+    });
+}
+
+#[test]
+fn unread_signals_do_not_count_towards_the_limit_of_the_journal() {
+    async fn drain(wf: Workflow, Outside { ran, .. }: Outside, left: u64) -> Outcome {
+        if left == 20 {
+            wf.signal::<()>("begin").await?;
+        }
+        wf.signal::<()>("job").await?;
+        let done = ran.step(&wf, "work").await;
+        if left == 1 { done } else { wf.restart(&(left - 1)).await }
+    }
+    with_flows(
+        drain,
+        |kind| kind.journal_limit(10),
+        async |store, ran| {
+            let run = run(&store, "a");
+            run.start(&20).await?;
+            for signal in ["job"; 20].into_iter().chain(["begin"]) {
+                run.signal(signal, &()).await?;
+            }
+            tokio::time::timeout(5 * SECOND, run.result()).await??;
+            assert_eq!(ran.all().len(), 20);
+            Ok(())
+        },
+    );
+}
+
+#[test]
 fn runs_beyond_the_queue_of_steps_leave_memory_and_come_back() {
     async fn crowd(wf: Workflow, _: Outside, steps: u64) -> Outcome {
         let work = async |_| {

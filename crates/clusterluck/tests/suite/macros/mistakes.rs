@@ -47,9 +47,19 @@ fn library(correct: &Path) -> PathBuf {
 
 #[test]
 fn each_mistake_is_explained_at_its_line() {
+    assert_explained("none.rs", &["forms.rs", "types.rs", "not_send.rs"]);
+}
+
+#[cfg(feature = "workflow")]
+#[test]
+fn each_mistake_in_a_workflow_is_explained_at_its_line() {
+    assert_explained("workflows_none.rs", &["workflows.rs"]);
+}
+
+fn assert_explained(correct: &str, programs: &[&str]) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/mistakes");
-    let library = library(&folder.join("none.rs"));
-    for program in ["forms.rs", "types.rs", "not_send.rs"].map(|name| folder.join(name)) {
+    let library = library(&folder.join(correct));
+    for program in programs.iter().map(|name| folder.join(name)) {
         let (text, mut errors) = (fs::read_to_string(&program).unwrap(), compile(&library, &program));
         for (index, line) in text.lines().enumerate() {
             let Some((_, wanted)) = line.split_once("//~ ") else { continue };
