@@ -15,9 +15,9 @@ impl Product {
         (self.stock, self.cents) = (self.stock + count, cents.unwrap_or(self.cents));
     }
 
-    pub async fn take(&mut self, count: u64) -> Result<(), Status> {
+    pub async fn take(&mut self, count: u64, cents: u64) -> Result<(), Status> {
         self.stock = self.stock.checked_sub(count).ok_or(Status::SoldOut)?;
-        Ok(())
+        if cents == self.cents { Ok(()) } else { Err(Status::Repriced) }
     }
 
     pub async fn show(&self) -> Product {
@@ -71,6 +71,7 @@ pub struct Order {
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub enum Status {
     SoldOut,
+    Repriced,
     NoFunds,
     Paying,
     Waiting,

@@ -8,13 +8,14 @@ use crate::shop::Shop;
 pub async fn order(wf: Workflow, shop: Shop, cart: Cart) -> Result<Status, Failure> {
     let (id, customer) = (wf.key(), shop.customers.key(&cart.customer));
     let lines = || cart.lines.iter().map(|(name, &count)| (shop.products.key(name), count));
-    let prices = wf.atomically("prices", Vec::from_iter(lines().map(|(item, _)| item.show()))).await??;
+    let shows = Vec::from_iter(lines().map(|(item, _)| item.show()));
+    let prices = wf.atomically("prices", shows).uncancellable().await??;
     let cents = prices.iter().zip(cart.lines.values()).map(|(price, count)| price.cents * count).sum();
     let book = |status| customer.book(id.to_owned(), Order { status, cents, cart: cart.clone() });
 
-    let takes = Vec::from_iter(lines().map(|(item, count)| item.take(count)));
-    if let Err(refused) = wf.atomically("checkout", (takes, book(Status::Paying))).await? {
-        let status = if refused.reply.0.is_some() { Status::SoldOut } else { Status::NoFunds };
+    let takes = Vec::from_iter(lines().zip(prices).map(|((item, n), price)| item.take(n, price.cents)));
+    if let Err(refused) = wf.atomically("checkout", (takes, book(Status::Paying))).uncancellable().await? {
+        let status = refused.reply.0.and_then(Result::err).unwrap_or(Status::NoFunds);
         return wf.call("decline", book(status)).uncancellable().await.map(|_| status);
     }
     let fulfil = async {

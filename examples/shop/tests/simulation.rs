@@ -42,6 +42,37 @@ fn money_and_stock_are_conserved_through_faults_and_a_deploy() {
     });
 }
 
+#[test]
+fn an_order_is_decided_at_the_current_price_whenever_a_new_price_or_a_cancellation_arrives() {
+    sim::run(0..1, |world| async move {
+        let nodes = world.start(1, |node| start(node, Provider::default(), order)).await?;
+        nodes.on("n1", supply).await??;
+        for delay_ms in 0..16 {
+            let Order { status, cents, .. } = nodes.on("n1", move |store| race(store, delay_ms)).await??;
+            world.sometimes(status == Status::Repriced, "the price changes before the checkout");
+            assert!(
+                cents == 100 || matches!(status, Status::SoldOut | Status::Repriced),
+                "{status:?} at {cents}"
+            );
+        }
+        Ok(())
+    });
+}
+
+/// Orders a new product, which is stocked a moment later. Every other order is then cancelled.
+async fn race(store: Arc<Store>, delay_ms: u32) -> sim::Result<Order> {
+    let id = format!("new{delay_ms}");
+    let run = orders(&store).key(&id);
+    run.start(&Cart { customer: "ada".into(), lines: [(id.clone(), 1)].into() }).await?;
+    tokio::time::sleep(delay_ms / 2 * SECOND / 1_000).await;
+    store.kind::<Product>("products").key(&id).restock(1, Some(100)).await?;
+    if delay_ms % 2 == 1 {
+        let _it_may_have_ended = run.cancel().await;
+    }
+    tokio::time::sleep(SECOND).await;
+    Ok(store.registers("orders").get(&id).await?.into_value().ok_or("the order has no status")?)
+}
+
 /// The second build. Its new step comes before those that the orders in flight have recorded.
 async fn notifying_order(wf: Workflow, shop: Shop, cart: Cart) -> Result<Status, Failure> {
     let _ = shop.outside.step(&wf, "notify", [wf.key()]).uncancellable().await;
@@ -150,7 +181,7 @@ async fn audit(store: Arc<Store>, provider: Provider, world: World, is_over: boo
 /// What the provider has executed for an order, each once, and what was exported.
 fn expected(id: &str, status: Status) -> (&'static str, Vec<Status>) {
     match (status, id) {
-        (Status::SoldOut | Status::NoFunds, _) => ("", vec![status]),
+        (Status::SoldOut | Status::Repriced | Status::NoFunds, _) => ("", vec![status]),
         (Status::Paying, _) => ("charge", vec![status]),
         (Status::Waiting, _) => ("charge", vec![Status::Paying, status]),
         (Status::Shipped, _) => ("charge email", vec![Status::Paying, Status::Waiting, status]),

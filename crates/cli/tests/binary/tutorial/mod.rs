@@ -78,7 +78,8 @@ fn an_order_of_the_shop_survives_a_kill_and_a_deploy() {
     tokio::runtime::Runtime::new().unwrap().block_on(assert_transcripts("the tutorial's shop", &steps));
 }
 
-/// A product without a price, another cart for a known order, and the shipment of an unknown and of a terminated order.
+/// A product without a price, another cart for a known order, the shipment of an unknown and of a terminated order, an empty cart,
+/// a repeated payment, and the lists.
 const MISTAKES_IN_THE_SHOP: &str = r#"$ status() { curl -s -o /dev/null -w '%{http_code}\n' "$@"; }
 $ status $shop/products/jam --json '{"count": 1}'
 422
@@ -90,6 +91,17 @@ $ status -X PUT $shop/orders/18 --json '{"customer": "ada", "lines": {"tea": 1}}
 200
 $ clusterluck workflow terminate orders 18 >/dev/null; status -X POST $shop/orders/18/shipped
 409
+$ status -X PUT $shop/orders/19 --json '{"customer": "ada", "lines": {}}'
+400
+$ for try in 1 2; do curl -s $shop/customers/bob --json 500 -H 'Idempotency-Key: gift'; done; curl -s $shop/customers/bob
+500
+$ curl -s $shop/customers/ada/history | grep -o '"order":"[0-9]*"'
+"order":"18"
+"order":"17"
+$ curl -s $shop/waiting
+{"items":[],"next":null}
+$ status "$shop/waiting?after=nonsense"
+400
 "#;
 
 async fn notifying_order(wf: Workflow, shop: Shop, cart: Cart) -> Result<Status, Failure> {
