@@ -275,7 +275,18 @@ async fn the_page_leads_to_a_stuck_run_and_retries_it(place: &Place, node: &Node
         ("GET /workflows/run?kind=orders", "", 400, "give `key`"),
         ("GET /workflows/retry?kind=orders&key=b", "", 404, "does not serve"),
         ("POST /workflows/signal?kind=orders&key=c&name=packed", "{", 400, "not valid JSON"),
-        ("POST /workflows/signal?kind=orders&key=b&name=packed", "2", 200, "sent the signal"),
+        (
+            "POST /workflows/signal?kind=orders&key=b&name=packed&idempotency_key=7",
+            "2",
+            200,
+            "sent the signal",
+        ),
+        (
+            "POST /workflows/signal?kind=orders&key=b&name=packed&idempotency_key=7",
+            "3",
+            400,
+            "idempotency key",
+        ),
     ] {
         let (got, answer) = page.program(line, body).await;
         assert!(got == status && answer.contains(said), "{line}: {got} {answer}");

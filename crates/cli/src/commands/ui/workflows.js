@@ -82,6 +82,7 @@ async function act(action, query, json = "") {
   const said = await ask(`workflows/${action}?${new URLSearchParams({ kind, key, ...query })}`, json)
     .then(answer => [JSON.parse(answer).says, "good"], ({ message }) => [message, "bad"]);
   if (began !== visit) return;
+  if (action === "signal" && said[1] === "good") $("acting").reset();
   reply(said[0], "acted").className = `wide ${said[1]}`;
   load(visit);
 }
@@ -92,7 +93,11 @@ $("opening").onsubmit = submitted => {
 };
 $("retry").onclick = () => act("retry");
 $("cancel").onclick = () => confirm("Cancel this run? That cannot be undone.") && act("cancel");
+// A signal takes effect once, however often it is submitted before the form changes.
+let signalKey;
+$("acting").oninput = $("acting").onreset = () => signalKey = undefined;
 $("acting").onsubmit = submitted => {
   submitted.preventDefault();
-  act("signal", { name: $("signal").value }, $("payload").value || "null");
+  signalKey ??= crypto.getRandomValues(new Uint32Array(4)).join("-");
+  act("signal", { name: $("signal").value, idempotency_key: signalKey }, $("payload").value || "null");
 };

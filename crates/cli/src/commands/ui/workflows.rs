@@ -17,7 +17,8 @@ use crate::commands::workflow::{Run, checked, outcome};
 pub(super) enum Request {
     List(control::ListRuns),
     Show(control::ShowRun),
-    Change(Run, RunChange),
+    /// With its idempotency key.
+    Change(Run, RunChange, Option<String>),
 }
 
 impl Request {
@@ -39,12 +40,16 @@ impl Request {
                 let before = before.transpose().map_err(|_| invalid("`before` is a number".to_owned()))?;
                 Self::Show(control::ShowRun { kind, key, before, limit: limit(target)? })
             }
-            (&Method::POST, ["retry"]) => Self::Change(run()?, RunChange::Retry),
-            (&Method::POST, ["cancel"]) => Self::Change(run()?, RunChange::Cancel),
+            (&Method::POST, ["retry"]) => Self::Change(run()?, RunChange::Retry, None),
+            (&Method::POST, ["cancel"]) => Self::Change(run()?, RunChange::Cancel, None),
             (&Method::POST, ["signal"]) => {
                 let value = str::from_utf8(body).map_err(|_| invalid("the value is not UTF-8".to_owned()))?;
                 let value = checked(value).map_err(|error| invalid(error.to_string()))?;
-                Self::Change(run()?, RunChange::Signal(required("name")?, value))
+                Self::Change(
+                    run()?,
+                    RunChange::Signal(required("name")?, value),
+                    parameter("idempotency_key")?,
+                )
             }
             _ => return Ok(None),
         }))
@@ -56,8 +61,8 @@ impl Request {
         Ok(match self {
             Self::List(command) => to_string(&Runs::new(&ask(session, member, &command).await?, as_text))?,
             Self::Show(command) => to_string(&Shown::new(&ask(session, member, &command).await?, as_text))?,
-            Self::Change(run, change) => {
-                let command = run.command(session, change, None);
+            Self::Change(run, change, idempotency_key) => {
+                let command = run.command(session, change, idempotency_key);
                 let changed = ask(session, member, &command).await?;
                 to_string(&outcome(&command, changed).map_err(|error| invalid(error.to_string()))?)?
             }
