@@ -23,6 +23,8 @@ pub(super) struct Corrections {
     latest_set_ms: u64,
     /// Where the running search for such items continues.
     search: Option<Bytes>,
+    /// What `latest_set_ms` becomes at the end of that search. Until then the stored value makes a new leader repeat it.
+    remaining_ms: u64,
     searched: Option<Instant>,
     /// No fallback is due before this shard time.
     next_ms: u64,
@@ -33,6 +35,7 @@ impl Corrections {
         Ok(Self {
             latest_set_ms: gate.get(&LATEST_SET)?.unwrap_or(0),
             search: None,
+            remaining_ms: 0,
             searched: None,
             next_ms: 0,
         })
@@ -40,12 +43,12 @@ impl Corrections {
 
     /// Notes that a due time was counted from `set_ms`, and returns the write that stores this, at most once a second.
     pub(super) fn counted_from(&mut self, set_ms: u64) -> Option<Write> {
+        self.remaining_ms = self.remaining_ms.max(set_ms);
         if set_ms <= self.latest_set_ms.saturating_add(1_000) {
             return None;
         }
         self.latest_set_ms = set_ms;
-        // A search stores it at its end. Until then the old value makes the next leader repeat the search.
-        self.search.is_none().then(|| (LATEST_SET, Some(encode(&set_ms))))
+        Some((LATEST_SET, Some(encode(&set_ms))))
     }
 }
 
@@ -58,7 +61,8 @@ pub(super) fn correct(
     let (corrections, mut writes) = (&mut state.timers.corrections, Vec::new());
     let is_rested = corrections.searched.is_none_or(|searched| searched.elapsed() >= CLOCK_CHECK);
     if corrections.search.is_none() && is_rested && is_ahead(corrections.latest_set_ms, now) {
-        (corrections.search, corrections.latest_set_ms) = (Some(due(now.earliest_ms, &[])), 0);
+        // The search skips the items that are due. They may not have run when the clock goes back again.
+        (corrections.search, corrections.remaining_ms) = (Some(due(now.earliest_ms, &[])), now.earliest_ms);
     }
     search(leader, state, now, &mut writes)?;
     if !writes.is_empty() {
@@ -86,7 +90,7 @@ fn search(leader: &Leader, state: &mut State, now: Time, writes: &mut Vec<Write>
         let item = if is_ahead(set_ms, now) { state.gate.get(&row)? } else { None };
         let corrections = &mut state.timers.corrections;
         let Some(item) = item else {
-            corrections.latest_set_ms = corrections.latest_set_ms.max(set_ms);
+            corrections.remaining_ms = corrections.remaining_ms.max(set_ms);
             continue;
         };
         if let Some((wait_ms, entry)) = plan(&item, set_ms, now) {
@@ -98,8 +102,10 @@ fn search(leader: &Leader, state: &mut State, now: Time, writes: &mut Vec<Write>
     }
     let corrections = &mut state.timers.corrections;
     (corrections.search, corrections.searched) = (page.next, Some(Instant::now()));
-    writes
-        .extend(corrections.search.is_none().then(|| (LATEST_SET, Some(encode(&corrections.latest_set_ms)))));
+    if corrections.search.is_none() {
+        corrections.latest_set_ms = corrections.remaining_ms;
+        writes.push((LATEST_SET, Some(encode(&corrections.latest_set_ms))));
+    }
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clusterluck::durable::Schedule;
 use clusterluck::sim::SECOND;
 
-use super::notebook::Step::{Bug, Mark, Remind, Repeat};
+use super::notebook::Step::{Bug, Mark, Remind, Repeat, Sleep};
 use super::notebook::{Do, Site, with_kind};
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
@@ -55,6 +55,37 @@ fn schedules_delays_and_retries_go_on_after_a_clock_that_was_ahead_is_corrected(
             },
         );
     }
+}
+
+#[test]
+fn a_reminder_that_is_overdue_at_one_correction_of_the_clock_fires_after_the_next() {
+    with_kind(
+        1,
+        |kind| kind,
+        |site, marks| async move {
+            let beside =
+                site.on("n1", |app| async move { app.notes.key_beside("other", &app.key("busy")) }).await?;
+            site.world.set_clock_ahead("n1", YEAR);
+            site.call("n1", "busy", [Remind("r".into(), SECOND, mark("run"))]).await?;
+            site.call("n1", "busy", [Sleep(60 * SECOND)]).await.unwrap_err();
+            site.world.set_clock_ahead("n1", 2 * YEAR);
+            site.call(
+                "n1",
+                beside.key().unwrap().name(),
+                [Remind("r".into(), 3_600 * SECOND, mark("other"))],
+            )
+            .await?;
+            site.world.set_clock_ahead("n1", YEAR);
+            site.world.run_for(6 * SECOND).await;
+            assert_eq!(marks.count("run"), 0);
+            site.world.kill("n1");
+            correct(&site, "n1");
+            site.world.restart("n1");
+            site.world.run_for(10 * SECOND).await;
+            assert_eq!(marks.count("run"), 1);
+            Ok(())
+        },
+    );
 }
 
 #[test]
