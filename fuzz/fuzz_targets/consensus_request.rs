@@ -1,5 +1,6 @@
 #![no_main]
 
+#[expect(dead_code, reason = "other targets call the other functions")]
 #[path = "../../crates/consensus/tests/decoders/mod.rs"]
 mod decoders;
 

@@ -64,9 +64,7 @@ impl<M: StateMachine> Replica<M> {
     pub async fn bound_doubt(&self, term: Option<Term>, last: Option<Position>) -> Result<(), Error> {
         let own = self.log.state();
         if let Some(term) = term.filter(|term| Some(*term) > own.vote.map(|vote| vote.term)) {
-            // Its own term would make it a candidate. The next one, without a candidate, rejects as much.
-            let nobody = Term { number: term.number + 1, leader: ReplicaId(0) };
-            let vote = Vote { term: if term.leader == self.id() { nobody } else { term }, committed: false };
+            let vote = Vote { term: term.adoptable_by(self.id()), committed: false };
             let adopted = self.driver.handle(Request::Vote { vote, last: own.last, hand_over: true }).await?;
             assert!(
                 matches!(adopted, Response::Voted { granted: true, .. }),

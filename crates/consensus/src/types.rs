@@ -26,6 +26,17 @@ pub struct Term {
     pub leader: ReplicaId,
 }
 
+impl Term {
+    /// A term of its own that a replica has forgotten would make it a candidate. The next one, without a candidate, rejects as much.
+    pub(crate) fn adoptable_by(self, replica: ReplicaId) -> Self {
+        if self.leader == replica {
+            Self { number: self.number.saturating_add(1), leader: ReplicaId(0) }
+        } else {
+            self
+        }
+    }
+}
+
 /// Identifies a log entry. Two entries with the same position are the same entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {

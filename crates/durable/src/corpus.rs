@@ -18,6 +18,16 @@ fn no_row_panics_a_leader() {
 }
 
 #[test]
+fn no_state_stops_other_keys() {
+    replay("durable_state", decoders::typed::state);
+}
+
+#[test]
+fn no_schedule_panics_its_parser() {
+    replay("durable_schedule", decoders::schedule);
+}
+
+#[test]
 fn a_restored_store_serves() {
     replay("durable_backup", decoders::backup);
 }

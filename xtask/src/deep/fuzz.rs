@@ -26,6 +26,8 @@ pub(super) fn run(root: &Path, limit: Duration, seed: u32, only: &str) -> Result
         let mut command = nightly(root);
         command.args(["fuzz", "run", target, &found, corpus, "--"]);
         command.args([format!("-max_total_time={seconds}"), format!("-seed={seed}")]);
+        // With the coverage of a whole node, that schedule takes more time than the inputs.
+        command.arg("-entropic=0");
         if let Err(error) = cargo::run(&mut command) {
             return Ok(Verdict::Failed(format!("target {target}: {error}")));
         }

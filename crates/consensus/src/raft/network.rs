@@ -17,7 +17,7 @@ use openraft::type_config::alias::{EntryOf, SnapshotOf, VoteOf};
 use openraft::{EntryPayload, RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::Notify;
 
-use super::{AnyData, Node, Raft, Types};
+use super::{AnyData, Node, Raft, Types, plausible};
 use crate::{
     Applied, BoxFuture, Entry, Error, Outages, Position, ReplicaId, Request, Response, Snapshot, Transport,
     Unreachable, Vote,
@@ -86,6 +86,7 @@ impl Peer {
     async fn send(&self, request: Request) -> Result<Response, RPCError<Types>> {
         let response = self.network.transport.request(self.id, &self.node, request);
         let response = tokio::time::timeout(self.network.timeout, response).await.unwrap_or(Err(Unreachable));
+        let response = response.ok().filter(plausible::is_answer).ok_or(Unreachable);
         self.network.outages.record(&self.node, response.is_ok());
         response.map_err(|Unreachable| unreachable("no response").into())
     }
@@ -118,7 +119,12 @@ impl RaftNetworkV2<Types> for Peer {
         match self.send(request).await? {
             Response::Appended => Ok(AppendEntriesResponse::Success),
             Response::Conflict if previous.is_some() => Ok(AppendEntriesResponse::Conflict),
-            Response::Higher(vote) => Ok(AppendEntriesResponse::HigherVote(vote.into_raft())),
+            Response::Higher(mut vote) => {
+                if !vote.committed {
+                    vote.term = vote.term.adoptable_by(ReplicaId(append.vote.leader_id.node_id));
+                }
+                Ok(AppendEntriesResponse::HigherVote(vote.into_raft()))
+            }
             _ => Err(unreachable("unexpected response to an append").into()),
         }
     }
@@ -181,8 +187,8 @@ impl RaftNetworkV2<Types> for Peer {
         host::select! {
             closed = cancel => Err(closed.into()),
             result = sent => match result {
-                Ok(vote) => Ok(SnapshotResponse::new(vote.into_raft())),
-                Err(Unreachable) => Err(unreachable("no response to a snapshot").into()),
+                Ok(vote) if plausible::is_answer(&Response::Higher(vote)) => Ok(SnapshotResponse::new(vote.into_raft())),
+                _ => Err(unreachable("no response to a snapshot").into()),
             },
         }
     }

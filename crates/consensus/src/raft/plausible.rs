@@ -1,6 +1,6 @@
 //! Rejects positions that no replica can have sent, and that would make openraft panic.
 
-use crate::{Applied, Position, Request, Term, Vote};
+use crate::{Applied, Position, Request, Response, Term, Vote};
 
 /// Whether the terms and indexes of a request leave room to count on.
 pub(super) fn is_in_range(request: &Request) -> bool {
@@ -10,6 +10,15 @@ pub(super) fn is_in_range(request: &Request) -> bool {
         Request::Vote { vote, last, .. }
         | Request::PreVote { vote, last }
         | Request::HandOver { vote, last, .. } => are_in_range(*vote, [*last, None]),
+    }
+}
+
+/// Whether the term and index of a response leave room to count on.
+pub(super) fn is_answer(response: &Response) -> bool {
+    match response {
+        Response::Higher(vote) => are_in_range(*vote, [None; 2]),
+        Response::Voted { vote, last, .. } => are_in_range(*vote, [*last, None]),
+        Response::Appended | Response::Conflict | Response::HandedOver => true,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Passes arbitrary requests and snapshots to a replica, for the tests here and for the fuzz target.
+//! Passes arbitrary requests, snapshots and responses to a replica, for the tests here and for the fuzz targets.
 #![expect(clippy::unwrap_used, reason = "test support fails by panicking")]
 
 use std::io;
@@ -24,7 +24,8 @@ pub(crate) fn requests(mut bytes: &[u8]) -> bool {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.unwrap().block_on(async {
         let (log, machine) = (Arc::new(MemoryLog::default()), Arc::new(Machine::default()));
-        let replica = Replica::start(ReplicaId(1), Config::default(), log, machine, Arc::new(Isolated));
+        let replica =
+            Replica::start(ReplicaId(1), Config::default(), log, machine, Arc::new(Peers::default()));
         let (replica, mut are_accepted) = (replica.await.unwrap(), true);
         while let Ok((input, rest)) = postcard::take_from_bytes(bytes) {
             are_accepted &= match input {
@@ -40,6 +41,32 @@ pub(crate) fn requests(mut bytes: &[u8]) -> bool {
         assert_ne!(status.role, Role::Stopped, "{:?}", status.failure);
         replica.shutdown().await;
         are_accepted && bytes.is_empty()
+    })
+}
+
+/// Answers replica 1 of two, which campaigns and proposes, and must keep running. Returns whether it has committed an entry.
+pub(crate) fn responses(bytes: &[u8]) -> bool {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    runtime.unwrap().block_on(async {
+        let (log, machine) = (Arc::new(MemoryLog::default()), Arc::new(Machine::default()));
+        let peers = Arc::new(Peers(Mutex::new(Bytes::copy_from_slice(bytes))));
+        let replica = Replica::start(ReplicaId(1), Config::default(), log, machine, peers).await.unwrap();
+        let voters = [1, 2].map(|id| (ReplicaId(id), NodeId::new(id.to_string()).unwrap()));
+        replica.found(voters.into()).await.unwrap();
+        let (mut has_committed, round) = (false, Duration::from_secs(2));
+        for _ in 0..4 {
+            tokio::time::sleep(round).await;
+            let Some(term) = replica.leading() else {
+                replica.campaign().await;
+                continue;
+            };
+            let proposed = tokio::time::timeout(round, replica.propose(term, Bytes::new())).await;
+            has_committed |= matches!(proposed, Ok(Ok(_)));
+        }
+        let status = replica.status();
+        assert_ne!(status.role, Role::Stopped, "{:?}", status.failure);
+        replica.shutdown().await;
+        has_committed
     })
 }
 
@@ -69,11 +96,18 @@ impl StateMachine for Machine {
     }
 }
 
-struct Isolated;
+/// They answer with the responses in these bytes, and then become unreachable.
+#[derive(Default)]
+struct Peers(Mutex<Bytes>);
 
-impl Transport<()> for Isolated {
+impl Transport<()> for Peers {
     fn request(&self, _: ReplicaId, _: &NodeId, _: Request) -> BoxFuture<'_, Result<Response, Unreachable>> {
-        Box::pin(async { Err(Unreachable) })
+        let left = &mut *self.0.lock().unwrap();
+        let response = postcard::take_from_bytes(&left.clone()).map(|(response, rest)| {
+            *left = left.slice_ref(rest);
+            response
+        });
+        Box::pin(async { response.map_err(|_| Unreachable) })
     }
 
     fn snapshot(

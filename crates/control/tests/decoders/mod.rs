@@ -16,7 +16,8 @@ pub(crate) fn values(bytes: &[u8]) -> bool {
         | any!(Inspect Insert Weights Members Servers Info Metrics Activity Follow Watch Messages CallKey Pass Observe Bench)
         | any!(Ready Kinds Active Tables Table DumpTable LoadTable AlterTable ListGroups Locks Shards InspectKey)
         | any!(BackUpStore RecoverStore ListKeys Status Risks Depart)
-        | any!(ReadCatalog ListDurableKeys ReadRows FollowLog ReadStream)
+        | any!(ReadCatalog ListDurableKeys ReadRows FollowLog ReadStream QueryIndex Atomically)
+        | any!(ListRuns ShowRun ChangeRun AwaitRun CheckWorkflows)
 }
 
 /// A decoded value must encode to bytes that decode to it again.

@@ -184,7 +184,7 @@ impl Handle {
         if std::mem::discriminant(&header) != std::mem::discriminant(&empty) {
             return Err(D::Error::custom("a `Map` and a `Log` cannot be read as each other"));
         }
-        if matches!(header, Header::Log { first, next, .. } if first > next) {
+        if matches!(header, Header::Log { first, next, .. } if first > next || next > u64::MAX / 2) {
             return Err(D::Error::custom("the numbers of a `Log` are malformed"));
         }
         let handle = Self::new(header);

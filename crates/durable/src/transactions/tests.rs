@@ -55,7 +55,7 @@ fn every_finished_decision_is_deleted() {
     with_leader(async |leader, caller| {
         let (other, home) = (key_in(leader, 1, "$a"), key_in(leader, 0, "$b"));
         let decisions = || crate::rows::all(&leader.state().gate, b"Q").unwrap().len();
-        for number in 0..70_u8 {
+        for number in 0..70_u64 {
             let set = |registers, key: &Key| caller.registers(registers).set(key.name(), number);
             caller.atomically((set("a", &other), set("b", &home))).await.unwrap().unwrap();
         }

@@ -3,6 +3,7 @@
 //! `|` separates the parts of an input. Each function returns whether its input was accepted.
 
 pub(crate) mod node;
+pub(crate) mod typed;
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -62,13 +63,16 @@ pub(crate) fn operations(operations: &[u8]) -> bool {
 pub(crate) fn rows(keys_and_values: &[u8]) -> bool {
     node::run(async |kernel| {
         let parts: Vec<_> = parts(keys_and_values).map(Bytes::copy_from_slice).collect();
-        let founded = shards::found::<Infallible>(Path::new(DATA_DIR), &here(), &settings(1), |files| {
-            let mut rows = parts.as_chunks().0.iter().cloned();
-            rows.try_for_each(|[key, value]| files.insert(0, key, value)).map(Ok)
-        });
-        founded.unwrap();
+        found(parts.as_chunks().0);
         Running::open(kernel).await.exercise().await.is_ok()
     })
+}
+
+fn found(rows: &[[Bytes; 2]]) {
+    let founded = shards::found::<Infallible>(Path::new(DATA_DIR), &here(), &settings(1), |files| {
+        rows.iter().cloned().try_for_each(|[key, value]| files.insert(0, key, value)).map(Ok)
+    });
+    founded.unwrap();
 }
 
 /// Restores the input as it is, or else as frames with correct checksums. A restored store must serve.
@@ -102,6 +106,11 @@ pub(crate) fn value(cbor: &[u8]) -> bool {
     let Ok((value, _)) = cbor::decode::<Value>(cbor) else { return false };
     assert_eq!(cbor::decode::<Value>(&cbor::encode(&value).unwrap()).unwrap().0, value);
     !value.to_string().is_empty()
+}
+
+/// Parses a cron expression.
+pub(crate) fn schedule(text: &[u8]) -> bool {
+    durable::Schedule::cron(&String::from_utf8_lossy(text), "UTC").is_ok()
 }
 
 struct Running {
