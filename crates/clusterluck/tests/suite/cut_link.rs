@@ -74,9 +74,12 @@ impl<E: Debug + Clone + Send + 'static> Calls<E> {
     }
 }
 
-/// Asserts what `doctor` reports as `no-way`: n1 and n2 are up, and have no session with each other.
-async fn assert_is_cut<T: Send + Sync + 'static>(nodes: &Nodes<(Cluster, T)>) -> sim::Result {
-    for (node, other) in [("n1", "n2"), ("n2", "n1")] {
+/// Asserts what `doctor` reports as `no-way`: both nodes are up, and have no session with each other.
+async fn assert_is_cut<T: Send + Sync + 'static>(
+    nodes: &Nodes<(Cluster, T)>,
+    [one, other]: [&str; 2],
+) -> sim::Result {
+    for (node, other) in [(one, other.to_owned()), (other, one.to_owned())] {
         let seen = nodes.on(node, move |node| async move {
             let peers = node.0.servers().net().unwrap().peers();
             let is_connected = peers.iter().any(|peer| peer.connected && peer.id.as_str() == other);
@@ -138,7 +141,7 @@ fn keyed_servers_are_called_through_a_third_member_while_a_link_is_cut() {
         });
         let (one, other, third) = tokio::join!(first("n1", "n2"), first("n2", "n1"), by_client);
         world.run_for(20 * SECOND).await;
-        assert_is_cut(&nodes).await?;
+        assert_is_cut(&nodes, ["n1", "n2"]).await?;
         world.heal();
         world.run_for(6 * SECOND).await;
         // A message that was written to a silent link may still arrive, so it is not sent again.
@@ -161,10 +164,11 @@ fn keyed_servers_are_called_through_a_third_member_while_a_link_is_cut() {
 #[test]
 fn keys_move_across_a_cut_link_and_run_once() {
     let simulation = Simulation::new(|world| async move {
-        let service = |builder: Builder| async { Ok(builder.keyed("probes", Probe::new).start().await?) };
+        let service =
+            |builder: Builder| async { Ok((builder.keyed("probes", Probe::new).start().await?, ())) };
         let nodes = world.start(4, service).await?;
         nodes.each(|node| {
-            let mut events = node.keyed_servers().events();
+            let mut events = node.0.keyed_servers().events();
             async move {
                 while let Ok(Some(event)) = events.recv().await {
                     assert!(!matches!(event, keyed::Event::Unagreed { .. }), "{event:?}");
@@ -175,20 +179,21 @@ fn keys_move_across_a_cut_link_and_run_once() {
         // The first messages on the cut link are those that ask who has which key.
         cut(&world, "n1", "n2");
         world.shutdown("n4").await;
-        nodes.each(|node| workload::keyed(node.keyed("probes")));
+        nodes.each(|node| workload::keyed(node.0.keyed("probes")));
         world.run_for(6 * SECOND).await;
         world.restart("n4");
         world.run_for(6 * SECOND).await;
         let mut keys = BTreeSet::new();
         for name in nodes.names() {
             for key in
-                nodes.on(&name, |node| async move { node.keyed_servers().active_keys("probes") }).await?
+                nodes.on(&name, |node| async move { node.0.keyed_servers().active_keys("probes") }).await?
             {
                 assert!(keys.insert(key), "a key runs twice");
             }
         }
         assert_eq!(keys.len(), 12);
-        Ok(())
+        world.run_for(8 * SECOND).await;
+        assert_is_cut(&nodes, ["n1", "n2"]).await
     });
     simulation.self_check(0).run(0..2);
 }

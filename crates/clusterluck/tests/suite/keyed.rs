@@ -299,6 +299,7 @@ async fn a_killed_node_takes_only_its_own_keys_along() {
     let carts = keep_carts(&nodes);
     fill(&carts).await;
     let lost: BTreeSet<String> = nodes[2].keyed_servers().active_keys("carts").into_iter().collect();
+    assert!(!lost.is_empty() && (0..USERS).any(|user| !lost.contains(&user.to_string())));
     nodes[2].kernel().shutdown(Duration::ZERO).await;
     for user in 0..USERS {
         let cart = carts.key(user.to_string());

@@ -94,6 +94,8 @@ sim::report! {
         pub refused: u64,
         /// Changes of the leader.
         pub elections: u64,
+        /// Pauses of a holder that believed to have its lock.
+        pub pauses: u64,
         /// Sessions that a leader has ended.
         pub expired: u64,
     }
@@ -101,7 +103,7 @@ sim::report! {
 
 impl fmt::Display for Report {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { runs, granted, lost, written, refused, elections, expired } = self;
+        let Self { runs, granted, lost, written, refused, elections, expired, .. } = self;
         write!(formatter, "{runs} runs, {elections} elections: {granted} locks granted, {lost} lost, ")?;
         write!(formatter, "{written} writes accepted, {refused} refused, {expired} sessions expired")
     }

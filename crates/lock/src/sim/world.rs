@@ -210,6 +210,7 @@ impl World {
         let is_exposed = is_renewing && self.holders[at].believes(now).is_some();
         self.do_all(at, deeds);
         if !is_calm && self.env.random.one_in(if is_exposed { 3 } else { 100 }) {
+            self.report.pauses += u64::from(self.holders[at].believes(now).is_some());
             self.holders[at].paused_until = now + self.env.random.below(15_000_000);
         }
         if !is_calm && self.env.random.one_in(150) {

@@ -8,6 +8,7 @@ use sim::Seeds;
 fn no_two_hold_the_same_lock_and_no_write_is_lost() {
     let total = Seeds::new(0..SEEDS).check(|seed| Scenario::new(seed).run()).total();
     assert!(total.lost > 0 && total.refused > 0 && total.expired > 0, "nothing went wrong: {total}");
+    assert!(total.pauses > SEEDS, "{total:?}");
 }
 
 #[test]

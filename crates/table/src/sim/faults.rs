@@ -28,6 +28,7 @@ impl World {
         }
         match self.env.random.below(8) {
             0 | 1 if breaks && node != peer => {
+                self.report.cuts += 1;
                 self.relink(node, peer, false);
                 self.env.within(0, 800_000, Happening::Heal(node, peer));
             }

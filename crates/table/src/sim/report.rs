@@ -40,6 +40,8 @@ sim::report! {
         pub changes: u64,
         /// Nodes that were killed.
         pub kills: u64,
+        /// Links that were cut.
+        pub cuts: u64,
         /// Disks that were lost, restored to an earlier state, or corrupted.
         pub disks: u64,
         /// The longest time until all replicas were equal after the last fault, in microseconds.

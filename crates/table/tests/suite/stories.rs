@@ -34,7 +34,7 @@ fn reads_are_right_while_other_nodes_become_replicas() {
 #[test]
 fn copies_agree_after_everything_at_once() {
     let report = run(Story::Storms);
-    assert!(report.changes > SEEDS && report.kills > SEEDS, "{report}");
+    assert!(report.changes > SEEDS && report.kills > SEEDS && report.cuts > SEEDS, "{report}");
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn a_dead_replica_keeps_no_other_from_its_work() {
 fn no_request_misses_a_write_while_the_replication_factor_changes_amid_faults() {
     let report =
         Seeds::new(0..SEEDS).check(|seed| Scenario::new(Story::Crashes, seed).resizing().run()).total();
-    assert!(report.changes > SEEDS && report.kills > SEEDS, "{report}");
+    assert!(report.changes > SEEDS && report.kills > SEEDS && report.cuts > SEEDS, "{report}");
     assert_eq!((report.stale, report.survived, report.claimed_lost), (0, 0, 0), "{report}");
 }
 

@@ -55,7 +55,7 @@ fn no_durable_call_fails_while_a_link_is_cut() {
         cut(&world, "n1", "n2");
         cut(&world, "c1", "n2");
         world.run_for(20 * SECOND).await;
-        assert_is_cut(&nodes).await?;
+        assert_is_cut(&nodes, ["n1", "n2"]).await?;
         assert_eq!(calls.errors(cut_at, 3), [""; 0]);
         assert_eq!(of_client.errors(cut_at + 2 * SECOND, 1), [""; 0]);
         for name in nodes.names() {
@@ -74,7 +74,7 @@ fn idle_shards_keep_their_leaders_while_a_link_is_cut_and_their_messages_arrive(
         world.run_for(4 * SECOND).await;
         cut(&world, "n1", "n2");
         world.run_for(12 * SECOND).await;
-        assert_is_cut(&nodes).await?;
+        assert_is_cut(&nodes, ["n1", "n2"]).await?;
         let paid = nodes.on("n3", |node| async move {
             let _stopped = tokio::time::timeout(6 * SECOND, bank::load(node.1.kind("accounts"))).await;
             let audited = tokio::time::timeout(8 * SECOND, bank::audit(&node.1.kind("accounts"))).await;
@@ -122,7 +122,7 @@ fn no_lock_is_refused_or_lost_while_the_link_to_the_leader_is_cut() {
         }
         assert_eq!(calls.errors(cut_at, 3), [""; 0]);
         assert!(nodes.on(follower, |_| async move { held.is_held() }).await?);
-        Ok(())
+        assert_is_cut(&nodes, [before.as_str(), follower]).await
     });
     simulation.self_check(0).run(0..2);
 }

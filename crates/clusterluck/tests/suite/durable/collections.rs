@@ -178,10 +178,23 @@ fn a_caller_pages_through_a_collection_in_both_directions_with_a_cursor() {
 #[test]
 fn a_follower_gets_each_entry_once_through_changes_of_leader_and_is_told_of_a_gap() {
     on_shelves(3, build(kind), |site| async move {
+        let leader = async |key: &'static str| {
+            let inspected = site.with(async move |store| store.kind::<Shelf>(KIND).key(key).inspect().await);
+            inspected.await.unwrap().leader.to_string()
+        };
+        site.world.run_for(2 * SECOND).await;
+        // The follower runs on n1, so another node must lead.
+        let mut keys = ["a", "b", "c", "d", "e", "f"].into_iter();
+        let key = loop {
+            let key = keys.next().unwrap();
+            if leader(key).await != "n1" {
+                break key;
+            }
+        };
         let seen = Arc::<Mutex<Vec<_>>>::default();
         let shared = Arc::clone(&seen);
         let follow = async move |store: Store| {
-            let mut follower = store.kind::<Shelf>(KIND).follow::<u32>("a", "log", 0);
+            let mut follower = store.kind::<Shelf>(KIND).follow::<u32>(key, "log", 0);
             while shared.lock().unwrap().last() != Some(&Ok((0, 99))) {
                 let next = follower.next().await;
                 shared.lock().unwrap().push(next);
@@ -190,16 +203,18 @@ fn a_follower_gets_each_entry_once_through_changes_of_leader_and_is_told_of_a_ga
         let write = async {
             // Longer than a follower's request waits.
             site.world.run_for(40 * SECOND).await;
-            for (round, node) in (0..).zip(["n2", "n3", "n2"]) {
-                site.call("a", pushes(round * 10..round * 10 + 10)).await.unwrap();
-                site.call("a", [Push(1_000), Fail]).await.unwrap_err();
+            for round in 0..3 {
+                let node = &leader(key).await;
+                site.call(key, pushes(round * 10..round * 10 + 10)).await.unwrap();
+                site.call(key, [Push(1_000), Fail]).await.unwrap_err();
                 site.world.kill(node);
                 site.world.run_for(2 * SECOND).await;
+                assert_ne!(leader(key).await, *node);
                 site.world.restart(node);
                 site.world.run_for(2 * SECOND).await;
             }
             for steps in [[pushes(30..35), vec![KeepLast(1)]].concat(), vec![ReplaceLog, Push(99)]] {
-                site.call("a", steps).await.unwrap();
+                site.call(key, steps).await.unwrap();
                 site.world.run_for(SECOND).await;
             }
         };

@@ -6,21 +6,32 @@ use clusterluck::sim::{self, Fault, Faults, SECOND, Simulation, Summary, World};
 
 use super::bank;
 
-#[test]
-fn the_bank_keeps_every_promise_under_all_faults() {
-    // A seed destroys one disk at most, and a fault may find its machine down. Later seeds plan the kinds that are still missing.
+/// Runs seeds of a story until every kind of fault has had an effect.
+///
+/// A seed destroys one disk at most, and a fault may find its machine down. So later seeds plan the kinds that are still missing. Those
+/// are few, and therefore last longer: their pause and partition outlast the silence after which a leader is replaced.
+pub(super) fn under_every_fault(first_seed: u64, story: impl Fn(Faults) -> Simulation) -> Summary {
     let (mut summary, mut missing) = (Summary::default(), Fault::KINDS.to_vec());
     while !missing.is_empty() {
-        let seed = FIRST_SEED + summary.seeds;
-        assert!(summary.seeds < 5, "{missing:?} have had no effect: {summary}");
-        let faults = Faults::only(missing.clone()).each_once();
-        // A failure is not minimised, which would take minutes. The example `world` does, with `--story durable --each-once`.
-        let simulation = bank::simulation(faults, 12 * SECOND, 10 * SECOND, bank::BRANCHES).self_check(0);
-        let (counts, failures) = simulation.survey(seed..seed + 1);
+        let seed = first_seed + summary.seeds;
+        assert!(summary.seeds < 6, "{missing:?} have had no effect: {summary}");
+        let is_planned =
+            |kind: &Fault| missing.contains(kind) || matches!(kind, Fault::Pause | Fault::Partition);
+        let faults = Faults::only(Fault::KINDS.iter().copied().filter(is_planned)).each_once();
+        // A failure is not minimised, which would take minutes. The example `world` does, with `--each-once`.
+        let (counts, failures) = story(faults).self_check(0).survey(seed..seed + 1);
         assert!(failures.is_empty(), "{}", failures[0]);
         summary += counts;
         missing.retain(|kind| !summary.faults.contains_key(kind));
     }
+    summary
+}
+
+#[test]
+fn the_bank_keeps_every_promise_under_all_faults() {
+    let summary = under_every_fault(FIRST_SEED, |faults| {
+        bank::simulation(faults, 12 * SECOND, 10 * SECOND, bank::BRANCHES)
+    });
     for branch in bank::BRANCHES {
         assert_eq!(summary.claims[*branch] > 0, *branch != bank::DIVERGENCE, "{branch}");
     }

@@ -8,13 +8,13 @@ use clusterluck::sim::{Faults, SECOND};
 
 use self::story::check::{Ask, Op, Seen, Shelves};
 use self::story::shelf::{End, Step, Turn};
+use super::faults::under_every_fault;
 
 #[test]
 fn collections_indexes_and_streams_keep_every_promise_under_faults() {
-    let simulation = story::simulation(Faults::all().each_once(), 12 * SECOND, 10 * SECOND, story::BRANCHES);
-    let (summary, failures) = simulation.self_check(0).survey(SEED..SEED + 1);
-    assert!(failures.is_empty(), "{}", failures[0]);
-    assert!(summary.faults.len() >= 15, "{:?}", summary.faults);
+    let summary = under_every_fault(SEED, |faults| {
+        story::simulation(faults, 12 * SECOND, 10 * SECOND, story::BRANCHES)
+    });
     assert!(summary.operations > 100 + summary.failed_operations, "{summary}");
 }
 

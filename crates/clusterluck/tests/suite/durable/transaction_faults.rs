@@ -12,20 +12,30 @@ use std::time::Duration;
 use clusterluck::durable::{Caller, Error, Rule};
 use clusterluck::genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, Wire};
 use clusterluck::sim::transactions::{Appends, Observed, StrictlySerializable};
-use clusterluck::sim::{self, Faults, Nodes, SECOND, Simulation, World};
+use clusterluck::sim::{self, Nodes, SECOND, Simulation, World};
 use clusterluck::{Builder, Client, client};
 use serde::{Deserialize, Serialize};
 
 use self::story::Member;
+use super::faults::under_every_fault;
 
 #[test]
 fn transactions_keep_every_promise_under_faults() {
-    let simulation = story::simulation(Faults::all().each_once(), 12 * SECOND, 10 * SECOND, story::BRANCHES);
-    let (summary, failures) = simulation.self_check(0).survey(SEED..SEED + 1);
-    assert!(failures.is_empty(), "{}", failures[0]);
-    assert!(summary.faults.len() >= 15, "{:?}", summary.faults);
+    let summary = under_every_fault(SEED, |faults| {
+        story::simulation(faults, 12 * SECOND, 10 * SECOND, story::BRANCHES)
+    });
     assert!(summary.claims["a new leader locks a prepared key"] > 0, "{:?}", summary.claims);
     assert!(summary.operations > 40 + summary.failed_operations, "{summary}");
+}
+
+/// In 1293 the clocks leap twice before a reminder has run. In 9284 two nodes leave while the others are down.
+#[test]
+fn seeds_that_have_failed_pass() {
+    for seed in [1_293, 9_284] {
+        let simulation = story::simulation(sim::Faults::all(), 12 * SECOND, 10 * SECOND, &[]);
+        let (_, failures) = simulation.self_check(0).survey(seed..seed + 1);
+        assert!(failures.is_empty(), "{}", failures[0]);
+    }
 }
 
 /// It shrinks the limits, and has four shards.

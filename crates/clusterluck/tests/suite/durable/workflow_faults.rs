@@ -3,18 +3,18 @@
 #[path = "../../../examples/world/workflows/mod.rs"]
 mod story;
 
+use clusterluck::sim::SECOND;
 use clusterluck::sim::history::{Operation, Outcome, Promise};
-use clusterluck::sim::{Faults, SECOND};
 use clusterluck::workflow::Progress;
 
 use self::story::check::{Ask, Attempt, Fact, Op, Piece, Report, Runs, Seen};
+use super::faults::under_every_fault;
 
 #[test]
 fn workflows_keep_every_promise_under_faults_and_deploys() {
-    let simulation = story::simulation(Faults::all().each_once(), 12 * SECOND, 10 * SECOND, story::BRANCHES);
-    let (summary, failures) = simulation.self_check(0).survey(SEED..SEED + 1);
-    assert!(failures.is_empty(), "{}", failures[0]);
-    assert!(summary.faults.len() >= 12, "{:?}", summary.faults);
+    let summary = under_every_fault(SEED, |faults| {
+        story::simulation(faults, 12 * SECOND, 10 * SECOND, story::BRANCHES)
+    });
     assert!(summary.claims["a workflow is lost with its server"] > 0, "{:?}", summary.claims);
     assert!(summary.operations > 200 + summary.failed_operations, "{summary}");
 }
