@@ -212,6 +212,7 @@ mod tests {
                 .map(|agreed| agreed.hash)
         };
         assert_eq!(agreed(&[&[1, 2, 3]], &[7, 8, 8]), Some(8));
+        assert_eq!(agreed(&[&[1, 2, 3, 4]], &[7, 7, 8, 8]), None);
         assert_eq!(agreed(&[&[1, 2, 3]], &[7, 8]), None);
         assert_eq!(agreed(&[&[1, 2, 3]], &[6, 7, 8, 8]), None, "a learner does not count");
         assert_eq!(agreed(&[&[1, 2, 3], &[2, 3, 4]], &[7, 7, 8, 8]), None);

@@ -171,3 +171,35 @@ const MEASURE_PAUSE: Duration = Duration::from_millis(5);
 /// Leaves the disk to the journal for most of the time.
 const REWRITE_PAUSE: Duration = Duration::from_millis(20);
 const REWRITE_RETRY: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use consensus::ReplicaId;
+
+    use super::*;
+
+    /// Each voter is a letter: a capital is full, and `x` is absent.
+    fn grows(sets: &[&str]) -> bool {
+        let id = |letter: char| ReplicaId(letter.into());
+        let nodes = sets
+            .concat()
+            .chars()
+            .map(|letter| (id(letter), NodeId::new(letter.to_string()).unwrap()))
+            .collect();
+        let membership =
+            Membership { voters: sets.iter().map(|set| set.chars().map(id).collect()).collect(), nodes };
+        has_room(&membership, |node| {
+            (node.as_str() != "x").then(|| node.as_str().starts_with(char::is_uppercase))
+        })
+    }
+
+    #[test]
+    fn a_shard_stops_growing_only_if_a_quorum_needs_a_full_voter() {
+        for voters in ["a", "abc", "abC", "abcDE", "ax"] {
+            assert!(grows(&[voters]), "{voters}");
+        }
+        for voters in ["A", "aBC", "aBx", "abCD", "abCDE"] {
+            assert!(!grows(&[voters]) && !grows(&["abc", voters]), "{voters}");
+        }
+    }
+}

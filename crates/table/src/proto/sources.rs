@@ -85,12 +85,83 @@ impl Sources {
 mod tests {
     use super::*;
 
+    /// Each letter is a node.
+    fn nodes<C: FromIterator<NodeId>>(letters: &str) -> C {
+        letters.chars().map(|letter| NodeId::new(letter.to_string()).expect("a valid id")).collect()
+    }
+
+    fn set(letters: &str) -> ReplicaSet {
+        ReplicaSet::new(nodes(letters))
+    }
+
+    /// Each report has its nodes, whether they are behind, and their previous set. All their replicas are intact.
+    fn sources(missing: &str, reports: &[(&str, bool, &str)]) -> Sources {
+        let mut sources = Sources { missing: nodes(missing), ..Sources::default() };
+        for &(letters, is_behind, previous) in reports {
+            for node in nodes::<Vec<_>>(letters) {
+                let id = CopyId(sources.reports.len() as u64);
+                sources.intact.insert(node.clone(), id);
+                sources.reports.insert(node, Report { id, is_behind, previous: set(previous) });
+            }
+        }
+        sources
+    }
+
+    fn suffice(sources: &Sources, current: &str) -> bool {
+        sources.suffice(&set(current), &BTreeSet::new(), true)
+    }
+
+    #[test]
+    fn a_quorum_is_more_than_half() {
+        assert_eq!(["a", "ab", "abc", "abcd", "abcde"].map(|letters| set(letters).quorum()), [1, 2, 2, 3, 3]);
+    }
+
+    #[test]
+    fn a_quorum_of_the_current_set_suffices_if_it_is_not_behind() {
+        assert!(suffice(&sources("xy", &[("ab", false, "")]), "abc"));
+        assert!(!suffice(&sources("xy", &[("ad", false, ""), ("b", true, "")]), "abc"));
+    }
+
+    #[test]
+    fn a_quorum_of_the_previous_set_suffices_if_it_agrees_on_that_set() {
+        assert!(suffice(&sources("xy", &[("de", true, "dex")]), "abc"));
+        assert!(!suffice(&sources("xy", &[("d", true, "dex"), ("e", true, "dey")]), "abc"));
+        assert!(!suffice(&sources("xy", &[("de", true, "dex")]), "abcfg"), "the larger quorum counts");
+    }
+
+    #[test]
+    fn one_silent_node_is_no_quorum_unless_its_set_had_fewer_than_three() {
+        let after = |earlier, current| {
+            let mut sources = Sources::default();
+            sources.add(&set(earlier), &nodes("ab"));
+            suffice(&sources, current)
+        };
+        assert!(after("abx", "ab") && after("ab", "a"));
+        assert!(!after("ax", "abc") && !after("axy", "abc") && !after("abx", "a"));
+    }
+
+    #[test]
+    fn one_silent_node_is_awaited_if_the_other_replica_of_its_quorum_may_be_lost() {
+        let mut whole = sources("x", &[("a", true, "abx"), ("b", true, "")]);
+        assert!(suffice(&whole, "abc"));
+        whole.intact.retain(|node, _| node.as_str() != "a");
+        assert!(suffice(&whole, "abc"), "the replica that has served replaces none");
+        whole.intact.clear();
+        assert!(!suffice(&whole, "abc"));
+        assert!(!suffice(&sources("x", &[("a", true, "abx")]), "acd"));
+        assert!(suffice(&sources("x", &[("a", true, "abx"), ("c", false, "")]), "acd"));
+    }
+
+    #[test]
+    fn a_set_is_new_if_a_quorum_of_it_is_behind() {
+        assert!(sources("c", &[("ab", true, "")]).suffice(&set("abc"), &BTreeSet::new(), false));
+        assert!(!sources("c", &[("ad", true, ""), ("b", false, "")]).are_new(&set("abc")));
+    }
+
     #[test]
     fn a_lost_disk_waits_for_a_silent_replica_but_not_for_one_without_the_table() {
-        let [a, b, c] = ["a", "b", "c"].map(|name| NodeId::new(name).expect("a valid id"));
-        let set = ReplicaSet::new(vec![a, b, c.clone()]);
-        let sources = Sources { missing: BTreeSet::from([c]), ..Sources::default() };
-        assert!(!sources.suffice(&set, &BTreeSet::new(), false));
-        assert!(sources.suffice(&set, &sources.missing, false));
+        let sources = sources("c", &[]);
+        assert!(!sources.suffice(&set("abc"), &BTreeSet::new(), false));
+        assert!(sources.suffice(&set("abc"), &sources.missing, false));
     }
 }
