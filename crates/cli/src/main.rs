@@ -26,7 +26,7 @@
 //! 3. One node. [`client`] is the session with a node. [`cookie`] and [`tls`] load its credentials.
 //! 4. The cluster. [`all_members`] runs a command on all members. [`survey`] collects their reports, and [`doctor`] diagnoses them.
 //!    [`activity`] computes rates, and [`placement`] places keys on a copy of the ring.
-//! 5. Commands. [`commands`] implements them, including the dashboard. [`echo`] and [`account`] are the servers that `start` runs.
+//! 5. Commands. [`commands`] implements them, including the dashboard. `start` runs [`echo`], [`account`] and [`order`].
 //! 6. Long runs. [`session`] reads commands line by line, [`proxy`] injects network faults, and [`demo`] is the demonstration.
 //! 7. [`command_line`] has the command tree and parses it, and `main` runs the command.
 
@@ -43,6 +43,7 @@ mod demo;
 mod doctor;
 mod echo;
 mod log;
+mod order;
 mod output;
 mod output_file;
 mod placement;

@@ -269,7 +269,7 @@ impl Start {
             cluster.open_durable_or_retry(founder.as_str()).await.context("--durable")?;
         }
         if self.demo_orders {
-            crate::demo::order::spawn(&cluster.durable().open().await?, self.id.as_str())?;
+            crate::order::spawn(&cluster.durable().open().await?, self.id.as_str())?;
         }
         for (name, copies) in self.tables.iter().flatten() {
             cluster.open_table_or_retry::<Json>(name, *copies).await.context("--table")?;

@@ -174,7 +174,7 @@ impl Depositors {
     }
 }
 
-pub(super) const KEY: &str = "ada";
+pub(super) const KEY: &str = crate::order::BUYER;
 const DEPOSITORS: usize = 4;
 /// Between two faults.
 const CALM_DEPOSITS: usize = 200;

@@ -43,7 +43,7 @@ impl Kept {
              \n  kill {}\
              \n  rm -r {}\n",
             self.folder.join(COOKIE_FILE).display(),
-            order::KIND,
+            crate::order::KIND,
             order::KEY,
             pids.join(" "),
             self.folder.display(),

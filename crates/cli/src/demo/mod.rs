@@ -5,7 +5,7 @@ mod caller;
 mod kept;
 mod load;
 mod nodes;
-pub(crate) mod order;
+mod order;
 mod process;
 pub(crate) mod report;
 mod script;

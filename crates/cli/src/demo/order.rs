@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clusterluck::Client;
-use clusterluck::durable::{Caller, Durable, SpawnError, Store};
-use clusterluck::workflow::{Failure, Kind, Step, Workflow, Workflows};
+use clusterluck::durable::Caller;
+use clusterluck::workflow::Workflows;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout};
 
-use super::bank::{KEY as BUYER, PATIENCE};
+use super::bank::PATIENCE;
 use super::nodes::Nodes;
 use super::stage::Stage;
 use crate::account::{self, Account, Balance, Deposit, Withdraw};
+use crate::order::{BUYER, KIND, PRICE, RESERVE, SHIP, SHOP};
 use crate::render::table::Table;
 
 /// The measurements of this act.
@@ -25,30 +26,6 @@ pub(crate) struct OrderResult {
     pub(super) resumed: Duration,
     /// What the buyer has paid.
     pub(super) cents: u32,
-}
-
-/// Lets the node `id` execute orders. Their input is the warehouse's port.
-pub(crate) fn spawn(store: &Store, id: &str) -> Result<(), SpawnError> {
-    let (id, accounts) = (id.to_owned(), store.kind(account::KIND));
-    let kind = Kind::new(move |wf, port| order(wf, id.clone(), accounts.clone(), port));
-    Workflows::spawn(store, KIND, kind).map(drop)
-}
-
-async fn order(wf: Workflow, node: String, accounts: Durable<Account>, port: u16) -> Result<(), Failure> {
-    for name in [RESERVE, SHIP] {
-        wf.step(name, |step| ask_warehouse(port, name, &node, step)).await?;
-    }
-    let payment = (
-        accounts.key(BUYER).call(Withdraw { cents: PRICE }),
-        accounts.key(SHOP).call(Deposit { cents: PRICE }),
-    );
-    wf.atomically("pay", payment).await?.map(drop).map_err(Failure::from)
-}
-
-async fn ask_warehouse(port: u16, name: &str, node: &str, step: Step) -> Result<(), Failure> {
-    let mut warehouse = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
-    warehouse.write_all(format!("{name} {node} {}\n", step.idempotency_key()).as_bytes()).await?;
-    Ok(warehouse.read_u8().await.map(drop)?)
 }
 
 pub(super) async fn play(nodes: &mut Nodes, client: &Client, stage: &mut Stage) -> Result<OrderResult> {
@@ -178,12 +155,7 @@ fn audit_money(before: Balances, after: Balances, cents: u32) -> Result<()> {
     Ok(())
 }
 
-pub(super) const KIND: &str = "orders";
 pub(super) const KEY: &str = "17";
-const RESERVE: &str = "reserve";
-const SHIP: &str = "ship";
-const SHOP: &str = "shop";
-const PRICE: u32 = 450;
 /// The warehouse's answer.
 const DONE: u8 = b'\n';
 const REQUEST_BYTES_MAX: u64 = 200;
