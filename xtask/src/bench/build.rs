@@ -4,9 +4,8 @@
 
 use std::fmt;
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -226,14 +225,12 @@ fn first_command(readme: &str) -> Option<&str> {
 
 /// Starts a node that prints a line when it is ready and ends with its input, and measures it while it is idle.
 fn idle_resident_bytes(node: &mut Command) -> Result<u64> {
-    let mut process = node.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("starting a node")?;
-    let mut output = BufReader::new(process.stdout.take().context("its output is piped")?);
-    output.read_line(&mut String::new())?;
+    let mut process = testkit::Process::spawn(node)?;
+    process.line()?;
     sleep(IDLE);
     let status = fs::read_to_string(format!("/proc/{}/status", process.id()));
-    // Waiting closes the node's input.
-    let ended = process.wait()?;
-    ensure!(ended.success(), "`{}`: {ended}", cargo::show(node));
+    process.end_input();
+    process.wait()?;
     resident_bytes(&status?).context("the node ended before it was measured")
 }
 
