@@ -3,13 +3,15 @@
 use clusterluck::{durable::Durable, prelude::*, sim};
 
 #[derive(Default, Serialize, Deserialize, Wire)]
-struct Counter(u64);
+struct Counter {
+    total: u64,
+}
 
 #[clusterluck::server]
 impl Counter {
     async fn add(&mut self, n: u64) -> u64 {
-        self.0 += n; // there is no `save`
-        self.0 // the reply is sent when two of three disks have the state
+        self.total += n; // there is no `save`
+        self.total // the reply is sent when two of three disks have the state
     }
 }
 
