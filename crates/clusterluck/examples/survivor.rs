@@ -3,15 +3,13 @@
 use clusterluck::{durable::Durable, prelude::*, sim};
 
 #[derive(Default, Serialize, Deserialize, Wire)]
-struct Counter {
-    total: u64,
-}
+struct Counter(u64);
 
 #[clusterluck::server]
 impl Counter {
     async fn add(&mut self, n: u64) -> u64 {
-        self.total += n; // there is no `save`
-        self.total // the reply is sent when two of three disks have the state
+        self.0 += n; // there is no `save`
+        self.0 // the reply is sent when two of three disks have the state
     }
 }
 
