@@ -284,7 +284,7 @@ async fn the_page_leads_to_a_stuck_run_and_retries_it(place: &Place, node: &Node
         (
             "POST /workflows/signal?kind=orders&key=b&name=packed&idempotency_key=7",
             "3",
-            400,
+            502,
             "idempotency key",
         ),
     ] {
