@@ -56,7 +56,7 @@ pub enum Problem {
         /// member, or restore a backup.
         obstacle: Option<String>,
     },
-    /// The volume will soon be full.
+    /// The volume will soon be full, or has no room for a snapshot that a replica needs.
     DiskLow {
         /// Its free space.
         available_bytes: u64,

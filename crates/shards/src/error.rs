@@ -40,7 +40,9 @@ pub enum FactorError {
         copies: u8,
     },
     /// Each replica of a shard needs a member of its own.
-    #[error("{copies} replicas need {copies} members, and the ring has {members}: add members first")]
+    #[error(
+        "{copies} replicas need {copies} members, and the ring has {members}: add members first. Nothing has changed"
+    )]
     TooFewMembers {
         /// The factor that was asked for.
         copies: u8,
@@ -104,7 +106,7 @@ pub enum OpenError {
         owner: String,
     },
     /// A newer release wrote the files.
-    #[error("{} has format {format}, which a newer release wrote: upgrade this node", folder.display())]
+    #[error("{} has format {format}, which a newer release wrote. It is unchanged: keep it, and upgrade this node", folder.display())]
     NewerFormat {
         /// The store's folder on this node.
         folder: PathBuf,

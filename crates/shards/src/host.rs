@@ -294,6 +294,7 @@ impl Shared {
                     reason,
                     "set the durable store's damaged files aside; the other members rebuild it"
                 );
+                netkernel::host::reached("damaged files are set aside");
                 self.rebuilds.fetch_add(1, Ordering::Relaxed);
                 return true;
             };

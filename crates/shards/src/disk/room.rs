@@ -113,12 +113,13 @@ impl Usage {
         self.is_full
     }
 
-    pub(crate) fn problem(self) -> Option<Problem> {
+    /// `lacks_room` says that a replica waits for a snapshot which did not fit.
+    pub(crate) fn problem(self, lacks_room: bool) -> Option<Problem> {
         let volume @ Volume { available_bytes, .. } = self.volume?;
         if self.is_full {
             return Some(Problem::DiskFull { available_bytes });
         }
-        let is_low = available_bytes + self.reusable_bytes < volume.warning_bytes();
+        let is_low = lacks_room || available_bytes + self.reusable_bytes < volume.warning_bytes();
         is_low.then_some(Problem::DiskLow { available_bytes })
     }
 

@@ -208,7 +208,10 @@ fn a_newer_format_is_reported_before_its_log_is_read() {
     drop((disk, machine));
     storage::replace(&Path::new(FOLDER).join("journal.wal"), b"unknown").unwrap();
     storage::remove(&Path::new(FOLDER).join("journal.redb")).unwrap();
-    assert!(matches!(open_as("a"), Err(OpenError::NewerFormat { format: 99, .. })));
+    let error = open_as("a").err().unwrap();
+    assert!(matches!(error, OpenError::NewerFormat { format: 99, .. }));
+    assert!(error.to_string().ends_with("It is unchanged: keep it, and upgrade this node"), "{error}");
+    assert_eq!(storage::read(&Path::new(FOLDER).join("journal.wal")).unwrap(), b"unknown");
 }
 
 #[test]

@@ -61,7 +61,7 @@ fn count(disk: &Disk) {
 
 fn measure(disk: &Disk) -> Option<Problem> {
     disk.room.measured(storage::free_space(Path::new(FOLDER)).ok(), 0);
-    disk.room.usage().problem()
+    disk.room.usage().problem(false)
 }
 
 #[test]

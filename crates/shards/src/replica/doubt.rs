@@ -56,6 +56,7 @@ pub(super) async fn resolve(node: Arc<Node>, shard: Arc<Shard>) {
     while shard.replica.is_in_doubt() {
         tokio::time::sleep(RETRY).await;
     }
+    netkernel::host::reached("a doubt is resolved");
     let (disk, id) = (Arc::clone(&node.disk), shard.replica.id());
     let _broken = node.disk.health.blocking(move || disk.journal.end_doubt(id)).await;
     node.news.notify_one();

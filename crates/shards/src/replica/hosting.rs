@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::{Config, Replica, ReplicaId, Request, Response, Snapshot, Vote};
 use netkernel::{NodeId, Responder, host};
+use tokio::time::Instant;
 
 use super::shard::Shard;
 use super::transport::Link;
@@ -22,6 +23,15 @@ pub(super) struct Staging {
     table: u64,
     pages: u64,
     bytes: u64,
+}
+
+/// A snapshot that did not fit the disk.
+#[derive(Clone, Copy)]
+pub(super) struct Shortage {
+    /// What the replica had applied.
+    pub(super) applied: Option<u64>,
+    staged_bytes: u64,
+    at: Instant,
 }
 
 impl Node {
@@ -195,9 +205,21 @@ impl Node {
     ) -> Result<bool, Broken> {
         let mut staging = shard.staging.lock().await;
         let bytes: usize = rows.iter().map(|(key, value)| key.len() + value.len()).sum();
-        if !self.disk.room.usage().takes_snapshot_page(bytes as u64) {
-            if let Some(staged) = staging.as_ref().filter(|staged| staged.transfer == transfer) {
-                self.spawn(Arc::clone(self).yield_to_snapshot(Arc::clone(shard), staged.bytes));
+        let usage = self.disk.room.usage();
+        // Each attempt fills the volume, which the node's other replicas need too.
+        let is_futile = |last: Shortage| {
+            last.at.elapsed() < SHORTAGE_PAUSE && !usage.takes_snapshot_page(last.staged_bytes)
+        };
+        if page == 0 && shard.shortage().is_some_and(is_futile) {
+            return Ok(false);
+        }
+        if !usage.takes_snapshot_page(bytes as u64) {
+            let staged = staging.as_ref().filter(|staged| staged.transfer == transfer);
+            let (applied, staged_bytes) =
+                (shard.replica.status().applied, staged.map_or(0, |staged| staged.bytes));
+            *locked(&shard.last_shortage) = Some(Shortage { applied, staged_bytes, at: Instant::now() });
+            if staged.is_some() {
+                self.spawn(Arc::clone(self).yield_to_snapshot(Arc::clone(shard), staged_bytes));
             }
             return self.unstage(staging.take()).await.map(|()| false);
         }
@@ -270,3 +292,5 @@ impl Node {
 const LEASE: Duration = Duration::from_secs(1);
 /// Time for the largest entry to cross a slow link and reach a slow disk.
 pub(super) const REQUEST_WITHIN: Duration = Duration::from_secs(5);
+/// How long a snapshot that did not fit is refused, unless the volume has much more room.
+const SHORTAGE_PAUSE: Duration = Duration::from_secs(60);

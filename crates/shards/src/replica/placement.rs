@@ -102,7 +102,10 @@ impl Placement<'_> {
         // A leader never removes itself. It hands over, and its successor removes it.
         let staying: BTreeSet<_> = keep.iter().copied().chain([leader]).collect();
         let alive = staying.iter().filter(|id| self.is_alive(**id)).count() + new.len();
-        if (staying != voters || !new.is_empty()) && alive > (staying.len() + new.len()) / 2 {
+        // Only a lower factor leaves two voters to spare. It must not delete healthy replicas in favour of one that is down.
+        let total = staying.len() + new.len();
+        let needed = if voters.len() >= self.copies + 2 { total } else { total / 2 + 1 };
+        if (staying != voters || !new.is_empty()) && alive >= needed {
             return if new.is_empty() { Step::SetVoters(staying) } else { Step::Add { keep: staying, new } };
         }
         let better: Vec<_> = keep.iter().copied().take_while(|id| *id != leader).filter(is_fit).collect();
@@ -216,6 +219,7 @@ mod tests {
     #[test]
     fn no_change_leads_to_voters_without_a_live_quorum() {
         assert_eq!(step("acd", "abe", "abcde", ""), Step::Rest);
+        assert_eq!(step("acd", "ab", "abcd", ""), Step::Rest);
     }
 
     #[test]
@@ -246,6 +250,14 @@ mod tests {
         assert_eq!(step_to(1, "bac", "abc", "abc", ""), Step::SetVoters(ids("ab")));
         assert_eq!(step_to(1, "bac", "abc", "ab", ""), Step::HandOver(ids("b")));
         assert_eq!(step_to(1, "bac", "ac", "abc", ""), Step::Rest, "the only replica to stay is down");
+    }
+
+    #[test]
+    fn a_lower_factor_deletes_nothing_while_a_replica_that_stays_is_down() {
+        assert_eq!(step("abcde", "abde", "abcde", ""), Step::Rest);
+        assert_eq!(step("abcde", "abcd", "abcde", ""), Step::SetVoters(ids("abc")));
+        assert_eq!(step("abde", "abde", "abcde", ""), Step::SetVoters(ids("abd")), "`c` was removed");
+        assert_eq!(step("abc", "abd", "abcd", ""), Step::SetVoters(ids("abc")), "a move does not wait");
     }
 
     #[test]

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::Node;
 use super::catch_up::CatchUps;
-use super::hosting::Staging;
+use super::hosting::{Shortage, Staging};
 use super::peers::SILENCE;
 use super::serving::Phase;
 use crate::disk::Machine;
@@ -31,6 +31,7 @@ pub(super) struct Shard {
     pub(super) staging: tokio::sync::Mutex<Option<Staging>>,
     /// It may be deleted in favour of a snapshot, so no other node may count on it.
     pub(super) is_yielding: AtomicBool,
+    pub(super) last_shortage: Mutex<Option<Shortage>>,
     pub(super) catch_ups: Arc<CatchUps>,
     pub(super) store: StoreInfo,
     pub(super) tasks: Tasks,
@@ -65,6 +66,7 @@ impl Shard {
             since: AtomicU64::new(0),
             staging: tokio::sync::Mutex::new(None),
             is_yielding: AtomicBool::new(false),
+            last_shortage: Mutex::new(None),
             catch_ups,
             store,
             tasks: node.tasks.child(),
@@ -81,6 +83,12 @@ impl Shard {
         self.tasks.stop();
         self.enter(Phase::Following);
         self.replica.shutdown().await;
+    }
+
+    /// The last snapshot that did not fit, unless the replica has made progress since.
+    pub(super) fn shortage(&self) -> Option<Shortage> {
+        let shortage = *locked(&self.last_shortage);
+        shortage.filter(|shortage| shortage.applied == self.replica.status().applied)
     }
 
     async fn run_timers(self: Arc<Self>, node: Arc<Node>) {

@@ -23,7 +23,8 @@ impl Node {
     /// Adds the state of the files.
     pub(crate) fn describe_disk(&self, status: &mut Status) {
         let (usage, scrub) = (self.disk.room.usage(), &self.disk.scrub);
-        status.problems.extend(usage.problem());
+        let lacks_room = self.shards().iter().any(|shard| shard.shortage().is_some());
+        status.problems.extend(usage.problem(lacks_room));
         status.disk = DiskStatus {
             used_bytes: usage.used_bytes,
             reusable_bytes: usage.reusable_bytes,
@@ -94,6 +95,7 @@ impl Node {
             tokio::time::sleep(pause).await;
             let scrub = Arc::clone(&self.disk.scrub);
             pause = if self.disk.health.blocking(move || scrub.step()).await? {
+                host::reached("a scrub has read all files");
                 SCRUB_REST.millis()
             } else {
                 TICK

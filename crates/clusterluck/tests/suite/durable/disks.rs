@@ -324,9 +324,43 @@ fn a_replica_whose_snapshot_does_not_fit_beside_it_is_replaced_once_the_others_h
         );
 
         world.restart(&follower);
-        until(&site, "n3", 60, |status| status.shards.first().is_some_and(is_whole)).await;
+        until(&site, "n3", 90, |status| status.shards.first().is_some_and(is_whole)).await;
         world.kill("n1");
         assert_eq!(site.lines("n3", "ada").await, [SECRET]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_node_whose_disk_is_too_small_for_a_snapshot_reports_it_until_the_volume_is_enlarged() {
+    in_a_world(|world| async move {
+        let service =
+            |builder| App::start_with(builder, |all| all.shards(1).journal_bytes(4 << 10), |kind| kind);
+        let site = Site::of(&world, world.start(3, service).await?).await?;
+        world.limit_disk("n3", CAPACITY_BYTES / 2);
+        world.shutdown("n3").await;
+        for number in 0..64 {
+            set(&site, number).await?;
+            world.run_for(if number < 48 { SECOND / 10 } else { 2 * SECOND }).await;
+        }
+        world.run_for(30 * SECOND).await;
+        world.restart("n3");
+        world.run_for(2 * SECOND).await;
+        // Between two attempts the volume is nearly empty, and the node's files stay open.
+        for _ in 0..100 {
+            world.run_for(SECOND / 10).await;
+            let problems = status(&site, "n3").await.unwrap().problems;
+            assert!(
+                matches!(problems[..], [Problem::DiskLow { .. } | Problem::DiskFull { .. }]),
+                "{problems:?}"
+            );
+        }
+        assert!(available_bytes(&site, "n3").await > CAPACITY_BYTES / 4);
+        world.repair_disk("n3");
+        until(&site, "n3", 10, |status| {
+            status.problems.is_empty() && status.shards.first().is_some_and(is_whole)
+        })
+        .await;
         Ok(())
     });
 }
