@@ -32,7 +32,9 @@ pub enum Layer {
     /// A durable store with the kinds of [`account`].
     Accounts,
     /// A durable store with the counters, and the workflows of [`flows`].
-    Workflows,
+    Workflows {
+        shards: u16,
+    },
     Locks,
     Table,
 }
@@ -115,7 +117,7 @@ impl Nodes {
                 if holds_version { "held" } else { "collections" }.to_owned()
             }
             Layer::Accounts => "accounts".to_owned(),
-            Layer::Workflows => "workflows".to_owned(),
+            Layer::Workflows { shards } => format!("workflows {shards}"),
             Layer::Locks => "locks".to_owned(),
             Layer::Table => "table".to_owned(),
         };
@@ -159,8 +161,9 @@ pub async fn serve_if_node() -> Result<(), Failure> {
             store.spawn(account::PLAIN_KIND, |_: &str| Account::default())?;
             store.ready(PATIENCE).await?;
         }
-        "workflows" => {
-            let store = cluster.durable().founder(VOTERS[0]).open().await?;
+        layer if layer.starts_with("workflows ") => {
+            let shards = layer.trim_start_matches("workflows ").parse()?;
+            let store = cluster.durable().founder(VOTERS[0]).shards(shards).open().await?;
             store.spawn(KIND, |_: &str| Counter::default())?;
             flows::spawn(&store)?;
             store.ready(PATIENCE).await?;

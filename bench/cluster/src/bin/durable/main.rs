@@ -93,7 +93,9 @@ impl Options {
                 "collections" => options.rows.extend(COLLECTION_ROWS.map(str::to_owned)),
                 row if rows.contains(&row) => options.rows.push(argument),
                 _ => {
-                    return Err(format!("no row is named `{argument}`; there are: {}", rows.join(", ")).into());
+                    return Err(
+                        format!("no row is named `{argument}`; there are: {}", rows.join(", ")).into()
+                    );
                 }
             }
         }

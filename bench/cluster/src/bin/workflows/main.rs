@@ -1,11 +1,11 @@
-//! Measures workflows: `cargo xtask bench workflows [ROW]... [--rounds N] [--seconds S] [--sleepers N]`.
+//! Measures workflows: `cargo xtask bench workflows [ROW]... [--rounds N] [--seconds S] [--sleepers N] [--shards N]`.
 //!
 //! Three nodes run in processes of their own, and a client in this process calls them. A figure is that of the median round. There are
 //! 3 rounds of 3 s by default.
 //!
 //! | row | measures |
 //! |---|---|
-//! | `runs` | 64 callers that each start a run of three empty steps and wait for its result, beside plain writes |
+//! | `runs` | 64 callers that each start a run of three empty steps and wait for its result, beside runs without steps and plain writes |
 //! | [`restate`], [`dbos`] | the same runs in that peer. Their programs are in `bench/workflow_peers` |
 //! | `step` | one step beside a plain write, with one caller and with 64 |
 //! | `resume` | a signal to a run of 1,000 and of 10,000 steps that has left memory |
@@ -36,6 +36,7 @@ struct Options {
     rounds: usize,
     round: Duration,
     sleepers: usize,
+    shards: u16,
 }
 
 #[tokio::main]
@@ -62,13 +63,15 @@ async fn main() -> Result<(), Failure> {
 
 impl Options {
     fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Self, Failure> {
-        let mut options = Self { rows: Vec::new(), rounds: load::ROUNDS, round: ROUND, sleepers: 1_000_000 };
+        let mut options =
+            Self { rows: Vec::new(), rounds: load::ROUNDS, round: ROUND, sleepers: 1_000_000, shards: 16 };
         while let Some(argument) = arguments.next() {
             let mut value = || arguments.next().ok_or(format!("`{argument}` needs a value"));
             match argument.as_str() {
                 "--rounds" => options.rounds = value()?.parse()?,
                 "--seconds" => options.round = Duration::try_from_secs_f64(value()?.parse()?)?,
                 "--sleepers" => options.sleepers = value()?.parse()?,
+                "--shards" => options.shards = value()?.parse()?,
                 row if ROWS.contains(&row) => options.rows.push(argument),
                 _ => {
                     return Err(

@@ -8,8 +8,12 @@ use crate::{Options, WARM_UP};
 
 /// Returns the figures of the runs.
 pub async fn runs(options: &Options) -> Result<Figures, Failure> {
-    let rows = [("  Clusterluck", Work::Run(3)), ("  plain writes", Work::Write)];
-    let [runs, writes] = alternate(&Store::start().await?, rows, CALLERS, options).await?;
+    let rows = [
+        ("  Clusterluck", Work::Run(3)),
+        ("  runs without steps", Work::Run(0)),
+        ("  plain writes", Work::Write),
+    ];
+    let [runs, _, writes] = alternate(&Store::start(options.shards).await?, rows, CALLERS, options).await?;
     println!(
         "  a run takes the time of {:.1} plain writes, and the CPU time of {:.1}",
         writes.per_second / runs.per_second,
@@ -20,7 +24,7 @@ pub async fn runs(options: &Options) -> Result<Figures, Failure> {
 
 /// A step begins on its leader, so it saves the round trip from the client that a plain write has.
 pub async fn step(options: &Options) -> Result<(), Failure> {
-    let (store, long) = (Store::start().await?, format!("  runs of {STEPS} steps"));
+    let (store, long) = (Store::start(options.shards).await?, format!("  runs of {STEPS} steps"));
     let rows =
         [(&*long, Work::Run(STEPS)), ("  runs of one step", Work::Run(1)), ("  plain writes", Work::Write)];
     for (title, callers) in [("one caller", 1), ("64 callers", CALLERS)] {

@@ -25,8 +25,8 @@ pub enum Work {
 }
 
 impl Store {
-    pub async fn start() -> Result<Self, Failure> {
-        let nodes = Nodes::start(3, Layer::Workflows)?;
+    pub async fn start(shards: u16) -> Result<Self, Failure> {
+        let nodes = Nodes::start(3, Layer::Workflows { shards })?;
         let client = nodes.client().await?;
         // Replicas and leaders move to their places.
         sleep(Duration::from_secs(3)).await;

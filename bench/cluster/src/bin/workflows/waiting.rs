@@ -23,7 +23,7 @@ struct Idle {
 
 /// The restart shows how much of the memory was only left over from starting the runs.
 pub async fn sleeping(options: &Options) -> Result<(), Failure> {
-    let (mut store, count) = (Store::start().await?, options.sleepers);
+    let (mut store, count) = (Store::start(options.shards).await?, options.sleepers);
     start_sleepers(&store, 0..FEW_SLEEPERS).await?;
     let few = Idle::measure(&store).await;
     few.print(&format!("{FEW_SLEEPERS} sleeping runs"), few);
@@ -82,7 +82,7 @@ impl Idle {
 
 /// From a signal to the result of a run that has left memory. The run without steps shows the cost of the two requests.
 pub async fn resume(options: &Options) -> Result<(), Failure> {
-    let store = Store::start().await?;
+    let store = Store::start(options.shards).await?;
     let waiters = store.workflows::<u32, ()>(WAITERS);
     let runs = RESUMED_STEPS.map(|steps| {
         (steps, Vec::from_iter((0..options.rounds).map(|round| waiters.key(format!("{steps}/{round}")))))
@@ -137,7 +137,7 @@ pub async fn kill(options: &Options) -> Result<(), Failure> {
 }
 
 async fn delays_after_a_kill() -> Result<Vec<Duration>, Failure> {
-    let mut store = Store::start().await?;
+    let mut store = Store::start(options.shards).await?;
     let tickers = store.workflows::<_, Vec<Tick>>(TICKERS);
     let until = host::time_of_day() + UNCALLED;
     let runs = run(TICKING_RUNS, Until::Calls(TICKING_RUNS), move |Call { number, .. }| {
