@@ -33,6 +33,8 @@ enum Kind {
     Voters,
     /// Durable servers in the simulation, under all faults
     Durable,
+    /// Durable servers in the simulation, under faults and changes of their replication factor
+    Factor,
     /// Collections, indexes and streams in the simulation, under all faults
     Collections,
     /// Transactions in the simulation, under all faults
@@ -91,6 +93,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         Kind::World => world::run(root, "everything", limit, seed, seeds)?,
         Kind::Voters => world::run(root, "voters", limit, seed, seeds)?,
         Kind::Durable => world::run(root, "durable", limit, seed, seeds)?,
+        Kind::Factor => world::run(root, "factor", limit, seed, seeds)?,
         Kind::Collections => world::run(root, "collections", limit, seed, seeds)?,
         Kind::Transactions => world::run(root, "transactions", limit, seed, seeds)?,
         Kind::Workflows => world::run(root, "workflows", limit, seed, seeds)?,

@@ -40,6 +40,7 @@ mod ring;
 mod rolling;
 mod runbooks;
 // A thread of another namespace is a thing of Linux.
+mod damaged_store;
 #[cfg(target_os = "linux")]
 mod saturation;
 mod schemas;

@@ -1,12 +1,11 @@
 //! A bank of durable servers under a nemesis.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clusterluck::durable::{Kind, Problem, Rule, Settings, Store};
+use clusterluck::durable::{Kind, Part, Rule, Settings, ShardStatus, Store};
 use clusterluck::sim::bank::{self, Account};
-use clusterluck::sim::{self, Faults, Nodes, SECOND, Simulation, World};
+use clusterluck::sim::{self, Fault, Faults, Nodes, SECOND, Simulation, World};
 use clusterluck::{Builder, client};
 
 /// Four nodes and a client, all with load on the accounts. The journal is tiny, so that replicas which lag need snapshots, and
@@ -51,50 +50,100 @@ pub(crate) fn simulation(
             nodes.each(|store| bank::registers(store.registers("registers")));
             world.nemesis(faults, storm).await;
             world.settle(recovery).await?;
-            // A rebuild would hide a fault that makes replicas differ.
-            world.always(rebuilt(&nodes).await?.len() <= 1, "only the damaged node is rebuilt");
-            let differs = |problem: &Problem| matches!(problem, Problem::ReplicasDiffer { .. });
-            world.always(
-                !problems(&nodes).await?.iter().any(differs),
-                "a quorum of replicas has the same rows",
-            );
-            let audit = |store: Arc<Store>| async move { bank::audit(&store.kind("accounts")).await };
-            match nodes.on(&world.members()[0], audit).await? {
-                Ok(()) => Ok(()),
-                Err(error) => Err(format!("{error}; the nodes report {:?}", problems(&nodes).await?).into()),
-            }
+            audit(&world, &nodes).await
         }
     })
 }
 
-async fn problems(nodes: &Nodes<Store>) -> sim::Result<Vec<Problem>> {
-    let mut problems = Vec::new();
-    for node in nodes.names() {
-        let status = nodes.on(&node, |store| async move { store.status() }).await?;
-        problems.extend(status.into_iter().flat_map(|status| status.problems));
-    }
-    Ok(problems)
+/// The replication factor of five nodes changes before each of three storms. No disk is destroyed, because one replica is among the
+/// factors, and the members stay.
+pub(crate) fn changing_factor(faults: Faults, storm: Duration, recovery: Duration) -> Simulation {
+    let faults = faults.without(Fault::MEMBERSHIP).without([Fault::LostDisk]);
+    Simulation::new(move |world| {
+        let faults = faults.clone();
+        async move {
+            let nodes = start(&world, None).await?;
+            let _fifth = world.join();
+            for copies in if world.seed() % 2 == 0 { [5, 1, 3] } else { [1, 5, 3] } {
+                let change =
+                    move |store: Arc<Store>| async move { store.set_replication_factor(copies).await };
+                while !matches!(nodes.on("n1", change).await, Ok(Ok(()))) {
+                    world.run_for(SECOND).await;
+                }
+                world.nemesis(faults.clone(), storm / 3).await;
+            }
+            world.settle(recovery).await?;
+            audit(&world, &nodes).await
+        }
+    })
 }
 
-/// The nodes that have set their files aside.
-pub(crate) async fn rebuilt(nodes: &Nodes<Store>) -> sim::Result<Vec<String>> {
-    let mut rebuilt = Vec::new();
-    for node in nodes.names() {
-        let has_set_aside =
-            nodes.on(&node, |_| async { storage::exists(Path::new("/data/durable/state.redb.damaged")) });
-        rebuilt.extend(has_set_aside.await?.then_some(node));
+async fn audit(world: &World, nodes: &Nodes<Store>) -> sim::Result {
+    let audit = |store: Arc<Store>| async move { bank::audit(&store.kind("accounts")).await };
+    if let Err(error) = nodes.on(&world.members()[0], audit).await? {
+        return Err(format!("{error}; the nodes report {:?}", unhealthy(nodes).await).into());
     }
-    Ok(rebuilt)
+    check_healing(world, nodes, HEALING).await?;
+    check_rebuilds(world)
 }
 
-/// No fault of the nemesis changes a row, because every read is verified. So this branch shows a fault of the store.
-pub(crate) const DIVERGENCE: &str = "a replica differs from its quorum";
-/// The rare branches that are counted. The bank reaches all but the first.
+/// Calls succeed with a bare quorum. This requires that every shard has all its voters again, and that no node reports a problem.
+pub(crate) async fn check_healing(world: &World, nodes: &Nodes<Store>, within: Duration) -> sim::Result {
+    let deadline = world.elapsed() + within;
+    while let Some(report) = unhealthy(nodes).await {
+        if world.elapsed() >= deadline {
+            return Err(format!("the store has not healed: {report}").into());
+        }
+        world.run_for(SECOND).await;
+    }
+    Ok(())
+}
+
+async fn unhealthy(nodes: &Nodes<Store>) -> Option<String> {
+    for node in nodes.names() {
+        let Ok(Some(status)) = nodes.on(&node, |store| async move { store.status() }).await else {
+            return Some(format!("{node} has no store"));
+        };
+        let is_whole = |shard: &ShardStatus| {
+            shard.is_serving
+                && matches!(shard.here, Part::None | Part::Voter)
+                && shard.replicas.len() == usize::from(status.copies)
+                && shard.replicas.iter().all(|replica| replica.is_voter && replica.behind.is_some())
+        };
+        if !status.problems.is_empty() {
+            return Some(format!("{node} reports {:?}", status.problems));
+        }
+        if let Some(shard) = status.shards.iter().find(|shard| !is_whole(shard)) {
+            return Some(format!("{node} sees {shard:?}"));
+        }
+    }
+    None
+}
+
+/// A rebuild would hide a fault of the store. No fault of the nemesis changes a row, because every read is verified.
+pub(crate) fn check_rebuilds(world: &World) -> sim::Result {
+    let differing = world.reached_by(DIVERGENCE);
+    let mut rebuilt = world.reached_by(REBUILD);
+    rebuilt.retain(|node| !world.was_damaged(node));
+    if differing.is_empty() && rebuilt.is_empty() {
+        return Ok(());
+    }
+    Err(format!("differs from its quorum: {differing:?}; rebuilt without damage: {rebuilt:?}").into())
+}
+
+/// The scrub may find damage just as the run ends.
+const HEALING: Duration = Duration::from_secs(60);
+const DIVERGENCE: &str = "a replica differs from its quorum";
+pub(crate) const REBUILD: &str = "damaged files are set aside";
+pub(crate) const SCRUB: &str = "a scrub has read all files";
+/// The rare branches that are counted.
 pub(crate) const BRANCHES: &[&str] = &[
-    DIVERGENCE,
     "the gate is full",
     "the outbox is full",
     "a row expires",
     "a snapshot has several pages",
     "a quorum of replicas has one hash",
+    "a doubt is resolved",
+    SCRUB,
+    REBUILD,
 ];

@@ -18,7 +18,7 @@ use clusterluck::table::proto::Rule;
 use stories::Story;
 
 const USAGE: &str = "\
---story NAME      everything, table, sessions, voters, durable, collections, transactions or workflows (everything)
+--story NAME      everything, table, sessions, voters, durable, factor, collections, transactions or workflows (everything)
 --seed N          the first seed (1)
 --seeds N         how many to run; a single one is shrunk and reported in full (100)
 --only A,B        only these kinds of faults, or `none`
@@ -61,6 +61,7 @@ fn run(mut arguments: impl Iterator<Item = String>) -> Result<bool, Error> {
     }
     let simulation = match story.as_str() {
         "durable" => bank::simulation(faults, storm, recovery, if count == 1 { &[] } else { bank::BRANCHES }),
+        "factor" => bank::changing_factor(faults, storm, recovery),
         "collections" => {
             let branches = if count == 1 { &[] } else { collections::BRANCHES };
             // Short storms make a seed cheap.
@@ -93,7 +94,7 @@ fn run(mut arguments: impl Iterator<Item = String>) -> Result<bool, Error> {
     let (summary, failures) = simulation.survey(seeds);
     failures.iter().for_each(|failure| println!("{failure}"));
     println!("{:?}\n{:?}\n{summary}; {} seeds failed", summary.claims, summary.faults, failures.len());
-    Ok(failures.is_empty() && summary.claims.get(bank::DIVERGENCE).is_none_or(|count| *count == 0))
+    Ok(failures.is_empty())
 }
 
 fn kinds(list: &str) -> Result<Vec<Fault>, String> {

@@ -80,21 +80,31 @@ fn choose(accounts: &Durable<Account>, random: &mut Random, is_settled: bool) ->
     (key, order)
 }
 
+type Reply = std::result::Result<u64, durable::Error>;
+
 /// With an idempotency key it makes two calls, which are one operation. The flag says whether their replies agree.
 async fn place(
     accounts: &Durable<Account>,
     key: &str,
     order: Order,
     idempotency_key: Option<String>,
-) -> (std::result::Result<u64, durable::Error>, bool) {
+) -> (Reply, bool) {
     let Some(name) = idempotency_key else { return (accounts.key(key).call(order).await, true) };
     let call = || accounts.key(key).call(order.clone()).idempotency_key(&name);
     let (first, second) = (call().await, call().await);
-    let is_same = first.is_err() || second.is_err() || first == second;
+    let is_same = is_one_reply(&first, &second);
     if second.as_ref().is_err_and(|error| error.executed() == Executed::No) {
         (first, is_same)
     } else {
         (second.or_else(|error| first.or(Err(error))), is_same)
+    }
+}
+
+/// A fault may fail either call, but neither may take the other for a different request.
+fn is_one_reply(first: &Reply, second: &Reply) -> bool {
+    match (first, second) {
+        (Ok(first), Ok(second)) => first == second,
+        _ => ![first, second].contains(&&Err(durable::Error::IdempotencyKeyReused)),
     }
 }
 
@@ -256,6 +266,12 @@ mod tests {
             Ok(())
         });
         assert_eq!(simulation.try_run(0..1).unwrap_err().rule(), "the caller of a failed turn gets an error");
+    }
+
+    #[test]
+    fn a_repeated_call_must_not_get_another_reply_or_be_taken_for_another_request() {
+        let seconds = [Ok(1), Ok(2), Err(durable::Error::IdempotencyKeyReused)];
+        assert_eq!(seconds.map(|second| is_one_reply(&Ok(1), &second)), [true, false, false]);
     }
 
     #[test]

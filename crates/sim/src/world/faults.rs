@@ -201,6 +201,13 @@ impl World {
         self.with(name, |state, machine| state.damage_file(machine, path.as_ref(), damage, place))
     }
 
+    /// Whether the test or the nemesis has ever damaged a file of the machine.
+    #[track_caller]
+    #[must_use]
+    pub fn was_damaged(&self, name: &str) -> bool {
+        self.with(name, |state, machine| state.machines[machine].damaged_files > 0)
+    }
+
     /// Crashes the machine and replaces its disk with an empty one. It stays down until it is restarted.
     #[track_caller]
     pub fn lose_disk(&self, name: &str) {
@@ -307,6 +314,7 @@ impl State {
         let Some((file, offset)) = self.machines[machine].disk.damage(path, damage, place) else {
             return false;
         };
+        self.machines[machine].damaged_files += 1;
         let unit = if damage == Damage::Bit { "a bit" } else { "a sector" };
         let fault = if damage == Damage::Unreadable { "unreadable" } else { "damaged" };
         let text = format!("{unit} of {} is {fault}, at byte {offset}", file.display());

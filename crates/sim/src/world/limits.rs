@@ -28,6 +28,14 @@ impl World {
     pub fn must_reach(&self, branch: &str) {
         self.sometimes(false, branch);
     }
+
+    /// The machines that have called [`reached`](netkernel::host::reached) with this name in this seed, in any of their processes.
+    #[must_use]
+    pub fn reached_by(&self, branch: &str) -> Vec<String> {
+        let state = self.state();
+        let machines = state.machines.iter().filter(|machine| machine.reached.contains(branch));
+        machines.map(|machine| machine.name.clone()).collect()
+    }
 }
 
 impl State {
@@ -46,10 +54,10 @@ impl State {
         value
     }
 
-    pub(super) fn reach(&mut self, branch: &str) {
-        if self.live_process().is_some()
-            && let Some(count) = self.summary.claims.get_mut(branch)
-        {
+    pub(super) fn reach(&mut self, branch: &'static str) {
+        let Some(process) = self.live_process() else { return };
+        self.machines[process.machine].reached.insert(branch);
+        if let Some(count) = self.summary.claims.get_mut(branch) {
             *count += 1;
         }
     }

@@ -71,6 +71,10 @@ pub(super) struct MachineState {
     pub(super) has_left: bool,
     /// How many of its handlers have begun to hang.
     pub(super) hung_handlers: u64,
+    /// The marked branches that any of its processes has reached.
+    pub(super) reached: BTreeSet<&'static str>,
+    /// How often a file of it has been damaged.
+    pub(super) damaged_files: u64,
     pub(super) clock: Clock,
     pub(super) disk: Disk,
     pub(super) mount: Mount,
@@ -273,6 +277,8 @@ impl State {
             is_departing: false,
             has_left: false,
             hung_handlers: 0,
+            reached: BTreeSet::new(),
+            damaged_files: 0,
             clock: Clock::default(),
             mount: disk.mount(),
             disk,

@@ -9,7 +9,7 @@ use clusterluck::sim::{self, Nodes, SECOND, World};
 use redb::{ReadableDatabase, ReadableTable, TableDefinition, TableHandle};
 use storage::DatabaseFile;
 
-use super::bank::{DIVERGENCE, rebuilt};
+use super::bank::{REBUILD, check_healing, check_rebuilds};
 use super::notebook::in_a_world;
 
 /// Three replicas with the register `n` = `right`, which restart after each node of `wrong` has got its own wrong value.
@@ -67,10 +67,17 @@ fn a_follower_or_leader_whose_rows_differ_from_a_quorum_is_rebuilt() {
     let follower: fn(&str, &str) -> bool = |leader, node| node == if leader == "n1" { "n2" } else { "n1" };
     for wrong in [leader, follower] {
         in_a_world(move |world| async move {
-            world.must_reach(DIVERGENCE);
             let nodes = diverge(&world, wrong).await?;
             world.run_for(20 * SECOND).await;
-            let [node] = &rebuilt(&nodes).await?[..] else { return Err("not one node was rebuilt".into()) };
+            let [node] = &world.reached_by(REBUILD)[..] else {
+                return Err("not one node was rebuilt".into());
+            };
+            let found = check_rebuilds(&world).unwrap_err().to_string();
+            assert_eq!(
+                found,
+                format!("differs from its quorum: [{node:?}]; rebuilt without damage: [{node:?}]")
+            );
+            check_healing(&world, &nodes, SECOND).await?;
             // The quorum now needs the rebuilt replica.
             world.kill(if node == "n3" { "n2" } else { "n3" });
             let read =
@@ -78,6 +85,8 @@ fn a_follower_or_leader_whose_rows_differ_from_a_quorum_is_rebuilt() {
             assert_eq!(read.await??.into_value().as_deref(), Some("right"));
             world.run_for(5 * SECOND).await;
             assert_eq!(nodes.on(node, differences).await?, 0);
+            let found = check_healing(&world, &nodes, SECOND).await.unwrap_err().to_string();
+            assert!(found.contains("behind: None"), "{found}");
             Ok(())
         });
     }
@@ -105,7 +114,7 @@ fn a_restart_does_not_forget_that_the_rows_differ() {
 
         world.restart("n2");
         world.run_for(10 * SECOND).await;
-        assert_eq!(rebuilt(&nodes).await?, ["n3"]);
+        assert_eq!(world.reached_by(REBUILD), ["n3"]);
         world.crash("n3");
         world.restart("n3");
         world.run_for(5 * SECOND).await;
@@ -124,7 +133,9 @@ fn replicas_without_an_agreeing_quorum_are_reported_and_kept() {
         for node in nodes.names() {
             reports += nodes.on(&node, differences).await?;
         }
-        assert_eq!((reports, rebuilt(&nodes).await?), (1, Vec::new()));
+        assert_eq!((reports, world.reached_by(REBUILD)), (1, Vec::new()));
+        let found = check_healing(&world, &nodes, SECOND).await.unwrap_err().to_string();
+        assert!(found.contains("ReplicasDiffer"), "{found}");
         Ok(())
     });
 }

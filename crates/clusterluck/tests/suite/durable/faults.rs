@@ -32,8 +32,9 @@ fn the_bank_keeps_every_promise_under_all_faults() {
     let summary = under_every_fault(FIRST_SEED, |faults| {
         bank::simulation(faults, 12 * SECOND, 10 * SECOND, bank::BRANCHES)
     });
-    for branch in bank::BRANCHES {
-        assert_eq!(summary.claims[*branch] > 0, *branch != bank::DIVERGENCE, "{branch}");
+    // These seeds end before their first scrub, which `disks` tests.
+    for branch in bank::BRANCHES.iter().filter(|branch| **branch != bank::SCRUB) {
+        assert!(summary.claims[*branch] > 0, "{branch}: {:?}", summary.claims);
     }
     assert!(summary.operations > 500 + summary.failed_operations, "{summary}");
     println!("{summary}");
@@ -41,6 +42,15 @@ fn the_bank_keeps_every_promise_under_all_faults() {
 
 /// It shrinks the gate, the outbox, the pages of snapshots and the life of receipts. The draw depends only on the names of the limits.
 const FIRST_SEED: u64 = 17_889;
+
+#[test]
+fn the_bank_keeps_every_promise_while_the_replication_factor_changes_under_faults() {
+    let kinds = [Fault::Crash, Fault::Partition];
+    let story = bank::changing_factor(Faults::only(kinds).each_once(), 6 * SECOND, 5 * SECOND);
+    let (summary, failures) = story.self_check(0).survey(0..1);
+    assert!(failures.is_empty(), "{}", failures[0]);
+    assert!(kinds.iter().all(|kind| summary.faults.contains_key(kind)), "{summary}");
+}
 
 /// The first failure of a busy bank without a rule, in a few rounds of one fault.
 fn failure_without(rule: Rule, fault: fn(&World, &str), pause_ms: u32) -> String {

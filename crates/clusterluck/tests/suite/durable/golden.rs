@@ -68,7 +68,9 @@ fn a_backup_of_0_1_2_restores_whole() {
 
 async fn check(world: World, prepare: fn(), sent_last: &'static [&'static str]) -> sim::Result {
     let service = move |builder: Builder| async move {
-        prepare();
+        if !storage::exists(Path::new("/data/durable/state.redb")) {
+            prepare();
+        }
         let cluster = builder.start().await?;
         let store = cluster.durable().open().await?;
         let diaries = store.spawn("diaries", |_: &str| Diary::default())?;
@@ -76,6 +78,12 @@ async fn check(world: World, prepare: fn(), sent_last: &'static [&'static str]) 
         Ok((cluster, store, diaries))
     };
     let nodes = world.start(1, service).await?;
+    // The upgraded files pass a scrub, and open again after a power loss.
+    world.run_for(70 * SECOND).await;
+    let status = nodes.on("n1", |node| async move { node.1.status().unwrap() }).await?;
+    assert!(status.version == 2 && status.disk.scrub_passes > 0 && status.problems.is_empty(), "{status:?}");
+    world.crash("n1");
+    world.restart("n1");
     world.run_for(5 * SECOND).await;
     let stored = nodes.on("n1", move |node| async move {
         let (_, store, diaries) = &*node;

@@ -33,3 +33,14 @@ fn a_required_branch_is_counted_and_fails_the_simulation_if_no_seed_reaches_it()
     assert_eq!(run(0..2, test("common")).claims["common"], 2);
     assert_says(&failure(test("rare")), &["rare"]);
 }
+
+#[test]
+fn a_machine_has_reached_a_branch_even_after_it_has_lost_its_disk() {
+    run(0..1, |world| async move {
+        idle(&world, 2).await?.on("c2", |_| async { host::reached("common") }).await?;
+        world.lose_disk("c2");
+        assert_eq!(world.reached_by("common"), ["c2"]);
+        assert!(world.reached_by("rare").is_empty() && !world.was_damaged("c2"));
+        Ok(())
+    });
+}
