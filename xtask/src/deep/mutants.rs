@@ -11,18 +11,20 @@ use super::Verdict;
 use crate::cargo::{self, cargo};
 use crate::stopwatch::Stopwatch;
 
-/// The parts in the order of their runs: a name, the crate, and a pattern for the files and functions of its mutants.
-const PARTS: [(&str, &str, &str); 10] = [
-    ("gate", "shards", "leader/gate.rs"),
-    ("receipts", "durable", "turns/receipts.rs"),
-    ("outbox", "durable", "messages/outbox.rs"),
-    ("shards-quorum", "shards", "replica/placement.rs|replica/recovery.rs.*has_quorum"),
-    ("read-quorum", "shards", "leader/voters.rs"),
-    ("upkeep-quorum", "shards", "replica/audit.rs.*agreed_by_quorum|replica/upkeep.rs.*has_room"),
-    ("lock-quorum", "lock", "has_quorum"),
-    ("table-quorum", "table", "proto/sources.rs|Copies::of|ReplicaSet::quorum"),
-    ("control-quorum", "control", "health/risk.rs.*(quorums|no_successors)"),
-    ("journal", "shards", "disk/journal/|disk/log.rs"),
+/// The parts in the order of their runs: a name, the crate, its files, and a pattern for the mutants in them.
+///
+/// The pattern alone is not enough, because cargo-mutants 27 does not apply it to deleted fields.
+const PARTS: [(&str, &str, &str, &str); 10] = [
+    ("gate", "shards", "leader/gate.rs", "."),
+    ("receipts", "durable", "turns/receipts.rs", "."),
+    ("outbox", "durable", "messages/outbox.rs", "."),
+    ("shards-quorum", "shards", "replica/{placement,recovery}.rs", "placement.rs|has_quorum"),
+    ("read-quorum", "shards", "leader/voters.rs", "."),
+    ("upkeep-quorum", "shards", "replica/{audit,upkeep}.rs", "agreed_by_quorum|has_room"),
+    ("lock-quorum", "lock", "raft/elections.rs", "has_quorum"),
+    ("table-quorum", "table", "proto/{sources,ports,placement}.rs", "sources.rs|Copies::of|Set::quorum"),
+    ("control-quorum", "control", "health/risk.rs", "quorums|no_successors"),
+    ("journal", "shards", "disk/{journal/*,log}.rs", "."),
 ];
 
 /// Runs mutants in random order until the time is up, with an equal share for each part. Building counts.
@@ -34,7 +36,7 @@ pub(super) fn run(root: &Path, limit: Duration, only: &str) -> Result<Verdict> {
     let parts: Vec<_> = PARTS.into_iter().filter(|(name, ..)| name.contains(only)).collect();
     ensure!(!parts.is_empty(), "no part has `{only}` in its name");
     let (stopwatch, mut figures, mut missed) = (Stopwatch::start(), Vec::new(), String::new());
-    for (done, (name, package, pattern)) in parts.iter().enumerate() {
+    for (done, (name, package, files, pattern)) in parts.iter().enumerate() {
         let output = root.join("target/mutants").join(name);
         drop(fs::remove_dir_all(&output));
         fs::create_dir_all(&output)?;
@@ -50,7 +52,7 @@ pub(super) fn run(root: &Path, limit: Duration, only: &str) -> Result<Verdict> {
             "--cargo-arg=--lib",
         ]);
         command.arg(format!("--package=clusterluck-{package}")).arg("--output").arg(&output);
-        command.env("CARGO_INCREMENTAL", "1");
+        command.arg(format!("--file=**/{files}")).env("CARGO_INCREMENTAL", "1");
         let share = limit.saturating_sub(stopwatch.passed()) / u32::try_from(parts.len() - done)?;
         run_for(&mut command, share)?;
 

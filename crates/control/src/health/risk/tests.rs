@@ -140,3 +140,33 @@ fn keyed_state_survives_a_stop_only_if_all_members_that_are_up_keep_the_kind() {
     );
     assert_eq!(messages(&census([has(kind(5)), Reply::Down]), "a", Stop).len(), 1);
 }
+
+#[test]
+fn the_advice_for_a_lost_quorum_depends_on_its_cause() {
+    let voting = |set| has(voter(set, Serving));
+    for (members, ids, departure, expected) in [
+        ([serving("abc"), serving("abc"), serving("abc")], "ab", Stop, "stop fewer members"),
+        ([serving("abc"), serving("abc"), Reply::Down], "a", Stop, "wait until"),
+        ([serving("abc"), serving("abc"), Reply::Down], "a", Remove, "run `clusterluck leave`"),
+        ([voting("abc"), voting("abc"), Reply::Down], "a", Stop, "wait until"),
+        ([voting("abc"), voting("abc"), Reply::Down], "a", Remove, MOVE_VOTE),
+        ([voting("abz"), voting("abz"), nothing()], "a", Stop, MOVE_VOTE),
+    ] {
+        let ids: Vec<String> = ids.chars().map(String::from).collect();
+        let found = risks(&census(members), &ids, departure);
+        assert!(found[0].advice.starts_with(expected), "{found:?}");
+    }
+}
+
+#[test]
+fn the_keys_at_risk_are_those_of_the_replica_that_has_the_most() {
+    let with_keys = |keys| {
+        let mut dataset = table("abc", Serving);
+        dataset.replica_sets[0].keys = keys;
+        has(dataset)
+    };
+    for keys in [[3, 7, 7], [7, 3, 3]] {
+        let found = messages(&census(keys.map(with_keys)), "ab", Stop);
+        assert_eq!(found, ["table `t` would lose its quorum for 7 keys"]);
+    }
+}
