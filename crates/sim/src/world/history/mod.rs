@@ -154,8 +154,11 @@ impl<P: Promise> History<P> {
         let mut state = self.world.state();
         if state.live_process().is_some() {
             state.ledger.last_unique += 1;
+            return state.ledger.last_unique;
         }
-        state.ledger.last_unique
+        // A process runs on for a moment after its crash. That must not shift the numbers of the others.
+        state.ledger.uniques_after_crashes += 1;
+        u64::from(u32::MAX) + state.ledger.uniques_after_crashes
     }
 }
 
@@ -238,6 +241,7 @@ pub(super) struct Ledger {
     pending: BTreeMap<EntryId, ProcessId>,
     last_position: u64,
     last_unique: u64,
+    uniques_after_crashes: u64,
 }
 
 impl Ledger {

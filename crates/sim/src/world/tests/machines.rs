@@ -1,3 +1,4 @@
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::path::Path;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::idle;
+use crate::history::AtMostOnce;
 use crate::{Fault, Faults, Machine, Result, SECOND, Simulation, World, run};
 
 /// Writes to a peer and to the disk when it is dropped.
@@ -50,6 +52,23 @@ fn an_ended_process_leaves_no_task_and_its_destructors_are_not_heard() {
         assert!(!matches!(timeout(10 * SECOND, far.read.read_u8()).await, Ok(Ok(_))));
         assert!(nodes.on("c1", |_| async { storage::read(Path::new("/bye")).is_err() }).await?);
         assert_eq!((drops.load(Ordering::Relaxed), Arc::strong_count(&drops)), (1, 1));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_process_that_has_just_crashed_gets_unique_numbers_and_shifts_no_others() {
+    run(0..1, |world| async move {
+        let (nodes, history) = (idle(&world, 1).await?, world.history::<AtMostOnce>());
+        let (before, (sender, late)) = (history.unique(), std::sync::mpsc::channel());
+        let (own, crashing) = (history.clone(), world.clone());
+        let last_moment = nodes.on("c1", |_| async move {
+            crashing.crash("c1");
+            sender.send([own.unique(), own.unique()]).unwrap();
+        });
+        let _ended = last_moment.await;
+        let ([first, second], after) = (late.try_recv()?, history.unique());
+        assert_eq!((BTreeSet::from([before, first, second, after]).len(), after), (4, before + 1));
         Ok(())
     });
 }
