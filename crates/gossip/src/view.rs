@@ -18,6 +18,7 @@ pub struct View {
     pub(crate) fingerprint: Fingerprint,
     pub(crate) members: Arc<[Member]>,
     pub(crate) conflicts: Arc<[NodeId]>,
+    pub(crate) knows_others: bool,
 }
 
 impl View {
@@ -70,6 +71,13 @@ impl View {
     #[must_use]
     pub fn conflicts(&self) -> &[NodeId] {
         &self.conflicts
+    }
+
+    /// Whether this node knows of any other, also of one that has left. That tells the last member of a ring from a node that has
+    /// yet to meet it.
+    #[must_use]
+    pub fn knows_others(&self) -> bool {
+        self.knows_others
     }
 }
 

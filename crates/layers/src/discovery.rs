@@ -42,6 +42,11 @@ impl Layer for Discovery {
         Box::pin(async {})
     }
 
+    fn unmet_seeds(&self) -> Option<String> {
+        let search = self.0.search.borrow();
+        (!search.has_met && !search.may_be_alone).then(|| search.reason())
+    }
+
     fn register(self: Arc<Self>, commands: &mut Commands) {
         commands.add(&self, Self::meet);
     }

@@ -79,9 +79,7 @@ impl Drain {
     async fn run(self) -> Result<Operation, LeaveError> {
         let Operated { gossip, kernel, draining, stop, .. } = &*self.node;
         let _one_at_a_time = draining.lock().await;
-        if self.cancelled.is_cancelled() {
-            return Err(Unavailable::Stopped.into());
-        }
+        self.await_seeds().await?;
         let me = kernel.local().id;
         // The last member has no successor, and keeps its data.
         let is_last = gossip.view().members().len() <= 1;
@@ -113,6 +111,28 @@ impl Drain {
             }));
         }
         left
+    }
+
+    /// A node that has lost its disk looks like the last member until it meets a seed. Nobody would learn of its leave.
+    async fn await_seeds(&self) -> Result<(), LeaveError> {
+        let limit = Instant::now() + SEEDS_MET_WITHIN;
+        let deadline = self.deadline.map_or(limit, |deadline| deadline.min(limit));
+        while !self.cancelled.is_cancelled() {
+            let view = self.node.gossip.view();
+            let is_new = view.ring_name().is_some() && !view.knows_others();
+            match self.node.layers.iter().find_map(|layer| layer.unmet_seeds()).filter(|_| is_new) {
+                None => return Ok(()),
+                Some(_) if Instant::now() < deadline => tokio::time::sleep(POLL_EVERY).await,
+                Some(reason) => {
+                    let reason = format!(
+                        "it has not reached any of its seeds, so no member would learn of its leave ({reason}). \
+                         Retry, or leave by force and `remove` it on another member"
+                    );
+                    return Err(LeaveError::Blocked { reasons: vec![reason] });
+                }
+            }
+        }
+        Err(Unavailable::Stopped.into())
     }
 
     /// `lowered` is set to the node's weight before that is changed.
@@ -222,12 +242,15 @@ fn not_handed_over(remaining: &[Remaining]) -> LeaveError {
 
 /// Longer than a member takes to restart, or to store one partition of a large table.
 const STALLED_AFTER: Duration = Duration::from_secs(30);
+/// Enough for a node that has only just started.
+const SEEDS_MET_WITHIN: Duration = Duration::from_secs(5);
 const RETRY_EVERY: Duration = Duration::from_secs(5);
 const POLL_EVERY: Duration = Duration::from_millis(20);
 /// The drain continues without the members that have not acknowledged by then.
 const ANNOUNCED_WITHIN: Duration = Duration::from_secs(2);
 /// Undoing a drain takes three writes to the disk.
 const UNDONE_WITHIN: Duration = Duration::from_millis(500);
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -39,6 +39,11 @@ pub trait Layer: Send + Sync + 'static {
         0
     }
 
+    /// Why no other node was met, if this layer has seeds to meet. A node that knows of no other then cannot leave.
+    fn unmet_seeds(&self) -> Option<String> {
+        None
+    }
+
     /// The first half of a graceful stop, before the gen_servers stop. The other members know that this node is draining.
     fn hand_over(&self, _within: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async {})

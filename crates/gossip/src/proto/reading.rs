@@ -62,6 +62,11 @@ impl Machine {
         self.roster.retired()
     }
 
+    /// Whether another node has a record or a floor.
+    pub(crate) fn knows_others(&self) -> bool {
+        self.roster.entries.keys().chain(self.roster.floors.keys()).any(|id| *id != self.settings.id)
+    }
+
     /// The members that concurrent writes describe differently.
     pub fn conflicts(&self) -> impl Iterator<Item = &NodeId> + '_ {
         let in_ring = self.affiliation.ring().is_some();

@@ -93,6 +93,35 @@ async fn a_leave_that_cannot_succeed_is_refused_before_anything_moves() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_has_lost_its_disk_leaves_only_after_it_has_met_a_seed() {
+    let site = Site::new();
+    let mut nodes = start(["a", "b"].map(|id| site.diskless(id))).await;
+    nodes.pop().unwrap().shutdown(SECOND).await;
+    site.network.cut("a", "b");
+    let node = site.diskless("b").start().await.unwrap();
+    let refused = node.leave(false).await.unwrap_err().to_string();
+    assert!(refused.starts_with("still a member: it has not reached any of its seeds"), "{refused}");
+
+    node.shutdown(SECOND).await;
+    site.network.heal("a", "b");
+    site.diskless("b").start().await.unwrap().leave(false).await.unwrap();
+    agree(&nodes, 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_member_leaves_after_a_restart_although_its_seeds_are_gone() {
+    let site = Site::new();
+    let nodes = start(["a", "b"].map(|id| site.on_disk(id))).await;
+    nodes[1].leave(false).await.unwrap();
+    for node in nodes {
+        node.shutdown(SECOND).await;
+    }
+    let last = site.on_disk("a").start().await.unwrap();
+    last.leave(false).await.unwrap();
+    assert_eq!(last.view().ring_name(), None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn live_members_are_removed_only_if_their_data_survives_or_by_force() {
     let site = Site::new();
     let node = |id| site.diskless(id).table::<u64>("numbers").keyed("counters", counter);
