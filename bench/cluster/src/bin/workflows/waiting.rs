@@ -130,14 +130,14 @@ async fn until_waiting<I, O>(run: &Run<I, O>) -> Result<(), Failure> {
 pub async fn kill(options: &Options) -> Result<(), Failure> {
     let mut delays = Vec::new();
     for _ in 0..options.rounds {
-        delays.extend(delays_after_a_kill().await?);
+        delays.extend(delays_after_a_kill(options.shards).await?);
     }
     println!("a leader is killed, and {} runs go on: {}", delays.len(), median_and_slowest(delays));
     Ok(())
 }
 
-async fn delays_after_a_kill() -> Result<Vec<Duration>, Failure> {
-    let mut store = Store::start(options.shards).await?;
+async fn delays_after_a_kill(shards: u16) -> Result<Vec<Duration>, Failure> {
+    let mut store = Store::start(shards).await?;
     let tickers = store.workflows::<_, Vec<Tick>>(TICKERS);
     let until = host::time_of_day() + UNCALLED;
     let runs = run(TICKING_RUNS, Until::Calls(TICKING_RUNS), move |Call { number, .. }| {
