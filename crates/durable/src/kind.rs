@@ -16,6 +16,7 @@ use crate::client::TIMEOUT_MAX;
 use crate::collections::rows::Header;
 use crate::collections::{Source, in_state};
 use crate::effects::Effects;
+use crate::encoding::unknown::Unknown;
 use crate::encoding::{self, ordered};
 use crate::error::Error;
 use crate::indexes::{VALUES_MAX, Values};
@@ -107,10 +108,13 @@ impl<S: GenServer + Wire> Kind<S> {
     /// Also reads the states of an earlier version. A state is stored in the new version when it next changes.
     ///
     /// A field that is added with a default, or fields in another order, need no new version.
+    ///
+    /// `Old` needs the stored tag, and every stored field that is not null. A state with another field stays as it is, and its calls
+    /// fail as [`Error::UnreadableState`].
     #[must_use]
     pub fn upgrade<Old: Wire + Into<S>>(mut self) -> Self {
         let read: Reader<S> =
-            |system, state| decode::<Old>(system, state).map(|(old, _)| (old.into(), Ignored::default()));
+            |system, state| decode_whole::<Old>(system, state).map(|old| (old.into(), Ignored::default()));
         self.readers.insert((Old::TAG, Old::VERSION), read);
         self
     }
@@ -247,6 +251,20 @@ fn decode<T: Wire>(system: &System, stored: &Tagged) -> Result<(T, Ignored), Str
     let state =
         system.decode(&stored.body).map_err(|_| "it was stored without field names, in another layout")?;
     Ok((state, Ignored::default()))
+}
+
+/// Decodes a state for a conversion, which would lose the fields that its type does not know.
+fn decode_whole<T: Wire>(system: &System, stored: &Tagged) -> Result<T, String> {
+    let (state, ignored) = decode::<T>(system, stored)?;
+    let unknown = if ignored.is_partial {
+        let rewritten = in_state(None, true, || encoding::encode(&state)).0?;
+        Unknown::find(&stored.body, &rewritten, &ignored)?.and_then(|unknown| unknown.field_with_value())
+    } else {
+        ignored.with_value
+    };
+    unknown.map_or(Ok(state), |name| {
+        Err(format!("the upgrade would lose the field `{name}`: add it to the old type"))
+    })
 }
 
 impl<S, F> From<F> for Kind<S>

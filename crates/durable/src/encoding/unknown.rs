@@ -33,7 +33,7 @@ impl Unknown {
         }
         let (stored, known): (Tree, Tree) = (decode(stored)?, decode(rewritten)?);
         let mut full = known.clone();
-        graft(&stored, &mut full, ignored);
+        graft(&stored, &mut full, &ignored.candidates());
         Ok((full != known).then_some(Self { known, full }))
     }
 
@@ -60,6 +60,13 @@ impl Unknown {
         }
     }
 
+    /// The name of an unknown field that is not null, at any depth.
+    pub(crate) fn field_with_value(&self) -> Option<String> {
+        let mut parts = Vec::new();
+        with_unknown((&self.known, &self.full), &mut parts);
+        parts.into_iter().find_map(own_field)
+    }
+
     /// The value with all its fields.
     pub(crate) fn full(&self) -> &Tree {
         &self.full
@@ -71,7 +78,7 @@ impl Unknown {
 }
 
 /// Appends to the structs of `known` the ignored fields that only `stored` has.
-fn graft(stored: &Tree, known: &mut Tree, ignored: &Ignored) {
+fn graft(stored: &Tree, known: &mut Tree, ignored: &BTreeSet<&str>) {
     match (stored, known) {
         (Tree::List(stored), Tree::List(known)) => {
             for (from, to) in align(&Vec::from_iter(stored), &Vec::from_iter(&*known)) {
@@ -86,7 +93,7 @@ fn graft(stored: &Tree, known: &mut Tree, ignored: &Ignored) {
                 graft(&stored[from].1, &mut known[to].1, ignored);
             }
             // The type may also have read a field and not written it: under an alias, or because the program has removed it.
-            let is_ignored = |key: &Tree| matches!(key, Tree::Text(name) if ignored.is_partial || ignored.fields.contains(name));
+            let is_ignored = |key: &Tree| matches!(key, Tree::Text(name) if ignored.contains(name.as_str()));
             let missing =
                 stored.iter().enumerate().filter(|(at, (key, _))| !paired.contains(at) && is_ignored(key));
             known.extend(missing.map(|(_, field)| field.clone()));

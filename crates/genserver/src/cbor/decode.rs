@@ -15,14 +15,22 @@ use super::{BREAK, Depth, Error, Ignored, NULL, SOME};
 ///
 /// The bytes are no `T`, or are nested too deeply.
 pub fn decode<T: DeserializeOwned>(cbor: &[u8]) -> Result<(T, Ignored), Error> {
-    let mut decoder =
-        Decoder { rest: cbor, depth: Depth::new(), untyped_levels: 0, ignored: Ignored::default() };
+    let mut decoder = Decoder::new(cbor);
     let value = T::deserialize(&mut decoder)?;
+    if !decoder.ignored.is_partial {
+        decoder.ignored.map_keys = Vec::new();
+    }
     if decoder.rest.is_empty() {
         Ok((value, decoder.ignored))
     } else {
         Err(Error::new("bytes follow the value"))
     }
+}
+
+/// Reads one text after the other.
+pub(super) fn texts(cbor: &[u8]) -> impl Iterator<Item = &str> {
+    let mut decoder = Decoder::new(cbor);
+    std::iter::from_fn(move || decoder.item("a text").ok())
 }
 
 struct Decoder<'de> {
@@ -55,6 +63,10 @@ impl<'de> dec::Read<'de> for Decoder<'de> {
 }
 
 impl<'de> Decoder<'de> {
+    fn new(cbor: &'de [u8]) -> Self {
+        Self { rest: cbor, depth: Depth::new(), untyped_levels: 0, ignored: Ignored::default() }
+    }
+
     /// `expected` names it in an error.
     #[inline]
     fn item<T: Decode<'de>>(&mut self, expected: &'static str) -> Result<T, Error> {
@@ -338,7 +350,14 @@ impl<'de> de::MapAccess<'de> for Entries<'_, 'de> {
             (true, Some(fields)) => {
                 seed.deserialize(BorrowedStrDeserializer::new(self.name(fields)?)).map(Some)
             }
-            (true, None) => self.decoder.inner(|decoder| seed.deserialize(decoder)).map(Some),
+            (true, None) => self.decoder.inner(|decoder| {
+                let (is_text, before) = (decoder.major() == Some(TEXT), decoder.rest);
+                let key = seed.deserialize(&mut *decoder)?;
+                if is_text {
+                    decoder.ignored.map_keys.extend_from_slice(&before[..before.len() - decoder.rest.len()]);
+                }
+                Ok(Some(key))
+            }),
         }
     }
 

@@ -33,6 +33,16 @@ pub struct Ignored {
     pub with_value: Option<String>,
     /// There may be further ones, because a part was read without its type, as for `#[serde(flatten)]`.
     pub is_partial: bool,
+    /// If `is_partial`, the text keys of all maps that were not read as structs, one after the other in CBOR.
+    map_keys: Vec<u8>,
+}
+
+impl Ignored {
+    /// The names of all fields that may have been ignored, also in the parts that were read without their types.
+    #[must_use]
+    pub fn candidates(&self) -> BTreeSet<&str> {
+        self.fields.iter().map(String::as_str).chain(decode::texts(&self.map_keys)).collect()
+    }
 }
 
 /// Converts the messages of one type between postcard and CBOR.

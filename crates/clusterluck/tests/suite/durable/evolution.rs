@@ -74,6 +74,40 @@ impl From<first::Account> for second::Account {
     }
 }
 
+impl From<richer::Account> for second::Account {
+    fn from(old: richer::Account) -> Self {
+        Self { cents: old.cents + old.history.len(), entries: Map::default() }
+    }
+}
+
+/// serde does not report the fields that a flattened struct ignores.
+#[derive(Serialize, Deserialize)]
+struct Flattened {
+    entries: Map<u8, first::Entry>,
+    #[serde(flatten)]
+    amounts: Amounts,
+}
+
+impl Wire for Flattened {
+    const TAG: &'static str = "account";
+}
+
+#[derive(Serialize, Deserialize)]
+struct Amounts {
+    cents: u64,
+    limit: u64,
+}
+
+impl From<Flattened> for second::Account {
+    fn from(old: Flattened) -> Self {
+        Self { cents: old.amounts.cents, entries: Map::default() }
+    }
+}
+
+fn upgraded<Old: Wire + Into<second::Account>>() -> Build {
+    build(|| Kind::new(|_| second::Account::default()).upgrade::<Old>())
+}
+
 /// Calls a method of any build.
 async fn call(site: &Site, method: &str, arguments: &str) -> Result<String, Error> {
     let request = JsonRequest { tag: method.to_owned(), version: None, text: arguments.to_owned() };
@@ -164,6 +198,35 @@ fn a_field_that_the_program_has_removed_is_deleted_with_its_rows() {
 }
 
 #[test]
+fn an_upgrade_refuses_a_state_with_a_field_that_its_old_type_lacks() {
+    on_shelves(1, filled(), |site| async move {
+        call(&site, "add", "1").await?;
+        for build in [upgraded::<first::Account>(), upgraded::<Flattened>()] {
+            site.switch_to(build).await;
+            let unreadable = Error::UnreadableState { tag: "account".into(), version: 1 };
+            assert_eq!(call(&site, "add", "1").await, Err(unreadable));
+            let findings = site.findings().await;
+            assert!(findings.contains("the field `note`"), "{findings}");
+            assert_eq!(rows(&site, "history").await, "[(0, 5)]");
+        }
+        site.switch_to(upgraded::<richer::Account>()).await;
+        assert_eq!(call(&site, "add", "1").await?, r#""3""#);
+        Ok(())
+    });
+}
+
+#[test]
+fn an_upgrade_reads_a_flattened_type_that_has_all_fields() {
+    on_shelves(1, program::<first::Account>(), |site| async move {
+        call(&site, "count", "null").await?;
+        call(&site, "add", "1").await?;
+        site.switch_to(upgraded::<Flattened>()).await;
+        assert_eq!(call(&site, "add", "1").await?, r#""2""#);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_state_without_field_names_gets_them_at_its_next_change() {
     in_a_world(|world| async move {
         let site =
@@ -193,8 +256,7 @@ fn a_state_without_field_names_gets_them_at_its_next_change() {
 fn leadership_prefers_the_replica_that_reads_a_new_version() {
     on_shelves(3, program::<first::Account>(), |site| async move {
         call(&site, "add", "1").await?;
-        let upgraded = build(|| Kind::new(|_| second::Account::default()).upgrade::<first::Account>());
-        site.prepare(upgraded, |same| same);
+        site.prepare(upgraded::<first::Account>(), |same| same);
         site.world.kill("n3");
         site.world.restart("n3");
         site.world.run_for(5 * SECOND).await;

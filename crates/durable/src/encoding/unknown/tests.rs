@@ -106,6 +106,20 @@ fn the_unknown_fields_of_a_flattened_struct_are_kept() {
 }
 
 #[test]
+fn a_field_is_removed_or_renamed_beside_a_part_that_is_read_without_its_type() {
+    #[derive(Serialize, Deserialize)]
+    struct Mixed {
+        meta: Value,
+        #[serde(alias = "old")]
+        new: u8,
+        #[serde(default, skip_serializing, rename = "fax")]
+        _fax: IgnoredAny,
+    }
+    let written = changed("{'meta':{'a':1},'old':1,'fax':2,'x':3}", |mixed: &mut Mixed| mixed.new = 5);
+    assert_eq!(written.unwrap(), "{meta:{a:1},new:5,x:3}");
+}
+
+#[test]
 fn a_change_fails_if_a_struct_may_have_moved_and_changed() {
     let shift = |items: &mut Vec<Item>| *items = vec![items[1].clone(), Item { id: 1, n: 1 }];
     assert!(changed(LIST, shift).unwrap_err().contains("`x`"));
