@@ -189,10 +189,17 @@ impl Store {
         Ok(Cursor::new(py, &self.0, Source::Index(narrow(rows, bounds, after, timeout)?)))
     }
 
-    /// The entries of a log of a kind and a key, each with its number.
-    fn follow(&self, py: Python<'_>, of: (String, String), field: &str, start: u64) -> PyResult<Cursor> {
+    /// The entries of a log of a kind and a key, each with its cursor and its number.
+    fn follow(
+        &self,
+        py: Python<'_>,
+        of: (String, String),
+        field: &str,
+        start: u64,
+        after: Option<&str>,
+    ) -> PyResult<Cursor> {
         let follower = self.caller()?.kind::<()>(&of.0).follow(&of.1, field, start);
-        Ok(Cursor::new(py, &self.0, Source::Log(follower)))
+        Ok(Cursor::new(py, &self.0, Source::Log(after.into_iter().fold(follower, Follower::after))))
     }
 
     /// The events of a stream, each as its cursor, its id, its key and its value.
@@ -365,7 +372,10 @@ impl Source {
                 .next()
                 .await?
                 .map(|(value, key)| format!("[{},{value},{}]", json!(rows.cursor()), json!(key))),
-            Self::Log(log) => Some(log.next().await.map(|(number, entry)| format!("[{number},{entry}]"))?),
+            Self::Log(log) => {
+                let (number, entry) = log.next().await?;
+                Some(format!("[{},{number},{entry}]", json!(log.cursor())))
+            }
             Self::Events { events, waits } => {
                 let event = if *waits { Some(events.next().await?) } else { events.next_stored().await? };
                 event.map(|event| {

@@ -91,9 +91,10 @@ impl Runs {
         Ok(self.cursor(py, Source::Journal(paged(self.run(key)?.journal(), paging)?)))
     }
 
-    /// Its progress, each item as its number, its step, its event and its value.
-    fn follow(&self, py: Python<'_>, key: String, start: u64) -> PyResult<Cursor> {
-        Ok(self.cursor(py, Source::Progress(self.run(key)?.follow(start))))
+    /// Its progress, each item as its cursor, its number, its step, its event and its value.
+    fn follow(&self, py: Python<'_>, key: String, start: u64, after: Option<&str>) -> PyResult<Cursor> {
+        let follower = after.into_iter().fold(self.run(key)?.follow(start), Follower::after);
+        Ok(self.cursor(py, Source::Progress(follower)))
     }
 
     /// The runs with a status, each as its cursor, its key and its time.
@@ -148,11 +149,15 @@ impl Source {
             Self::ByStatus(runs) => listed(runs).await?,
             Self::ByLabel(runs) => listed(runs).await?,
             Self::Journal(rows) => rows.next().await?.map(|(_, row)| json!([rows.cursor(), entry(&row)])),
-            Self::Progress(follower) => Some(match follower.next().await? {
-                (number, Progress::Value(step, value)) => json!([number, step, "value", value.to_string()]),
-                (number, Progress::Restarted(step)) => json!([number, step, "restarted", null]),
-                (number, Progress::Ended(step)) => json!([number, step, "ended", null]),
-            }),
+            Self::Progress(follower) => {
+                let (number, progress) = follower.next().await?;
+                let (step, event, value) = match progress {
+                    Progress::Value(step, value) => (step, "value", Some(value.to_string())),
+                    Progress::Restarted(step) => (step, "restarted", None),
+                    Progress::Ended(step) => (step, "ended", None),
+                };
+                Some(json!([follower.cursor(), number, step, event, value]))
+            }
         };
         Ok(item.map(|item| item.to_string()))
     }

@@ -268,6 +268,8 @@ def test_a_follower_waits_for_entries_and_is_told_of_a_gap(rooms: Durable) -> No
     with pytest.raises(Gap) as gap:
         next(late)
     assert (gap.value.first, next(late)) == (2, (2, {"text": "c", "weight": 0}))
+    rooms["followed"].say("d")
+    assert next(rooms.follow("followed", "lines", Line, after=late.cursor)) == (3, Line("d"))
     with pytest.raises(CallFailed, match="lnes"):
         next(rooms.follow("followed", "lnes"))
 

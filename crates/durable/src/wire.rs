@@ -128,7 +128,7 @@ pub(crate) enum Table {
 /// A place in a log or a stream.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Position {
-    /// The log's id, which shows that it was replaced. 0 if it is not known.
+    /// Changes when the log is replaced or restored. 0 if it is not known.
     pub(crate) log: u64,
     pub(crate) number: u64,
 }

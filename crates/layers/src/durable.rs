@@ -19,7 +19,7 @@ use std::time::Duration;
 use control::metrics::Metric;
 use control::server::{BoxFuture, Commands, Layer};
 use control::{CallKey, Failure, NodeStatus, Remaining};
-use durable::{Backup, Follower, OpenError, Part, Parts, Service, Settings, Value};
+use durable::{Backup, OpenError, Part, Parts, Service, Settings};
 use netkernel::{Dispatch, NodeId, ServerName, host};
 
 use self::topology::Ring;
@@ -36,8 +36,6 @@ pub struct DurableLayer {
     inbox: Arc<dyn Dispatch>,
     /// The backups that operators are reading, each with the cursor of its next part. The one read last comes first.
     backups: Mutex<VecDeque<(u64, Backup)>>,
-    /// The followers of logs between two polls of their operators, each with its id. The one polled last comes first.
-    followers: Mutex<VecDeque<(u64, Follower<Value>)>>,
     /// Whether the node itself retries an `open` that has failed.
     is_retried: AtomicBool,
 }
@@ -58,7 +56,6 @@ impl DurableLayer {
             inbox: service.dispatch(),
             service,
             backups: Mutex::default(),
-            followers: Mutex::default(),
             is_retried: AtomicBool::new(false),
         }
     }

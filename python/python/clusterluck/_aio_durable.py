@@ -124,12 +124,19 @@ class Durable(Kind[DurableServer]):
         return AsyncReader(_Items(self._wait, cursor, str), _reading.row(of, str), after)
 
     @overload
-    def follow(self, key: str, field: str, of: type[T], *, start: int = 0) -> AsyncIterator[tuple[int, T]]: ...
+    def follow(
+        self, key: str, field: str, of: type[T], *, start: int = 0, after: str | None = None
+    ) -> AsyncReader[tuple[int, T]]: ...
     @overload
-    def follow(self, key: str, field: str, of: Any = Any, *, start: int = 0) -> AsyncIterator[tuple[int, Any]]: ...
-    def follow(self, key: str, field: str, of: Any = Any, *, start: int = 0) -> AsyncIterator[tuple[int, Any]]:
+    def follow(
+        self, key: str, field: str, of: Any = Any, *, start: int = 0, after: str | None = None
+    ) -> AsyncReader[tuple[int, Any]]: ...
+    def follow(
+        self, key: str, field: str, of: Any = Any, *, start: int = 0, after: str | None = None
+    ) -> AsyncReader[tuple[int, Any]]:
         """The numbers and entries of a key's `Log` from `start` on, each once and in order. It waits for new ones."""
-        return _Items(self._wait, self._store.follow((self._kind, key), field, start), _reading.entry(of))
+        cursor = self._store.follow((self._kind, key), field, start, after)
+        return AsyncReader(_Items(self._wait, cursor, str), _reading.row(int, of), after)
 
     async def end_turn(self, key: str) -> bool:
         """Rolls back the running turn of a key, as its time limit would. Returns whether there was one."""

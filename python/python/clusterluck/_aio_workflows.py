@@ -1,6 +1,5 @@
 """The runs of workflows for asyncio."""
 
-from collections.abc import AsyncIterator
 from typing import Any, Generic, TypeVar, overload
 
 from clusterluck import _native, _runs, _values
@@ -65,12 +64,13 @@ class Run(Generic[T]):
         return AsyncReader(_Items(self._wait, cursor, str), _runs.entry, after)
 
     @overload
-    def follow(self, of: type[V], *, start: int = 0) -> AsyncIterator[Progress[V]]: ...
+    def follow(self, of: type[V], *, start: int = 0, after: str | None = None) -> AsyncReader[Progress[V]]: ...
     @overload
-    def follow(self, of: Any = Any, *, start: int = 0) -> AsyncIterator[Progress[Any]]: ...
-    def follow(self, of: Any = Any, *, start: int = 0) -> AsyncIterator[Progress[Any]]:
+    def follow(self, of: Any = Any, *, start: int = 0, after: str | None = None) -> AsyncReader[Progress[Any]]: ...
+    def follow(self, of: Any = Any, *, start: int = 0, after: str | None = None) -> AsyncReader[Progress[Any]]:
         """What its steps emit. It waits for new items, also after the run's end."""
-        return _Items(self._wait, self._runs.follow(self._key, start), _runs.progress(of))
+        cursor = self._runs.follow(self._key, start, after)
+        return AsyncReader(_Items(self._wait, cursor, str), _runs.progress(of), after)
 
 
 class Workflows(Kind[Run[T]]):

@@ -138,16 +138,23 @@ class Durable(Kind[DurableServer]):
         return Reader(_Items(self._caller, cursor, str), _reading.row(of, str), after)
 
     @overload
-    def follow(self, key: str, field: str, of: type[T], *, start: int = 0) -> Iterator[tuple[int, T]]: ...
+    def follow(
+        self, key: str, field: str, of: type[T], *, start: int = 0, after: str | None = None
+    ) -> Reader[tuple[int, T]]: ...
     @overload
-    def follow(self, key: str, field: str, of: Any = Any, *, start: int = 0) -> Iterator[tuple[int, Any]]: ...
-    def follow(self, key: str, field: str, of: Any = Any, *, start: int = 0) -> Iterator[tuple[int, Any]]:
+    def follow(
+        self, key: str, field: str, of: Any = Any, *, start: int = 0, after: str | None = None
+    ) -> Reader[tuple[int, Any]]: ...
+    def follow(
+        self, key: str, field: str, of: Any = Any, *, start: int = 0, after: str | None = None
+    ) -> Reader[tuple[int, Any]]:
         """The numbers and entries of a key's `Log` from `start` on, each once and in order. It waits for new ones.
 
         Iterating raises `Gap` if entries were dropped, and `CallTimeout` while the key has no leader. The same iterator
-        continues after both.
+        continues after both. To resume in another process, pass its `cursor` as `after`, which overrides `start`.
         """
-        return _Items(self._caller, self._store.follow((self._kind, key), field, start), _reading.entry(of))
+        cursor = self._store.follow((self._kind, key), field, start, after)
+        return Reader(_Items(self._caller, cursor, str), _reading.row(int, of), after)
 
     def end_turn(self, key: str) -> bool:
         """Rolls back the running turn of a key, as its time limit would. Returns whether there was one."""

@@ -60,11 +60,6 @@ def row(keys: Any, values: Any) -> Callable[[Any, Any], Any]:
     return lambda key, value: (read_key(key, keys), _values.read(value, values, f"the row {key!r}"))
 
 
-def entry(of: Any) -> Callable[[str], Any]:
-    """Decodes what a follower gets."""
-    return lambda text: row(int, of)(*_values.load(text))
-
-
 def event(of: Any) -> Callable[[str, str, Any], StreamEvent[Any]]:
     """Decodes an event."""
     return lambda id, key, value: StreamEvent(id, key, _values.read(value, of, f"the event {id}"))

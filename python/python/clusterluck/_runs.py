@@ -105,11 +105,10 @@ def entry(fields: dict[str, Any]) -> JournalEntry:
     return JournalEntry(**_with_result(fields))
 
 
-def progress(of: Any) -> Callable[[str], Progress[Any]]:
+def progress(of: Any) -> Callable[..., Progress[Any]]:
     """Decodes what a follower gets. A value of another type raises `ValueError`, and is then passed."""
 
-    def decode(text: str) -> Progress[Any]:
-        number, step, event, value = _values.load(text)
+    def decode(number: int, step: str, event: Any, value: str | None) -> Progress[Any]:
         return Progress(number, step, event, None if value is None else _values.load(value, of))
 
     return decode

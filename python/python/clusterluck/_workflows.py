@@ -1,6 +1,5 @@
 """The runs of workflows, for callers that wait for their results."""
 
-from collections.abc import Iterator
 from typing import Any, Generic, TypeVar, overload
 
 from clusterluck import _native, _runs, _values
@@ -81,15 +80,16 @@ class Run(Generic[T]):
         return Reader(_Items(self._caller, cursor, str), _runs.entry, after)
 
     @overload
-    def follow(self, of: type[V], *, start: int = 0) -> Iterator[Progress[V]]: ...
+    def follow(self, of: type[V], *, start: int = 0, after: str | None = None) -> Reader[Progress[V]]: ...
     @overload
-    def follow(self, of: Any = Any, *, start: int = 0) -> Iterator[Progress[Any]]: ...
-    def follow(self, of: Any = Any, *, start: int = 0) -> Iterator[Progress[Any]]:
+    def follow(self, of: Any = Any, *, start: int = 0, after: str | None = None) -> Reader[Progress[Any]]: ...
+    def follow(self, of: Any = Any, *, start: int = 0, after: str | None = None) -> Reader[Progress[Any]]:
         """What its steps emit, as the type `of`, from the number `start` on. It raises as `Durable.follow` does.
 
         It waits for new items, also before the run's start and after its end. So stop at your step's event `ended`.
         """
-        return _Items(self._caller, self._runs.follow(self._key, start), _runs.progress(of))
+        cursor = self._runs.follow(self._key, start, after)
+        return Reader(_Items(self._caller, cursor, str), _runs.progress(of), after)
 
 
 class Workflows(Kind[Run[T]]):

@@ -55,12 +55,18 @@ async fn an_operator_browses_and_follows_durable_data_without_its_types() {
     let entry = start().await;
     in_time(both_show(2, "jar")).await;
 
+    // The log is replaced while the node is down, and grows past the follower's number.
+    entry.signal(Signal::KILL);
+    entry.ended().await;
     customers.key("bob").close().timeout(PATIENCE).await.unwrap();
     eventually("the key is deleted", async || {
         customers.key("bob").inspect().await.is_ok_and(|key| key.state.is_none())
     })
     .await;
-    buy("mug").await;
+    for item in ["mug", "pan", "pot", "urn"] {
+        buy(item).await;
+    }
+    let entry = start().await;
     assert_eq!(line_of(&mut log, "durable").await, json!({"missed": true, "next": 0}));
     assert_eq!(line_of(&mut log, "durable").await["value"]["item"], "mug");
     customers.key("ada").forget(1).timeout(PATIENCE).await.unwrap();

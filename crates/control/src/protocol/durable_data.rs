@@ -172,8 +172,8 @@ pub struct FollowLog {
     pub field: String,
     /// The number of the first entry.
     pub from: u64,
-    /// A random number, the same in each poll. By it the node notices that the log was replaced between two polls.
-    pub id: u64,
+    /// The `cursor` of the previous page. It overrides `from`.
+    pub after: Option<String>,
     /// How long to wait for the first entry, at most a minute.
     pub wait_ms: u64,
 }
@@ -187,8 +187,10 @@ pub struct LogPage {
     pub entries: Vec<(u64, String)>,
     /// Whether a gap follows these entries: others were dropped, or the log was replaced.
     pub has_gap: bool,
-    /// The `from` of the next poll.
+    /// The number of the next entry.
     pub next: u64,
+    /// The `after` of the next poll.
+    pub cursor: Option<String>,
 }
 
 /// Reads a page of a stream's events. No consumer's position changes.

@@ -8,16 +8,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use keyed::Key;
 use serde::de::DeserializeOwned;
+use shards::encode;
 
 use crate::client::{Client, POLL_TIMEOUT};
-use crate::encoding;
 use crate::error::Error;
 use crate::wire::{Entries, Operation, Position};
+use crate::{cursor, encoding};
 
 /// The entries of a [`Log`](crate::Log) as they are committed, each once and in order. From [`Durable::follow`](crate::Durable::follow).
 ///
-/// It goes on through restarts and changes of leader. To resume in another process, follow from its [`position`](Self::position).
-/// The numbers begin again if the log is replaced or its key is deleted, which only a running follower always notices.
+/// It goes on through restarts and changes of leader. To resume in another process, pass its [`cursor`](Self::cursor) to
+/// [`after`](Self::after). A number is not enough: it names another entry once the log is replaced, its key deleted, or the store restored.
 #[must_use = "nothing is read until `next` is awaited"]
 pub struct Follower<T> {
     client: Arc<Client>,
@@ -35,17 +36,34 @@ impl<T: DeserializeOwned> Follower<T> {
         Self { client, key, field, position, values: VecDeque::new(), entry: PhantomData }
     }
 
+    /// Begins at a [`cursor`](Self::cursor) instead of a number. That of another key or field fails as [`Error::Invalid`].
+    pub fn after(mut self, cursor: &str) -> Self {
+        self.values.clear();
+        self.key = self.key.and_then(|key| {
+            let place = cursor::parse(cursor, &(&key, &self.field))?;
+            self.position = postcard::from_bytes(&place).map_err(Error::invalid)?;
+            Ok(key)
+        });
+        self
+    }
+
+    /// Its place, as an opaque text for [`after`](Self::after) that is safe in a URL. `None` if its key or its cursor was invalid.
+    #[must_use]
+    pub fn cursor(&self) -> Option<String> {
+        Some(cursor::write(&encode(&self.position), &(self.key.as_ref().ok()?, &self.field)))
+    }
+
     /// Waits for the next entry, and returns it with its number. The key need not exist yet. It is cancel safe.
     ///
     /// # Errors
     ///
     /// The next call continues after each of these:
     ///
-    /// - [`Error::Gap`]: the entry was dropped, the log was replaced, or it has not come this far. It continues at the oldest entry.
+    /// - [`Error::Gap`]: the entry was dropped, the log was replaced or restored, or it has not come this far. It continues at the oldest entry.
     /// - [`Error::UnreadableState`]: the entry is no `T`. It continues at the next one.
     /// - [`Error::Unavailable`] or [`Error::Overloaded`]. It continues at the same entry.
     ///
-    /// [`Error::Invalid`] if the field is no log.
+    /// [`Error::Invalid`] if the field is no log, or the cursor is not one of this log.
     pub async fn next(&mut self) -> Result<(u64, T), Error> {
         loop {
             if let Some(value) = self.values.pop_front() {

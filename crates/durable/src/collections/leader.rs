@@ -114,13 +114,15 @@ fn entries(leader: &Leader, state: &State, key: &Key, field: &str, from: Positio
         }
         Err(error) => return Ok(Some(Found::Now(Reply::Failed(error)))),
     };
-    let is_replaced = from.log != 0 && from.log != id;
+    // A restored store keeps the log's id, and gives the numbers after its backup to other entries.
+    let log = (id ^ leader.term.store.id).max(1);
+    let is_replaced = from.log != 0 && from.log != log;
     if is_replaced || from.number < first || from.number > next {
         return Ok(Some(Found::Now(Reply::Failed(Error::Gap { first }))));
     }
     let count = (next - from.number).min(ENTRIES_MAX);
     let span = Span::new(ordered::number(from.number), ordered::number(from.number + count));
-    let from = Position { log: id, ..from };
+    let from = Position { log, ..from };
     let reply = move |values: Vec<Bytes>| Reply::done(&Entries { from, values });
     Ok((count > 0).then(|| Found::dense(state, ordered::under(&elements(key, id), &span), count, reply)))
 }

@@ -17,8 +17,8 @@ use serde::de::value::{self, I128Deserializer, U128Deserializer};
 use serde::de::{DeserializeOwned, Error as _};
 use tokio::time::timeout;
 
+use super::DurableLayer;
 use super::names::{self, failure, invalid};
-use super::{DurableLayer, locked};
 
 impl DurableLayer {
     pub(super) fn add_data_commands(self: &Arc<Self>, commands: &mut Commands) {
@@ -74,41 +74,26 @@ impl DurableLayer {
                     page.has_gap = true;
                     break;
                 }
-                Err(error) if page.entries.is_empty() => {
-                    self.keep(command.id, follower);
-                    return Err(failure(error));
-                }
+                Err(error) if page.entries.is_empty() => return Err(failure(error)),
                 Err(_) => break,
             }
             // The others have come with the first.
             wait = Duration::ZERO;
         }
-        page.next = follower.position();
-        self.keep(command.id, follower);
+        (page.next, page.cursor) = (follower.position(), follower.cursor());
         Ok(page)
     }
 
-    /// The follower of the previous poll, which knows the log that it has read, or else a new one.
     async fn follower(&self, command: &FollowLog) -> Result<Follower<Value>, Failure> {
-        let FollowLog { kind, key, field, from, id, .. } = command;
-        let kept = {
-            let mut followers = locked(&self.followers);
-            followers.iter().position(|(kept, _)| kept == id).and_then(|at| followers.remove(at))
-        };
-        // After a lost answer it is ahead of the operator.
-        if let Some((_, follower)) = kept.filter(|(_, follower)| follower.position() == *from) {
-            return Ok(follower);
+        let FollowLog { kind, key, field, from, after, .. } = command;
+        let follower = self.service.caller().kind::<()>(kind).follow(key, field, *from);
+        if let Some(cursor) = after {
+            return Ok(follower.after(cursor));
         }
         if self.collection(kind, key, field).await?.is_some_and(|collection| !collection.is_log) {
             return Err(invalid(format_args!("`{field}` is a map, and only a log can be followed")));
         }
-        Ok(self.service.caller().kind::<()>(kind).follow(key, field, *from))
-    }
-
-    fn keep(&self, id: u64, follower: Follower<Value>) {
-        let mut followers = locked(&self.followers);
-        followers.push_front((id, follower));
-        followers.truncate(FOLLOWERS_MAX);
+        Ok(follower)
     }
 
     async fn read_stream(self: Arc<Self>, command: ReadStream) -> Result<EventPage, Failure> {
@@ -246,5 +231,3 @@ pub(super) fn within(wait_ms: u64) -> Duration {
 const PAGE_BYTES: usize = 2 << 20;
 /// As for the other long polls.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// A follower is here only for the moment between two polls, or after its operator has gone.
-const FOLLOWERS_MAX: usize = 16;

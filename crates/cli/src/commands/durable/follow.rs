@@ -6,7 +6,6 @@ use anyhow::{Context, Result};
 use clap::Args;
 use clusterluck::control::process::Signals;
 use clusterluck::control::{self, ClientError, Command, Failure};
-use clusterluck::netkernel::host;
 use serde::Serialize;
 
 use super::data::{Collection, DROPPED_EVENTS, Page, ask, events};
@@ -52,7 +51,7 @@ impl Follow {
         let log = stored.collections.iter().find(|collection| collection.field == field);
         let recent = log.map_or(0, |log| log.first + log.len.saturating_sub(RECENT_ENTRIES));
         let from = self.from.unwrap_or(recent);
-        let mut command = control::FollowLog { kind, key, field, from, id: host::random(), wait_ms: 0 };
+        let mut command = control::FollowLog { kind, key, field, from, after: None, wait_ms: 0 };
         let mut polls = Polls::new(session, options);
         until_interrupted(async {
             loop {
@@ -65,7 +64,7 @@ impl Follow {
                     let text = format!("{BAD}{GAP}{BAD:#}; continuing at {}\n", page.next);
                     print(format, &documents::Gap { missed: true, next: page.next }, text)?;
                 }
-                (command.from, command.wait_ms) = (page.next, POLL_MS);
+                (command.after, command.wait_ms) = (page.cursor, POLL_MS);
             }
         })
         .await

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use clusterluck::durable::{Error, Kind, Log, Map, Store, Value};
+use clusterluck::durable::{Error, Follower, Kind, Log, Map, Store, Value};
 use clusterluck::prelude::*;
 use clusterluck::sim::{SECOND, Simulation};
 use proptest::prelude::{Just, Strategy, any, prop, prop_oneof};
@@ -222,6 +222,54 @@ fn a_follower_gets_each_entry_once_through_changes_of_leader_and_is_told_of_a_ga
         let gaps = [Err(Error::Gap { first: 34 }), Ok((34, 34)), Err(Error::Gap { first: 0 }), Ok((0, 99))];
         let wanted: Vec<_> = (0..30).map(|value| Ok((u64::from(value), value))).chain(gaps).collect();
         assert_eq!(*seen.lock().unwrap(), wanted);
+        Ok(())
+    });
+}
+
+/// The next entry that a new follower gets after a cursor, and its own cursor.
+async fn resume(
+    site: &Site,
+    key: &'static str,
+    cursor: Option<String>,
+) -> (Result<(u64, u32), Error>, Option<String>) {
+    site.with(async move |store: Store| {
+        let follower = store.kind::<Shelf>(KIND).follow(key, "log", 0);
+        let mut follower = cursor.as_deref().into_iter().fold(follower, Follower::after);
+        (follower.next().await, follower.cursor())
+    })
+    .await
+}
+
+#[test]
+fn a_follower_that_resumes_at_its_cursor_is_told_that_the_log_was_replaced() {
+    on_shelves(1, build(kind), |site| async move {
+        site.call("a", pushes(10..13)).await?;
+        let (_, cursor) = resume(&site, "a", None).await;
+        assert_eq!(resume(&site, "a", cursor.clone()).await.0, Ok((1, 11)));
+        for (key, cursor) in [("b", cursor.clone()), ("a", Some("1".to_owned()))] {
+            assert!(matches!(resume(&site, key, cursor).await.0, Err(Error::Invalid { .. })));
+        }
+
+        site.call("a", [vec![ReplaceLog], pushes(20..23)].concat()).await?;
+        let (gap, cursor) = resume(&site, "a", cursor).await;
+        assert_eq!(gap, Err(Error::Gap { first: 0 }));
+        assert_eq!(resume(&site, "a", cursor).await.0, Ok((0, 20)));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_follower_that_resumes_in_a_restored_store_is_told_of_a_gap() {
+    static CURSOR: Mutex<Option<String>> = Mutex::new(None);
+    let fill = async |site: Arc<Site>| {
+        site.call("a", pushes(0..3)).await?;
+        let (_, cursor) = resume(&site, "a", None).await;
+        *CURSOR.lock().unwrap() = cursor;
+        Ok(())
+    };
+    through_a_backup((build(kind), build(kind)), 1, fill, async |site| {
+        let cursor = CURSOR.lock().unwrap().clone();
+        assert_eq!(resume(&site, "a", cursor).await.0, Err(Error::Gap { first: 0 }));
         Ok(())
     });
 }
