@@ -190,7 +190,7 @@ impl Waiting {
 static QUEUE: OnceLock<Queue> = OnceLock::new();
 const LOG: &str = "CLUSTERLUCK_LOG";
 /// The crates that log.
-const TARGETS: &str = "clusterluck consensus control durable genserver gossip groups keyed lock netkernel openraft shards storage table";
+const TARGETS: &str = "clusterluck consensus control durable genserver gossip groups keyed lock netkernel openraft shards storage table workflow";
 /// A few thousand lines: enough for a burst, and for a restart of the reader.
 const BYTES_MAX: usize = 1024 * 1024;
 /// A reader that has not taken the last lines by then is not reading at all.
@@ -207,8 +207,14 @@ mod tests {
         for wanted in ["warning", "netkernal=debug", "info,netkernal=debug", "tables=info"] {
             assert!(filter(wanted).is_err(), "{wanted}");
         }
-        for wanted in ["net=debug", "gossip", "netkernel::mesh=trace", "lock[{key}]=info", "info,hyper=warn"]
-        {
+        for wanted in [
+            "net=debug",
+            "workflow",
+            "gossip",
+            "netkernel::mesh=trace",
+            "lock[{key}]=info",
+            "info,hyper=warn",
+        ] {
             assert!(filter(wanted).is_ok(), "{wanted}");
         }
     }

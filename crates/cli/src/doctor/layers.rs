@@ -9,11 +9,12 @@ use crate::render::text::listed;
 use crate::survey::Survey;
 
 /// The codes that only nodes report. A code of a later release is shown as `other`.
-pub(super) const CODES: [&str; 36] = [
+pub(super) const CODES: [&str; 37] = [
     "cannot-open",
     "opening",
     "unresponsive",
     "unused-file",
+    "too-few-members",
     "disk-full",
     "no-leader",
     "voter-absent",

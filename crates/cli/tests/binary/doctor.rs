@@ -1,5 +1,7 @@
 //! `doctor` and `why`, of real nodes.
 
+use std::collections::BTreeSet;
+
 use clusterluck::Cluster;
 use clusterluck::genserver::{Cx, GenServer, HandleCast, Outcome, Routes, Wire};
 use clusterluck::netkernel::Cookie;
@@ -45,10 +47,10 @@ async fn a_healthy_cluster_has_no_findings_and_the_guide_knows_every_check() {
         (&json!(3), &json!([]), &json!([]))
     );
     let guide = read("docs/pages/troubleshooting.md");
-    for code in examined["passed"].as_array().unwrap() {
-        let row = format!("| `{}` |", code.as_str().unwrap());
-        assert!(guide.contains(&row), "the guide has no row {row}");
-    }
+    let rows = guide.lines().take_while(|line| *line != "## Symptoms");
+    let documented: BTreeSet<_> = rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
+    let checked = examined["passed"].as_array().unwrap().iter().map(|code| code.as_str().unwrap());
+    assert_eq!(documented, checked.collect());
     let why = nodes[0].data(&["why", "n2"]).await;
     assert_eq!(
         (&why["says"], &why["seen"][0]["by"]),
