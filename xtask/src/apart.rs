@@ -1,4 +1,4 @@
-//! The other workspaces that the gate checks: the Python package, the crate for OpenTelemetry, and the example projects.
+//! The other workspaces that the gate checks: the Python package, the crate for OpenTelemetry, the example projects and the benchmarks.
 //!
 //! Their features differ from ours, so they build the cluster's crates again. In a folder of their own they can do that while the
 //! first steps of the gate leave a core idle.
@@ -34,9 +34,15 @@ pub(crate) fn build_ahead(root: &Path) -> JoinHandle<()> {
 }
 
 /// As their steps build them, in the order of those steps.
-const BUILDS: [(&str, &str); 4] = [
+const BUILDS: [(&str, &str); 6] = [
     ("examples/chat", "test --locked --no-run"),
     ("python", "clippy --locked -- -D warnings"),
     ("opentelemetry", "clippy --all-targets --locked -- -D warnings"),
     ("opentelemetry", "test --locked --no-run"),
+    ("bench", BENCHMARK_LINTS),
+    ("bench/cluster", BENCHMARK_LINTS),
 ];
+
+/// A benchmark reads the clock and spawns tasks itself. The other exceptions are for files that are older than this check.
+pub(crate) const BENCHMARK_LINTS: &str = "clippy --locked -- -D warnings -A clippy::disallowed_methods \
+    -A clippy::needless_borrow -A clippy::needless_borrows_for_generic_args -A clippy::redundant_closure";

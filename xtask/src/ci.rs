@@ -30,6 +30,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
         Step::new("programs", || released::programs::run(root)),
         Step::new("python", || python::run(root)),
         Step::new("traces", || traces(root)),
+        Step::new("benchmarks", || benchmarks(root)),
         Step::new("deployment", || deployment(root)),
         Step::new("no_std", || no_std::run(root).map(|()| Outcome::Passed)),
         Step::new("licences", || licences(root)),
@@ -76,6 +77,17 @@ fn traces(root: &Path) -> Result<Outcome> {
     let folder = root.join("opentelemetry");
     for words in ["fmt --check", "clippy --all-targets --locked -- -D warnings", "test --locked"] {
         cargo::run(cargo(&folder).args(words.split(' ')).env("CARGO_TARGET_DIR", apart::target(root)))?;
+    }
+    Ok(Outcome::Passed)
+}
+
+/// The guide's figures can be measured again only while their programs compile.
+fn benchmarks(root: &Path) -> Result<Outcome> {
+    for folder in ["bench", "bench/cluster"] {
+        let mut command = cargo(&root.join(folder));
+        cargo::run(
+            command.args(apart::BENCHMARK_LINTS.split(' ')).env("CARGO_TARGET_DIR", apart::target(root)),
+        )?;
     }
     Ok(Outcome::Passed)
 }

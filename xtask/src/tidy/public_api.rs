@@ -16,7 +16,6 @@ const ALLOWED: &[&str] = &[
     "serde",
     "tracing",
     "tokio::io::",
-    "futures_core::",
     // Behind a feature, for users' own laws.
     "proptest",
 ];

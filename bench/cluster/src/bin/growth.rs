@@ -60,6 +60,7 @@ async fn measure(name: &str, count: usize, layer: Layer) -> Result<Figures, Fail
             })
             .await
         }
+        _ => unreachable!("`main` lists no other layer"),
     }
 }
 
