@@ -14,7 +14,7 @@ x-node: &node
   mem_reservation: 512m
   healthcheck:
     # Docker has no HTTP probes. This command gives the same answer as `GET /ready`.
-    test: ["CMD", "clusterluck", "ping", "--ready", "--timeout", "2s"]
+    test: ["CMD", "clusterluck", "ping", "--ready"]
     interval: 10s
     start_period: 5m
 

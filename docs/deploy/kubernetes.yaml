@@ -148,5 +148,5 @@ spec:
         accessModes: ["ReadWriteOnce"]
         resources:
           requests:
-            # A table's file grows in large steps, and keeps the space of deleted keys.
+            # A table's file grows in large steps.
             storage: 10Gi

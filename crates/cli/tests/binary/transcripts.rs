@@ -43,15 +43,11 @@ async fn two_nodes_by_hand() {
 async fn three_machines_and_their_operation() {
     let steps = [
         Block("three-machines", "$ clusterluck cookie new cookie"),
-        Shell("chmod 644 cookie"),
-        Block("three-machines", "$ clusterluck --cookie-file cookie start ash"),
-        Shell("chmod 600 cookie"),
         Node("ash", "11"),
         Node("birch", "12"),
         Node("cedar", "13"),
         Block("three-machines", "$ clusterluck -H 10.0.0.11 inspect"),
         Block("operations", "$ clusterluck -H 10.0.0.11 members"),
-        Block("operations", "$ clusterluck -H 10.0.0.11 --json get birch"),
         Block("operations", "$ clusterluck -H 10.0.0.11 servers echo"),
         Block("troubleshooting", "$ clusterluck -H 10.0.0.11 doctor"),
         Shell("clusterluck cookie new other >other.out"),

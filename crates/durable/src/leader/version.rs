@@ -41,7 +41,7 @@ impl Leader {
             false => format!("these members run release 0.1.2 or hold the version: {}", nodes.join(", ")),
         };
         Error::unavailable(format_args!(
-            "collections, streams and transactions need version 2 of the store, and {obstacle}"
+            "collections, streams, transactions and workflows need version 2 of the store, and {obstacle}"
         ))
     }
 }
