@@ -75,8 +75,8 @@ def test_a_run_is_started_followed_signalled_and_awaited(orders: Workflows[Shipp
     assert [run.start(Order("tea", 2)), run.start({"count": 2, "sku": "tea"})] == [True, False]
     expected = [Progress(0, "pack", "value", 1), Progress(1, "pack", "value", 2), Progress(2, "pack", "ended", None)]
     assert list(islice(run.follow(int), 3)) == expected
-    assert next(late := run.follow(start=1)) == expected[1]
-    assert next(run.follow(after=late.cursor)) == expected[2]
+    assert next(follower := run.follow(start=1)) == expected[1]
+    assert next(run.follow(after=follower.cursor)) == expected[2]
 
     waiting = reached(run, "waiting")
     assert (waiting.label, waiting.ended, waiting.pending["shipped"].sort) == ("packed", None, "wait")
