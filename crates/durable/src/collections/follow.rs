@@ -48,6 +48,8 @@ impl<T: DeserializeOwned> Follower<T> {
     }
 
     /// Its place, as an opaque text for [`after`](Self::after) that is safe in a URL. `None` if its key or its cursor was invalid.
+    ///
+    /// Take it after an entry. Before the first one, and directly after a gap, it has only a number.
     #[must_use]
     pub fn cursor(&self) -> Option<String> {
         Some(cursor::write(&encode(&self.position), &(self.key.as_ref().ok()?, &self.field)))
@@ -63,7 +65,7 @@ impl<T: DeserializeOwned> Follower<T> {
     /// - [`Error::UnreadableState`]: the entry is no `T`. It continues at the next one.
     /// - [`Error::Unavailable`] or [`Error::Overloaded`]. It continues at the same entry.
     ///
-    /// [`Error::Invalid`] if the field is no log, or the cursor is not one of this log.
+    /// [`Error::Invalid`] if the field is no log, or the cursor is malformed or of another key or field.
     pub async fn next(&mut self) -> Result<(u64, T), Error> {
         loop {
             if let Some(value) = self.values.pop_front() {
