@@ -17,10 +17,11 @@ use crate::steps::{self, Outcome, Step};
 pub(crate) struct Release(&'static str);
 
 /// A rolling upgrade starts here.
-pub(crate) const LATEST: Release = Release("6fd11cb1bb0583d8ab94ccb5803c8b3078336ee8");
-const RELEASES: [Release; 3] = [
+pub(crate) const LATEST: Release = Release("d03808137cb84c65602b5fca71b82d576d52290b");
+const RELEASES: [Release; 4] = [
     Release("48ee5b42aeb0f65059df37fcc319b65e4b086cc8"),
     Release("e3d65fad7b7212fe408b27deb54556d079ca39bd"),
+    Release("6fd11cb1bb0583d8ab94ccb5803c8b3078336ee8"),
     LATEST,
 ];
 
