@@ -190,13 +190,13 @@ impl DatabaseFile {
         }
     }
 
-    /// Opens the file a second time, for a scrub.
+    /// Begins a scrub of the file.
     ///
     /// # Errors
     ///
-    /// [`FileError`] if it cannot be opened or read.
+    /// [`FileError`] if the disk cannot read it.
     pub fn scrubber(&self) -> Result<Scrubber, FileError> {
-        Scrubber::open(self.path.clone(), Arc::clone(&self.locked.pages))
+        Scrubber::open(self.path.clone(), &self.locked.file, Arc::clone(&self.locked.pages))
     }
 
     /// Lets the file take space only as pages are written.
@@ -293,7 +293,7 @@ impl DatabaseFile {
         }
         // A sync may have failed in an earlier process.
         let locked = Arc::new(Locked {
-            file,
+            file: file.into(),
             pages: Arc::default(),
             is_cache_suspect: AtomicBool::new(true),
             has_failed_read: AtomicBool::new(false),
@@ -368,7 +368,8 @@ fn temporary_path(path: &Path) -> PathBuf {
 
 #[derive(Debug)]
 struct Locked {
-    file: Box<dyn File>,
+    /// A [`Scrubber`] may share it.
+    file: Arc<dyn File>,
     pages: Arc<Pages>,
     /// Whether the page cache may hold data that is not on the disk and will never be written.
     is_cache_suspect: AtomicBool,
@@ -397,6 +398,12 @@ impl Locked {
             // Any page may have kept its old content.
             self.pages.truncate(0);
         })
+    }
+}
+
+impl Drop for Locked {
+    fn drop(&mut self) {
+        self.file.unlock();
     }
 }
 

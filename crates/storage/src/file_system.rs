@@ -78,6 +78,9 @@ pub(crate) trait File: Send + Sync + Debug {
     /// Takes an exclusive lock until the file is dropped. Returns `false` if another open file has the lock.
     fn try_lock(&self) -> io::Result<bool>;
 
+    /// Releases the lock, if this handle has it.
+    fn unlock(&self);
+
     fn permissions(&self) -> io::Result<Permissions>;
 
     /// Sets mode 0600.

@@ -178,7 +178,8 @@ pub fn try_lock(path: &Path) -> Result<Option<FileLock>, FileError> {
 ///
 /// # Errors
 ///
-/// [`FileError`] if `path` does not exist. On platforms other than Unix the source has the kind `Unsupported`.
+/// [`FileError`] if `path` does not exist. The source has the kind `Unsupported` on platforms other than Unix, and on a file
+/// system that reports no size, such as ramfs.
 pub fn free_space(path: &Path) -> Result<Space, FileError> {
     current().space(path).map_err(failed("measure the volume of", path))
 }

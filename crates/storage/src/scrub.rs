@@ -1,11 +1,11 @@
 //! Reading a database file in small steps, to find rot in pages that nothing else reads.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::database::DatabaseError;
-use crate::error::{FileError, failed};
+use crate::error::{FileError, MEDIUM_ERROR, failed};
 use crate::file_system::{File, Open, current};
 use crate::files::fill;
 use crate::pages::{Hash, PAGE_BYTES, Pages, UNKNOWN, offset_of};
@@ -16,24 +16,26 @@ use crate::pages::{Hash, PAGE_BYTES, Pages, UNKNOWN, offset_of};
 #[derive(Debug)]
 pub struct Scrubber {
     path: PathBuf,
-    file: Box<dyn File>,
+    file: Arc<dyn File>,
     pages: Arc<Pages>,
     next_page: usize,
 }
 
 impl Scrubber {
-    pub(crate) fn open(path: PathBuf, pages: Arc<Pages>) -> Result<Self, FileError> {
+    pub(crate) fn open(path: PathBuf, locked: &Arc<dyn File>, pages: Arc<Pages>) -> Result<Self, FileError> {
         let uncached = current().open(&path, Open::Uncached).and_then(|file| {
             // Some file systems accept the flag, and then reject the reads.
             file.read_at(0, &mut aligned(&mut vec![0; STEP_BYTES + PAGE_BYTES])[..PAGE_BYTES]).map(|_| file)
         });
         let file = match uncached {
-            Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => {
-                current().open(&path, Open::Read)
+            Ok(file) => file.into(),
+            Err(error) if error.raw_os_error() == Some(MEDIUM_ERROR) => {
+                return Err(failed("open", &path)(error));
             }
-            opened => opened,
+            // Windows and SMB let only the handle that has the lock read the file.
+            Err(_) => Arc::clone(locked),
         };
-        Ok(Self { file: file.map_err(failed("open", &path))?, path, pages, next_page: 0 })
+        Ok(Self { path, file, pages, next_page: 0 })
     }
 
     /// Reads at most 512 KiB, and returns the number of bytes verified. `None` ends a pass, and the next step begins another.

@@ -98,6 +98,7 @@ pub(super) struct State {
     failing_from: Option<u64>,
     capacity_bytes: Option<u64>,
     sync_mode: SyncMode,
+    pub(super) has_mandatory_locks: bool,
     observer: Option<Arc<Observer>>,
     /// The volume before each step, while a [`Recording`] is in progress.
     pub(super) recorded: Option<Vec<Volume>>,
@@ -147,6 +148,11 @@ impl Disk {
     /// Sets how all later syncs behave.
     pub fn set_sync_mode(&self, mode: SyncMode) {
         self.state().sync_mode = mode;
+    }
+
+    /// Sets whether a locked file can be read only through the handle that has the lock, as on Windows and on SMB shares.
+    pub fn set_mandatory_locks(&self, is_mandatory: bool) {
+        self.state().has_mandatory_locks = is_mandatory;
     }
 
     /// Cuts off all mounts and deletes everything, as if the disk were replaced. Faults and the observer stay set.
@@ -213,6 +219,7 @@ impl Disk {
             mounts: BTreeSet::new(),
             last_mount: 0,
             steps: 0,
+            has_mandatory_locks: false,
             power_loss_at: None,
             failing_from: None,
             capacity_bytes: None,

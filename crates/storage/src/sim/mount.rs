@@ -132,6 +132,9 @@ impl File for SimulatedFile {
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let mut state = self.mount.access()?;
+        if state.has_mandatory_locks && state.volume.is_locked_by_another(self.handle) {
+            return Err(ErrorKind::ResourceBusy.into());
+        }
         let (content, start) = (state.volume.content(self.handle), position(offset)?);
         let rest = content.bytes().get(start..).unwrap_or_default();
         let len = rest.len().min(buffer.len());
@@ -169,6 +172,10 @@ impl File for SimulatedFile {
 
     fn try_lock(&self) -> io::Result<bool> {
         Ok(self.mount.access()?.volume.try_lock(self.handle))
+    }
+
+    fn unlock(&self) {
+        self.mount.disk.state().volume.unlock(self.handle);
     }
 
     fn permissions(&self) -> io::Result<Permissions> {

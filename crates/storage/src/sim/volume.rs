@@ -86,13 +86,18 @@ impl Volume {
     }
 
     pub(super) fn try_lock(&mut self, id: HandleId) -> bool {
-        let inode = self.handles[&id].inode;
-        let is_taken = self
-            .handles
-            .iter()
-            .any(|(other, handle)| *other != id && handle.inode == inode && handle.has_lock);
+        let is_taken = self.is_locked_by_another(id);
         self.handles.entry(id).and_modify(|handle| handle.has_lock = !is_taken);
         !is_taken
+    }
+
+    pub(super) fn unlock(&mut self, id: HandleId) {
+        self.handles.entry(id).and_modify(|handle| handle.has_lock = false);
+    }
+
+    pub(super) fn is_locked_by_another(&self, id: HandleId) -> bool {
+        let inode = self.handles[&id].inode;
+        self.handles.iter().any(|(other, handle)| *other != id && handle.inode == inode && handle.has_lock)
     }
 
     pub(super) fn content(&mut self, id: HandleId) -> &mut Content {

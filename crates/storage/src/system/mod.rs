@@ -131,6 +131,10 @@ impl File for SystemFile {
         lock_outcome(self.file.try_lock(), &self.path)
     }
 
+    fn unlock(&self) {
+        drop(self.file.unlock());
+    }
+
     fn permissions(&self) -> io::Result<Permissions> {
         Ok(platform::permissions(&self.file.metadata()?))
     }
@@ -143,7 +147,7 @@ impl File for SystemFile {
 impl Drop for SystemFile {
     /// Closing is not enough to release a lock: a child process shares all open files between `fork` and `exec`.
     fn drop(&mut self) {
-        drop(self.file.unlock());
+        self.unlock();
     }
 }
 

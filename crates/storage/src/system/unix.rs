@@ -51,6 +51,9 @@ pub(super) fn sync_dir(path: &Path) -> io::Result<()> {
 
 pub(super) fn space(path: &Path) -> io::Result<Space> {
     let volume = rustix::fs::statvfs(path)?;
+    if volume.f_blocks == 0 || volume.f_frsize == 0 {
+        return Err(io::Error::new(io::ErrorKind::Unsupported, "the file system reports no size"));
+    }
     Ok(Space {
         available_bytes: volume.f_bavail.saturating_mul(volume.f_frsize),
         total_bytes: volume.f_blocks.saturating_mul(volume.f_frsize),

@@ -240,6 +240,22 @@ fn an_unreadable_sector_fails_the_next_open_and_its_scrub_only_if_the_page_is_in
 }
 
 #[test]
+fn the_scrub_works_where_locks_are_mandatory_and_does_not_keep_the_lock() {
+    let disk = Disk::new(1);
+    disk.set_mandatory_locks(true);
+    let _process = disk.mount().enter();
+    let (file, database) = with_free_pages(&disk);
+    storage::read(Path::new(PATH)).expect_err("the lock excludes a second handle");
+    assert_eq!(scrub(&file).unwrap(), file.verified_bytes());
+
+    let _outlives_the_database = file.scrubber().unwrap();
+    drop((file, database));
+    let (file, _database) = open(&disk).unwrap();
+    disk.corrupt(Path::new(PATH), |bytes| rot(bytes, 7)).unwrap();
+    assert!(scrub(&file).unwrap_err().changed_page().is_some());
+}
+
+#[test]
 fn the_scrub_reads_a_real_file() {
     let directory = tempfile::tempdir().unwrap();
     let (file, database) = open_at(&directory.path().join(PATH)).unwrap();

@@ -77,3 +77,11 @@ fn free_space_is_part_of_the_volume() {
     assert!(0 < space.available_bytes && space.available_bytes <= space.total_bytes, "{space:?}");
     storage::free_space(&directory.path().join("missing")).unwrap_err();
 }
+
+/// `/proc` reports no blocks, like ramfs and many FUSE file systems.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_volume_that_reports_no_size_is_not_taken_for_full() {
+    let error = storage::free_space("/proc".as_ref()).unwrap_err();
+    assert_eq!(error.source.kind(), std::io::ErrorKind::Unsupported);
+}
