@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use openraft::impls::ProgressResponder;
 use openraft::metrics::RaftServerMetrics;
 use openraft::raft::TransferLeaderRequest;
 use openraft::{ChangeMembers, LinearizerOption, Precondition, RaftMetrics, ReadPolicy, ServerState};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::network::{Network, answer};
 use super::plausible;
@@ -39,6 +39,10 @@ pub(crate) struct Driver {
     /// The number of the last term in which this replica began a hand-over. Elected terms start at 1.
     handed_over: AtomicU64,
     storage_in_use: watch::Receiver<()>,
+    /// Ends the appends that still await a response.
+    shut_down: watch::Sender<bool>,
+    started: Instant,
+    has_heard_leader: AtomicBool,
 }
 
 impl Driver {
@@ -55,11 +59,13 @@ impl Driver {
             let stored =
                 machine.stored().await.map_err(Error::stopped)?.and_then(|stored| stored.applied.position);
             log.reconcile(machine.applied().position.max(stored)).await.map_err(Error::stopped)?;
+            let (shut_down, is_shut_down) = watch::channel(false);
             let network = Network {
                 outages: transport.outages(),
                 transport,
                 timeout: config.request_timeout,
                 commits: Arc::default(),
+                is_shut_down,
             };
             let store = MachineStore::new(machine.clone(), in_use);
             let raft = Raft::new(id.0, Arc::new(settings(&config)), network, log, store)
@@ -77,6 +83,9 @@ impl Driver {
                 server,
                 handed_over: AtomicU64::new(0),
                 storage_in_use,
+                shut_down,
+                started: Instant::now(),
+                has_heard_leader: AtomicBool::new(false),
             })
         })
     }
@@ -193,8 +202,11 @@ impl Driver {
     }
 
     pub(crate) fn campaign(&self) -> BoxFuture<'_, ()> {
-        // Triggers fail only on a stopped replica, which `status` reports.
-        quiet(async { drop(self.raft.trigger().elect(true).await) })
+        quiet(async {
+            self.end_restored_lease().await;
+            // Triggers fail only on a stopped replica, which `status` reports.
+            drop(self.raft.trigger().elect(true).await);
+        })
     }
 
     pub(crate) fn suspect_leader(&self) -> BoxFuture<'_, ()> {
@@ -271,6 +283,11 @@ impl Driver {
             if !self.is_plausible(&request) {
                 return Err(Error::invalid("no replica can have sent this request"));
             }
+            match request {
+                Request::Append { .. } => self.has_heard_leader.store(true, Ordering::Relaxed),
+                Request::PreVote { .. } | Request::Vote { .. } => self.end_restored_lease().await,
+                Request::HandOver { .. } => {}
+            }
             answer(&self.raft, request).await
         })
     }
@@ -297,6 +314,7 @@ impl Driver {
         quiet(async {
             // A panic of openraft's task shows in `status`.
             drop(self.raft.shutdown().await);
+            self.shut_down.send_replace(true);
             // Nothing is ever sent, so this waits for the channel to close.
             let _closed = self.storage_in_use.clone().changed().await;
         })
@@ -304,6 +322,15 @@ impl Driver {
 
     pub(crate) fn pressure(&self) -> Pressure {
         self.machine.pressure()
+    }
+
+    /// At its start openraft gives the stored leader a lease, for reads that rely on one. Here that would only delay an election.
+    ///
+    /// It is ended only for an election, because a suspected leader gets no further lease in its term.
+    async fn end_restored_lease(&self) {
+        if !self.has_heard_leader.load(Ordering::Relaxed) && self.started.elapsed() <= self.config.lease {
+            self.suspect_leader().await;
+        }
     }
 
     fn is_plausible(&self, request: &Request) -> bool {

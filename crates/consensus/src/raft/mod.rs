@@ -61,7 +61,7 @@ fn settings(config: &Config) -> openraft::Config {
         enable_heartbeat: false,
         enable_elect: false,
         enable_pre_vote: Some(true),
-        // A restored leader would serve from a state that it has not replayed yet.
+        // Otherwise a former leader campaigns at its start, without a pre-vote, and even if its log is in doubt.
         enable_leader_restore: Some(false),
         // With the timers off, the maximum is the lease. The other two only have to be smaller.
         election_timeout_max: lease_ms,

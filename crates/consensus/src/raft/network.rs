@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
-use netkernel::{NodeId, host};
+use netkernel::NodeId;
+use netkernel::host::{self, watch};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{Backoff, RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{EntryOf, SnapshotOf, VoteOf};
@@ -57,6 +58,7 @@ pub(crate) struct Network {
     pub(crate) timeout: Duration,
     pub(crate) outages: Outages,
     pub(crate) commits: Arc<Commits>,
+    pub(crate) is_shut_down: watch::Receiver<bool>,
 }
 
 /// What the appends to any replica have reported as committed.
@@ -108,22 +110,30 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         append: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let previous = append.prev_log_id.map(Position::from_raft);
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let last = append.last_log_id();
         let request = Request::Append {
             vote: Vote::from_raft(append.vote),
-            previous,
+            previous: append.prev_log_id.map(Position::from_raft),
             entries: append.entries.into_iter().map(Entry::from_raft).collect(),
             committed: append.leader_commit.map(Position::from_raft),
         };
-        match self.send(request).await? {
-            Response::Appended => Ok(AppendEntriesResponse::Success),
-            Response::Conflict if previous.is_some() => Ok(AppendEntriesResponse::Conflict),
-            Response::Higher(mut vote) => {
+        // openraft awaits this response even after it has stopped, and keeps the log open meanwhile.
+        let mut is_shut_down = self.network.is_shut_down.clone();
+        let response = host::select! {
+            biased;
+            response = self.send(request) => response?,
+            _ = is_shut_down.wait_for(|is| *is) => return Err(unreachable("the replica has stopped").into()),
+        };
+        match (response, append.prev_log_id) {
+            (Response::Appended, _) => Ok(Ok(last)),
+            // Without a hint, the leader finds the last common entry by a binary search.
+            (Response::Conflict, Some(log_id)) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
+            (Response::Higher(mut vote), _) => {
                 if !vote.committed {
                     vote.term = vote.term.adoptable_by(ReplicaId(append.vote.leader_id.node_id));
                 }
-                Ok(AppendEntriesResponse::HigherVote(vote.into_raft()))
+                Ok(Err(AppendError::HigherVote(vote.into_raft())))
             }
             _ => Err(unreachable("unexpected response to an append").into()),
         }
@@ -133,10 +143,7 @@ impl RaftNetworkV2<Types> for Peer {
         &'s mut self,
         appends: S,
         option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
-    >
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
@@ -150,7 +157,7 @@ impl RaftNetworkV2<Types> for Peer {
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let (vote, last) = (Vote::from_raft(request.vote), request.last_log_id.map(Position::from_raft));
-        self.poll(Request::Vote { vote, last, hand_over: request.leadership_transfer }).await
+        self.poll(Request::Vote { vote, last, hand_over: request.leadership_transfer_from.is_some() }).await
     }
 
     async fn pre_vote(
@@ -267,13 +274,12 @@ pub(crate) async fn answer(raft: &Raft, request: Request) -> Result<Response, Er
                 entries: entries.map_err(Error::invalid)?,
                 leader_commit: committed.map(Position::into_raft),
             };
+            let last = append.last_log_id();
             Ok(match raft.append_entries(append).await.map_err(Error::stopped)? {
-                AppendEntriesResponse::Success => Response::Appended,
+                Ok(appended) if appended == last => Response::Appended,
                 // openraft never appends a part. If it did, a conflict would make the leader send the entries again.
-                AppendEntriesResponse::Conflict | AppendEntriesResponse::PartialSuccess(_) => {
-                    Response::Conflict
-                }
-                AppendEntriesResponse::HigherVote(vote) => Response::Higher(Vote::from_raft(vote)),
+                Ok(_) | Err(AppendError::Conflict { .. }) => Response::Conflict,
+                Err(AppendError::HigherVote(vote)) => Response::Higher(Vote::from_raft(vote)),
             })
         }
         Request::Vote { vote, .. } if vote.committed => {
@@ -281,7 +287,12 @@ pub(crate) async fn answer(raft: &Raft, request: Request) -> Result<Response, Er
         }
         Request::Vote { vote, last, hand_over } => {
             let mut request = VoteRequest::new(vote.into_raft(), last.map(Position::into_raft));
-            request.leadership_transfer = hand_over;
+            if hand_over {
+                // openraft wants the vote of the leader that hands over, to protect reads that rely on a later leader's lease. No read
+                // here relies on a lease, so the message has only a flag, which overrides the lease of any leader.
+                let followed = raft.with_raft_state(|state| *state.vote_ref()).await;
+                request.leadership_transfer_from = Some(followed.map_err(Error::stopped)?);
+            }
             raft.vote(request).await.map(voted).map_err(Error::stopped)
         }
         Request::PreVote { vote, last } => {

@@ -44,10 +44,8 @@ impl AsyncRuntime for Runtime {
         Tokio::sleep_until(deadline)
     }
 
-    /// openraft gives votes and heartbeats less time than the lease, so one slow disk write would fail every election. The
-    /// network adapter applies the configured timeout instead, and this one is only a backstop.
     fn timeout<R, F: Future<Output = R> + OptionalSend>(within: Duration, future: F) -> Self::Timeout<R, F> {
-        Tokio::timeout(within.max(TIMEOUT_MIN), future)
+        Tokio::timeout(within, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
@@ -137,5 +135,3 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<HostWatch, T> for watch::Rece
         Self::borrow_and_update(self)
     }
 }
-
-const TIMEOUT_MIN: Duration = Duration::from_secs(10);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use consensus::{Error, Role};
-use tokio::time::sleep;
+use consensus::{Error, Request, Response, Role, Term, Vote};
+use tokio::time::{Instant, sleep};
 
 use crate::group::{A, B, C, D, Group, node, settle};
 
@@ -108,4 +108,59 @@ async fn empty_replicas_found_a_group_once() {
     settle().await;
     group.write(A, "one").await;
     assert!(matches!(group.replica(B).found(voters.into()).await, Err(Error::Invalid(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_missed_the_hand_over_disregards_the_lease_only_for_the_successor() {
+    for voter in [A, C] {
+        let group = Group::led_by_first(&[A, B, C]).await;
+        let last = group.write(A, "one").await;
+        let vote = Vote { term: Term { number: last.term.number + 1, leader: B }, committed: false };
+        for hand_over in [false, true] {
+            let request = Request::Vote { vote, last: Some(last), hand_over };
+            let response = group.replica(voter).handle(request).await.unwrap();
+            assert!(
+                matches!(response, Response::Voted { granted, .. } if granted == hand_over),
+                "{response:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_follower_votes_and_campaigns_at_once() {
+    for restarted in [B, C] {
+        let group = Group::led_by_first(&[A, B, C]).await;
+        group.network().cut.insert(A);
+        settle().await;
+        group.restart(restarted).await;
+        sleep(Duration::from_millis(1)).await;
+        group.replica(B).campaign().await;
+        sleep(Duration::from_millis(30)).await;
+        assert!(group.replica(B).leading().is_some(), "{restarted} has restarted");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_shuts_down_without_waiting_for_a_silent_follower() {
+    let group = Group::led_by_first(&[A, B, C]).await;
+    group.network().cut.insert(C);
+    group.write(A, "one").await;
+    let started = Instant::now();
+    group.replica(A).shutdown().await;
+    assert!(started.elapsed() < Duration::from_millis(100), "{:?}", started.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_follower_that_has_heard_its_leader_rejects_candidates() {
+    let group = Group::led_by_first(&[A, B, C]).await;
+    let term = group.replica(A).leading().unwrap();
+    group.restart(B).await;
+    group.network().cut.insert(C);
+    group.replica(A).confirm(term).await.unwrap();
+    sleep(Duration::from_millis(10)).await;
+    group.network().cut.clear();
+    group.replica(C).campaign().await;
+    settle().await;
+    assert_eq!(group.replica(A).leading(), Some(term));
 }
