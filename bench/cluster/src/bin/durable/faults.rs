@@ -9,23 +9,63 @@ use clusterluck_bench_cluster::nodes::Nodes;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use crate::KEYS;
 use crate::store::Store;
+use crate::{KEYS, Options, SHARDS};
+
+/// Each round has a new store. The builds take turns.
+pub async fn in_rounds(options: &Options) -> Result<(), Failure> {
+    let mut builds = vec![("this build", std::env::current_exe()?, Vec::new())];
+    builds.extend(options.released.clone().map(|program| ("the release", program, Vec::new())));
+    for _ in 0..options.rounds {
+        for (_, program, rounds) in &mut builds {
+            rounds
+                .push(kill_and_restart(&mut Store::start_program(program.clone(), 3, SHARDS).await?).await?);
+        }
+    }
+    for (name, _, rounds) in builds {
+        println!("{name}:");
+        print_medians(&rounds);
+    }
+    Ok(())
+}
 
 pub async fn restarts(store: &mut Store) -> Result<(), Failure> {
+    print_medians(&[kill_and_restart(store).await?]);
+    Ok(())
+}
+
+struct Outages {
+    slowest_in_kill: Duration,
+    ready_after: Duration,
+    slowest_in_rolling_restart: Duration,
+}
+
+async fn kill_and_restart(store: &mut Store) -> Result<Outages, Failure> {
     let killed = slowest_call_during(store, async |nodes| {
         nodes.processes[2].kill();
         sleep(ROUND).await;
         Ok(())
     });
-    println!("a node is killed: the slowest call takes {:.0?}", killed.await?);
+    let slowest_in_kill = killed.await?;
     store.nodes.stop(2)?;
-    println!("  it is ready {:.1?} after its restart", store.nodes.restart(2)?);
+    let ready_after = store.nodes.restart(2)?;
     let restarted = slowest_call_during(store, async |nodes| {
         (0..3).try_for_each(|index| nodes.stop(index).and_then(|()| nodes.restart(index)).map(drop))
     });
-    println!("a rolling restart: no call fails, and the slowest takes {:.0?}", restarted.await?);
-    Ok(())
+    Ok(Outages { slowest_in_kill, ready_after, slowest_in_rolling_restart: restarted.await? })
+}
+
+fn print_medians(rounds: &[Outages]) {
+    let print = |title: &str, figure: fn(&Outages) -> Duration| {
+        let mut times: Vec<u128> = rounds.iter().map(|round| figure(round).as_millis()).collect();
+        times.sort_unstable();
+        println!("{title} {} ms, the median of {times:?}", times[times.len() / 2]);
+    };
+    print("a node is killed: the slowest call takes", |round| round.slowest_in_kill);
+    print("  after its restart it is ready in", |round| round.ready_after);
+    print("a rolling restart: no call fails, and the slowest takes", |round| {
+        round.slowest_in_rolling_restart
+    });
 }
 
 pub async fn empty_disks(store: &mut Store) -> Result<(), Failure> {

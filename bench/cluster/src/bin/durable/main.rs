@@ -1,7 +1,7 @@
 //! Measures durable servers: `cargo xtask bench durable [ROW]... [--rounds N] [--seconds S] [--released]`.
 //!
 //! Each node runs in a process of its own, and a client in this process calls them. A figure is that of the median round. There are
-//! 3 rounds of 2 s by default. `--released` adds the nodes of the latest release to the rows that have etcd.
+//! 3 rounds of 2 s by default. `--released` adds the nodes of the latest release to `faults` and to the rows that have etcd.
 //!
 //! | row | measures |
 //! |---|---|
@@ -58,7 +58,7 @@ async fn main() -> Result<(), Failure> {
         match row.as_str() {
             "state" => scale::large_state(&options).await?,
             "idle" => Store::start(3, SHARDS).await?.idle().await,
-            "faults" => faults::restarts(&mut Store::start(3, SHARDS).await?).await?,
+            "faults" => faults::in_rounds(&options).await?,
             "million" => drop(scale::many_keys(&options, &[1_000_000]).await?),
             "ten-million" => drop(scale::many_keys(&options, &[1_000_000, 10_000_000]).await?),
             "nodes" => scale::many_nodes(&options).await?,
