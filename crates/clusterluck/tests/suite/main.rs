@@ -16,6 +16,8 @@ mod cut_link;
 mod dns;
 #[cfg(all(feature = "durable", feature = "sim"))]
 mod durable;
+#[cfg(all(feature = "sim", feature = "workflow"))]
+mod golden_store;
 mod groups;
 #[cfg(all(feature = "locks", feature = "sim", feature = "table"))]
 mod guarantees;
