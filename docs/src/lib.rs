@@ -125,3 +125,16 @@ mod security {}
 #[cfg(doctest)]
 #[doc = include_str!("../pages/from-the-original.md")]
 mod from_the_original {}
+
+// These READMEs show the umbrella, on which their own crates cannot depend.
+#[cfg(doctest)]
+#[doc = include_str!("../../crates/keyed/README.md")]
+mod keyed_readme {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../../crates/lock/README.md")]
+mod lock_readme {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../../crates/table/README.md")]
+mod table_readme {}

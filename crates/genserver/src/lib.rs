@@ -76,9 +76,7 @@
 //! # }
 //! ```
 //!
-//! The [examples] show deferred replies, a supervised pool, a monitor that reacts to a node's death, and message versioning.
-//!
-//! [examples]: https://docs.rs/crate/clusterluck-genserver/latest/source/examples/
+//! The programs in this crate's folder `examples` show deferred replies, a supervised pool, a monitor that reacts to a node's death, and message versioning.
 //!
 //! # Guarantees
 //!

@@ -5,7 +5,7 @@
 //! - [`relay`] carries calls through a third member while the link to their node is cut.
 //! - [`DownMembers`] fails calls early if their node is down.
 //!
-//! The [design of `clusterluck`](https://docs.rs/clusterluck/latest/clusterluck/design/index.html) gives the rationale, under "Nodes"
+//! The page `clusterluck::design` gives the rationale, under "Nodes"
 //! and "A broken link".
 
 #![expect(missing_debug_implementations, reason = "no user holds these types")]

@@ -40,7 +40,7 @@ pub use self::wait::{PATIENCE, poll_pause, until};
 ///
 /// # Panics
 ///
-/// If `CI_TEST_ALL` is set, as it is by `.ci/run`.
+/// If `CI_TEST_ALL` is set, as it is by `cargo xtask ci`.
 pub fn not_tested(test: &str, needs: &str) {
     assert!(std::env::var_os("CI_TEST_ALL").is_none(), "{test} needs {needs}, and CI_TEST_ALL is set");
     // The test harness would capture `eprintln!`, and show nothing of a test that passes.
