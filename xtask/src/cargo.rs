@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
+use cargo_metadata::{MetadataCommand, Package};
 
 /// The workspace's root, wherever it was called from.
 pub(crate) fn root() -> Result<PathBuf> {
@@ -18,7 +19,12 @@ pub(crate) fn root() -> Result<PathBuf> {
 /// It does not inherit what `cargo run` said of this program's own package. Build scripts read these variables, so `cargo test`
 /// typed by hand and `cargo xtask ci` would each build anew what the other had built.
 pub(crate) fn cargo(root: &Path) -> Command {
-    let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo_at(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()), root)
+}
+
+/// Like [`cargo`], for the cargo of another toolchain.
+pub(crate) fn cargo_at(program: impl AsRef<OsStr>, root: &Path) -> Command {
+    let mut command = Command::new(program);
     for (name, _) in env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -36,10 +42,23 @@ pub(crate) fn nightly(root: &Path) -> Command {
     command
 }
 
-/// A program that `.ci/run` installs, or else the user's own.
+/// A program that `.ci/install` installs, or else the user's own.
 pub(crate) fn tool(root: &Path, name: &str) -> PathBuf {
     let installed = root.join("target/tools/bin").join(name);
     if installed.is_file() { installed } else { name.into() }
+}
+
+/// The packages of a workspace that a release publishes.
+pub(crate) fn published(workspace: &Path) -> Result<Vec<Package>> {
+    let mut packages =
+        MetadataCommand::new().current_dir(workspace).no_deps().exec().context("asking cargo")?.packages;
+    packages.retain(|package| package.publish.as_ref().is_none_or(|to| !to.is_empty()));
+    Ok(packages)
+}
+
+/// The arguments that select these packages.
+pub(crate) fn selecting(packages: &[Package]) -> impl Iterator<Item = &str> {
+    packages.iter().flat_map(|package| ["-p", package.name.as_str()])
 }
 
 /// Shows a command, runs it, and fails if it does.

@@ -8,15 +8,17 @@ use anyhow::Result;
 use crate::apart;
 use crate::cargo::{self, cargo};
 use crate::examples;
+use crate::matrix;
 use crate::no_std;
+use crate::projects;
 use crate::python;
 use crate::released;
-use crate::steps::{self, Outcome, Step};
+use crate::steps::{self, Outcome, Scope, Step};
 use crate::tidy;
 
-pub(crate) fn run(root: &Path) -> Result<()> {
+pub(crate) fn run(root: &Path, allows_skips: bool) -> Result<()> {
     let building = apart::build_ahead(root);
-    let steps = vec![
+    let mut steps = vec![
         Step::new("format", || call(root, "fmt --all --check")),
         Step::new("lints", || {
             call(root, "clippy --workspace --all-targets --all-features --locked -- -D warnings")
@@ -24,8 +26,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
         Step::new("docs", || docs(root)),
         Step::new("tidy", || tidy::run(root).map(|()| Outcome::Passed)),
         Step::new("guide", || guide(root)),
-        // The README's command. One failure hides no other here either.
-        Step::new("tests", || call(root, "test --workspace --no-fail-fast")),
+        Step::new("tests", || tests(root, allows_skips)),
         Step::new("examples", || examples::run(root)),
         Step::new("programs", || released::programs::run(root)),
         Step::new("python", || python::run(root)),
@@ -34,15 +35,11 @@ pub(crate) fn run(root: &Path) -> Result<()> {
         Step::new("deployment", || deployment(root)),
         Step::new("no_std", || no_std::run(root).map(|()| Outcome::Passed)),
         Step::new("licences", || licences(root)),
-        Step::new("api", || released::api::run(root)),
-        Step::new("package", || {
-            // Not built again from the packages: cargo keeps by version what it has unpacked of a local registry, so a
-            // second run would build today's crates against yesterday's.
-            let words = "package --workspace --exclude xtask --exclude clusterluck-guide --exclude clusterluck-testkit --exclude shop --no-verify --allow-dirty --locked --quiet";
-            call(root, words)
-        }),
+        Step::new("actions", || actions(root)),
+        Step::new("projects", || projects::run(root, Scope::Gate).map(|()| Outcome::Passed)),
     ];
-    let outcome = steps::run(steps);
+    steps.extend(matrix::steps(root, Scope::Gate));
+    let outcome = steps::run_with(steps, allows_skips);
     building.join().expect("it only waits for commands");
     outcome
 }
@@ -57,17 +54,27 @@ fn run_command(command: &mut Command) -> Result<Outcome> {
     Ok(Outcome::Passed)
 }
 
+/// The README's command. One failure hides no other here either.
+fn tests(root: &Path, allows_skips: bool) -> Result<Outcome> {
+    let mut command = cargo(root);
+    if !allows_skips {
+        // Otherwise a test that lacks network namespaces or a browser says so, and passes.
+        command.env("CI_TEST_ALL", "1");
+    }
+    run_command(command.args(["test", "--workspace", "--no-fail-fast"]))
+}
+
 fn docs(root: &Path) -> Result<Outcome> {
     let words = "doc --workspace --no-deps --all-features --locked";
     run_command(cargo(root).args(words.split(' ')).env("RUSTDOCFLAGS", "-D warnings"))
 }
 
-/// The book, of the pages that `tidy` has checked and `tests` compiles. mdBook takes minutes to build, so `.ci/run` installs
+/// The book, of the pages that `tidy` has checked and `tests` compiles. mdBook takes minutes to build, so `.ci/install` installs
 /// it, and elsewhere it is used where it is.
 fn guide(root: &Path) -> Result<Outcome> {
     let mdbook = cargo::tool(root, "mdbook");
     if !cargo::succeeds(Command::new(&mdbook).arg("--version")) {
-        return Ok(Outcome::Skipped("no mdbook here (`.ci/run` installs it)"));
+        return Ok(Outcome::Skipped("no mdbook here (`.ci/install` installs it)"));
     }
     run_command(Command::new(mdbook).current_dir(root).args(["build", "docs"]))
 }
@@ -102,7 +109,7 @@ fn deployment(root: &Path) -> Result<Outcome> {
         ("promtool".into(), "test rules alerts.test.yaml"),
     ];
     if !checks.iter().all(|(program, _)| cargo::succeeds(Command::new(program).arg("--help"))) {
-        return Ok(Outcome::Skipped("a validator is missing here (`.ci/run` installs them)"));
+        return Ok(Outcome::Skipped("a validator is missing here (`.ci/install` installs them)"));
     }
     for (program, words) in checks {
         cargo::run(Command::new(program).current_dir(root.join("docs/deploy")).args(words.split(' ')))?;
@@ -118,4 +125,13 @@ fn licences(root: &Path) -> Result<Outcome> {
     }
     let words = ["--log-level", "error", "check", "licenses", "bans", "sources"];
     run_command(Command::new(deny).current_dir(root).args(words))
+}
+
+/// The workflow file of GitHub Actions.
+fn actions(root: &Path) -> Result<Outcome> {
+    let actionlint = cargo::tool(root, "actionlint");
+    if !cargo::succeeds(Command::new(&actionlint).arg("--version")) {
+        return Ok(Outcome::Skipped("no actionlint here (`.ci/install` installs it with micromamba)"));
+    }
+    run_command(Command::new(actionlint).current_dir(root))
 }

@@ -2,12 +2,16 @@
 
 mod apart;
 mod bench;
+mod book;
 mod cargo;
 mod ci;
 mod deep;
 mod examples;
+mod matrix;
 mod no_std;
+mod projects;
 mod python;
+mod release;
 mod released;
 mod sim;
 mod steps;
@@ -17,6 +21,8 @@ mod tidy;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+
+use crate::steps::Scope;
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Automation of the clusterluck workspace")]
@@ -28,7 +34,27 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// The whole gate: formatting, lints, documentation, house rules, tests, packaging
-    Ci,
+    Ci {
+        /// Pass although this machine lacks the tools of some checks
+        #[arg(long)]
+        allow_skips: bool,
+    },
+    /// A dry run of a release: the checks that take too long for the gate. Nothing is published
+    Release,
+    /// Build the READMEs' programs as new projects from the packaged crates, and install the command line
+    Projects {
+        /// Those of every crate and of the tutorial, as for a release
+        #[arg(long)]
+        all: bool,
+    },
+    /// Type-check with the oldest supported Rust: the workspace, each feature alone, Windows and macOS
+    Matrix,
+    /// The guide's preprocessor, which mdBook runs
+    #[command(hide = true)]
+    BookLinks {
+        /// `supports <renderer>`, or nothing
+        question: Vec<String>,
+    },
     /// The house rules alone
     Tidy,
     /// Whether the crates' own messages are what `wire.lock` says
@@ -67,7 +93,13 @@ fn main() -> ExitCode {
 fn run(command: Command) -> anyhow::Result<()> {
     let root = cargo::root()?;
     match command {
-        Command::Ci => ci::run(&root),
+        Command::Ci { allow_skips } => ci::run(&root, allow_skips),
+        Command::Release => release::run(&root),
+        Command::Projects { all: false } => projects::run(&root, Scope::Gate),
+        Command::Projects { all: true } => projects::run(&root, Scope::Release),
+        Command::Matrix => steps::run(matrix::steps(&root, Scope::Release)),
+        Command::BookLinks { question } if question.is_empty() => book::preprocess(),
+        Command::BookLinks { .. } => Ok(()),
         Command::Tidy => tidy::run(&root),
         Command::Wire { update } => tidy::wire(&root, update),
         Command::NoStd => no_std::run(&root),

@@ -9,7 +9,7 @@ use crate::apart;
 use crate::cargo::{self, cargo};
 use crate::steps::Outcome;
 
-/// Builds a wheel and tests it where `.ci/run` has put it. It is built as the tests of the workspace are: an optimised one
+/// Builds a wheel and tests it where `.ci/install` has put it. It is built as the tests of the workspace are: an optimised one
 /// takes minutes.
 pub(crate) fn run(root: &Path) -> Result<Outcome> {
     let python = root.join("target/python/bin/python");
@@ -20,7 +20,17 @@ pub(crate) fn run(root: &Path) -> Result<Outcome> {
         command
     };
     if !cargo::succeeds(&mut call("", "maturin --version")) {
-        return Ok(Outcome::Skipped("no Python environment here (`.ci/run` makes one)"));
+        return Ok(Outcome::Skipped("no Python environment here (`.ci/install` makes one)"));
+    }
+    // pytest would skip the tests that need these.
+    if !["clusterluck", "examples/beside-python"]
+        .iter()
+        .all(|name| root.join("target/debug").join(name).exists())
+    {
+        return Ok(Outcome::Skipped("the Rust programs are not built (`cargo test --workspace --no-run`)"));
+    }
+    if !cargo::succeeds(Command::new("openssl").arg("version")) {
+        return Ok(Outcome::Skipped("no openssl here"));
     }
     // From the root, for all Python files of the repository. `ruff.toml` excludes those that are older than the linter.
     cargo::run(&mut call("", "ruff check --no-cache"))?;

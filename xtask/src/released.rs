@@ -12,18 +12,22 @@ use anyhow::{Context, Result};
 use crate::cargo;
 use crate::steps::{self, Outcome, Step};
 
-/// A released commit, by its full hash.
 #[derive(Clone, Copy)]
-pub(crate) struct Release(&'static str);
+pub(crate) struct Release {
+    pub(crate) version: &'static str,
+    commit: &'static str,
+    /// The highest version of the durable store that it opens, if it has one.
+    pub(crate) store_version: Option<u64>,
+}
 
-/// A rolling upgrade starts here.
-pub(crate) const LATEST: Release = Release("d03808137cb84c65602b5fca71b82d576d52290b");
-const RELEASES: [Release; 4] = [
-    Release("48ee5b42aeb0f65059df37fcc319b65e4b086cc8"),
-    Release("e3d65fad7b7212fe408b27deb54556d079ca39bd"),
-    Release("6fd11cb1bb0583d8ab94ccb5803c8b3078336ee8"),
-    LATEST,
+const RELEASES: &[Release] = &[
+    Release { version: "0.1.0", commit: "48ee5b42aeb0f65059df37fcc319b65e4b086cc8", store_version: None },
+    Release { version: "0.1.1", commit: "e3d65fad7b7212fe408b27deb54556d079ca39bd", store_version: None },
+    Release { version: "0.1.2", commit: "6fd11cb1bb0583d8ab94ccb5803c8b3078336ee8", store_version: Some(1) },
+    Release { version: "0.1.3", commit: "d03808137cb84c65602b5fca71b82d576d52290b", store_version: Some(2) },
 ];
+/// A rolling upgrade starts here.
+pub(crate) const LATEST: Release = RELEASES[RELEASES.len() - 1];
 
 /// Checks today's crates against every release.
 pub(crate) fn run(root: &Path) -> Result<()> {
@@ -32,12 +36,17 @@ pub(crate) fn run(root: &Path) -> Result<()> {
 
 /// Whether this clone has the released commits.
 fn are_here(root: &Path) -> bool {
-    RELEASES.iter().all(|Release(commit)| {
+    RELEASES.iter().all(|Release { commit, .. }| {
         cargo::succeeds(Command::new("git").current_dir(root).args(["cat-file", "-e", commit]))
     })
 }
 
 impl Release {
+    pub(crate) fn named(version: &str) -> Result<Self> {
+        let release = RELEASES.iter().find(|release| release.version == version);
+        release.copied().with_context(|| format!("{} has no release {version}", file!()))
+    }
+
     /// The folder for this release's sources, and for what is built from them.
     pub(crate) fn folder(self, root: &Path) -> PathBuf {
         root.join(format!("target/released/{self}"))
@@ -53,7 +62,11 @@ impl Release {
         }
         fs::create_dir_all(&unpacking).with_context(|| format!("creating {}", unpacking.display()))?;
         cargo::run(
-            Command::new("git").current_dir(root).args(["archive", "--output"]).arg(&archive).arg(self.0),
+            Command::new("git")
+                .current_dir(root)
+                .args(["archive", "--output"])
+                .arg(&archive)
+                .arg(self.commit),
         )
         .context("unpacking the released commit (`git fetch --unshallow` brings the whole history)")?;
         cargo::run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&unpacking))?;
@@ -100,7 +113,7 @@ tokio = {{ version = "1", features = ["io-std", "io-util", "macros", "net", "rt-
 
 impl fmt::Display for Release {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0[..7])
+        formatter.write_str(&self.commit[..7])
     }
 }
 

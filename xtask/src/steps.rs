@@ -19,14 +19,27 @@ pub(crate) enum Outcome {
     Skipped(&'static str),
 }
 
+/// How much a check covers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// What fits the time of the gate.
+    Gate,
+    /// Everything.
+    Release,
+}
+
 impl<'a> Step<'a> {
     pub(crate) fn new(name: &'static str, run: impl FnOnce() -> Result<Outcome> + 'a) -> Self {
         Self { name, run: Box::new(run) }
     }
 }
 
-/// Runs all steps in order. The error names those that failed.
+/// Runs all steps in order. The error names those that failed or were skipped.
 pub(crate) fn run(steps: Vec<Step<'_>>) -> Result<()> {
+    run_with(steps, false)
+}
+
+pub(crate) fn run_with(steps: Vec<Step<'_>>, allows_skips: bool) -> Result<()> {
     let mut rows = Vec::new();
     let mut failures = Vec::new();
     let whole = Stopwatch::start();
@@ -40,8 +53,12 @@ pub(crate) fn run(steps: Vec<Step<'_>>) -> Result<()> {
             Ok(Outcome::Skipped(why)) => row(step.name, passed, &format!("skipped: {why}")),
             Err(_) => row(step.name, passed, "FAILED"),
         });
-        if let Err(error) = outcome {
-            failures.push(format!("step `{}` failed: {error:#}", step.name));
+        match outcome {
+            Err(error) => failures.push(format!("step `{}` failed: {error:#}", step.name)),
+            Ok(Outcome::Skipped(why)) if !allows_skips => {
+                failures.push(format!("step `{}` cannot run: {why}", step.name))
+            }
+            Ok(_) => {}
         }
     }
     println!("\n{}\n{}", rows.join("\n"), row("in all", whole.passed(), ""));
@@ -63,6 +80,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_skipped_step_fails_the_run() {
+        let error = run(vec![Step::new("api", || Ok(Outcome::Skipped("no tool")))]).unwrap_err();
+        assert_eq!(error.to_string(), "step `api` cannot run: no tool");
+    }
+
+    #[test]
     fn all_steps_run_and_the_error_names_those_that_failed() {
         let ran = RefCell::new(Vec::new());
         let step = |name, outcome: fn() -> Result<Outcome>| {
@@ -78,7 +101,7 @@ mod tests {
             step("three", || bail!("too late")),
             step("four", || Ok(Outcome::Passed)),
         ];
-        let error = run(steps).expect_err("two steps failed");
+        let error = run_with(steps, true).expect_err("two steps failed");
         assert_eq!(error.to_string(), "step `one` failed: broken\nstep `three` failed: too late");
         assert_eq!(*ran.borrow(), ["one", "two", "three", "four"]);
     }

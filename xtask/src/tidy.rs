@@ -5,7 +5,6 @@
 mod crates;
 mod logs;
 mod markdown;
-mod msrv;
 mod pages;
 mod public_api;
 mod repo;
@@ -36,7 +35,6 @@ pub(crate) fn run(root: &Path) -> Result<()> {
 const RULES: &[fn(&Repo) -> Vec<Breach>] = &[
     crates::check,
     logs::check,
-    msrv::check,
     pages::check,
     public_api::check,
     tests_wait::check,

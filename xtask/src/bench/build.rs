@@ -13,6 +13,7 @@ use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
 use crate::cargo::{self, cargo};
+use crate::projects::Example;
 use crate::stopwatch::Stopwatch;
 
 #[derive(clap::Parser)]
@@ -211,10 +212,8 @@ fn time(package: &Path, target: &Path, words: &str) -> Result<Cost> {
 
 /// The tutorial's dependencies and its program.
 fn tutorial_project(page: &str) -> Option<(&str, &str)> {
-    let block = |fence| Some(page.split_once(fence)?.1.split_once("\n```")?.0);
-    block("```toml\n")
-        .filter(|manifest| manifest.contains(TUTORIAL_PATH))
-        .zip(block("```rust,test_harness\n"))
+    let Example { dependencies, program } = Example::first_in(page).ok()?;
+    dependencies.contains(TUTORIAL_PATH).then_some((dependencies, program))
 }
 
 /// The arguments of the first line that runs `cargo run`, without its prompt and its comment.

@@ -26,7 +26,7 @@ pub(super) use self::builds::Prebuilt;
 use self::clients::{Clients, Seen, Work};
 use self::nodes::Ring;
 use super::Verdict;
-use crate::released::LATEST;
+use crate::released::Release;
 use crate::stopwatch::Stopwatch;
 
 /// Runs both clusters, or only `traffic` or `durable`.
@@ -35,7 +35,7 @@ pub(super) fn run(root: &Path, limit: Duration, prebuilt: &Prebuilt, only: &str)
     let builds = (only != "durable").then(|| prebuilt.builds(root)).transpose()?;
     let binaries = (only != "traffic").then(|| prebuilt.command_lines(root)).transpose()?;
     let (mut total, mut deposits) = (Work::default(), 0);
-    Ok(repeat(root, limit, |folder| {
+    Ok(repeat(root, prebuilt.from, limit, |folder| {
         let mut figures = Vec::new();
         if let Some(builds) = &builds {
             upgrade(builds, folder, &mut total)?;
@@ -45,7 +45,8 @@ pub(super) fn run(root: &Path, limit: Duration, prebuilt: &Prebuilt, only: &str)
             ));
         }
         if let Some([released, new]) = &binaries {
-            deposits += durable::upgrade(released, new, folder)?;
+            let version = prebuilt.from.store_version.context("that release has no durable store")?;
+            deposits += durable::upgrade(released, version, new, folder)?;
             figures.push(format!("{deposits} durable deposits, none lost or doubled"));
         }
         Ok(figures.join("; "))
@@ -55,18 +56,25 @@ pub(super) fn run(root: &Path, limit: Duration, prebuilt: &Prebuilt, only: &str)
 pub(super) fn mixed_voters(root: &Path, limit: Duration, prebuilt: &Prebuilt) -> Result<Verdict> {
     let [released, new] = prebuilt.command_lines(root)?;
     let figures = "in each, both builds won an election with the other's vote";
-    Ok(repeat(root, limit, |folder| voters::upgrade(&released, &new, folder).map(|()| figures.to_owned())))
+    Ok(repeat(root, prebuilt.from, limit, |folder| {
+        voters::upgrade(&released, &new, folder).map(|()| figures.to_owned())
+    }))
 }
 
 /// Upgrades until the time is up, and at least once. Each round returns the figures so far.
-fn repeat(root: &Path, limit: Duration, mut round: impl FnMut(&Path) -> Result<String>) -> Verdict {
+fn repeat(
+    root: &Path,
+    from: Release,
+    limit: Duration,
+    mut round: impl FnMut(&Path) -> Result<String>,
+) -> Verdict {
     let (folder, stopwatch, mut rounds) = (root.join("target/upgrade"), Stopwatch::start(), 0);
     loop {
         rounds += 1;
         match round(&folder) {
             Ok(_) if stopwatch.passed() < limit => {}
             Ok(figures) => {
-                return Verdict::Passed(format!("{rounds} upgrades of three nodes from {LATEST}; {figures}"));
+                return Verdict::Passed(format!("{rounds} upgrades of three nodes from {from}; {figures}"));
             }
             Err(error) => {
                 return Verdict::Failed(format!(

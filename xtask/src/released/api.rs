@@ -4,42 +4,93 @@
 //! now re-exports it from `control`. So their umbrella is split in two for the comparison, each half with its own exports. The items
 //! that `durable` now re-exports from `shards`, and the umbrella from `layers`, are left out, and only the released programs check them.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result};
-use cargo_metadata::MetadataCommand;
+use anyhow::{Context, Result, ensure};
+use cargo_metadata::Target;
 
 use super::{NOT_HERE, RELEASES, Release, are_here};
 use crate::cargo;
 use crate::steps::Outcome;
 
-/// Checks that nothing was removed from the public API of a crate that a release published. Items that are `doc(hidden)` do not
-/// count. The tool takes minutes to build, so the step is skipped where it is not installed.
+/// Checks that no item and no feature was removed from a crate that a release published. Items that are `doc(hidden)` do not count.
 pub(crate) fn run(root: &Path) -> Result<Outcome> {
     let checks = cargo::tool(root, "cargo-semver-checks");
     if !cargo::succeeds(Command::new(&checks).arg("--version")) {
-        return Ok(Outcome::Skipped(
-            "no cargo-semver-checks here (`cargo install cargo-semver-checks --locked`)",
-        ));
+        return Ok(Outcome::Skipped("no cargo-semver-checks here (`.ci/install --release` installs it)"));
     }
     if !are_here(root) {
         return Ok(NOT_HERE);
     }
-    for release in RELEASES {
-        let tree = split_tree(root, release)?;
-        let mut command = Command::new(&checks);
-        command.current_dir(root).args(["semver-checks", "--release-type", "minor", "--baseline-root"]);
-        command.arg(&tree);
-        for library in libraries(&tree)? {
-            command.args(["--package", &library]);
+    let today = describe(root, root, "today")?;
+    let mut breaks = Vec::new();
+    for &release in RELEASES {
+        for (name, old) in describe(root, &split_tree(root, release)?, release.version)? {
+            let new = today.get(&name).with_context(|| format!("the library {name} was removed"))?;
+            let mut command = Command::new(&checks);
+            command.args(["semver-checks", "--release-type", "minor"]);
+            command.arg("--baseline-rustdoc").arg(&old.rustdoc).arg("--current-rustdoc").arg(&new.rustdoc);
+            if cargo::run(&mut command).is_err() {
+                breaks.push(format!("the API of {name} {}", release.version));
+            }
+            for feature in narrowed(&old.features, &new.features) {
+                breaks.push(format!("the feature `{feature}` of {name} {}", release.version));
+            }
         }
-        // Without one folder for all, it builds the dependencies of each crate twice for that crate alone. Both releases have
-        // the same version, by which the tool caches a baseline, so each release needs a folder of its own.
-        cargo::run(command.env("CARGO_TARGET_DIR", root.join(format!("target/semver/{release}"))))?;
     }
+    ensure!(breaks.is_empty(), "today's crates break {}", breaks.join(", "));
     Ok(Outcome::Passed)
+}
+
+struct Library {
+    /// Its API as JSON.
+    rustdoc: PathBuf,
+    features: Features,
+}
+
+/// What each feature enables.
+type Features = BTreeMap<String, Vec<String>>;
+
+/// Describes the published libraries of a tree.
+///
+/// The tool could do that itself, but one crate at a time and without the lock file, which 0.1.3 and earlier need to compile.
+fn describe(root: &Path, tree: &Path, version: &str) -> Result<BTreeMap<String, Library>> {
+    let target = root.join("target/semver");
+    fs::create_dir_all(target.join(version))?;
+    let mut libraries = BTreeMap::new();
+    for workspace in [tree.to_owned(), tree.join("opentelemetry")].iter().filter(|folder| folder.exists()) {
+        let mut packages = cargo::published(workspace)?;
+        packages.retain(|package| package.targets.iter().any(Target::is_lib));
+        let mut command = cargo::cargo(workspace);
+        // rustdoc's JSON is unstable. The tool enables it in the same way.
+        command
+            .env("RUSTC_BOOTSTRAP", "1")
+            .env("RUSTDOCFLAGS", RUSTDOC_FLAGS)
+            .env("CARGO_TARGET_DIR", &target);
+        command.args(["doc", "--quiet", "--lib", "--no-deps", "--all-features"]);
+        cargo::run(command.args(cargo::selecting(&packages)))?;
+        for package in packages {
+            let library =
+                package.targets.iter().find(|target| target.is_lib()).expect("the others were dropped");
+            let file = format!("{}.json", library.name);
+            let rustdoc = target.join(version).join(&file);
+            fs::rename(target.join("doc").join(&file), &rustdoc).with_context(|| format!("moving {file}"))?;
+            libraries.insert(package.name.to_string(), Library { rustdoc, features: package.features });
+        }
+    }
+    Ok(libraries)
+}
+
+/// The features that were removed, or no longer enable another feature of their crate.
+fn narrowed<'a>(old: &'a Features, new: &Features) -> Vec<&'a str> {
+    let is_kept = |name: &str| {
+        let mut enabled = old[name].iter().filter(|enabled| old.contains_key(*enabled));
+        new.get(name).is_some_and(|now| enabled.all(|enabled| now.contains(enabled)))
+    };
+    old.keys().map(String::as_str).filter(|name| !is_kept(name)).collect()
 }
 
 /// A copy of the released sources, in which each crate exports only what it still defines today.
@@ -49,7 +100,11 @@ fn split_tree(root: &Path, release: Release) -> Result<PathBuf> {
         fs::remove_dir_all(&tree).with_context(|| format!("removing {}", tree.display()))?;
     }
     let (umbrella, control) = (tree.join("crates/clusterluck"), tree.join("crates/control"));
-    cargo::run(Command::new("cp").arg("-Rp").arg(release.tree(root)?).arg(&tree))?;
+    // The copies get new timestamps. The first releases share a version number, so nothing else makes cargo build each of them.
+    cargo::run(Command::new("cp").arg("-R").arg(release.tree(root)?).arg(&tree))?;
+    if tree.join("crates/layers").exists() {
+        return Ok(tree);
+    }
     let is_in_layers = |line: &str| IN_LAYERS.iter().any(|item| line.contains(item));
     edit(&umbrella.join("src/lib.rs"), |text| hiding(text, is_in_layers))?;
     if control.exists() {
@@ -90,15 +145,7 @@ fn edit(path: &Path, change: impl FnOnce(&str) -> String) -> Result<()> {
     fs::write(path, change(&text)).with_context(|| format!("writing {}", path.display()))
 }
 
-/// The libraries that the release published, by the names of their packages.
-fn libraries(tree: &Path) -> Result<Vec<String>> {
-    let metadata = MetadataCommand::new().current_dir(tree).no_deps().exec().context("asking cargo")?;
-    let published =
-        metadata.packages.iter().filter(|package| package.publish.as_ref().is_none_or(|to| !to.is_empty()));
-    let libraries = published.filter(|package| package.targets.iter().any(cargo_metadata::Target::is_lib));
-    Ok(libraries.map(|package| package.name.to_string()).collect())
-}
-
+const RUSTDOC_FLAGS: &str = "-Z unstable-options --output-format json --document-private-items --document-hidden-items --cap-lints allow";
 const CONTROL: &str = "pub mod control;";
 /// The exports of a released umbrella that now come from `control`.
 const MOVED: [&str; 3] = [CONTROL, "pub mod metrics;", "pub use events::{Event, Events};"];
@@ -117,3 +164,18 @@ const IN_SHARDS: [&str; 10] = [
     "pub trait Topology",
     "pub type Preferences",
 ];
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_removed_feature_and_a_smaller_default_are_found() {
+        let old = from_value(json!({"default": ["json"], "json": ["dep:a"], "tls": []})).unwrap();
+        let new = from_value(json!({"default": [], "json": ["dep:b"], "sim": []})).unwrap();
+        assert_eq!(narrowed(&old, &new), ["default", "tls"]);
+        assert!(narrowed(&old, &old).is_empty());
+    }
+}

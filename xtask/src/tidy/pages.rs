@@ -49,15 +49,15 @@ fn test_names(source: &str) -> impl Iterator<Item = &str> {
 
 /// What is wrong with a link. Other sites, and names that rustdoc resolves, have a colon.
 fn fault(repo: &Repo, file: &File, target: &str) -> Option<&'static str> {
+    if target.starts_with("https://docs.rs/") && target.contains("/clusterluck") {
+        return Some("does not exist while the crates are unpublished: link to a file");
+    }
     if target.is_empty() || target.contains(':') {
         return None;
     }
     let (place, heading) = target.split_once('#').unwrap_or((target, ""));
     let path = if place.is_empty() { Some(file.path.clone()) } else { resolve(&file.path, place) };
     let Some(path) = path.filter(|path| exists(repo, path)) else { return Some("leads nowhere") };
-    if is_page(&file.path) && !is_page(&path) {
-        return Some("is no page, and a book has nothing else");
-    }
     let has_heading =
         || repo.file(&path).is_some_and(|file| headings(&file.text).any(|known| known == heading));
     (!heading.is_empty() && !has_heading()).then_some("names no heading of that page")
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_page_outside_the_book_is_caught_and_what_it_needs_from_there() {
-        let text = "[a](../unit)\n{{#include ../gone}}\n{{#include ../unit:gone}}\n";
+        let text = "[a](https://docs.rs/clusterluck)\n{{#include ../gone}}\n{{#include ../unit:gone}}\n";
         let page = "docs/pages/two.md";
         assert_eq!(with(page, text), [1, 1, 1, 2, 3].map(|line| format!("{page}:{line}")));
     }

@@ -1,4 +1,4 @@
-//! The programs of the latest release and of today's tree.
+//! The programs of a release and of today's tree.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 
 use crate::cargo::{self, cargo};
-use crate::released::{LATEST, write_package};
+use crate::released::{LATEST, Release, write_package};
 
 pub(super) struct Build {
     pub(super) name: &'static str,
@@ -19,6 +19,9 @@ pub(super) struct Build {
 /// Folders with programs that need not be built. A program that its folder lacks is built.
 #[derive(clap::Args)]
 pub(crate) struct Prebuilt {
+    /// For `upgrade` and `mixed-voters`: the release to start from
+    #[arg(long, value_name = "VERSION", default_value = LATEST.version, value_parser = Release::named)]
+    pub(super) from: Release,
     /// For `upgrade` and `mixed-voters`: a folder with the released `clusterluck`, `traffic` or both; a missing program is built
     #[arg(long, value_name = "FOLDER")]
     released_programs: Option<PathBuf>,
@@ -30,7 +33,7 @@ pub(crate) struct Prebuilt {
 impl Prebuilt {
     /// The released and the new `clusterluck`.
     pub(super) fn command_lines(&self, root: &Path) -> Result<[PathBuf; 2]> {
-        self.programs(root, "clusterluck", |root| LATEST.tree(root))
+        self.programs(root, "clusterluck", Release::tree)
     }
 
     /// The released and the new build.
@@ -47,10 +50,11 @@ impl Prebuilt {
         &self,
         root: &Path,
         name: &str,
-        package: fn(&Path) -> Result<PathBuf>,
+        package: fn(Release, &Path) -> Result<PathBuf>,
     ) -> Result<[PathBuf; 2]> {
         let released = find(self.released_programs.as_deref(), name)?;
-        let released = released.map_or_else(|| released_program(root, name, &package(root)?), Ok)?;
+        let released = released
+            .map_or_else(|| released_program(self.from, root, name, &package(self.from, root)?), Ok)?;
         let new = find(self.new_programs.as_deref(), name)?.map_or_else(|| new_program(root, name), Ok)?;
         Ok([released, new])
     }
@@ -62,9 +66,9 @@ fn find(folder: Option<&Path>, name: &str) -> Result<Option<PathBuf>> {
     Ok(Some(folder.join(name)).filter(|path| path.is_file()))
 }
 
-fn released_program(root: &Path, name: &str, package: &Path) -> Result<PathBuf> {
+fn released_program(release: Release, root: &Path, name: &str, package: &Path) -> Result<PathBuf> {
     // Most dependencies are in today's target folder already. Today's build will overwrite the program there.
-    let (target, kept) = (root.join("target"), LATEST.folder(root).join(name));
+    let (target, kept) = (root.join("target"), release.folder(root).join(name));
     cargo::run(cargo(package).args(["build", "--bin", name, "--target-dir"]).arg(&target))?;
     fs::copy(target.join("debug").join(name), &kept).with_context(|| format!("copying {name}"))?;
     Ok(kept)
@@ -85,9 +89,9 @@ fn new_program(root: &Path, name: &str) -> Result<PathBuf> {
 }
 
 /// Writes a package that builds today's `traffic` against the released crates, and returns its folder.
-fn traffic_package(root: &Path) -> Result<PathBuf> {
+fn traffic_package(release: Release, root: &Path) -> Result<PathBuf> {
     let (folder, source) =
-        (LATEST.folder(root).join("traffic-package"), root.join("xtask/examples/traffic/main.rs"));
-    write_package(&folder, "traffic", &source, &LATEST.tree(root)?, &["locks", "table"])?;
+        (release.folder(root).join("traffic-package"), root.join("xtask/examples/traffic/main.rs"));
+    write_package(&folder, "traffic", &source, &release.tree(root)?, &["locks", "table"])?;
     Ok(folder)
 }

@@ -1,4 +1,4 @@
-//! A rolling upgrade of the durable store under load, with rollbacks, until its version has risen.
+//! A rolling upgrade of the durable store under load, with rollbacks. If the release has an older store, its version must rise.
 //!
 //! Only the two `clusterluck` binaries take part. Their nodes run the demo's accounts, and their command lines make the deposits.
 
@@ -16,7 +16,7 @@ use super::nodes::IDS;
 use crate::stopwatch::Stopwatch;
 
 /// One upgrade. Returns the number of acknowledged deposits.
-pub(super) fn upgrade(released: &Path, new: &Path, folder: &Path) -> Result<u64> {
+pub(super) fn upgrade(released: &Path, version: u64, new: &Path, folder: &Path) -> Result<u64> {
     let [ash, birch, cedar] = IDS;
     let mut site = Site::new(folder, released, &[ash, birch, cedar, LATE])?;
     for id in IDS {
@@ -26,6 +26,40 @@ pub(super) fn upgrade(released: &Path, new: &Path, folder: &Path) -> Result<u64>
     let mut store = Store { site, deposits, released, new, stopwatch: Stopwatch::start() };
     store.settle(ash, "three released nodes serve deposits")?;
 
+    let late = if version == VERSION { keep_version(&mut store)? } else { raise_version(&mut store)? };
+    let Store { site, deposits, .. } = store;
+    let mut receipts = deposits.stop()?;
+    receipts.extend(late.stop()?);
+    let audited = deposits::audit(receipts, |key| {
+        until(PATIENCE, || site.ask(new, ash, &["call", "accounts", "balance", "--key", key]))
+    })?;
+    println!("{audited} deposits were acknowledged, and each was applied once");
+    Ok(audited)
+}
+
+/// Every node is upgraded, rolled back and upgraded again. Returns the deposits through a released node that joins last.
+fn keep_version(store: &mut Store<'_>) -> Result<Deposits> {
+    until(RISES_WITHIN, || has_version(&store.status(IDS[0])?, VERSION))?;
+    for (stop, run) in [(Stop::Graceful, Run::New), (Stop::Kill, Run::Released), (Stop::Kill, Run::New)] {
+        for id in IDS {
+            store.replace(id, stop, run)?;
+            for number in 0..HOMES_TRIED {
+                store.transact(id, number).with_context(|| format!("a transaction via `{id}` as {run:?}"))?;
+            }
+        }
+    }
+    store.observe(IDS[0], |status| has_version(status, VERSION))?;
+    store.start(LATE, Run::Released)?;
+    let mut late = Deposits::start(&store.site, [store.released; 2], &[LATE]);
+    late.progress().context("through a released node")?;
+    until(PATIENCE, || has_no_role(&store.status(IDS[0])?, LATE).err().context("it has got no replica"))?;
+    store.settle(LATE, &format!("the released {LATE} has joined, and has replicas"))?;
+    Ok(late)
+}
+
+/// From version 1. Returns the deposits through a released node that joins last.
+fn raise_version(store: &mut Store<'_>) -> Result<Deposits> {
+    let [ash, birch, cedar] = IDS;
     store.replace(ash, Stop::Graceful, Run::New)?;
     store.replace(birch, Stop::Graceful, Run::New)?;
     store.keeps_its_version(ash, "cedar runs the release")?;
@@ -45,15 +79,7 @@ pub(super) fn upgrade(released: &Path, new: &Path, folder: &Path) -> Result<u64>
 
     store.release_refuses(ash, Stop::Graceful)?;
     store.release_refuses(cedar, Stop::Kill)?;
-    let late = store.release_joins()?;
-    let Store { site, deposits, .. } = store;
-    let mut receipts = deposits.stop()?;
-    receipts.extend(late.stop()?);
-    let audited = deposits::audit(receipts, |key| {
-        until(PATIENCE, || site.ask(new, ash, &["call", "accounts", "balance", "--key", key]))
-    })?;
-    println!("{audited} deposits were acknowledged, and each was applied once");
-    Ok(audited)
+    store.release_joins()
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -246,6 +272,8 @@ fn is_intact(before: &Files, after: &Files) -> Result<()> {
     }
 }
 
+/// The store's version in today's build.
+const VERSION: u64 = 2;
 const STORE: &[&str] = &["--durable", IDS[0], "--demo-accounts"];
 const REFUSAL: &str = "which a newer release wrote";
 /// The released node that joins after the version has risen.

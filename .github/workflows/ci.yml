@@ -1,0 +1,41 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  # These two ignore the lock files, to find a dependency's new release before a user does.
+  schedule:
+    - cron: "17 4 * * 1"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  gate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The gate builds the programs of the released commits.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Install Rust
+        # A fixed version, because each release of clippy has new lints.
+        run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      - name: Let the tests create network namespaces
+        run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
+      - name: Update all dependencies
+        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+        run: |
+          git ls-files '*Cargo.lock' | while read -r lock; do
+            cargo update --manifest-path "${lock%.lock}.toml"
+          done
+      - run: bash .ci/run
