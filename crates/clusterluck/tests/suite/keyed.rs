@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clusterluck::genserver::{
-    CallError, Cx, Foreign, GenServer, HandleCall, HandleCast, JsonRequest, Outcome, ReplyTo, Request,
-    Routes, Wire,
+    CallError, Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Request, Routes, Wire,
 };
 use clusterluck::gossip::{LeaveError, Member, View};
 use clusterluck::keyed::{KeyAddr, Keyed, SpawnError};
@@ -174,10 +173,15 @@ async fn an_address_that_was_sent_calls_the_same_key() {
     assert!(is_there && same == cart);
     assert_eq!(same.call(Look).await.unwrap().0, [7]);
     // Programs without its Rust types see the kind and the key.
-    let text = format!(r#"[["carts","{user}"],8]"#);
-    let request = JsonRequest { tag: "carry".to_owned(), version: None, text };
-    let said = client.addr::<Foreign>(&porters, "porter").call(request).await.unwrap();
-    assert_eq!(said, Ok(format!(r#"[["carts","{user}"],true]"#)));
+    #[cfg(feature = "json")]
+    {
+        use clusterluck::genserver::{Foreign, JsonRequest};
+
+        let text = format!(r#"[["carts","{user}"],8]"#);
+        let request = JsonRequest { tag: "carry".to_owned(), version: None, text };
+        let said = client.addr::<Foreign>(&porters, "porter").call(request).await.unwrap();
+        assert_eq!(said, Ok(format!(r#"[["carts","{user}"],true]"#)));
+    }
     for cart in [carts.key(""), nodes[0].keyed::<Cart>("carts/1").key("2")] {
         let (same, is_there) = porter.call(Carry(cart.clone(), 7)).await.unwrap();
         assert!(!is_there && same == cart, "what is no key stays none");
