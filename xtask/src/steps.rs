@@ -56,7 +56,7 @@ pub(crate) fn run_with(steps: Vec<Step<'_>>, allows_skips: bool) -> Result<()> {
         match outcome {
             Err(error) => failures.push(format!("step `{}` failed: {error:#}", step.name)),
             Ok(Outcome::Skipped(why)) if !allows_skips => {
-                failures.push(format!("step `{}` cannot run: {why}", step.name))
+                failures.push(format!("step `{}` cannot run: {why}", step.name));
             }
             Ok(_) => {}
         }
