@@ -29,12 +29,19 @@ pub(super) fn under_every_fault(first_seed: u64, story: impl Fn(Faults) -> Simul
 
 #[test]
 fn the_bank_keeps_every_promise_under_all_faults() {
-    let summary = under_every_fault(FIRST_SEED, |faults| {
-        bank::simulation(faults, 12 * SECOND, 10 * SECOND, bank::BRANCHES)
-    });
+    let story = |faults| bank::simulation(faults, 12 * SECOND, 10 * SECOND, bank::BRANCHES);
+    let mut summary = under_every_fault(FIRST_SEED, story);
     // These seeds end before their first scrub, which `disks` tests.
     for branch in bank::BRANCHES.iter().filter(|branch| **branch != bank::SCRUB) {
-        assert!(summary.claims[*branch] > 0, "{branch}: {:?}", summary.claims);
+        // A single damage may hit bytes that nothing reads, so further seeds repeat it.
+        while summary.claims[*branch] == 0 {
+            assert!(summary.seeds < 10, "{branch}: {:?}", summary.claims);
+            let seed = FIRST_SEED + summary.seeds;
+            let damage = Faults::only([Fault::Crash, Fault::DamagedFile, Fault::DamagedLastWrite]);
+            let (counts, failures) = story(damage).self_check(0).survey(seed..seed + 1);
+            assert!(failures.is_empty(), "{}", failures[0]);
+            summary += counts;
+        }
     }
     assert!(summary.operations > 500 + summary.failed_operations, "{summary}");
     println!("{summary}");
