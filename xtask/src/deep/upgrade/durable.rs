@@ -52,7 +52,7 @@ fn keep_version(store: &mut Store<'_>) -> Result<Deposits> {
     store.start(LATE, Run::Released)?;
     let mut late = Deposits::start(&store.site, [store.released; 2], &[LATE]);
     late.progress().context("through a released node")?;
-    until(PATIENCE, || has_no_role(&store.status(IDS[0])?, LATE).err().context("it has got no replica"))?;
+    until(PATIENCE, || has_replica(&store.status(IDS[0])?, LATE))?;
     store.settle(LATE, &format!("the released {LATE} has joined, and has replicas"))?;
     Ok(late)
 }
@@ -229,6 +229,15 @@ fn is_replicated(status: &Value) -> Result<()> {
     Ok(())
 }
 
+fn has_replica(status: &Value, id: &str) -> Result<()> {
+    for shard in items(&status["shards"])? {
+        if items(&shard["replicas"])?.iter().any(|replica| replica["id"] == id) {
+            return Ok(());
+        }
+    }
+    bail!("`{id}` has no replica")
+}
+
 fn has_no_role(status: &Value, id: &str) -> Result<()> {
     for shard in items(&status["shards"])? {
         let is_replica = items(&shard["replicas"])?.iter().any(|replica| replica["id"] == id);
@@ -307,6 +316,7 @@ mod tests {
         let status = json!({"version": 2, "shards": [{"leader": "leader", "replicas": replicas}]});
         assert!(has_version(&status, 2).is_ok() && has_version(&status, 1).is_err());
         assert!(has_version(&json!({}), 1).is_err());
+        assert!(has_replica(&status, "voter").is_ok() && has_replica(&status, "caller").is_err());
         assert!(has_no_role(&status, "caller").is_ok());
         assert!(["leader", "voter", "learner"].iter().all(|id| has_no_role(&status, id).is_err()));
     }
