@@ -1,4 +1,4 @@
-//! An mdBook preprocessor. A link from the guide to another file of the repository becomes that file's path in the book.
+//! An mdBook preprocessor. The book contains only the guide, so it shows a link to another file of the repository as a path.
 
 use std::io;
 
