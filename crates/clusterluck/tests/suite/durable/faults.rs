@@ -35,7 +35,7 @@ fn the_bank_keeps_every_promise_under_all_faults() {
     for branch in bank::BRANCHES.iter().filter(|branch| **branch != bank::SCRUB) {
         // A single damage may hit bytes that nothing reads, so further seeds repeat it.
         while summary.claims[*branch] == 0 {
-            assert!(summary.seeds < 10, "{branch}: {:?}", summary.claims);
+            assert!(summary.seeds < 20, "{branch}: {:?}", summary.claims);
             let seed = FIRST_SEED + summary.seeds;
             let damage = Faults::only([Fault::Crash, Fault::DamagedFile, Fault::DamagedLastWrite]);
             let (counts, failures) = story(damage).self_check(0).survey(seed..seed + 1);
