@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use openraft::raft::TransferLeaderRequest;
 use openraft::{ChangeMembers, LinearizerOption, Precondition, RaftMetrics, ReadPolicy, ServerState};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::lease::Lease;
 use super::network::{Network, answer};
 use super::plausible;
 use super::quiet::{Quiet, quiet};
@@ -41,8 +42,7 @@ pub(crate) struct Driver {
     storage_in_use: watch::Receiver<()>,
     /// Ends the appends that still await a response.
     shut_down: watch::Sender<bool>,
-    started: Instant,
-    has_heard_leader: AtomicBool,
+    lease: Lease,
 }
 
 impl Driver {
@@ -77,6 +77,7 @@ impl Driver {
             let (progress, server) = (raft.metrics(), raft.server_metrics());
             Ok(Self {
                 raft,
+                lease: Lease::at_start(config.lease),
                 config,
                 machine,
                 progress,
@@ -84,8 +85,6 @@ impl Driver {
                 handed_over: AtomicU64::new(0),
                 storage_in_use,
                 shut_down,
-                started: Instant::now(),
-                has_heard_leader: AtomicBool::new(false),
             })
         })
     }
@@ -203,7 +202,7 @@ impl Driver {
 
     pub(crate) fn campaign(&self) -> BoxFuture<'_, ()> {
         quiet(async {
-            self.end_restored_lease().await;
+            self.end_assumed_lease().await;
             // Triggers fail only on a stopped replica, which `status` reports.
             drop(self.raft.trigger().elect(true).await);
         })
@@ -212,6 +211,7 @@ impl Driver {
     pub(crate) fn suspect_leader(&self) -> BoxFuture<'_, ()> {
         let vote = self.server.borrow().vote;
         quiet(async move {
+            self.lease.end();
             if vote.committed && vote.leader_id.node_id != self.id().0 {
                 // A hand-over ends the lease on each receiver. This one names the leader itself, so nobody campaigns.
                 let hand_over = TransferLeaderRequest::new(vote, vote.leader_id.node_id, None);
@@ -284,11 +284,22 @@ impl Driver {
                 return Err(Error::invalid("no replica can have sent this request"));
             }
             match request {
-                Request::Append { .. } => self.has_heard_leader.store(true, Ordering::Relaxed),
-                Request::PreVote { .. } | Request::Vote { .. } => self.end_restored_lease().await,
-                Request::HandOver { .. } => {}
+                Request::Append { .. } => {}
+                Request::PreVote { .. } | Request::Vote { .. } => self.end_assumed_lease().await,
+                Request::HandOver { .. } => self.lease.end(),
             }
-            answer(&self.raft, request).await
+            let is_pre_vote = matches!(request, Request::PreVote { .. });
+            let received = Instant::now();
+            let mut response = answer(&self.raft, request).await?;
+            match &mut response {
+                Response::Appended | Response::Conflict => self.lease.renew(received),
+                // A pre-vote changes no state, so it can still be denied.
+                Response::Voted { vote, granted, .. } if is_pre_vote && vote.committed => {
+                    *granted &= !self.lease.is_granted();
+                }
+                _ => {}
+            }
+            Ok(response)
         })
     }
 
@@ -324,11 +335,8 @@ impl Driver {
         self.machine.pressure()
     }
 
-    /// At its start openraft gives the stored leader a lease, for reads that rely on one. Here that would only delay an election.
-    ///
-    /// It is ended only for an election, because a suspected leader gets no further lease in its term.
-    async fn end_restored_lease(&self) {
-        if !self.has_heard_leader.load(Ordering::Relaxed) && self.started.elapsed() <= self.config.lease {
+    async fn end_assumed_lease(&self) {
+        if self.lease.is_assumed() {
             self.suspect_leader().await;
         }
     }

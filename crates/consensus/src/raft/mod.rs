@@ -2,6 +2,7 @@
 
 mod convert;
 mod driver;
+mod lease;
 mod log;
 mod machine;
 mod network;

@@ -164,3 +164,21 @@ async fn a_restarted_follower_that_has_heard_its_leader_rejects_candidates() {
     settle().await;
     assert_eq!(group.replica(A).leading(), Some(term));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_campaign_just_after_a_restart_does_not_cost_the_leader_its_later_leases() {
+    let group = Group::led_by_first(&[A, B, C]).await;
+    let last = group.write(A, "one").await;
+    settle().await;
+    group.restart(B).await;
+    let vote = Vote { term: Term { number: last.term.number + 1, leader: C }, committed: false };
+    let would_vote = async || {
+        let response = group.replica(B).handle(Request::PreVote { vote, last: Some(last) }).await;
+        matches!(response.unwrap(), Response::Voted { granted: true, .. })
+    };
+    sleep(Duration::from_millis(1)).await;
+    assert!(would_vote().await);
+    group.replica(A).heartbeat().await;
+    sleep(Duration::from_millis(30)).await;
+    assert!(!would_vote().await);
+}
