@@ -14,6 +14,11 @@ pub(crate) fn steps(root: &Path, scope: Scope) -> Vec<Step<'_>> {
         Step::new("features", move || run_all(root, features(root, scope)?)),
     ];
     if scope == Scope::Release {
+        steps.push(Step::new("opentelemetry", || {
+            let mut command = check(root);
+            command.arg("--manifest-path=opentelemetry/Cargo.toml");
+            run_all(root, vec![command])
+        }));
         steps.push(Step::new("platforms", || run_all(root, platforms(root)?)));
     }
     steps

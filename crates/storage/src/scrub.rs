@@ -12,7 +12,7 @@ use crate::pages::{Hash, PAGE_BYTES, Pages, UNKNOWN, offset_of};
 
 /// Compares a database file with what was written to it, from [`DatabaseFile::scrubber`](crate::DatabaseFile::scrubber).
 ///
-/// On Linux it reads past the page cache, if the file system allows that. It delays no transaction, and does not keep the file locked.
+/// On Linux it reads past the page cache, if the file system allows that. It opens no transaction, and does not keep the file locked.
 #[derive(Debug)]
 pub struct Scrubber {
     path: PathBuf,
@@ -33,7 +33,10 @@ impl Scrubber {
                 return Err(failed("open", &path)(error));
             }
             // Windows and SMB let only the handle that has the lock read the file.
-            Err(_) => Arc::clone(locked),
+            Err(error) => {
+                tracing::debug!(path = %path.display(), %error, "the scrub reads through the page cache");
+                Arc::clone(locked)
+            }
         };
         Ok(Self { path, file, pages, next_page: 0 })
     }

@@ -213,3 +213,15 @@ fn a_full_node_with_many_free_pages_always_has_a_way_out_and_takes_no_snapshot_t
         assert!(usage.is_full() || usage.takes_snapshot_page(1 << 20), "{usage:?}");
     }
 }
+
+#[test]
+fn a_store_opens_and_is_scrubbed_where_locks_are_mandatory() {
+    let volume = Volume::new(1);
+    volume.set_mandatory_locks(true);
+    let _process = volume.mount().enter();
+    drop(found());
+    let (disk, machines) = open_as("a").unwrap();
+    assert_eq!(machines.len(), 1);
+    while !disk.scrub.step().unwrap() {}
+    assert!(disk.scrub.verified_bytes.load(std::sync::atomic::Ordering::Relaxed) > 0);
+}
