@@ -34,7 +34,7 @@ impl Scrubber {
             }
             // Windows and SMB let only the handle that has the lock read the file.
             Err(error) => {
-                tracing::debug!(path = %path.display(), %error, "the scrub reads through the page cache");
+                tracing::debug!(?path, error = error.to_string(), "the scrub reads through the page cache");
                 Arc::clone(locked)
             }
         };
