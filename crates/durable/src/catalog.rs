@@ -1,14 +1,6 @@
 //! What a store contains: its kinds, indexes and streams.
 
-use netkernel::Responder;
 use serde::{Deserialize, Serialize};
-use shards::Broken;
-
-use crate::leader::Leader;
-use crate::registers::KIND_PREFIX;
-use crate::rows::end_of;
-use crate::turns::rows::{parse_state, state as state_row};
-use crate::wire::Reply;
 
 /// The kinds and streams of a store, each sorted by name. From [`Caller::catalog`](crate::Caller::catalog).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,7 +84,7 @@ impl Catalog {
     }
 }
 
-fn add_kinds(all: &mut Vec<KindInfo>, more: Vec<KindInfo>) {
+pub(crate) fn add_kinds(all: &mut Vec<KindInfo>, more: Vec<KindInfo>) {
     merge(
         all,
         more,
@@ -137,32 +129,3 @@ fn merge<T>(all: &mut Vec<T>, more: Vec<T>, name: fn(&T) -> &String, combine: im
         }
     }
 }
-
-/// Answers with the catalog of one shard.
-pub(crate) fn answer(leader: &Leader, responder: Responder) -> Result<(), Broken> {
-    let (mut state, mut kinds) = (leader.state(), Vec::new());
-    let info = |name: &str, is_spawned, has_keys| {
-        let declared = leader.node.kind(name).ok();
-        let declared = declared.iter().flat_map(|kind| kind.indexes()).map(|name| (name.to_owned(), false));
-        let stored = state.indexes.of_kind(name).map(|(name, index)| (name.clone(), index.next.is_none()));
-        let indexes = std::collections::BTreeMap::from_iter(declared.chain(stored));
-        let indexes =
-            indexes.into_iter().map(|(name, is_complete)| IndexInfo { name, is_complete }).collect();
-        KindInfo { name: name.to_owned(), is_spawned, has_keys, indexes }
-    };
-    add_kinds(&mut kinds, leader.node.kinds().iter().map(|name| info(name, true, false)).collect());
-    let (mut from, end) = (state_row(""), end_of(&state_row("")));
-    while let Some((row, _)) = state.gate.first(from, &end)?.filter(|_| kinds.len() < KINDS_MAX) {
-        let key = leader.term.health.parsed(parse_state(&row))?;
-        from = end_of(&state_row(&format!("{}/", key.kind())));
-        match key.kind().starts_with(KIND_PREFIX) {
-            true => from = end_of(&state_row(KIND_PREFIX)),
-            false => add_kinds(&mut kinds, vec![info(key.kind(), false, true)]),
-        }
-    }
-    let catalog = Catalog { kinds, streams: state.streams.infos(leader) };
-    leader.reply(&mut state, responder, Reply::done(&catalog));
-    Ok(())
-}
-
-const KINDS_MAX: usize = 1_024;

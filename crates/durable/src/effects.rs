@@ -16,15 +16,13 @@ use serde::Serialize;
 use shards::Clock;
 use tokio::sync::oneshot;
 
-use crate::address::DurableAddr;
-use crate::encoding;
+use crate::client::address::DurableAddr;
 use crate::error::Error;
+use crate::format::rows::reminders::{STANDBY_MS, Scheduled};
+use crate::format::wire::Message;
+use crate::format::{encoding, registers};
 use crate::leader::Release;
-use crate::registers;
-use crate::reminders::rows::Scheduled;
-use crate::reminders::standby::STANDBY_MS;
 use crate::schedule::{self, Schedule};
-use crate::wire::Message;
 
 /// The effects that a durable server's handlers can have through their [`Cx`].
 ///

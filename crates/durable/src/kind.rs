@@ -13,13 +13,14 @@ use netkernel::BoxFuture;
 use serde::Serialize;
 
 use crate::client::TIMEOUT_MAX;
-use crate::collections::rows::Header;
 use crate::collections::{Source, in_state};
 use crate::effects::Effects;
-use crate::encoding::unknown::Unknown;
-use crate::encoding::{self, ordered};
 use crate::error::Error;
-use crate::indexes::{VALUES_MAX, Values};
+use crate::format::encoding::unknown::Unknown;
+use crate::format::encoding::{self, ordered};
+use crate::format::rows::collections::Header;
+use crate::format::rows::transactions::Values;
+use crate::indexes::VALUES_MAX;
 use crate::reminders::Retry;
 use crate::server::{JsonCheck, Server, contain};
 use crate::turns::stored::Unsound;

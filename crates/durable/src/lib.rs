@@ -21,39 +21,34 @@
 //!   [`DurableCx`]. A state may hold a [`Map`] or a [`Log`], have [indexes](Kind::index), and emit to a [`Stream`].
 //!   [`Registers`] are a kind that is built in.
 //! - For a node: [`Service`], [`Topology`], [`Status`], [`Backup`] and [`restore`].
-//! - Inside: `client` sends requests, and `leader` serves one shard. Each of `turns`, `reminders`, `messages`, `registers`,
-//!   `collections`, `indexes`, `streams`, `transactions` and `backup` is a feature with its own rows and operations. `encoding` stores the user's
-//!   values. The crate [`shards`] replicates the rows.
+//! - Inside there are three layers, and each uses only those before it. `format` has the rows, the messages and the encoding of
+//!   values. `client` sends requests. `leader` serves one shard, with the features `turns`, `reminders`, `messages`, `registers`,
+//!   `collections`, `indexes`, `streams` and `transactions`. The crate [`shards`] replicates the rows.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // The fuzz targets share `decoders`, and know this crate by its name.
 #[cfg(test)]
 extern crate self as durable;
 
-mod address;
-mod backup;
 mod catalog;
 mod client;
 mod collections;
 #[cfg(test)]
 mod corpus;
-mod cursor;
 #[cfg(test)]
 #[path = "../tests/decoders/mod.rs"]
 mod decoders;
 mod effects;
-mod encoding;
 mod error;
+mod format;
 mod indexes;
 mod kind;
 mod leader;
 mod messages;
 mod node;
-mod query;
 mod registers;
 mod reminders;
-mod rows;
-mod scan;
+mod restore;
 mod schedule;
 mod server;
 mod service;
@@ -64,22 +59,30 @@ mod sync;
 mod transactions;
 mod turns;
 mod version;
-mod wire;
 
-pub use address::{Durable, DurableAddr, DurableCall};
-pub use backup::{Backup, Contents, RestoreError, restore};
 pub use catalog::{Catalog, ConsumerInfo, IndexInfo, KindInfo, StreamInfo};
+pub use client::address::{Durable, DurableAddr, DurableCall};
+pub use client::backup::Backup;
+pub use client::caller::Caller;
+pub use client::calls::Calls;
+pub use client::conclusion::Conclusion;
+pub use client::events::{Event, Events};
+pub use client::follow::Follower;
+pub use client::query::Query;
+pub use client::registers::{Entries, Read, Registers, Write};
+pub use client::scan::Keys;
+pub use client::transaction::{Refused, Transaction};
+pub use client::watch::{Change, Watch};
 #[doc(hidden)]
 pub use collections::is_named_form;
-pub use collections::{Follower, Log, Map, Rows};
+pub use collections::{Log, Map, Rows};
 pub use effects::{Committed, DurableCx};
-pub use encoding::{Value, ValueError};
 pub use error::{Error, SpawnError};
+pub use format::backup::Contents;
+pub use format::encoding::{Value, ValueError};
 pub use kind::Kind;
-pub use query::Query;
-pub use registers::{Change, Entries, Read, Registers, Watch, Write};
 pub use reminders::Retry;
-pub use scan::Keys;
+pub use restore::{RestoreError, restore};
 pub use schedule::{Schedule, ScheduleError};
 pub use service::{Parts, Service};
 pub use shards::{
@@ -87,7 +90,6 @@ pub use shards::{
     server_name,
 };
 pub use status::{Collection, Counts, Failing, Inspected, Pending, Problem, Status, StoredState};
-pub use store::{Caller, Store};
-pub use streams::{Batch, Event, Events, Stream, WhenFull};
-pub use transactions::{Calls, Conclusion, Refused, Transaction};
+pub use store::Store;
+pub use streams::{Batch, Stream, WhenFull};
 pub use version::Version;

@@ -14,8 +14,8 @@ use tokio::sync::{Mutex, mpsc};
 use crate::client::Client;
 use crate::effects::Publication;
 use crate::error::{Error, SpawnError};
+use crate::format::registers::{KIND_PREFIX, Register};
 use crate::kind::{AnyKind, Kind};
-use crate::registers::{KIND_PREFIX, Register};
 use crate::status::Counts;
 use crate::streams::Declared;
 

@@ -13,8 +13,8 @@ use genserver::{
 
 use crate::collections::{Handle, Source, in_state};
 use crate::effects::Effects;
-use crate::encoding;
 use crate::error::Error;
+use crate::format::encoding;
 
 /// The resource that [`Kind::check_json_casts`](crate::Kind::check_json_casts) sets.
 pub(crate) struct JsonCheck(pub(crate) Box<CheckJson>);

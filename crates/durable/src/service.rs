@@ -12,12 +12,13 @@ use netkernel::Dispatch;
 use shards::{Host, OpenError, Settings, Topology};
 
 use crate::client::Client;
+use crate::client::caller::Caller;
 use crate::error::SpawnError;
 use crate::kind::Kind;
 use crate::leader::Leaders;
 use crate::node::Node;
 use crate::status::Status;
-use crate::store::{Caller, Store};
+use crate::store::Store;
 
 /// This layer on one node. Clones share it. Nothing runs until the store is [opened](Self::open).
 ///

@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 use shards::{DiskStatus, ShardStatus};
 
 use crate::catalog::StreamInfo;
-use crate::reminders::rows::{NEVER_MS, SET_ASIDE};
-use crate::reminders::standby::STANDBY_MS;
+use crate::format::rows::reminders::{NEVER_MS, SET_ASIDE, STANDBY_MS};
 use crate::schedule::since_1970;
 
 /// The store, as one node sees it. Its data about other nodes is up to half a second old.

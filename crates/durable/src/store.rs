@@ -1,128 +1,20 @@
-//! The handles that programs hold.
+//! The store on a node that keeps replicas.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use genserver::{GenServer, System, Wire};
+use genserver::{GenServer, Wire};
 use keyed::Owners;
 use serde::de::DeserializeOwned;
 use shards::{FactorError, Host, Recovery};
 
-use crate::address::Durable;
-use crate::backup::Backup;
-use crate::catalog::Catalog;
-use crate::client::Client;
+use crate::client::address::Durable;
+use crate::client::caller::Caller;
 use crate::error::{Error, SpawnError};
 use crate::kind::Kind;
 use crate::leader::Leaders;
 use crate::node::Node;
-use crate::registers::Registers;
-use crate::rows::Page;
 use crate::status::Status;
-use crate::streams::{Events, Stream};
-use crate::transactions::{Calls, Transaction};
-use crate::wire::Operation;
-
-/// Calls a cluster's durable store, from a member or from outside. Cloning is cheap.
-#[derive(Debug, Clone)]
-pub struct Caller(pub(crate) Arc<Client>);
-
-impl Caller {
-    /// A caller that asks `members` where the leaders are. Keep one for each system.
-    ///
-    /// # Panics
-    ///
-    /// If the system has no network.
-    #[must_use]
-    pub fn new(system: System, members: Arc<dyn Owners>) -> Self {
-        Self(Client::new(system, members))
-    }
-
-    /// The system that it sends from, in whose [scope](System::scope) stored addresses can be decoded.
-    #[must_use]
-    pub fn system(&self) -> &System {
-        &self.0.system
-    }
-
-    /// The servers of a kind that the members have spawned. The server type `S` is not checked.
-    #[must_use]
-    pub fn kind<S>(&self, kind: &str) -> Durable<S> {
-        Durable::new(Arc::clone(&self.0), kind)
-    }
-
-    /// The registers of a name of up to 63 bytes without `/`. They need no declaration.
-    #[must_use]
-    pub fn registers<T: Wire>(&self, name: &str) -> Registers<T> {
-        Registers::new(Arc::clone(&self.0), name)
-    }
-
-    /// Runs calls to up to 256 different keys as one transaction: all their turns commit, or none.
-    ///
-    /// `calls` is a tuple, array or `Vec` of calls that are not awaited yet. If a handler returns `Err`, nothing commits, and the
-    /// result is [`Refused`](crate::Refused). Transactions and plain calls are strictly serializable, so a transaction of reads is a
-    /// consistent view. Transactions never deadlock with each other, and never abort for a conflict.
-    ///
-    /// Keys are locked in the order of their names, and the last is locked only for its own turn. **Begin the name of a contended
-    /// key or kind with `~`**, which makes it the last. A handler must reply before it returns. A call that it makes is no part of
-    /// the transaction, and fails or times out at a key that waits for this one. Handlers run again after a change of leader. The turns of the last key's shard share the limit of 1 MiB.
-    pub fn atomically<C: Calls>(&self, calls: C) -> Transaction<C> {
-        Transaction::new(Arc::clone(&self.0), calls)
-    }
-
-    /// Reads a [stream](Store::stream) from outside. The event type `E` is checked for each event.
-    pub fn events<E: DeserializeOwned + 'static>(&self, stream: &str) -> Events<E> {
-        Events::new(Arc::clone(&self.0), stream)
-    }
-
-    /// Forgets the position of a consumer that the program no longer has, so that the stream keeps no events for it. Returns
-    /// whether there was one.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Invalid`] while a leader still runs it, or [`Error::Unavailable`]. Other shards may have forgotten it.
-    pub async fn remove_consumer(&self, stream: &str, consumer: &str) -> Result<bool, Error> {
-        let remove = Operation::RemoveConsumer { stream: stream.to_owned(), consumer: consumer.to_owned() };
-        Ok(self.0.ask_all(&remove).await?.contains(&true))
-    }
-
-    /// The kinds, indexes and streams of the store, with the lag of each consumer.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Unavailable`] if a shard has no leader, or one of release 0.1.2.
-    pub async fn catalog(&self) -> Result<Catalog, Error> {
-        Ok(Catalog::of_shards(&self.0.ask_all(&Operation::Catalog).await?))
-    }
-
-    /// Waits until every shard has a leader that accepts calls.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Unavailable`], with the reason.
-    pub async fn ready(&self, within: Duration) -> Result<(), Error> {
-        let deadline = self.0.deadline(Some(within));
-        let store = self.0.store(deadline).await?;
-        let nothing = Operation::Scan {
-            prefix: "/".to_owned(),
-            from: bytes::Bytes::new(),
-            limit: 1,
-            with_states: false,
-        };
-        for shard in 0..store.shards {
-            self.0.ask::<Page>(store.id, shard, &nothing, deadline).await?;
-        }
-        Ok(())
-    }
-
-    /// Begins an online backup. Calls continue, and messages between servers pause briefly.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Unavailable`] if a shard has no leader, or a leader changes.
-    pub async fn backup(&self) -> Result<Backup, Error> {
-        Backup::begin(Arc::clone(&self.0)).await
-    }
-}
+use crate::streams::Stream;
 
 /// The durable store on a node that keeps replicas. It dereferences to its [`Caller`]. Cloning is cheap.
 #[derive(Clone)]

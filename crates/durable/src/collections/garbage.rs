@@ -1,8 +1,4 @@
 //! Deletes the rows that nothing refers to any more, in the background.
-//!
-//! | key | value |
-//! |---|---|
-//! | `G` first key of a range | the end of that range |
 
 use std::sync::Arc;
 
@@ -12,29 +8,23 @@ use netkernel::host::{self, Limit};
 use shards::Broken;
 use shards::rows::Span;
 
-use super::rows::elements;
-use crate::encoding::ordered::joined;
+use crate::format::rows::collections::{GARBAGE, elements, garbage};
+use crate::format::rows::{self, Write};
 use crate::leader::{Leader, State};
-use crate::rows::{self, Write};
-
-/// The write that has `from..until` deleted. No row may be written there again.
-pub(crate) fn of(from: &[u8], until: Bytes) -> Write {
-    (joined(PREFIX, from), Some(until))
-}
 
 /// The write that has all collections of a key deleted. Those of its next life get higher ids.
 pub(crate) fn of_key(state: &State, key: &Key) -> Write {
-    of(&elements(key, 0), elements(key, state.gate.next_number()))
+    garbage(&elements(key, 0), elements(key, state.gate.next_number()))
 }
 
 pub(crate) fn is_garbage(row: &[u8]) -> bool {
-    row.starts_with(PREFIX)
+    row.starts_with(GARBAGE)
 }
 
 pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
     loop {
         let added = leader.has_garbage.notified();
-        let first = leader.state().gate.first(Bytes::from_static(PREFIX), &rows::end_of(PREFIX))?;
+        let first = leader.state().gate.first(Bytes::from_static(GARBAGE), &rows::end_of(GARBAGE))?;
         match first {
             Some((row, until)) => sweep(&leader, row, until).await?,
             None => added.await,
@@ -44,7 +34,7 @@ pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
 
 /// One batch is in flight at a time, so that turns wait for at most one.
 async fn sweep(leader: &Leader, row: Bytes, until: Bytes) -> Result<(), Broken> {
-    let mut span = Span::new(row.slice(PREFIX.len()..), until.clone());
+    let mut span = Span::new(row.slice(GARBAGE.len()..), until.clone());
     let is_ours = |letter| span.from.starts_with(letter) && until.starts_with(letter);
     leader.term.health.parsed((is_ours(b"K") || is_ours(b"E")).then_some(()))?;
     while !span.is_empty() {
@@ -65,5 +55,4 @@ async fn sweep(leader: &Leader, row: Bytes, until: Bytes) -> Result<(), Broken> 
     Ok(())
 }
 
-const PREFIX: &[u8] = b"G";
 const PAGE_ROWS: Limit = Limit::new("rows of a page of garbage", 512, 1);

@@ -13,11 +13,11 @@ use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use shards::rows::Span;
 
-use super::rows::{Header, elements};
-use crate::encoding::{self, ordered};
 use crate::error::Error;
+use crate::format::encoding::{self, ordered};
+use crate::format::rows::collections::{Header, elements};
+use crate::format::rows::{self, Page};
 use crate::leader::Leader;
-use crate::rows::{self, Page};
 use crate::sync::locked;
 use crate::turns::running::Activity;
 

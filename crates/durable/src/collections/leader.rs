@@ -11,15 +11,15 @@ use shards::Broken;
 use shards::rows::Span;
 use tokio::sync::Notify;
 
-use super::rows::{Header, elements};
-use crate::encoding::{self, ordered};
 use crate::error::Error;
+use crate::format::encoding::{self, ordered};
+use crate::format::rows::collections::{Header, elements};
+use crate::format::rows::turns::state as state_row;
+use crate::format::rows::{self, Expiring};
+use crate::format::wire::{Entries, Position, Reply};
 use crate::leader::reads::{self, Found, Ready};
 use crate::leader::{Leader, State};
-use crate::rows::{self, Expiring};
 use crate::sync::locked;
-use crate::turns::rows::state as state_row;
-use crate::wire::{Entries, Position, Reply};
 
 /// The keys that followers wait for.
 #[derive(Default)]

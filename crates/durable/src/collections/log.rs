@@ -9,8 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::handle::{self, Handle};
 use super::range::Rows;
-use super::rows::Header;
-use crate::encoding::ordered;
+use crate::format::encoding::ordered;
+use crate::format::rows::collections::Header;
 
 /// An append-only sequence of any length, as a field of a durable server's state. Callers can [follow](crate::Durable::follow) it.
 ///

@@ -12,9 +12,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::handle::{self, Handle};
 use super::range::Rows;
-use super::rows::Header;
-use crate::encoding::unknown::Unknown;
-use crate::encoding::{self, ordered};
+use crate::format::encoding::unknown::Unknown;
+use crate::format::encoding::{self, ordered};
+use crate::format::rows::collections::Header;
 
 /// An ordered map of any size, as a field of a durable server's state. A turn reads and writes only the entries that it uses.
 ///

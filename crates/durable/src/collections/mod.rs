@@ -1,9 +1,8 @@
 //! Collections: fields of a state whose elements are rows of their own.
 //!
-//! The state holds only a [`Header`](rows::Header) for each. A collection keeps its changes in memory until its turn ends. They
+//! The state holds only a [`Header`](crate::format::rows::collections::Header) for each. A collection keeps its changes in memory until its turn ends. They
 //! are found while the state is encoded, and commit with it. One that is no longer in the state has become garbage.
 
-mod follow;
 pub(crate) mod garbage;
 mod handle;
 pub(crate) mod leader;
@@ -11,9 +10,7 @@ mod log;
 mod map;
 pub(crate) mod owned;
 mod range;
-pub(crate) mod rows;
 
-pub use self::follow::Follower;
 pub use self::handle::is_named_form;
 pub(crate) use self::handle::{Handle, Source, in_state};
 pub use self::log::Log;

@@ -3,12 +3,11 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
-use super::garbage;
 use super::handle::{Handle, Owner, Source};
-use super::rows::{Header, elements};
-use crate::encoding::{Tree, ordered};
 use crate::error::Error;
-use crate::rows::{self, Write};
+use crate::format::encoding::{Tree, ordered};
+use crate::format::rows::collections::{Header, elements, garbage};
+use crate::format::rows::{self, Write};
 
 pub(crate) struct Owned {
     pub(crate) source: Arc<Source>,
@@ -65,12 +64,12 @@ impl Owned {
                 let (dropped, entry) = (from..first.min(next), |number| row(&ordered::number(number)));
                 match dropped.end.saturating_sub(from) {
                     0..=DELETES_MAX => planned.writes.extend(dropped.map(|number| (entry(number), None))),
-                    _ => planned.writes.push(garbage::of(&entry(from), entry(dropped.end))),
+                    _ => planned.writes.push(garbage(&entry(from), entry(dropped.end))),
                 }
             }
         }
         for prefix in self.ids.difference(&planned.ids).map(|id| elements(key, *id)) {
-            planned.writes.push(garbage::of(&prefix, rows::end_of(&prefix)));
+            planned.writes.push(garbage(&prefix, rows::end_of(&prefix)));
         }
         Ok(planned)
     }

@@ -9,8 +9,8 @@ use serde::de::DeserializeOwned;
 use shards::rows::Span;
 
 use super::handle::Handle;
-use crate::encoding::ordered;
 use crate::error::Error;
+use crate::format::encoding::ordered;
 
 /// A range of a [`Map`](crate::Map) or a [`Log`](crate::Log), in ascending order. It is read in pages.
 #[must_use = "nothing is read until `next` or `take` is awaited"]
@@ -32,7 +32,11 @@ impl<'a, K: DeserializeOwned, V: DeserializeOwned> Rows<'a, K, V> {
         if let Ok(rest) = &mut self.rest {
             if let Some((first, _)) = self.page.front() {
                 // The rows of the page become part of the rest again.
-                rest.advance(Some(if rest.is_reverse { crate::rows::after(first) } else { first.clone() }));
+                rest.advance(Some(if rest.is_reverse {
+                    crate::format::rows::after(first)
+                } else {
+                    first.clone()
+                }));
             }
             rest.is_reverse = !rest.is_reverse;
         }
@@ -69,7 +73,7 @@ impl<'a, K: DeserializeOwned, V: DeserializeOwned> Rows<'a, K, V> {
         }
         let (key, value) = self.page.pop_front()?;
         let reason = match ordered::decode(&key).map(|(key, _)| key) {
-            Ok(key) => match crate::encoding::decode(&value) {
+            Ok(key) => match crate::format::encoding::decode(&value) {
                 Ok(value) => return Some((key, value)),
                 Err(reason) => reason,
             },

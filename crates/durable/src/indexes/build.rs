@@ -10,13 +10,13 @@ use netkernel::host::{self, Limit};
 use shards::rows::Span;
 use shards::{Broken, encode};
 
-use super::rows::{Registered, registration};
 use super::{apply, dropped, plan};
+use crate::format::rows::indexes::{Registered, registration};
+use crate::format::rows::turns::{parse_state, state as state_row};
+use crate::format::rows::{Expiring, end_of};
+use crate::format::wire::TURN_BYTES_MAX;
 use crate::kind::AnyKind;
 use crate::leader::Leader;
-use crate::rows::{Expiring, end_of};
-use crate::turns::rows::{parse_state, state as state_row};
-use crate::wire::TURN_BYTES_MAX;
 
 /// Starts a task for each kind with indexes, when the program spawns it.
 pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {

@@ -4,7 +4,6 @@
 //! So a complete index is right whichever builds have led the shard.
 
 pub(crate) mod build;
-pub(crate) mod rows;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,17 +13,15 @@ use netkernel::host;
 use shards::rows::Span;
 use shards::{Broken, Gate, encode};
 
-use self::rows::{Registered, entries, entry, of_key, parse_registration, registration};
-use crate::collections::garbage;
 use crate::error::Error;
+use crate::format::rows::collections::garbage;
+use crate::format::rows::indexes::{Registered, entries, entry, of_key, parse_registration, registration};
+use crate::format::rows::transactions::Values;
+use crate::format::rows::{Write, end_of};
+use crate::format::wire::Reply;
 use crate::leader::reads::Found;
 use crate::leader::{Leader, Release, State};
-use crate::rows::{Write, end_of};
 use crate::status::Problem;
-use crate::wire::Reply;
-
-/// The ordered values that one state has in each index of its kind, by the index's name.
-pub(crate) type Values = Vec<(String, BTreeSet<Bytes>)>;
 
 /// The registered indexes of a shard.
 #[derive(Default)]
@@ -45,7 +42,7 @@ pub(crate) struct Planned {
 impl Indexes {
     pub(crate) fn load(term: &shards::Leadership, gate: &Gate<Release>) -> Result<Self, Broken> {
         let mut indexes = Self::default();
-        for (row, value) in crate::rows::all(gate, b"B")? {
+        for (row, value) in crate::format::rows::all(gate, b"B")? {
             let (kind, name) = term.health.parsed(parse_registration(&row))?;
             indexes
                 .registered
@@ -130,7 +127,7 @@ fn replace(
 }
 
 fn dropped(index: &Registered) -> Write {
-    garbage::of(&entries(index.id), end_of(&entries(index.id)))
+    garbage(&entries(index.id), end_of(&entries(index.id)))
 }
 
 /// A page of an index. The caller retries while it is being built, or while a build without it leads.

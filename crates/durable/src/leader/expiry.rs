@@ -10,14 +10,13 @@ use tokio::time::Instant;
 
 use super::{Leader, State, mailbox};
 use crate::collections::garbage;
-use crate::collections::rows::elements;
-use crate::indexes;
+use crate::format::rows::collections::elements;
+use crate::format::rows::reminders::scheduled;
+use crate::format::rows::turns::parse_state;
+use crate::format::rows::{self, Expiring, Write};
+use crate::format::wire::TURN_BYTES_MAX;
 use crate::reminders::failing;
-use crate::reminders::rows::scheduled;
-use crate::rows::{self, Expiring, Write};
-use crate::schedule;
-use crate::turns::rows::parse_state;
-use crate::wire::TURN_BYTES_MAX;
+use crate::{indexes, schedule};
 
 /// Runs every few seconds. It also reviews the failing items, and drops the calls that nobody waits for any more.
 pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {

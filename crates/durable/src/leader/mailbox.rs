@@ -14,10 +14,10 @@ use tokio::time::Instant;
 
 use super::{LEADER_CHANGED, Leader};
 use crate::error::Error;
+use crate::format::wire::{self, Call, Discard, Identity, Ran, Reply};
 use crate::status::{Problem, REPORTED_MAX};
 use crate::turns::key;
 use crate::turns::running::Activity;
-use crate::wire::{self, Call, Discard, Identity, Ran, Reply};
 
 #[derive(Default)]
 pub(crate) struct Mailboxes {

@@ -3,6 +3,8 @@
 //! Everything here belongs to that term. When the term ends or an entry fails, all servers end, and the next leader loads them from
 //! the committed rows. Each feature has a field in [`State`], and an arm in `operations` for each of its operations.
 
+mod backups;
+mod catalog;
 mod expiry;
 mod leaders;
 pub(crate) mod mailbox;
@@ -22,12 +24,14 @@ use shards::{Broken, Gate, Leadership, Rule, Serving, ShardId};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::Instant;
 
+use self::backups::Backups;
 pub(crate) use self::leaders::Leaders;
 use self::mailbox::Mailboxes;
-use crate::backup::leader::Backups;
 use crate::collections::garbage;
 use crate::collections::leader::Followers;
 use crate::effects::Publication;
+use crate::format::rows::Write;
+use crate::format::wire::{Operation, Reply};
 use crate::indexes::{self, Indexes};
 use crate::messages::inbox::Inboxes;
 use crate::messages::outbox::{self, Outbox};
@@ -37,13 +41,11 @@ use crate::reminders::crashes::{Marks, Takeover};
 use crate::reminders::failing::{self, Failures};
 use crate::reminders::standby;
 use crate::reminders::timers::{self, Timers};
-use crate::rows::Write;
 use crate::streams::leader::{self as streams, Streams};
 use crate::sync::locked;
 use crate::transactions::home::{self, Held, Running};
 use crate::transactions::locks::{self, Locks};
 use crate::turns::stored::Unreadable;
-use crate::wire::{Operation, Reply};
 
 pub(crate) struct Leader {
     pub(crate) node: Arc<Node>,

@@ -5,18 +5,17 @@ use std::sync::Arc;
 use netkernel::Responder;
 
 use super::mailbox::{self, Job};
-use super::{Leader, State, queries, reads};
-use crate::backup::leader as backups;
+use super::{Leader, State, backups, catalog, queries, reads};
 use crate::collections::leader as collections;
 use crate::error::Error;
+use crate::format::wire::{Operation, Reply, Table};
+use crate::indexes;
 use crate::messages::inbox;
 use crate::registers::feed;
 use crate::reminders::failing;
 use crate::streams::leader as streams;
 use crate::transactions::{home, locks};
 use crate::turns::running;
-use crate::wire::{Operation, Reply, Table};
-use crate::{catalog, indexes};
 
 impl Leader {
     pub(super) fn admit(self: &Arc<Self>, operation: Operation, trailer: &[u8], responder: Responder) {

@@ -9,13 +9,13 @@ use netkernel::Responder;
 use shards::Broken;
 
 use super::Leader;
-use crate::collections::rows::Header;
-use crate::encoding;
-use crate::reminders::rows::{Scheduled, parse_scheduled, scheduled};
-use crate::rows::{self, Expiring};
+use crate::format::encoding;
+use crate::format::rows::collections::Header;
+use crate::format::rows::reminders::{Scheduled, parse_scheduled, scheduled};
+use crate::format::rows::turns::state;
+use crate::format::rows::{self, Expiring};
+use crate::format::wire::{Details, Reply};
 use crate::status::{Collection, Inspected, Pending, StoredState};
-use crate::turns::rows::state;
-use crate::wire::{Details, Reply};
 
 pub(super) fn scan(
     leader: &Leader,

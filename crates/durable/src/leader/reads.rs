@@ -13,10 +13,10 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{Leader, State};
-use crate::encoding::ordered;
 use crate::error::Error;
-use crate::rows::{self, Page};
-use crate::wire::Reply;
+use crate::format::encoding::ordered;
+use crate::format::rows::{self, Page};
+use crate::format::wire::Reply;
 
 /// What a read has found under the leader's lock.
 pub(crate) enum Found {

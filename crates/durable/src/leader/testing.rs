@@ -10,9 +10,9 @@ use shards::{Application, Broken, Host, Leadership, Serving, ShardId};
 
 use super::Leader;
 use crate::client::Client;
+use crate::client::caller::Caller;
 use crate::decoders::node::{self, Alone, DATA_DIR};
 use crate::node::Node;
-use crate::store::Caller;
 use crate::sync::locked;
 
 struct Captured(Arc<Node>, Mutex<Vec<Arc<Leader>>>);

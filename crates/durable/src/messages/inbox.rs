@@ -10,14 +10,14 @@ use netkernel::Responder;
 use netkernel::host::Limit;
 use shards::{Broken, Gate, Rule, ShardId, encode};
 
-use super::rows::received;
 use crate::error::Error;
+use crate::format::rows::messages::received;
+use crate::format::rows::reminders::{Scheduled, message, reschedule, scheduled};
+use crate::format::rows::{self, Write};
+use crate::format::wire::{FullInbox, Message, Reply};
 use crate::kind;
 use crate::leader::{Leader, Release, State};
 use crate::reminders::failing;
-use crate::reminders::rows::{Scheduled, message, reschedule, scheduled};
-use crate::rows::{self, Write};
-use crate::wire::{FullInbox, Message, Reply};
 
 /// The sizes of the inboxes that are in use or long. Any other is cheap to count.
 #[derive(Default)]

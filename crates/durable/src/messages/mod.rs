@@ -9,4 +9,3 @@
 
 pub(crate) mod inbox;
 pub(crate) mod outbox;
-pub(crate) mod rows;

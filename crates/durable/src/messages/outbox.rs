@@ -10,13 +10,13 @@ use netkernel::host::{self, Limit};
 use shards::{Broken, ShardId, encode};
 use tokio::time::Instant;
 
-use super::rows::{outbox, parse_numbered};
 use crate::error::Error;
+use crate::format::rows::messages::{outbox, parse_numbered};
+use crate::format::rows::{self, Page, Write};
+use crate::format::wire::{FullInbox, Message, Operation};
 use crate::leader::{Leader, Release, State};
 use crate::reminders::failing::Failure;
-use crate::rows::{self, Page, Write};
 use crate::status::{Problem, REPORTED_MAX};
-use crate::wire::{FullInbox, Message, Operation};
 
 #[derive(Default)]
 pub(crate) struct Outbox {

@@ -7,12 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use netkernel::{Responder, host};
 
-use super::KIND_PREFIX;
 use crate::error::Error;
+use crate::format::registers::KIND_PREFIX;
+use crate::format::rows::{Write, turns};
+use crate::format::wire::{Changes, Cursor, Reply, TURN_BYTES_MAX};
 use crate::leader::Leader;
-use crate::rows::Write;
-use crate::turns::rows;
-use crate::wire::{Changes, Cursor, Reply, TURN_BYTES_MAX};
 
 pub(crate) struct Feed {
     /// Random, so that a cursor of another leader shows as a gap.
@@ -74,7 +73,7 @@ fn weight((row, value): &Write) -> usize {
 
 /// Answers when there are changes after the cursor, or after a while.
 pub(crate) fn changes(leader: &Arc<Leader>, prefix: &str, cursor: Option<Cursor>, responder: Responder) {
-    let prefix = rows::state(prefix);
+    let prefix = turns::state(prefix);
     let mut state = leader.state();
     let feed = state.feed.get_or_insert_with(Feed::new);
     let (found, watcher) = (feed.since(&prefix, cursor), Arc::clone(&feed.watchers));

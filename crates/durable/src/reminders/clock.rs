@@ -12,11 +12,11 @@ use netkernel::host::Limit;
 use shards::{Broken, Clock, Gate, Time, encode};
 use tokio::time::Instant;
 
-use super::rows::{Fallback, LATEST_SET, Scheduled, due, fallback, parse_scheduled};
 use super::timers::CLOCK_CHECK;
+use crate::format::rows::reminders::{Fallback, LATEST_SET, Scheduled, due, fallback, parse_scheduled};
+use crate::format::rows::{self, Write};
 use crate::leader::mailbox::{Advance, Room};
 use crate::leader::{Leader, Release, State};
-use crate::rows::{self, Write};
 
 pub(super) struct Corrections {
     /// Within a second of the latest time from which a delay was counted, among the items without a fallback.

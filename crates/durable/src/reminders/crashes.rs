@@ -17,11 +17,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use keyed::Key;
 use shards::{Broken, Gate, Leadership, encode};
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::oneshot::{self};
 
 use super::failing;
 use super::items::{Item, Items};
-use super::rows::{Mark, Process, mark, message};
+use crate::format::rows::reminders::{Mark, Process, mark, message};
 use crate::leader::{Leader, Release};
 use crate::node::Node;
 

@@ -13,17 +13,17 @@ use netkernel::Responder;
 use netkernel::host::Limit;
 use shards::Broken;
 
-use super::rows::{
-    NEVER_MS, SET_ASIDE, Scheduled, Trouble, failing, parse_failing, parse_scheduled, scheduled,
-};
 use super::timers::BUSY_PAUSE;
 use super::{Retry, crashes};
 use crate::error::Error;
+use crate::format::rows::reminders::{
+    NEVER_MS, SET_ASIDE, Scheduled, Trouble, failing, parse_failing, parse_scheduled, scheduled,
+};
+use crate::format::rows::{self, Write};
+use crate::format::wire::{Reply, Retried};
 use crate::leader::mailbox::{Advance, Room};
 use crate::leader::{Leader, State};
-use crate::rows::{self, Write};
 use crate::status::{Failing, REPORTED_MAX};
-use crate::wire::{Reply, Retried};
 
 /// Why the turn of an item has not committed.
 pub(crate) enum Failure {

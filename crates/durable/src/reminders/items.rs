@@ -6,20 +6,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use genserver::Tagged;
 use keyed::Key;
-use serde::{Deserialize, Serialize};
 use shards::{Broken, encode};
 
 use super::Retry;
 use super::failing::{self, Failure};
-use super::rows::{
-    NEVER_MS, SET_ASIDE, Scheduled, failing as failing_row, message, parse_scheduled, reminder, reschedule,
-    scheduled,
-};
-use super::standby::{ROLLBACK_PAUSE_MS, STANDBY_MS};
+use super::standby::ROLLBACK_PAUSE_MS;
 use crate::error::Error;
+use crate::format::rows::reminders::{
+    NEVER_MS, SET_ASIDE, STANDBY_MS, Scheduled, failing as failing_row, message, parse_scheduled, reminder,
+    reschedule, scheduled,
+};
+use crate::format::rows::transactions::Plan;
+use crate::format::rows::{self, Write};
 use crate::leader::mailbox::Advance;
 use crate::leader::{Leader, Release, State};
-use crate::rows::{self, Write};
 use crate::schedule;
 
 pub(crate) struct Items {
@@ -45,18 +45,6 @@ pub(crate) struct Item {
     /// `None` for a message in the inbox.
     pub(crate) name: Option<String>,
     pub(crate) scheduled: Scheduled,
-}
-
-/// Changes to the items of a key. [`Items::apply`] must follow when they are submitted.
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Plan {
-    pub(crate) writes: Vec<Write>,
-    /// By name, the new due time of each reminder. `None` if it is deleted.
-    due_times: Vec<(String, Option<u64>)>,
-    earliest_ms: Option<u64>,
-    latest_set_ms: Option<u64>,
-    /// The size of the message that leaves the inbox.
-    dequeued: Option<usize>,
 }
 
 impl Plan {

@@ -5,7 +5,6 @@ pub(crate) mod crashes;
 pub(crate) mod failing;
 pub(crate) mod items;
 mod retry;
-pub(crate) mod rows;
 pub(crate) mod standby;
 pub(crate) mod timers;
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 use keyed::Key;
 use shards::Broken;
 
-use super::rows::{NEVER_MS, due, parse_scheduled, reminder};
+use crate::format::rows;
+use crate::format::rows::reminders::{STANDBY_MS, due, parse_scheduled, reminder};
 use crate::leader::Leader;
 use crate::leader::mailbox::Advance;
-use crate::rows;
 use crate::transactions::locks;
 
 /// Makes those of earlier leaders due. The timers then wake their keys as there is room.
@@ -55,7 +55,6 @@ async fn advance_all(leader: &Arc<Leader>) -> Result<(), Broken> {
     Ok(())
 }
 
-pub(crate) const STANDBY_MS: u64 = NEVER_MS - 1_000;
 /// After a rollback, so that a turn which always fails is not repeated at full speed.
 pub(super) const ROLLBACK_PAUSE_MS: u64 = 250;
 const PAGE_ROWS: usize = 256;

@@ -11,10 +11,10 @@ use shards::{Broken, Gate};
 use tokio::sync::Notify;
 
 use super::clock::{self, Corrections};
-use super::rows::{due, parse_scheduled};
+use crate::format::rows;
+use crate::format::rows::reminders::{due, parse_scheduled};
 use crate::leader::mailbox::Room;
 use crate::leader::{Leader, Release, State};
-use crate::rows;
 
 /// How far the index of due times has been read.
 pub(crate) struct Timers {

@@ -12,8 +12,9 @@ use shards::rows::Span;
 use tokio::sync::oneshot;
 
 use super::leader::{BATCH_EVENTS, store, with_consumers};
-use super::rows::{Place, StoredEvent, event};
 use super::{Batch, Consume, Declared};
+use crate::client::events::Event;
+use crate::format::rows::streams::{Place, StoredEvent, event};
 use crate::leader::{Leader, Release};
 
 /// `at` is the consumer's place among those of the stream.
@@ -82,7 +83,7 @@ async fn next_batch(
         let stored: StoredEvent = health.decode(&value)?;
         next = Place { number: next.number + 1, offset: stored.end_offset };
         if stored.consumed_by.iter().all(|consumer| consumer != name) {
-            batch.events.push(stored.into_event());
+            batch.events.push(Event::of(stored));
         }
     }
     Ok(Some((batch, next)))

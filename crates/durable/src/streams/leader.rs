@@ -4,24 +4,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use keyed::Key;
 use netkernel::Responder;
 use netkernel::host::{self, Limit};
-use serde::{Deserialize, Serialize};
 use shards::rows::Span;
 use shards::{Broken, Gate, Leadership};
 use tokio::time::Instant;
 
-use super::rows::{Consumer, Head, Place, StoredEvent, event, parse_event, parse_head};
 use super::{Declared, WhenFull, consumer};
 use crate::catalog::StreamInfo;
 use crate::error::Error;
+use crate::format::rows::streams::{Consumer, Head, Place, StoredEvent, event, parse_event, parse_head};
+use crate::format::rows::transactions::Emitted;
+use crate::format::rows::{self, Write};
+use crate::format::wire::{Entries, Position, Reply};
 use crate::leader::reads::{self, Found, Ready};
 use crate::leader::{Leader, Release, State};
-use crate::rows::{self, Write};
 use crate::status::Problem;
-use crate::wire::{Entries, Position, Reply};
 
 /// The streams that a shard has events of, by name.
 #[derive(Default)]
@@ -33,13 +32,6 @@ pub(super) struct Live {
     pub(super) waiting: BTreeMap<String, (Instant, Option<String>)>,
     /// A turn was refused, and no consumer has made room since.
     pub(super) is_full: bool,
-}
-
-/// An event of a running turn.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Emitted {
-    pub(crate) stream: String,
-    pub(crate) value: Bytes,
 }
 
 /// The events of one turn. [`apply`] must follow when they are submitted.

@@ -2,8 +2,6 @@
 
 mod consumer;
 pub(crate) mod leader;
-mod reader;
-pub(crate) mod rows;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -14,8 +12,8 @@ use genserver::System;
 use netkernel::BoxFuture;
 use serde::de::DeserializeOwned;
 
-pub use self::reader::Events;
-use crate::encoding;
+use crate::client::events::Event;
+use crate::format::encoding;
 
 /// Configures a stream of events `E`, for [`Store::stream`](crate::Store::stream). Turns add to it with [`emit`](crate::DurableCx::emit).
 ///
@@ -56,18 +54,6 @@ pub struct Batch<E> {
     pub events: Vec<Event<E>>,
     /// How many events before these were dropped before the consumer got them. Only [`WhenFull::DropOldest`] does that.
     pub missed: u64,
-}
-
-/// One event of a stream.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Event<E> {
-    /// Unique, and the same if the event is delivered again. Use it as an idempotency key.
-    pub id: String,
-    /// The key whose turn has emitted it, with its kind.
-    pub key: String,
-    /// What was emitted.
-    pub value: E,
 }
 
 /// A stream of any type.
@@ -137,14 +123,6 @@ impl<E: DeserializeOwned + 'static> Stream<E> {
         });
         self.declared.consumers.push((name.to_owned(), erased));
         self
-    }
-}
-
-impl Event<Bytes> {
-    fn decode<E: DeserializeOwned>(&self, system: &System) -> Result<Event<E>, String> {
-        let unreadable = |reason| format!("an event of `{}` cannot be read: {reason}", self.key);
-        let value = system.scope(|| encoding::decode(&self.value)).map_err(unreadable)?;
-        Ok(Event { id: self.id.clone(), key: self.key.clone(), value })
     }
 }
 

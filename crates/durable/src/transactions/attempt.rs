@@ -9,11 +9,11 @@ use netkernel::host;
 use shards::{Failed, Rule, ShardId};
 use tokio::time::Instant;
 
-use super::conclusion::Conclusion;
 use super::home::{Held, PAUSE_MAX, Transaction};
+use crate::client::conclusion::Conclusion;
 use crate::error::Error;
+use crate::format::wire::{Attempt, Call, Identity, Operation, Part, Ran, Reply, TURN_BYTES_MAX};
 use crate::leader::mailbox::{self, Job};
-use crate::wire::{Attempt, Call, Identity, Operation, Part, Ran, Reply, TURN_BYTES_MAX};
 
 /// Why an attempt does not commit.
 pub(super) enum Abort {

@@ -17,14 +17,15 @@ use shards::{Broken, Rule, ShardId, encode};
 use tokio::time::Instant;
 
 use super::attempt::Abort;
-use super::rows::{decision, parse_decision};
-use super::{lock_order, locks};
+use super::locks;
+use crate::client::transaction::lock_order;
 use crate::error::Error;
+use crate::format::rows::transactions::{decision, parse_decision};
+use crate::format::rows::turns::Receipt;
+use crate::format::rows::{self, Expiring};
+use crate::format::wire::{self, Attempt, Decided, Fate, Identity, Operation, Part, Reply, TURN_BYTES_MAX};
 use crate::leader::{Leader, Release, State};
-use crate::rows::{self, Expiring};
 use crate::turns::receipts::{Answer, RequestId, write_receipt};
-use crate::turns::rows::Receipt;
-use crate::wire::{self, Attempt, Decided, Fate, Identity, Operation, Part, Reply, TURN_BYTES_MAX};
 
 /// The transactions that a leader is running.
 #[derive(Default)]

@@ -16,13 +16,12 @@ use shards::{Broken, Gate, Leadership, Rule, encode};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::rows::{Prepared, parse_prepared, prepared};
 use crate::error::Error;
+use crate::format::rows::transactions::{Prepared, TurnRecord, parse_prepared, prepared};
+use crate::format::rows::{self, Write};
+use crate::format::wire::{Attempt, Fate, Operation, Reply, Table};
 use crate::leader::{Leader, Release, State};
-use crate::rows::{self, Write};
 use crate::status::{Problem, REPORTED_MAX};
-use crate::turns::record::TurnRecord;
-use crate::wire::{Attempt, Fate, Operation, Reply, Table};
 
 #[derive(Default)]
 pub(crate) struct Locks {

@@ -7,11 +7,13 @@ use genserver::Tagged;
 use keyed::Key;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Refusals, lock_order, locks};
+use super::locks;
+use crate::client::transaction::lock_order;
 use crate::error::Error;
+use crate::format::refusals::Refusals;
+use crate::format::wire::{Attempt, Call, Identity, Operation, Part, Ran};
 use crate::leader::Leader;
 use crate::leader::testing::{key_in, with_leader};
-use crate::wire::{Attempt, Call, Identity, Operation, Part, Ran};
 
 fn read() -> Tagged {
     Tagged { tag: "$register get".to_owned(), version: 1, body: Bytes::new() }
@@ -54,7 +56,7 @@ fn no_key_is_locked_for_a_home_that_does_not_exist() {
 fn every_finished_decision_is_deleted() {
     with_leader(async |leader, caller| {
         let (other, home) = (key_in(leader, 1, "$a"), key_in(leader, 0, "$b"));
-        let decisions = || crate::rows::all(&leader.state().gate, b"Q").unwrap().len();
+        let decisions = || crate::format::rows::all(&leader.state().gate, b"Q").unwrap().len();
         for number in 0..70_u64 {
             let set = |registers, key: &Key| caller.registers(registers).set(key.name(), number);
             caller.atomically((set("a", &other), set("b", &home))).await.unwrap().unwrap();

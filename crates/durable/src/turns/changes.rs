@@ -5,14 +5,14 @@ use genserver::Outcome;
 use super::key::{Active, Loaded};
 use super::stored::{After, Change, Codec};
 use crate::effects::Effect;
-use crate::encoding::messages::Namer;
 use crate::error::Error;
+use crate::format::rows::reminders::STANDBY_MS;
+use crate::format::rows::transactions::Emitted;
+use crate::format::wire::Message;
 use crate::leader::Release;
 use crate::reminders::items::Wanted;
-use crate::reminders::standby::STANDBY_MS;
 use crate::server::contain;
-use crate::streams::leader::Emitted;
-use crate::wire::Message;
+use crate::turns::naming::Namer;
 
 #[derive(Default)]
 pub(super) struct Changes {

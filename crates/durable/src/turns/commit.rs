@@ -16,17 +16,17 @@ use shards::{Broken, Rule, encode};
 use super::changes::Changes;
 use super::key::{Active, Loaded, Waiter};
 use super::receipts::{Answer, RequestId, write_receipt};
-use super::record::{StateFate, TurnRecord};
 use super::stored::After;
 use crate::collections::garbage;
 use crate::error::{Error, unanswered};
+use crate::format::rows::transactions::{StateFate, TurnRecord};
+use crate::format::rows::{self, Expiring, Write};
+use crate::format::wire::{self, TURN_BYTES_MAX};
 use crate::leader::{Release, State};
 use crate::messages::inbox;
 use crate::reminders::failing::Failure;
 use crate::reminders::items::Item;
-use crate::rows::{self, Expiring, Write};
 use crate::schedule;
-use crate::wire::{self, TURN_BYTES_MAX};
 
 /// Why a server has a turn.
 pub(super) enum Cause<'a> {
@@ -208,7 +208,7 @@ impl Active {
     /// Adds the writes of the state and its collections. Returns the new row, if the state has changed or would expire too early.
     fn write_state(&self, after: Option<&mut After>, record: &mut TurnRecord) -> Option<Expiring<Tagged>> {
         let Loaded { kind, stored, .. } = self.loaded.as_ref().expect("it has had a turn");
-        let (row, old) = (|| super::rows::state(self.key.as_str()), stored.row.as_ref());
+        let (row, old) = (|| rows::turns::state(self.key.as_str()), stored.row.as_ref());
         let Some(after) = after else {
             if old.is_some() {
                 record.writes.push((row(), None));

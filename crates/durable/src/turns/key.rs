@@ -15,25 +15,25 @@ use shards::{Broken, Rule};
 
 use super::commit::Cause;
 use super::receipts::{Answer, Meaning, RequestId};
-use super::rows::{Receipt, state};
 use super::running::Activity;
 use super::stored::{Codec, Stored};
 use crate::client::TIMEOUT_MAX;
 use crate::collections::Source;
 use crate::effects::Effects;
-use crate::encoding::messages::{self, Namer};
 use crate::error::{Error, unanswered};
+use crate::format::registers::KIND_PREFIX;
+use crate::format::rows::Expiring;
+use crate::format::rows::turns::{Receipt, state};
+use crate::format::wire::{self, Call, Identity};
 use crate::kind::AnyKind;
 use crate::leader::Leader;
 use crate::leader::mailbox::{Job, Work};
-use crate::registers::KIND_PREFIX;
 use crate::reminders::crashes::{Verdict, Watch};
 use crate::reminders::failing::Failure;
 use crate::reminders::items::{Item, Items};
-use crate::rows::Expiring;
 use crate::server::Server;
 use crate::transactions::locks;
-use crate::wire::{self, Call, Identity};
+use crate::turns::naming::{self, Namer};
 
 /// A key in memory.
 pub(super) struct Active {
@@ -313,7 +313,7 @@ impl Active {
         }
         let item = changed.as_ref().unwrap_or(item);
         let server = &mut self.loaded.as_mut().expect("it is loaded").server;
-        let message = messages::readable(&self.leader.node.system, &**server, &item.scheduled.message);
+        let message = naming::readable(&self.leader.node.system, &**server, &item.scheduled.message);
         match message.and_then(|message| Ok(server.stage_cast(&message)?)) {
             Ok(()) => self.turn(Cause::Due(item)).await.map(drop),
             Err(error) => self.fail(item, Failure::Turn(error)),

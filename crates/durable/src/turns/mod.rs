@@ -3,9 +3,9 @@
 mod changes;
 mod commit;
 pub(crate) mod key;
+mod naming;
 mod part;
 pub(crate) mod receipts;
 pub(crate) mod record;
-pub(crate) mod rows;
 pub(crate) mod running;
 pub(crate) mod stored;

@@ -13,10 +13,12 @@ use shards::{Broken, Rule};
 use super::changes::Changes;
 use super::commit::Remainder;
 use super::key::Active;
+use crate::client::conclusion::Conclusion;
 use crate::error::{Error, unanswered};
+use crate::format::refusals::Refusals;
+use crate::format::wire::{Attempt, Ran, Reply, TURN_BYTES_MAX};
 use crate::leader::mailbox::Job;
-use crate::transactions::{Conclusion, Refusals, locks};
-use crate::wire::{Attempt, Ran, Reply, TURN_BYTES_MAX};
+use crate::transactions::locks;
 
 impl Active {
     /// `prepares`: the turn is prepared at once.

@@ -12,13 +12,13 @@ use netkernel::{Executed, Responder};
 use serde::Serialize;
 use shards::{Broken, encode};
 
-use super::rows::{Receipt, meaning, named_receipt, slot_receipt};
 use crate::client::RETRY_TIME_MAX;
 use crate::error::Error;
+use crate::format::rows::turns::{Receipt, meaning, named_receipt, slot_receipt};
+use crate::format::rows::{self, Expiring, Write};
+use crate::format::wire::{Call, Identity, Part};
 use crate::leader::State;
-use crate::rows::{self, Expiring, Write};
 use crate::schedule;
-use crate::wire::{Call, Identity, Part};
 
 /// Where the receipt of a call is kept.
 #[derive(Clone)]

@@ -2,43 +2,16 @@
 //! leader can apply it without the program.
 
 use keyed::Key;
-use serde::{Deserialize, Serialize};
 use shards::Broken;
 
 use crate::collections::garbage;
-use crate::indexes::{self, Values};
+use crate::format::rows::Write;
+use crate::format::rows::transactions::{StateFate, TurnRecord};
+use crate::indexes;
 use crate::leader::{Leader, Release, State};
 use crate::messages::outbox::{self, Outgoing};
 use crate::reminders::failing::Failure;
-use crate::reminders::items::Plan;
-use crate::rows::Write;
-use crate::streams::leader::{self as streams, Emitted};
-use crate::wire::Message;
-
-/// It stays valid while its key takes no other turn. What depends on other keys is worked out only when it is applied.
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct TurnRecord {
-    /// The rows of the state and its collections.
-    pub(super) writes: Vec<Write>,
-    pub(super) fate: StateFate,
-    pub(crate) items: Plan,
-    pub(super) messages: Vec<Message>,
-    pub(crate) events: Vec<Emitted>,
-}
-
-#[derive(Default, Serialize, Deserialize)]
-pub(super) enum StateFate {
-    /// Its row may still be renewed.
-    #[default]
-    Unchanged,
-    /// `version` is that of the state's type.
-    Written {
-        is_new: bool,
-        version: u16,
-        indexed: Values,
-    },
-    Deleted,
-}
+use crate::streams::leader as streams;
 
 /// A record with its places in the outbox, the streams and the indexes. [`apply`](Self::apply) it under the same lock.
 pub(crate) struct Planned<'a> {

@@ -13,9 +13,9 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::error::Error;
+use crate::format::wire::Reply;
 use crate::leader::Leader;
 use crate::sync::locked;
-use crate::wire::Reply;
 
 /// What a key's task shares with its leader.
 #[derive(Default)]

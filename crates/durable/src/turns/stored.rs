@@ -8,17 +8,17 @@ use genserver::{System, Tagged};
 use keyed::Key;
 
 use crate::collections::owned::{self, Owned};
-use crate::collections::rows::Header;
 use crate::collections::{Handle, Source};
-use crate::encoding;
-use crate::encoding::unknown::Unknown;
 use crate::error::Error;
-use crate::indexes;
+use crate::format::encoding;
+use crate::format::encoding::unknown::Unknown;
+use crate::format::rows::Expiring;
+use crate::format::rows::collections::Header;
+use crate::format::rows::transactions::Values;
+use crate::format::wire::TURN_BYTES_MAX;
 use crate::kind::AnyKind;
-use crate::rows::Expiring;
 use crate::server::Server;
 use crate::status::{Problem, REPORTED_MAX};
-use crate::wire::TURN_BYTES_MAX;
 
 pub(super) struct Stored {
     /// The key's row, if it has one.
@@ -44,7 +44,7 @@ pub(super) struct Change {
     /// How much of that is field names. They do not count towards the limit of a turn, which was set without them.
     pub(super) name_bytes: usize,
     pub(super) collections: owned::Planned,
-    pub(super) indexed: indexes::Values,
+    pub(super) indexed: Values,
     unknown: Option<Unknown>,
 }
 

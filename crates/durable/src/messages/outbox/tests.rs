@@ -4,11 +4,11 @@ use genserver::Tagged;
 use tokio::time::sleep;
 
 use super::*;
+use crate::client::caller::Caller;
+use crate::format::registers::Register;
+use crate::format::wire::BackupStep;
 use crate::kind::Kind;
 use crate::leader::testing::{key_in, with_leader};
-use crate::registers::Register;
-use crate::store::Caller;
-use crate::wire::BackupStep;
 
 /// No server handles it, so it stays in its inbox.
 fn message(to: &Key, bytes: usize) -> Message {

@@ -1,0 +1,397 @@
+//! The addresses of durable servers: kinds, and single keys.
+
+use std::fmt;
+use std::future::IntoFuture;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use genserver::{
+    Callers, GenServer, HandleCall, HandleCast, JsonCast, JsonFailure, JsonRequest, Request, System, Tagged,
+    Wire,
+};
+use keyed::Key;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use shards::StoreInfo;
+
+use crate::client::follow::Follower;
+use crate::client::query::Query;
+use crate::client::scan::{Keys, Scan};
+use crate::client::{self, Client};
+use crate::error::Error;
+use crate::format::encoding;
+use crate::format::refusals::Refusals;
+use crate::format::wire::{Details, Discard, Operation, Part, Retried, Table};
+use crate::status::{Inspected, Pending};
+
+/// A kind of durable servers, with one server for each key. Cloning is cheap.
+pub struct Durable<S> {
+    client: Arc<Client>,
+    kind: Arc<str>,
+    server: PhantomData<fn(S)>,
+}
+
+impl<S> Durable<S> {
+    pub(crate) fn new(client: Arc<Client>, kind: &str) -> Self {
+        Self { client, kind: kind.into(), server: PhantomData }
+    }
+
+    /// The server of a key of 1 to 255 bytes. Nothing is sent. Messages to another key fail as [`Error::Invalid`].
+    pub fn key(&self, name: impl AsRef<str>) -> DurableAddr<S> {
+        let key = Key::new(&self.kind, name.as_ref()).map_err(Error::from);
+        DurableAddr { client: Arc::clone(&self.client), key, server: PhantomData }
+    }
+
+    /// A server in the same shard as `other`, so that a [transaction](crate::Caller::atomically) over both is one write.
+    ///
+    /// Its key is `name` with a suffix such as `@3f`, which depends only on the two keys. It stays beside `other` in a store with
+    /// any number of shards. So always reach it through this method, or by its whole key.
+    pub fn key_beside<T>(&self, name: impl AsRef<str>, other: &DurableAddr<T>) -> DurableAddr<S> {
+        // Every number of shards divides the highest.
+        let finest = StoreInfo { id: 0, shards: 256, copies: 1 };
+        let key = other.parsed().and_then(|other| {
+            let mut keys =
+                (0_u32..).map(|number| Key::new(&self.kind, &format!("{}@{number:x}", name.as_ref())));
+            let is_beside = |key: &Key| finest.shard_of(key.as_str()) == finest.shard_of(other.as_str());
+            Ok(keys.find(|key| key.as_ref().map_or(true, is_beside)).expect("one in 256 keys is")?)
+        });
+        DurableAddr { client: Arc::clone(&self.client), key, server: PhantomData }
+    }
+
+    /// The stored keys that begin with `prefix`, in order. They are read in pages, and are not one snapshot.
+    pub fn keys(&self, prefix: &str) -> Keys {
+        Keys(Scan::new(Arc::clone(&self.client), &self.kind, prefix, false))
+    }
+
+    /// The entries of a [`Map`](crate::Map) in a key's state, or of a [`Log`](crate::Log) with `K` as `u64`. No handler runs.
+    ///
+    /// `field` is the name of the collection's field, or a path such as `carts.open`. A key without collections has no entries.
+    pub fn rows<K: DeserializeOwned, V: DeserializeOwned>(
+        &self,
+        key: impl AsRef<str>,
+        field: &str,
+    ) -> Query<K, V> {
+        let table = self.key(key).key.map(|key| Table::Collection { key, field: field.to_owned() });
+        Query::new(Arc::clone(&self.client), table)
+    }
+
+    /// The entries of a [`Log`](crate::Log) in a key's state from a number on, and those that later turns append.
+    /// `field` is as for [`rows`](Self::rows).
+    pub fn follow<T: DeserializeOwned>(&self, key: impl AsRef<str>, field: &str, from: u64) -> Follower<T> {
+        Follower::new(Arc::clone(&self.client), self.key(key).key, field, from)
+    }
+
+    /// The values of an [index](crate::Kind::index), each with the name of a key that has it.
+    pub fn index<V: DeserializeOwned>(&self, name: &str) -> Query<V, String> {
+        Query::new(
+            Arc::clone(&self.client),
+            Ok(Table::Index { kind: self.kind.to_string(), name: name.to_owned() }),
+        )
+    }
+
+    /// Retries a key's failing reminders and its failing message now, including those that are held back or set aside. Returns
+    /// how many there are, without waiting for their turns.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`], or [`Error::Invalid`] for a malformed key.
+    pub async fn retry_failing(&self, key: impl AsRef<str>) -> Result<u64, Error> {
+        let key = Key::new(&self.kind, key.as_ref())?;
+        let store = self.client.store(self.client.deadline(None)).await?;
+        self.retry_in(store.id, store.shard_of(key.as_str()), Some(&key)).await
+    }
+
+    /// Like [`retry_failing`](Self::retry_failing), for all keys of the kind.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`]. The items of some shards may have been retried.
+    pub async fn retry_all_failing(&self) -> Result<u64, Error> {
+        let (store, mut count) = (self.client.store(self.client.deadline(None)).await?, 0);
+        for shard in 0..store.shards {
+            count += self.retry_in(store.id, shard, None).await?;
+        }
+        Ok(count)
+    }
+
+    async fn retry_in(&self, store: u64, shard: u16, key: Option<&Key>) -> Result<u64, Error> {
+        let (mut count, mut from) = (0, Some(Bytes::new()));
+        while let Some(first) = from {
+            let operation = Operation::Retry { kind: self.kind.to_string(), key: key.cloned(), from: first };
+            let Retried { items, next } =
+                self.client.ask(store, shard, &operation, self.client.deadline(None)).await?;
+            (count, from) = (count + items, next);
+        }
+        Ok(count)
+    }
+
+    /// Ends the turn that a key is running, as its [time limit](crate::Kind::turn_timeout) would. Returns false if it runs none.
+    ///
+    /// The turn is rolled back. A reminder or stored message then counts as failing, and is retried.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`], or [`Error::Invalid`] for a malformed key.
+    pub async fn end_turn(&self, key: impl AsRef<str>) -> Result<bool, Error> {
+        let key = Key::new(&self.kind, key.as_ref())?;
+        self.client.ask_about(&key, &Operation::EndTurn(key.clone())).await
+    }
+
+    /// Commits or aborts the prepared turn of a key whose transaction has lost its decision in a
+    /// [forced recovery](crate::Store::recover_accepting_loss). Returns false if the key is not locked.
+    ///
+    /// **Look at the transaction's other keys first.** The wrong choice leaves it half done.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] while its home can still decide it, or [`Error::Unavailable`].
+    pub async fn resolve_prepared(&self, key: impl AsRef<str>, commits: bool) -> Result<bool, Error> {
+        let key = Key::new(&self.kind, key.as_ref())?;
+        self.client.ask_about(&key, &Operation::Settle { key: key.clone(), commits }).await
+    }
+
+    pub(crate) fn parts(&self) -> (&Arc<Client>, &str) {
+        (&self.client, &self.kind)
+    }
+}
+
+/// The durable server of one key. It can be sent in messages, and kept in a state.
+pub struct DurableAddr<S> {
+    client: Arc<Client>,
+    key: Result<Key, Error>,
+    server: PhantomData<fn(S)>,
+}
+
+impl<S: GenServer> DurableAddr<S> {
+    /// Sends a request. The reply comes after the turn is on a quorum of disks.
+    pub fn call<M>(&self, message: M) -> DurableCall<M::Reply>
+    where
+        S: HandleCall<M>,
+        M: Request<Reply: Serialize + DeserializeOwned> + Wire,
+    {
+        self.prepare(message, Some(Refusals::of::<M::Reply>), |system, reply| {
+            system.decode_reply::<M>(reply).map_err(|_| Error::UnreadableReply)
+        })
+    }
+
+    /// Sends a message that takes effect exactly once. It succeeds when the message is on a quorum of disks, before its turn.
+    /// It is [`Overloaded`](Error::Overloaded) while the key's [mailbox](crate::Kind::mailbox) is full.
+    pub fn cast<M: Wire>(&self, message: M) -> DurableCall<()>
+    where
+        S: HandleCast<M>,
+    {
+        self.prepare(message, None, |_, _| Ok(()))
+    }
+}
+
+impl<S> DurableAddr<S> {
+    /// Like [`call`](Self::call), with a message and a reply in JSON. The leader needs the feature `json` of `genserver`.
+    pub fn call_json(&self, message: JsonRequest) -> DurableCall<Result<String, JsonFailure>> {
+        self.prepare(message, Some(|| Refusals::Json), |system, reply| {
+            system.decode_reply::<JsonRequest>(reply).map_err(|_| Error::UnreadableReply)
+        })
+    }
+
+    /// Like [`cast`](Self::cast), with a message in JSON.
+    pub fn cast_json(&self, JsonCast(message): JsonCast) -> DurableCall<()> {
+        self.prepare(message, None, |_, _| Ok(()))
+    }
+
+    /// The key's stored state, reminders and waiting messages, for an operator. No handler runs.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`], or [`Error::Invalid`] for a malformed key.
+    pub async fn inspect(&self) -> Result<Inspected, Error> {
+        let key = self.parsed()?;
+        let reply = self.client.send_about(&key, &Operation::Inspect(key.clone()), None).await?;
+        let (mut inspected, trailer) =
+            postcard::take_from_bytes::<Inspected>(&reply).map_err(|_| Error::UnreadableReply)?;
+        let Details { collections, messages } = postcard::from_bytes(trailer).unwrap_or_default();
+        inspected.collections = collections;
+        inspected.pending.iter_mut().zip(messages).for_each(|(pending, json)| pending.json = json);
+        inspected.pending.iter_mut().for_each(Pending::interpret);
+        Ok(inspected)
+    }
+
+    /// Deletes the key's reminders whose last turn has failed, and its first message if that has failed. **They never take
+    /// effect.** The later messages are then handled. Returns how many were deleted.
+    ///
+    /// It ends a running retry of such an item. Behind any other turn that hangs it fails as [`Error::Unavailable`]: see
+    /// [`Durable::end_turn`].
+    pub fn discard_failing(&self) -> DurableCall<u64> {
+        self.prepare(Discard, Some(|| Refusals::None), |_, reply| {
+            postcard::from_bytes(reply).map_err(|_| Error::UnreadableReply)
+        })
+    }
+
+    /// The key. `None` if it is malformed.
+    #[must_use]
+    pub fn key(&self) -> Option<&Key> {
+        self.key.as_ref().ok()
+    }
+
+    pub(crate) fn parsed(&self) -> Result<Key, Error> {
+        self.key.clone()
+    }
+
+    /// `refusals` is `None` for a cast.
+    pub(crate) fn prepare<M: Wire, R>(
+        &self,
+        message: M,
+        refusals: Option<fn() -> Refusals>,
+        decode: Decode<R>,
+    ) -> DurableCall<R> {
+        let encoded = move |key| {
+            Ok((key, encode(&self.client.system, &message, refusals.is_none()).map_err(Error::invalid)?))
+        };
+        let (client, message) = (Arc::clone(&self.client), self.parsed().and_then(encoded));
+        DurableCall { client, message, refusals, idempotency_key: None, timeout: None, callers: None, decode }
+    }
+}
+
+/// A cast is stored, so its depth is checked.
+fn encode<M: Wire>(system: &System, message: &M, is_cast: bool) -> Result<Tagged, String> {
+    if is_cast {
+        encoding::compact(system, message)
+    } else {
+        Tagged::encode(system, message).map_err(|error| error.to_string())
+    }
+}
+
+type Decode<R> = fn(&System, &Bytes) -> Result<R, Error>;
+
+/// A message to a durable server. Await it.
+///
+/// It is retried through lost connections and changes of leader until its deadline, and takes effect at most once. It is
+/// not retried after three leaders went down during it, because its handler may be the cause.
+///
+/// # Cancel safety
+///
+/// If the future is dropped, the message may still take effect, once.
+#[must_use = "nothing is sent unless it is awaited"]
+pub struct DurableCall<R> {
+    client: Arc<Client>,
+    message: Result<(Key, Tagged), Error>,
+    /// `None` for a cast.
+    refusals: Option<fn() -> Refusals>,
+    idempotency_key: Option<String>,
+    timeout: Option<Duration>,
+    callers: Option<Callers>,
+    decode: Decode<R>,
+}
+
+impl<R> DurableCall<R> {
+    /// How long to retry. Default 5 s, at most 30 minutes. In a handler, the handler's deadline applies too.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = Some(timeout);
+        self
+    }
+
+    /// Makes the same message with the same idempotency key take effect once for at least a day, whichever process sends it. Every
+    /// such call gets the first reply. An idempotency key has 1 to 255 bytes, and belongs to one durable key.
+    pub fn idempotency_key(mut self, key: impl Into<String>) -> Self {
+        self.idempotency_key = Some(key.into());
+        self
+    }
+
+    /// For a call that a handler makes from another thread: names the servers that wait for it, so that a cycle is detected.
+    #[doc(hidden)]
+    pub fn waited_for_by(mut self, callers: Callers) -> Self {
+        self.callers = Some(callers);
+        self
+    }
+
+    /// The call as a part of a transaction.
+    pub(crate) fn part(&self) -> Result<Part, Error> {
+        if self.idempotency_key.is_some() || self.timeout.is_some() {
+            return Err(Error::invalid(
+                "give the idempotency key and the timeout to the transaction, not to its calls",
+            ));
+        }
+        let (key, message) = self.message.clone()?;
+        Ok(Part {
+            key,
+            message,
+            is_cast: self.refusals.is_none(),
+            refusals: self.refusals.map_or(Refusals::None, |of| of()),
+        })
+    }
+
+    pub(crate) fn decode(&self, system: &System, reply: &Bytes) -> Result<R, Error> {
+        (self.decode)(system, reply)
+    }
+}
+
+impl<R: 'static> IntoFuture for DurableCall<R> {
+    type Output = Result<R, Error>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let Self { client, message, refusals, idempotency_key, timeout, callers, decode } = self;
+        let deadline = client.deadline(timeout);
+        Box::pin(async move {
+            // Read here, because only the task that polls the call waits for it.
+            let ((key, message), callers) = (message?, callers.unwrap_or_else(Callers::current));
+            let request =
+                client::Request { key, message, is_cast: refusals.is_none(), idempotency_key, callers };
+            decode(&client.system, &client.call(request, deadline).await?)
+        })
+    }
+}
+
+impl<S> Serialize for DurableAddr<S> {
+    fn serialize<T: Serializer>(&self, serializer: T) -> Result<T::Ok, T::Error> {
+        self.key.as_ref().map_err(serde::ser::Error::custom)?.serialize(serializer)
+    }
+}
+
+impl<'de, S> Deserialize<'de> for DurableAddr<S> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let key = Ok(Key::deserialize(deserializer)?);
+        let client = Client::in_scope()
+            .ok_or_else(|| D::Error::custom("only a node or a client can read a `DurableAddr`"))?;
+        Ok(Self { client, key, server: PhantomData })
+    }
+}
+
+impl<S> Clone for Durable<S> {
+    fn clone(&self) -> Self {
+        Self { client: Arc::clone(&self.client), kind: Arc::clone(&self.kind), server: PhantomData }
+    }
+}
+
+impl<S> Clone for DurableAddr<S> {
+    fn clone(&self) -> Self {
+        Self { client: Arc::clone(&self.client), key: self.key.clone(), server: PhantomData }
+    }
+}
+
+impl<S> PartialEq for DurableAddr<S> {
+    fn eq(&self, other: &Self) -> bool {
+        self.key == other.key
+    }
+}
+
+impl<S> Eq for DurableAddr<S> {}
+
+impl<S> fmt::Debug for Durable<S> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_tuple("Durable").field(&self.kind).finish()
+    }
+}
+
+impl<S> fmt::Debug for DurableAddr<S> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_tuple("DurableAddr").field(&self.key()).finish()
+    }
+}
+
+impl<R> fmt::Debug for DurableCall<R> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("DurableCall").field("timeout", &self.timeout).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,272 @@
+//! Taking an online backup.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use netkernel::host;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use shards::rows::{COUNTERS, Counters, VERSION};
+use shards::{ShardId, StoreInfo, encode};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::format::backup::{Contents, FORMAT, MAGIC, NEWEST_FORMAT, Record};
+use crate::format::rows::messages::{parse_numbered, received};
+use crate::format::rows::reminders::{Scheduled, parse_scheduled};
+use crate::format::rows::streams::{Head, StoredEvent, parse_event, parse_head};
+use crate::format::rows::turns::parse_state;
+use crate::format::rows::{self, Expiring, Page};
+use crate::format::wire::{BackupStep, Message, Operation};
+
+/// A running backup, from [`Caller::backup`](crate::Caller::backup). Write all of its chunks to one file.
+///
+/// It has every write that was acknowledged before it began, each message between servers exactly once, and each
+/// transaction wholly or not at all. It is a
+/// point-in-time snapshot of each shard, but not across shards. If it is dropped early, the leaders keep their snapshots for two
+/// minutes. Up to four backups can run at once, and a fifth ends the one that has been idle longest.
+#[derive(Debug)]
+pub struct Backup {
+    source: Source,
+    /// By shard.
+    counters: Vec<Counters>,
+    /// What each shard has received from each other: the target, and its `H` row.
+    received: BTreeMap<(ShardId, Bytes), u64>,
+    /// The heads of streams, by shard and name.
+    heads: BTreeMap<(ShardId, String), Head>,
+    format: u32,
+    /// The generation of each shard's leader.
+    generations: Vec<u64>,
+    /// The ranges of rows that are still to be read.
+    ranges: VecDeque<(ShardId, Bytes, Bytes)>,
+    hasher: blake3::Hasher,
+    contents: Contents,
+    renewed: Instant,
+    is_complete: bool,
+}
+
+#[derive(Debug, Clone)]
+struct Source {
+    client: Arc<Client>,
+    store: StoreInfo,
+    id: u64,
+}
+
+impl Source {
+    async fn step<R: DeserializeOwned>(&self, shard: ShardId, step: BackupStep) -> Result<R, Error> {
+        self.client
+            .ask(self.store.id, shard, &Operation::Backup(self.id, step), Instant::now() + STEP_WITHIN)
+            .await
+    }
+
+    /// Has all shards take a step at once. Returns their generations.
+    async fn step_all(&self, step: BackupStep) -> Result<Vec<u64>, Error> {
+        let mut steps = JoinSet::new();
+        for shard in 0..self.store.shards {
+            let (source, step) = (self.clone(), step.clone());
+            steps.spawn(async move { (shard, source.step::<u64>(shard, step).await) });
+        }
+        steps.join_all().await.into_iter().collect::<BTreeMap<_, _>>().into_values().collect()
+    }
+}
+
+impl Backup {
+    pub(crate) async fn begin(client: Arc<Client>) -> Result<Self, Error> {
+        let store = client.store(client.deadline(None)).await?;
+        let source = Source { client, store, id: host::random() };
+        let opened = Self::open(source.clone()).await;
+        if opened.is_err() {
+            let _expires_anyway = source.step_all(BackupStep::Close).await;
+        }
+        opened
+    }
+
+    async fn open(source: Source) -> Result<Self, Error> {
+        source.step_all(BackupStep::Pause).await?;
+        let generations = source.step_all(BackupStep::Open).await?;
+        source.step_all(BackupStep::Resume).await?;
+        let (mut counters, mut format) = (Vec::new(), FORMAT);
+        for shard in 0..source.store.shards {
+            let page: Page = source.step(shard, BackupStep::Read(COUNTERS, rows::after(&COUNTERS))).await?;
+            counters.push(page.rows.first().map(|(_, value)| decode(value)).transpose()?.unwrap_or_default());
+            let page: Page = source.step(shard, BackupStep::Read(VERSION, rows::after(&VERSION))).await?;
+            format = if page.rows.is_empty() { format } else { NEWEST_FORMAT };
+        }
+        // The messages in outboxes follow those in inboxes, and all `H` rows are known by then. The last four are of format 2.
+        let tables = [&b"H"[..], b"I", b"M", b"S", b"O", b"GK", b"K", b"U", b"V"]
+            .map(|table| (Bytes::from_static(table), rows::end_of(table)));
+        let tables = &tables[..if format > FORMAT { tables.len() } else { 5 }];
+        let shards = 0..source.store.shards;
+        let ranges = tables
+            .iter()
+            .flat_map(|(from, until)| shards.clone().map(|shard| (shard, from.clone(), until.clone())));
+        Ok(Self {
+            ranges: ranges.collect(),
+            source,
+            counters,
+            received: BTreeMap::new(),
+            heads: BTreeMap::new(),
+            format,
+            generations,
+            hasher: blake3::Hasher::new(),
+            contents: Contents::default(),
+            renewed: Instant::now(),
+            is_complete: false,
+        })
+    }
+
+    /// The next bytes of the backup, at most a few MiB. `None` when it is complete.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] if a leader has changed. The partial output is not a valid backup, and `restore` rejects it.
+    pub async fn chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        if self.is_complete {
+            return Ok(None);
+        }
+        let records = match self.records().await {
+            Ok(records) => records,
+            Err(error) => {
+                let _expires_anyway = self.source.step_all(BackupStep::Close).await;
+                return Err(error);
+            }
+        };
+        records.iter().for_each(|record| self.contents.count(record));
+        self.is_complete = matches!(records.last(), Some(Record::End { .. }));
+        let mut chunk =
+            if self.hasher.count() == 0 { [MAGIC, &self.format.to_le_bytes()].concat() } else { Vec::new() };
+        let frame = encode(&records);
+        chunk.extend(u32::try_from(frame.len()).expect("a page has a few MiB").to_le_bytes());
+        chunk.extend(frame);
+        let hash = self.hasher.update(&chunk).finalize();
+        self.hasher.update(hash.as_bytes());
+        chunk.extend(hash.as_bytes());
+        Ok(Some(chunk))
+    }
+
+    /// The contents of the chunks so far.
+    #[must_use]
+    pub fn contents(&self) -> Contents {
+        self.contents
+    }
+
+    /// How many keys the complete backup has.
+    #[must_use]
+    pub fn keys(&self) -> u64 {
+        self.counters.iter().map(|counters| counters.keys).sum()
+    }
+
+    async fn records(&mut self) -> Result<Vec<Record>, Error> {
+        while let Some((shard, from, until)) = self.ranges.front().cloned() {
+            if self.renewed.elapsed() >= RENEW_EVERY {
+                self.source.step_all(BackupStep::Resume).await?;
+                self.renewed = Instant::now();
+            }
+            let page: Page = self.source.step(shard, BackupStep::Read(from, until)).await?;
+            let records =
+                page.rows.iter().filter_map(|(row, value)| self.record(shard, row, value).transpose());
+            let records = records.collect::<Result<Vec<_>, _>>()?;
+            match page.next {
+                Some(next) => self.ranges[0].1 = next,
+                None => drop(self.ranges.pop_front()),
+            }
+            if !records.is_empty() {
+                return Ok(records);
+            }
+        }
+        let _expires_anyway = self.source.step_all(BackupStep::Close).await;
+        Ok(vec![Record::End {
+            next_number: self.counters.iter().map(|counters| counters.next_number).max().unwrap_or(0),
+        }])
+    }
+
+    fn record(&mut self, shard: ShardId, row: &Bytes, value: &[u8]) -> Result<Option<Record>, Error> {
+        let time_ms = self.counters[usize::from(shard)].time_ms;
+        let life = |expires_ms: Option<u64>| expires_ms.map(|expires_ms| expires_ms.saturating_sub(time_ms));
+        let record = match row.first() {
+            Some(b'H') => {
+                self.received.insert((shard, row.clone()), decode(value)?);
+                return Ok(None);
+            }
+            Some(b'I') => {
+                let Expiring { expires_ms, value: receipt } = decode(value)?;
+                let named = rows::parse_keyed(row)
+                    .and_then(|(key, name)| Some((key, str::from_utf8(name).ok()?.to_owned())));
+                named.map(|(key, name)| Record::IdempotencyKey {
+                    key,
+                    name,
+                    life_ms: life(expires_ms).unwrap_or(0),
+                    receipt,
+                })
+            }
+            Some(b'M') => {
+                let scheduled = decode(value)?;
+                parse_scheduled(row).map(|(key, name)| match name {
+                    Some(name) => Record::Reminder { key, name: name.to_owned(), reminder: scheduled },
+                    None => Record::Message { key, message: scheduled },
+                })
+            }
+            Some(b'S') => {
+                let Expiring { expires_ms, value: state } = decode(value)?;
+                parse_state(row).map(|key| Record::State { key, life_ms: life(expires_ms), state })
+            }
+            Some(b'G' | b'K' | b'U' | b'V') => self.later_record(shard, row, value)?,
+            _ => {
+                let (target, number) = parse_numbered(row).ok_or(Error::UnreadableReply)?;
+                let source = received(shard, self.generations[usize::from(shard)]);
+                if self.received.get(&(target, source)).is_some_and(|highest| number <= *highest) {
+                    return Ok(None);
+                }
+                let Message { to, message } = decode(value)?;
+                Some(Record::Message { key: to, message: Scheduled::once(0, message) })
+            }
+        };
+        record.map(Some).ok_or(Error::UnreadableReply)
+    }
+
+    /// The record of a row of format 2. `None` if the row is malformed.
+    fn later_record(&mut self, shard: ShardId, row: &[u8], value: &[u8]) -> Result<Option<Record>, Error> {
+        let copy = Bytes::copy_from_slice;
+        if let Some(name) = parse_head(row) {
+            let head: Head = decode(value)?;
+            let consumers = head.consumers.keys().cloned().collect();
+            self.heads.insert((shard, name.to_owned()), head);
+            return Ok(Some(Record::Stream { name: name.to_owned(), consumers }));
+        }
+        if let Some((stream, number)) = parse_event(row) {
+            let mut event: StoredEvent = decode(value)?;
+            let consumers =
+                self.heads.get(&(shard, stream.to_owned())).into_iter().flat_map(|head| &head.consumers);
+            event
+                .consumed_by
+                .extend(consumers.filter(|(_, at)| at.next.number > number).map(|(name, _)| name.clone()));
+            event.consumed_by.sort();
+            event.consumed_by.dedup();
+            return Ok(Some(Record::Event { stream: stream.to_owned(), event }));
+        }
+        Ok(match row.strip_prefix(b"G") {
+            Some(from) => {
+                rows::parse_keyed(from).zip(rows::parse_keyed(value)).map(|((key, from), (_, until))| {
+                    Record::Garbage { key, from: copy(from), until: copy(until) }
+                })
+            }
+            None => rows::parse_keyed(row).map(|(key, suffix)| Record::Element {
+                key,
+                suffix: copy(suffix),
+                value: copy(value),
+            }),
+        })
+    }
+}
+
+fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, Error> {
+    postcard::from_bytes(value).map_err(|_| Error::UnreadableReply)
+}
+
+const STEP_WITHIN: Duration = Duration::from_secs(5);
+/// Well within the time after which a leader gives up its snapshot.
+const RENEW_EVERY: Duration = Duration::from_secs(30);

@@ -1,0 +1,306 @@
+//! The caller's side of a request: its deadline, its statistics, and the id by which a leader recognises its retries.
+//!
+//! Its modules are the handles that programs hold. They know the formats, and nothing of the leader.
+
+pub(crate) mod address;
+pub(crate) mod backup;
+pub(crate) mod caller;
+pub(crate) mod calls;
+pub(crate) mod conclusion;
+pub(crate) mod events;
+pub(crate) mod follow;
+pub(crate) mod query;
+pub(crate) mod registers;
+pub(crate) mod scan;
+pub(crate) mod transaction;
+pub(crate) mod watch;
+
+use std::fmt;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use genserver::{Callers, System, Tagged, trace};
+use keyed::{Key, Owners};
+use netkernel::host::Limit;
+use netkernel::statistics::Subject;
+use netkernel::{Executed, NodeId, host};
+use serde::de::DeserializeOwned;
+use shards::{Failed, Members, Router, ShardId, StoreInfo};
+use tokio::time::Instant;
+
+use crate::client::transaction::lock_order;
+use crate::error::Error;
+use crate::format::backup::NEWEST_FORMAT;
+use crate::format::wire::{Call, Identity, Operation, Part, TURN_BYTES_MAX};
+use crate::sync::locked;
+
+/// What all callers of one process share.
+pub(crate) struct Client {
+    pub(crate) system: System,
+    pub(crate) router: Arc<Router>,
+    pub(crate) operations: Arc<Subject>,
+    /// The slots that no call is using, each with its last number.
+    slots: Mutex<Vec<((u64, u64), u64)>>,
+}
+
+/// A message to a key.
+pub(crate) struct Request {
+    pub(crate) key: Key,
+    pub(crate) message: Tagged,
+    pub(crate) is_cast: bool,
+    pub(crate) idempotency_key: Option<String>,
+    pub(crate) callers: Callers,
+}
+
+/// The slot of one call. It is free again when the call ends in any way.
+struct Slot<'a> {
+    client: &'a Client,
+    id: (u64, u64),
+    number: u64,
+}
+
+impl Drop for Slot<'_> {
+    fn drop(&mut self) {
+        locked(&self.client.slots).push((self.id, self.number));
+    }
+}
+
+impl Client {
+    /// # Panics
+    ///
+    /// If the system has no network.
+    pub(crate) fn new(system: System, members: Arc<dyn Owners>) -> Arc<Self> {
+        let net = Arc::clone(system.net().expect("durable servers need a system with a network"));
+        let operations = system.statistics().subject("durable_store", "");
+        let router = Arc::new(Router::new(net, AnyOwner(members)));
+        let client = Arc::new(Self { system, router, operations, slots: Mutex::default() });
+        // With a second client on one system, addresses in messages belong to the first.
+        let _second = client.system.set_host(Arc::downgrade(&client));
+        client
+    }
+
+    /// The client of the system that is decoding a message.
+    pub(crate) fn in_scope() -> Option<Arc<Self>> {
+        System::in_scope()?.host::<Weak<Self>>()?.upgrade()
+    }
+
+    /// When a request that begins now ends.
+    pub(crate) fn deadline(&self, timeout: Option<Duration>) -> Instant {
+        Instant::now() + self.system.time_allowed(timeout).min(RETRY_TIME_MAX.millis())
+    }
+
+    /// Sends a message to a key, so that it takes effect at most once.
+    pub(crate) async fn call(&self, request: Request, deadline: Instant) -> Result<Bytes, Error> {
+        let operation = if request.is_cast { "cast" } else { "call" };
+        self.operations.measure(operation, Error::name, pin!(self.call_once(request, deadline))).await
+    }
+
+    async fn call_once(&self, request: Request, deadline: Instant) -> Result<Bytes, Error> {
+        let Request { key, message, is_cast, idempotency_key, callers } = request;
+        if message.body.len() > TURN_BYTES_MAX {
+            return Err(Error::TooLarge { bytes: message.body.len(), max: TURN_BYTES_MAX });
+        }
+        let operation = |identity| {
+            Operation::Call(Call { key: key.clone(), message: message.clone(), is_cast, identity })
+        };
+        trace::capture().run(self.send_once(&key, operation, (idempotency_key, callers), deadline)).await
+    }
+
+    /// Sends a transaction to its home, so that it takes effect at most once.
+    pub(crate) async fn transact(
+        &self,
+        parts: Vec<Part>,
+        idempotency_key: Option<String>,
+        callers: Callers,
+        deadline: Instant,
+    ) -> Result<Bytes, Error> {
+        let last = &parts[*lock_order(&parts)?.last().expect("it has a call")].key;
+        let operation = |identity| Operation::Transact { parts: parts.clone(), identity };
+        let sent = self.send_once(last, operation, (idempotency_key, callers), deadline);
+        let sent = async { trace::capture().run(sent).await };
+        let sent = pin!(trace::span(trace::capture(), "transaction", last.as_str(), sent));
+        self.operations.measure("transaction", Error::name, sent).await
+    }
+
+    /// Sends an operation to the leader of a key, with the identity by which its retries are recognised.
+    async fn send_once(
+        &self,
+        key: &Key,
+        operation: impl Fn(Identity) -> Operation + Sync,
+        (idempotency_key, callers): (Option<String>, Callers),
+        deadline: Instant,
+    ) -> Result<Bytes, Error> {
+        if let Some(bytes) =
+            idempotency_key.as_ref().map(String::len).filter(|bytes| !(1..=255).contains(bytes))
+        {
+            return Err(Error::invalid(format_args!(
+                "an idempotency key of {bytes} bytes: expected 1 to 255"
+            )));
+        }
+        let slot = self.slot();
+        let operation = |is_retry| {
+            let identity = match &idempotency_key {
+                Some(name) => Identity::Named(name.clone()),
+                None => Identity::Slot { slot: slot.id, number: slot.number, is_retry },
+            };
+            (operation(identity), &callers)
+        };
+        let sent = loop {
+            let store = self.store(deadline).await?;
+            match self
+                .router
+                .send(store.id, store.shard_of(key.as_str()), &operation, deadline.into_std())
+                .await
+            {
+                Err(Failed { is_unknown: false, .. }) if self.router.is_replaced(store.id) => {}
+                sent => break sent,
+            }
+        };
+        sent.map_err(|failed| match failed {
+            Failed { error: Error::Unavailable { reason }, is_unknown: true } => Error::Unknown { reason },
+            Failed { error, is_unknown: true } if error.executed() == Executed::No => {
+                Error::Unknown { reason: format!("one attempt got no answer, and the retry failed: {error}") }
+            }
+            Failed { error, .. } => error,
+        })
+    }
+
+    /// Sends an operation that may be executed twice. The outcome of one that fails does not matter.
+    pub(crate) async fn ask<R: DeserializeOwned>(
+        &self,
+        store: u64,
+        shard: ShardId,
+        operation: &Operation,
+        deadline: Instant,
+    ) -> Result<R, Error> {
+        postcard::from_bytes(&self.send(store, shard, operation, deadline).await?)
+            .map_err(|_| Error::UnreadableReply)
+    }
+
+    /// Like [`ask`](Self::ask), without decoding the reply.
+    pub(crate) async fn send(
+        &self,
+        store: u64,
+        shard: ShardId,
+        operation: &Operation,
+        deadline: Instant,
+    ) -> Result<Bytes, Error> {
+        let sent = pin!(async {
+            let trailer = matches!(operation, Operation::Backup(..)).then_some(NEWEST_FORMAT);
+            self.router
+                .send(store, shard, &|_| (operation, trailer), deadline.into_std())
+                .await
+                .map_err(|failed| failed.error)
+        });
+        let outcome = match operation {
+            Operation::Scan { .. } => self.operations.measure("scan", Error::name, sent).await,
+            Operation::Page { .. } => self.operations.measure("page", Error::name, sent).await,
+            Operation::Deliver { .. } => self.operations.measure("deliver", Error::name, sent).await,
+            // Watchers and followers wait for changes, and the rest is an operator's.
+            _ => sent.await,
+        };
+        outcome.map_err(|error| match error {
+            Error::Unknown { reason } => Error::Unavailable { reason },
+            error => error,
+        })
+    }
+
+    /// Like [`ask`](Self::ask), to the leader of a key and with the default timeout.
+    pub(crate) async fn ask_about<R: DeserializeOwned>(
+        &self,
+        key: &Key,
+        operation: &Operation,
+    ) -> Result<R, Error> {
+        self.ask_within(key, operation, None).await
+    }
+
+    /// Like [`ask`](Self::ask), to the leader of a key.
+    pub(crate) async fn ask_within<R: DeserializeOwned>(
+        &self,
+        key: &Key,
+        operation: &Operation,
+        timeout: Option<Duration>,
+    ) -> Result<R, Error> {
+        postcard::from_bytes(&self.send_about(key, operation, timeout).await?)
+            .map_err(|_| Error::UnreadableReply)
+    }
+
+    /// Like [`send`](Self::send), to the leader of a key.
+    pub(crate) async fn send_about(
+        &self,
+        key: &Key,
+        operation: &Operation,
+        timeout: Option<Duration>,
+    ) -> Result<Bytes, Error> {
+        let deadline = self.deadline(timeout);
+        loop {
+            let store = self.store(deadline).await?;
+            match self.send(store.id, store.shard_of(key.as_str()), operation, deadline).await {
+                Err(_) if self.router.is_replaced(store.id) => {}
+                answer => return answer,
+            }
+        }
+    }
+
+    /// Like [`ask`](Self::ask), to several shards at once. The replies are in the order of the operations.
+    pub(crate) async fn ask_each<R: DeserializeOwned>(
+        &self,
+        store: u64,
+        operations: Vec<(ShardId, Operation)>,
+        deadline: Instant,
+    ) -> Result<Vec<R>, Error> {
+        let asked = operations.iter().map(|(shard, operation)| self.ask(store, *shard, operation, deadline));
+        join_all(asked).await.into_iter().collect()
+    }
+
+    /// Like [`ask`](Self::ask), to all shards at once and with the default timeout.
+    pub(crate) async fn ask_all<R: DeserializeOwned>(&self, operation: &Operation) -> Result<Vec<R>, Error> {
+        let deadline = self.deadline(None);
+        let store = self.store(deadline).await?;
+        self.ask_each(store.id, (0..store.shards).map(|shard| (shard, operation.clone())).collect(), deadline)
+            .await
+    }
+
+    /// The store that the cluster has, as soon as a member knows it.
+    pub(crate) async fn store(&self, deadline: Instant) -> Result<StoreInfo, Error> {
+        Ok(self.router.store(deadline.into_std()).await?)
+    }
+
+    fn slot(&self) -> Slot<'_> {
+        let (id, last) = locked(&self.slots).pop().unwrap_or_else(|| ((host::random(), host::random()), 0));
+        Slot { client: self, id, number: last + 1 }
+    }
+}
+
+/// Every member knows the leaders, so the owners of any name will do.
+struct AnyOwner(Arc<dyn Owners>);
+
+impl Members for AnyOwner {
+    fn member(&self, nth: usize) -> Option<NodeId> {
+        self.0.owner("", nth)
+    }
+
+    fn is_connected(&self, node: &NodeId) -> bool {
+        self.0.is_connected(node)
+    }
+
+    fn reach(&self, node: &NodeId) {
+        self.0.reach(node);
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Client").finish_non_exhaustive()
+    }
+}
+
+/// For a request that waits for new rows. A leader answers it after half of this time.
+pub(crate) const POLL_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(30 * 60);
+/// The longest that a call is retried. Its receipt is kept longer.
+pub(crate) const RETRY_TIME_MAX: Limit =
+    Limit::new("ms of a call's retries", TIMEOUT_MAX.as_millis() as usize, 5_000);

@@ -1,0 +1,237 @@
+//! Paging through a collection or an index from outside, by merging the pages of one shard or of all.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::RangeBounds;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use shards::rows::Span;
+use shards::{ShardId, StoreInfo};
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::format::cursor;
+use crate::format::encoding::{self, ordered};
+use crate::format::rows::Page;
+use crate::format::wire::{Operation, Table};
+
+/// The rows of a [collection](crate::Durable::rows) or an [index](crate::Durable::index), in ascending order.
+///
+/// They are read in pages. Each page has every turn that was acknowledged before it was read, but the pages are not one snapshot.
+#[must_use = "nothing is read until `next` or `take` is awaited"]
+pub struct Query<K, V> {
+    client: Arc<Client>,
+    table: Result<Table, Error>,
+    range: Span,
+    /// The cursor to begin at, until the store is known.
+    start: Option<String>,
+    /// The last row that was returned.
+    last: Option<Bytes>,
+    timeout: Option<Duration>,
+    /// The store that `shards` belongs to. After a restore the query continues in the new one.
+    store: Option<StoreInfo>,
+    shards: Vec<Shard>,
+    /// Rows that a failed or cancelled `take` has read. The next call returns them.
+    taken: VecDeque<(Bytes, Bytes)>,
+    rows: PhantomData<fn() -> (K, V)>,
+}
+
+struct Shard {
+    number: ShardId,
+    page: VecDeque<(Bytes, Bytes)>,
+    /// What lies beyond `page`.
+    rest: Span,
+    /// How many pages it has given.
+    pages: u32,
+}
+
+impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
+    pub(crate) fn new(client: Arc<Client>, table: Result<Table, Error>) -> Self {
+        let (range, shards, taken) = (ordered::all(), Vec::new(), VecDeque::new());
+        Self {
+            client,
+            table,
+            range,
+            start: None,
+            last: None,
+            timeout: None,
+            store: None,
+            shards,
+            taken,
+            rows: PhantomData,
+        }
+    }
+
+    /// Leaves the rows with keys in this range.
+    pub fn range(self, keys: impl RangeBounds<K>) -> Self
+    where
+        K: Serialize,
+    {
+        self.within(ordered::range(&keys))
+    }
+
+    /// Leaves the rows whose key is this value, or is a tuple that begins with this value or with the elements of this tuple.
+    pub fn prefix<P: Serialize + ?Sized>(self, first: &P) -> Self {
+        self.within(ordered::prefix(first))
+    }
+
+    /// Reads in descending order.
+    pub fn rev(mut self) -> Self {
+        self.range.is_reverse = !self.range.is_reverse;
+        self.restart()
+    }
+
+    /// Begins after the row of a [`cursor`](Self::cursor). That of another collection, index or store fails as [`Error::Invalid`].
+    pub fn after(mut self, cursor: &str) -> Self {
+        (self.start, self.last) = (Some(cursor.to_owned()), None);
+        self.restart()
+    }
+
+    /// How long to retry each page. Default 5 s.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = Some(timeout);
+        self
+    }
+
+    /// An opaque text for [`after`](Self::after), which is safe in a URL. `None` before the first row.
+    #[must_use]
+    pub fn cursor(&self) -> Option<String> {
+        Some(cursor::write(self.last.as_ref()?, &(self.store?.id, self.table.as_ref().ok()?)))
+    }
+
+    /// The next row, or `None` at the end. It is cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// After [`Error::Unavailable`] and [`Error::IndexIncomplete`] the next call continues at the same place, and after
+    /// [`Error::UnreadableState`] at the next row. [`Error::Invalid`] for a malformed key, field, bound or cursor.
+    pub async fn next(&mut self) -> Result<Option<(K, V)>, Error> {
+        self.read(1, PAGE_ROWS).await?;
+        let Some((key, value)) = self.taken.pop_front() else { return Ok(None) };
+        let row = self.decode(&key, &value);
+        self.last = Some(key);
+        row.map(Some)
+    }
+
+    /// The next rows. They are fewer than `limit` only at the end. It is cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// As for [`next`](Self::next), but no row is skipped.
+    pub async fn take(&mut self, limit: usize) -> Result<Vec<(K, V)>, Error> {
+        self.read(limit, limit).await?;
+        let rows = self.taken.iter().take(limit).map(|(key, value)| self.decode(key, value));
+        let rows = rows.collect::<Result<Vec<_>, _>>()?;
+        self.last = self.taken.drain(..rows.len()).next_back().map(|(key, _)| key).or(self.last.take());
+        Ok(rows)
+    }
+
+    fn within(mut self, span: Result<Span, String>) -> Self {
+        match span {
+            Ok(span) => self.range.narrow(span.from, span.until),
+            Err(reason) => self.table = Err(Error::invalid(reason)),
+        }
+        self.restart()
+    }
+
+    fn restart(mut self) -> Self {
+        self.store = None;
+        self
+    }
+
+    /// An index has the key's name after the indexed value.
+    fn decode(&self, key: &[u8], value: &[u8]) -> Result<(K, V), Error> {
+        let decode = || {
+            let (key, name) = ordered::decode(key)?;
+            let name = encoding::Tree::Text(String::from_utf8_lossy(name).into_owned());
+            Ok((
+                key,
+                if value.is_empty() { encoding::decode(&name.encode()) } else { encoding::decode(value) }?,
+            ))
+        };
+        self.client.system.scope(decode).map_err(|_: String| encoding::unreadable::<(K, V)>())
+    }
+
+    /// Has `needed` rows in `taken`, unless there are fewer. The caller will probably want `expected`.
+    async fn read(&mut self, needed: usize, expected: usize) -> Result<(), Error> {
+        let table = self.table.clone()?;
+        loop {
+            let store = self.client.store(self.client.deadline(self.timeout)).await?;
+            if let Some(start) = &self.start {
+                (self.last, self.start) = (Some(cursor::parse(start, &(store.id, &table))?), None);
+            }
+            if self.store.replace(store) != Some(store) {
+                self.begin(store, &table);
+            }
+            while self.taken.len() < needed && !self.shards.iter().any(Shard::is_unread) {
+                let pages =
+                    self.shards.iter_mut().map(|shard| &mut shard.page).filter(|page| !page.is_empty());
+                let order =
+                    |one: &&mut VecDeque<_>, other: &&mut VecDeque<_>| one.front().cmp(&other.front());
+                let first = if self.range.is_reverse { pages.max_by(order) } else { pages.min_by(order) };
+                let Some(row) = first.and_then(VecDeque::pop_front) else { return Ok(()) };
+                self.taken.push_back(row);
+            }
+            if self.taken.len() >= needed {
+                return Ok(());
+            }
+            match self.fetch(store, &table, expected.saturating_sub(self.taken.len())).await {
+                Err(error) if !self.client.router.is_replaced(store.id) => return Err(error),
+                _ => {}
+            }
+        }
+    }
+
+    fn begin(&mut self, store: StoreInfo, table: &Table) {
+        let mut rest = self.range.clone();
+        if let Some(last) = &self.last {
+            rest.advance(Some(rest.after(last)));
+            rest.narrow(self.range.from.clone(), self.range.until.clone());
+        }
+        let numbers = match table {
+            Table::Collection { key, .. } => vec![store.shard_of(key.as_str())],
+            Table::Index { .. } => (0..store.shards).collect(),
+        };
+        let shard = |number| Shard { number, page: VecDeque::new(), rest: rest.clone(), pages: 0 };
+        self.shards = numbers.into_iter().map(shard).collect();
+        self.taken.clear();
+    }
+
+    /// Reads a page of each shard that has none, from all at once.
+    async fn fetch(&mut self, store: StoreInfo, table: &Table, wanted: usize) -> Result<(), Error> {
+        // Twice its share, so that one page of each shard is usually enough.
+        let share = wanted.min((wanted.saturating_mul(2) / self.shards.len()).saturating_add(4));
+        let page = |shard: &Shard| {
+            let limit = u32::try_from(share.saturating_mul(1 << shard.pages.min(8))).unwrap_or(u32::MAX);
+            (shard.number, Operation::Page { table: table.clone(), span: shard.rest.clone(), limit })
+        };
+        let unread: Vec<_> = self.shards.iter_mut().filter(|shard| shard.is_unread()).collect();
+        let pages = unread.iter().map(|shard| page(shard)).collect();
+        let pages: Vec<Page> =
+            self.client.ask_each(store.id, pages, self.client.deadline(self.timeout)).await?;
+        for (shard, page) in unread.into_iter().zip(pages) {
+            shard.rest.advance(page.next);
+            (shard.page, shard.pages) = (page.rows.into(), shard.pages.saturating_add(1));
+        }
+        Ok(())
+    }
+}
+
+impl Shard {
+    fn is_unread(&self) -> bool {
+        self.page.is_empty() && !self.rest.is_empty()
+    }
+}
+
+impl<K, V> fmt::Debug for Query<K, V> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Query").field("table", &self.table).finish_non_exhaustive()
+    }
+}
+
+const PAGE_ROWS: usize = 256;

@@ -1,0 +1,115 @@
+//! Listing keys in order, by merging pages of all shards.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use shards::{ShardId, StoreInfo};
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::format::rows::turns::{parse_state, state};
+use crate::format::rows::{self, Page};
+use crate::format::wire::Operation;
+
+/// The keys of a kind, from [`Durable::keys`](crate::Durable::keys).
+#[derive(Debug)]
+#[must_use = "nothing is read until `next` is awaited"]
+pub struct Keys(pub(crate) Scan);
+
+impl Keys {
+    /// Begins after this key, for example after the last one of the previous page.
+    pub fn after(self, key: &str) -> Self {
+        Self(self.0.after(key))
+    }
+
+    /// The next key, or `None` at the end. It is cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`]. Calling it again continues at the same place.
+    pub async fn next(&mut self) -> Result<Option<String>, Error> {
+        Ok(self.0.next().await?.map(|(key, _)| key))
+    }
+
+    /// The next keys, at most `limit`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`next`](Self::next).
+    pub async fn take(mut self, limit: usize) -> Result<Vec<String>, Error> {
+        let mut keys = Vec::new();
+        while keys.len() < limit
+            && let Some(key) = self.next().await?
+        {
+            keys.push(key);
+        }
+        Ok(keys)
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Scan {
+    pub(crate) client: Arc<Client>,
+    kind: String,
+    prefix: String,
+    with_states: bool,
+    /// Just above the last row that was returned.
+    from: Bytes,
+    /// The store that `shards` belongs to. After a restore the scan continues in the new one.
+    store: Option<StoreInfo>,
+    shards: Vec<ShardScan>,
+}
+
+#[derive(Debug)]
+struct ShardScan {
+    rows: VecDeque<(Bytes, Bytes)>,
+    next: Option<Bytes>,
+}
+
+impl Scan {
+    pub(crate) fn new(client: Arc<Client>, kind: &str, prefix: &str, with_states: bool) -> Self {
+        let (kind, prefix) = (kind.to_owned(), format!("{kind}/{prefix}"));
+        Self { client, kind, prefix, with_states, from: Bytes::new(), store: None, shards: Vec::new() }
+    }
+
+    pub(crate) fn after(self, key: &str) -> Self {
+        let from = rows::after(&state(&format!("{}/{key}", self.kind)));
+        Self { from, store: None, ..self }
+    }
+
+    /// The next key, with its row if states were asked for.
+    pub(crate) async fn next(&mut self) -> Result<Option<(String, Bytes)>, Error> {
+        loop {
+            let store = self.client.store(self.client.deadline(None)).await?;
+            match self.next_in(store).await {
+                Err(_) if self.client.router.is_replaced(store.id) => {}
+                next => return next,
+            }
+        }
+    }
+
+    async fn next_in(&mut self, store: StoreInfo) -> Result<Option<(String, Bytes)>, Error> {
+        if self.store.replace(store) != Some(store) {
+            let unread = |_| ShardScan { rows: VecDeque::new(), next: Some(self.from.clone()) };
+            self.shards = (0..store.shards).map(unread).collect();
+        }
+        for (shard, scan) in (0..=ShardId::MAX).zip(&mut self.shards) {
+            while let Some(from) = scan.next.clone().filter(|_| scan.rows.is_empty()) {
+                let (prefix, with_states) = (self.prefix.clone(), self.with_states);
+                let operation = Operation::Scan { prefix, from, limit: PAGE_ROWS, with_states };
+                let page: Page =
+                    self.client.ask(store.id, shard, &operation, self.client.deadline(None)).await?;
+                *scan = ShardScan { rows: page.rows.into(), next: page.next };
+            }
+        }
+        let first = self.shards.iter_mut().filter(|scan| !scan.rows.is_empty());
+        let first = first.min_by(|one, other| one.rows[0].0.cmp(&other.rows[0].0));
+        let Some((row, value)) = first.and_then(|scan| scan.rows.pop_front()) else { return Ok(None) };
+        self.from = rows::after(&row);
+        let key = parse_state(&row).ok_or(Error::UnreadableReply)?;
+        Ok(Some((key.name().to_owned(), value)))
+    }
+}
+
+const PAGE_ROWS: u32 = 256;

@@ -1,0 +1,107 @@
+//! The file of a backup.
+//!
+//! A backup is [`MAGIC`], a format number in four bytes, and frames. A frame is its length in four bytes, a list of [`Record`]s in
+//! postcard, and the BLAKE3 hash of all bytes of the backup so far. The last record is `End`. Numbers are little-endian.
+//!
+//! Records name keys and no shards, so a backup restores into any number of shards.
+
+use bytes::Bytes;
+use genserver::Tagged;
+use keyed::Key;
+use serde::{Deserialize, Serialize};
+
+use super::rows::reminders::Scheduled;
+use super::rows::streams::StoredEvent;
+use super::rows::turns::Receipt;
+
+pub(crate) const MAGIC: &[u8] = b"clusterluck durable backup\n";
+
+/// That of release 0.1.2, which is written for a store of version 1. `wire.lock` keeps the records under this number.
+pub(crate) const FORMAT: u32 = 1;
+
+/// It adds values with field names, and the records after `End`.
+pub(crate) const NEWEST_FORMAT: u32 = 2;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Record {
+    /// `life_ms` is how long it had left before its `delete_after` would begin to count.
+    State {
+        key: Key,
+        life_ms: Option<u64>,
+        state: Tagged,
+    },
+    Reminder {
+        key: Key,
+        name: String,
+        reminder: Scheduled,
+    },
+    /// The messages of a key are in their order.
+    Message {
+        key: Key,
+        message: Scheduled,
+    },
+    IdempotencyKey {
+        key: Key,
+        name: String,
+        life_ms: u64,
+        receipt: Receipt,
+    },
+    /// `next_number` is above the versions of all registers.
+    End {
+        next_number: u64,
+    },
+    /// `suffix` is what follows the key in the row.
+    Element {
+        key: Key,
+        suffix: Bytes,
+        value: Bytes,
+    },
+    /// Elements that were waiting to be deleted, by their suffixes.
+    Garbage {
+        key: Key,
+        from: Bytes,
+        until: Bytes,
+    },
+    /// It precedes all events.
+    Stream {
+        name: String,
+        consumers: Vec<String>,
+    },
+    /// The events of a key are in their order.
+    Event {
+        stream: String,
+        event: StoredEvent,
+    },
+}
+
+/// The contents of a backup.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Contents {
+    /// Keys of servers and registers.
+    pub keys: u64,
+    /// Reminders.
+    pub reminders: u64,
+    /// Messages that were sent and have not had their turn.
+    pub messages: u64,
+    /// Entries of maps and logs.
+    pub rows: u64,
+    /// Events of streams.
+    pub events: u64,
+}
+
+impl Contents {
+    pub(crate) fn count(&mut self, record: &Record) {
+        match record {
+            Record::State { .. } => self.keys += 1,
+            Record::Reminder { .. } => self.reminders += 1,
+            Record::Message { .. } => self.messages += 1,
+            Record::Element { .. } => self.rows += 1,
+            Record::Event { .. } => self.events += 1,
+            Record::IdempotencyKey { .. }
+            | Record::End { .. }
+            | Record::Garbage { .. }
+            | Record::Stream { .. } => {}
+        }
+    }
+}

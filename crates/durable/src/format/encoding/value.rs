@@ -1,0 +1,235 @@
+//! Stored values without their types.
+
+use std::fmt::{self, Write as _};
+use std::str::FromStr;
+
+use serde::de::{self, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Serialize, Serializer};
+
+/// Any stored value, for tools that do not have its type. It is displayed as JSON, and parsed from JSON.
+///
+/// Integers keep all their digits. Bytes are displayed as a list of numbers, and a key that is not a string as its own JSON text.
+///
+/// ```
+/// let value: durable::Value = r#"{"cents": 18446744073709551615, "tags": ["new"]}"#.parse()?;
+/// assert_eq!(value.to_string(), r#"{"cents":18446744073709551615,"tags":["new"]}"#);
+/// # Ok::<(), durable::ValueError>(())
+/// ```
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Value(Tree);
+
+/// Why a text is no [`Value`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ValueError(String);
+
+/// The data model of CBOR. Floats are kept as their bits, so that trees can be hashed.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Tree {
+    Null,
+    /// A `Some` of a null or of another such `Some`. Any other `Some` is just its contents.
+    Some(Box<Tree>),
+    Bool(bool),
+    Unsigned(u128),
+    Negative(i128),
+    F32(u32),
+    F64(u64),
+    Bytes(Vec<u8>),
+    Text(String),
+    List(Vec<Tree>),
+    Map(Vec<(Tree, Tree)>),
+}
+
+impl Tree {
+    pub(crate) fn encode(&self) -> bytes::Bytes {
+        super::encode(self).expect("a tree is only as deep as its decoder allows")
+    }
+
+    /// The elements of a list or the values of a map, each with its step in a path of fields.
+    pub(crate) fn children(&self) -> Vec<(String, &Self)> {
+        match self {
+            Self::List(items) => items.iter().enumerate().map(|(at, item)| (at.to_string(), item)).collect(),
+            Self::Map(entries) => entries.iter().map(|(key, value)| (key.name(), value)).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Its text as the key of a map.
+    pub(crate) fn name(&self) -> String {
+        match self {
+            Self::Text(text) => text.clone(),
+            other => other.to_string(),
+        }
+    }
+}
+
+impl FromStr for Value {
+    type Err = ValueError;
+
+    fn from_str(json: &str) -> Result<Self, ValueError> {
+        let value = serde_json::from_str(json).map_err(|error| ValueError(error.to_string()))?;
+        match has_long_integer(json) {
+            true => Err(ValueError("an integer has more than 64 bits".to_owned())),
+            false => Ok(value),
+        }
+    }
+}
+
+/// serde_json would round it to a float.
+fn has_long_integer(json: &str) -> bool {
+    let unescaped = json.replace("\\\\", "").replace("\\\"", "");
+    let words =
+        unescaped.split('"').step_by(2).flat_map(|outside| outside.split(|c| ",:[]{} \t\r\n".contains(c)));
+    let mut integers =
+        words.filter(|word| !word.is_empty() && word.bytes().all(|c| c == b'-' || c.is_ascii_digit()));
+    integers.any(|word| word.parse::<u64>().is_err() && word.parse::<i64>().is_err())
+}
+
+impl fmt::Display for Value {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
+
+impl fmt::Debug for Value {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.0, formatter)
+    }
+}
+
+impl fmt::Display for Tree {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let comma = |at| if at == 0 { "" } else { "," };
+        match self {
+            Self::List(items) => {
+                formatter.write_char('[')?;
+                items
+                    .iter()
+                    .enumerate()
+                    .try_for_each(|(at, item)| write!(formatter, "{}{item}", comma(at)))?;
+                formatter.write_char(']')
+            }
+            Self::Map(entries) => {
+                formatter.write_char('{')?;
+                for (at, (key, value)) in entries.iter().enumerate() {
+                    write!(formatter, "{}{}:{value}", comma(at), Self::Text(key.name()))?;
+                }
+                formatter.write_char('}')
+            }
+            scalar => formatter.write_str(&serde_json::to_string(scalar).map_err(|_| fmt::Error)?),
+        }
+    }
+}
+
+impl Serialize for Tree {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Null => serializer.serialize_none(),
+            Self::Some(contents) => serializer.serialize_some(contents),
+            Self::Bool(value) => serializer.serialize_bool(*value),
+            Self::Unsigned(number) => match u64::try_from(*number) {
+                Ok(number) => serializer.serialize_u64(number),
+                Err(_) => serializer.serialize_u128(*number),
+            },
+            Self::Negative(number) => match i64::try_from(*number) {
+                Ok(number) => serializer.serialize_i64(number),
+                Err(_) => serializer.serialize_i128(*number),
+            },
+            Self::F32(bits) => serializer.serialize_f32(f32::from_bits(*bits)),
+            Self::F64(bits) => serializer.serialize_f64(f64::from_bits(*bits)),
+            Self::Bytes(bytes) => serializer.serialize_bytes(bytes),
+            Self::Text(text) => serializer.serialize_str(text),
+            Self::List(items) => serializer.collect_seq(items),
+            Self::Map(entries) => serializer.collect_map(entries.iter().map(|(key, value)| (key, value))),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Tree {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(AnyTree)
+    }
+}
+
+struct AnyTree;
+
+macro_rules! visits {
+    ($($method:ident($($value:ident: $type:ty)?) => $tree:expr;)*) => {
+        $(fn $method<E: de::Error>(self $(, $value: $type)?) -> Result<Tree, E> {
+            Ok($tree)
+        })*
+    };
+}
+
+impl<'de> Visitor<'de> for AnyTree {
+    type Value = Tree;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("any value")
+    }
+
+    visits! {
+        visit_none() => Tree::Null;
+        visit_unit() => Tree::Null;
+        visit_bool(value: bool) => Tree::Bool(value);
+        visit_u64(number: u64) => Tree::Unsigned(number.into());
+        visit_u128(number: u128) => Tree::Unsigned(number);
+        visit_i64(number: i64) => signed(number.into());
+        visit_i128(number: i128) => signed(number);
+        visit_f32(number: f32) => Tree::F32(number.to_bits());
+        visit_f64(number: f64) => Tree::F64(number.to_bits());
+        visit_bytes(bytes: &[u8]) => Tree::Bytes(bytes.to_vec());
+        visit_str(text: &str) => Tree::Text(text.to_owned());
+    }
+
+    fn visit_some<D: Deserializer<'de>>(self, contents: D) -> Result<Tree, D::Error> {
+        Ok(match Tree::deserialize(contents)? {
+            null @ (Tree::Null | Tree::Some(_)) => Tree::Some(Box::new(null)),
+            other => other,
+        })
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Tree, A::Error> {
+        std::iter::from_fn(|| items.next_element().transpose()).collect::<Result<_, _>>().map(Tree::List)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Tree, A::Error> {
+        std::iter::from_fn(|| entries.next_entry().transpose()).collect::<Result<_, _>>().map(Tree::Map)
+    }
+}
+
+fn signed(number: i128) -> Tree {
+    u128::try_from(number).map_or(Tree::Negative(number), Tree::Unsigned)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::format::encoding::{decode, encode};
+
+    #[test]
+    fn any_value_is_shown_with_all_its_digits_and_encodes_as_before() {
+        let keys = BTreeMap::from([((1, "a\""), 1.5_f32)]);
+        let encoded =
+            encode(&(u128::MAX, i128::MIN, -1, keys, bytes::Bytes::from_static(b"\x07"), Some(Some(()))))
+                .unwrap();
+        let value: Value = decode(&encoded).unwrap();
+        let shown = format!(r#"[{},{},-1,{{"[1,\"a\\\"\"]":1.5}},[7],null]"#, u128::MAX, i128::MIN);
+        assert_eq!(value.to_string(), shown);
+        assert_eq!(encode(&value), Ok(encoded));
+    }
+
+    #[test]
+    fn json_with_an_integer_that_would_be_rounded_is_rejected() {
+        assert!(r#"{"a": [18446744073709551616]}"#.parse::<Value>().is_err());
+        assert!(r#"["\\", "\" 18446744073709551616 ", 1e30, -9223372036854775808]"#.parse::<Value>().is_ok());
+    }
+
+    #[test]
+    fn cbor_that_is_nested_10_000_deep_is_an_error() {
+        assert!(decode::<Value>(&[0x81; 10_000]).is_err());
+    }
+}

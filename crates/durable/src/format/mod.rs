@@ -1,0 +1,9 @@
+//! What the store writes and sends. Nothing here knows the client or the leader.
+
+pub(crate) mod backup;
+pub(crate) mod cursor;
+pub(crate) mod encoding;
+pub(crate) mod refusals;
+pub(crate) mod registers;
+pub(crate) mod rows;
+pub(crate) mod wire;

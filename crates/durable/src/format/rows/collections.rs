@@ -1,0 +1,76 @@
+//! The rows of collections, and their headers in a state.
+//!
+//! | key | value |
+//! |---|---|
+//! | `G` first key of a range to delete | the end of that range |
+//! | `K` key, id of the collection, [ordered](crate::format::encoding::ordered) key or number | an element, in CBOR |
+
+use bytes::Bytes;
+use keyed::Key;
+use serde::{Deserialize, Serialize};
+use shards::rows::Span;
+
+use crate::format::encoding::{self, Tree, ordered};
+use crate::format::rows::{Write, of_key};
+
+/// What a state holds of a collection. The id is 0 until it has a row, and is never used again for its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Header {
+    /// Its entries have the numbers `first..next`.
+    #[serde(rename = "$log")]
+    Log { id: u64, first: u64, next: u64 },
+    #[serde(rename = "$map")]
+    Map { id: u64, len: u64 },
+}
+
+impl Header {
+    pub(crate) fn id(self) -> u64 {
+        let (Self::Log { id, .. } | Self::Map { id, .. }) = self;
+        id
+    }
+
+    /// Leaves the keys that it can have. The rows of a log's dropped entries may still be there.
+    pub(crate) fn clamp(self, span: &mut Span) {
+        if let Self::Log { first, next, .. } = self {
+            span.narrow(ordered::number(first), ordered::number(next));
+        }
+    }
+
+    /// A quick test that is true of every state with a collection.
+    pub(crate) fn may_be_in(state: &[u8]) -> bool {
+        state.windows(4).any(|name| name == b"$log" || name == b"$map")
+    }
+
+    /// The collections of a stored state, each with the dotted path of its field.
+    pub(crate) fn all_in(state: &Tree) -> Vec<(String, Self)> {
+        if let Tree::Map(entries) = state
+            && let [(Tree::Text(name), _)] = &entries[..]
+            && name.starts_with('$')
+            && let Ok(header) = encoding::decode(&state.encode())
+        {
+            return vec![(String::new(), header)];
+        }
+        let within = |(step, child): (String, &Tree)| {
+            let path =
+                move |rest: String| if rest.is_empty() { step.clone() } else { format!("{step}.{rest}") };
+            Self::all_in(child).into_iter().map(move |(rest, header)| (path(rest), header))
+        };
+        state.children().into_iter().flat_map(within).collect()
+    }
+}
+
+/// The prefix of a collection's rows. Those of a key ascend by their ids.
+pub(crate) fn elements(key: &Key, id: u64) -> Bytes {
+    of_key(b'K', key, &[&id.to_be_bytes()])
+}
+
+/// The write that has `from..until` deleted. No row may be written there again.
+pub(crate) fn garbage(from: &[u8], until: Bytes) -> Write {
+    (ordered::joined(GARBAGE, from), Some(until))
+}
+
+pub(crate) const GARBAGE: &[u8] = b"G";
+
+/// Under which number `wire.lock` keeps the shape of these.
+#[expect(dead_code, reason = "read by `cargo xtask wire` from the sources")]
+const FORMAT: u32 = 1;

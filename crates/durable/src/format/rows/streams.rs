@@ -1,0 +1,117 @@
+//! The rows of a shard's part of each stream.
+//!
+//! | key | value |
+//! |---|---|
+//! | `U` stream | its [`Head`], with the positions of its consumers |
+//! | `V` stream, `/`, number | a [`StoredEvent`] event |
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use keyed::Key;
+use serde::{Deserialize, Serialize};
+use shards::encode;
+
+use crate::catalog::{ConsumerInfo, StreamInfo};
+use crate::format::rows::Write;
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Head {
+    /// The oldest event that is kept.
+    pub(crate) first: Place,
+    pub(crate) end: Place,
+    pub(crate) consumers: BTreeMap<String, Consumer>,
+}
+
+/// The number of an event, and the bytes of all before it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Place {
+    pub(crate) number: u64,
+    pub(crate) offset: u64,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Consumer {
+    /// It lies before the head's `first` if events were dropped since.
+    pub(crate) next: Place,
+    /// The dropped events before `next`.
+    pub(crate) missed: u64,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct StoredEvent {
+    pub(crate) key: Key,
+    /// With `key`, the event's id. A restore keeps it, which it could not do with the event's place.
+    pub(crate) serial: u64,
+    /// In CBOR.
+    pub(crate) value: Bytes,
+    /// The consumers that had it before the store was restored.
+    pub(crate) consumed_by: Vec<String>,
+    /// The offset of the next event.
+    pub(crate) end_offset: u64,
+}
+
+impl Head {
+    /// Returns the event's row.
+    pub(crate) fn append(&mut self, stream: &str, mut stored: StoredEvent) -> Write {
+        let Place { number, offset } = self.end;
+        stored.end_offset =
+            offset.saturating_add((EVENT_BYTES + stored.key.as_str().len() + stored.value.len()) as u64);
+        self.end = Place { number: number.saturating_add(1), offset: stored.end_offset };
+        (event(stream, number), Some(encode(&stored)))
+    }
+
+    pub(crate) fn write(&self, stream: &str) -> Write {
+        (format!("U{stream}").into(), Some(encode(self)))
+    }
+
+    /// The oldest event that a consumer still needs.
+    pub(crate) fn needed(&self) -> Place {
+        self.consumers.values().map(|consumer| consumer.next.max(self.first)).min().unwrap_or(self.end)
+    }
+
+    pub(crate) fn bytes_from(&self, place: Place) -> u64 {
+        self.end.offset.saturating_sub(place.offset)
+    }
+
+    pub(crate) fn events_from(&self, place: Place) -> u64 {
+        self.end.number.saturating_sub(place.number)
+    }
+
+    pub(crate) fn info(&self, name: &str) -> StreamInfo {
+        let consumer = |(name, consumer): (&String, &Consumer)| ConsumerInfo {
+            name: name.clone(),
+            lag: self.events_from(consumer.next.max(self.first)),
+            lag_bytes: self.bytes_from(consumer.next.max(self.first)),
+            missed: consumer.missed.saturating_add(self.first.number.saturating_sub(consumer.next.number)),
+        };
+        let (name, consumers) = (name.to_owned(), self.consumers.iter().map(consumer).collect());
+        StreamInfo {
+            name,
+            events: self.events_from(self.first),
+            bytes: self.bytes_from(self.first),
+            consumers,
+        }
+    }
+}
+
+pub(crate) fn parse_head(row: &[u8]) -> Option<&str> {
+    str::from_utf8(row.strip_prefix(b"U")?).ok()
+}
+
+pub(crate) fn event(stream: &str, number: u64) -> Bytes {
+    [b"V", stream.as_bytes(), b"/", &number.to_be_bytes()].concat().into()
+}
+
+/// The stream and the number of a `V` row.
+pub(crate) fn parse_event(row: &[u8]) -> Option<(&str, u64)> {
+    let (stream, number) = row.strip_prefix(b"V")?.split_last_chunk()?;
+    Some((str::from_utf8(stream.strip_suffix(b"/")?).ok()?, u64::from_be_bytes(*number)))
+}
+
+/// What an event takes besides its key and value.
+const EVENT_BYTES: usize = 32;
+
+/// Under which number `wire.lock` keeps the shape of these.
+#[expect(dead_code, reason = "read by `cargo xtask wire` from the sources")]
+const FORMAT: u32 = 1;

@@ -1,0 +1,90 @@
+//! The rows of transactions. A backup waits until no key is prepared, and so needs neither.
+//!
+//! | key | value |
+//! |---|---|
+//! | `P` key | its [`Prepared`] turn |
+//! | `Q` id of an attempt | the decision to commit: the prepared keys of other shards |
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use keyed::Key;
+use serde::{Deserialize, Serialize};
+
+use super::Write;
+use crate::format::wire::{Attempt, Message};
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Prepared {
+    pub(crate) attempt: Attempt,
+    /// Of this shard. After a forced recovery the row may be one that was finished.
+    pub(crate) generation: u64,
+    pub(crate) record: TurnRecord,
+}
+
+/// It stays valid while its key takes no other turn. What depends on other keys is worked out only when it is applied.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct TurnRecord {
+    /// The rows of the state and its collections.
+    pub(crate) writes: Vec<Write>,
+    pub(crate) fate: StateFate,
+    pub(crate) items: Plan,
+    pub(crate) messages: Vec<Message>,
+    pub(crate) events: Vec<Emitted>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) enum StateFate {
+    /// Its row may still be renewed.
+    #[default]
+    Unchanged,
+    /// `version` is that of the state's type.
+    Written {
+        is_new: bool,
+        version: u16,
+        indexed: Values,
+    },
+    Deleted,
+}
+
+/// Changes to the items of a key. `Items::apply` must follow when they are submitted.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Plan {
+    pub(crate) writes: Vec<Write>,
+    /// By name, the new due time of each reminder. `None` if it is deleted.
+    pub(crate) due_times: Vec<(String, Option<u64>)>,
+    pub(crate) earliest_ms: Option<u64>,
+    pub(crate) latest_set_ms: Option<u64>,
+    /// The size of the message that leaves the inbox.
+    pub(crate) dequeued: Option<usize>,
+}
+
+/// An event of a running turn.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Emitted {
+    pub(crate) stream: String,
+    pub(crate) value: Bytes,
+}
+
+/// The ordered values that one state has in each index of its kind, by the index's name.
+pub(crate) type Values = Vec<(String, BTreeSet<Bytes>)>;
+
+pub(crate) fn prepared(key: &Key) -> Bytes {
+    [b"P", key.as_str().as_bytes()].concat().into()
+}
+
+pub(crate) fn parse_prepared(row: &[u8]) -> Option<Key> {
+    str::from_utf8(row.strip_prefix(b"P")?).ok()?.parse().ok()
+}
+
+pub(crate) fn decision(attempt: u64) -> Bytes {
+    [&b"Q"[..], &attempt.to_be_bytes()].concat().into()
+}
+
+pub(crate) fn parse_decision(row: &[u8]) -> Option<u64> {
+    Some(u64::from_be_bytes(row.strip_prefix(b"Q")?.try_into().ok()?))
+}
+
+/// Under which number `wire.lock` keeps the shape of these.
+#[expect(dead_code, reason = "read by `cargo xtask wire` from the sources")]
+const FORMAT: u32 = 1;

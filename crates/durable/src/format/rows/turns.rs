@@ -1,0 +1,49 @@
+//! The rows of states and receipts.
+//!
+//! | key | value |
+//! |---|---|
+//! | `I` key, idempotency key | an expiring [`Receipt`] |
+//! | `R` slot of a caller | an expiring [`Receipt`] |
+//! | `S` key | the expiring [`Tagged`](genserver::Tagged) state of a server |
+
+use bytes::Bytes;
+use keyed::Key;
+use serde::{Deserialize, Serialize};
+
+use crate::error::Error;
+use crate::format::rows::of_key;
+
+/// The proof that a call has taken effect.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Receipt {
+    /// The call's number in its slot, or the hash of the message that an idempotency key belongs to.
+    pub(crate) call: u64,
+    pub(crate) reply: Result<Bytes, Error>,
+}
+
+pub(crate) fn state(key: &str) -> Bytes {
+    [b"S", key.as_bytes()].concat().into()
+}
+
+/// The key of an `S` row.
+pub(crate) fn parse_state(row: &[u8]) -> Option<Key> {
+    str::from_utf8(row.strip_prefix(b"S")?).ok()?.parse().ok()
+}
+
+pub(crate) fn slot_receipt(slot: (u64, u64)) -> Bytes {
+    [&b"R"[..], &slot.0.to_be_bytes(), &slot.1.to_be_bytes()].concat().into()
+}
+
+pub(crate) fn named_receipt(key: &Key, name: &str) -> Bytes {
+    of_key(b'I', key, &[name.as_bytes()])
+}
+
+/// The row with the meaning of a receipt's JSON message. It has the form of another receipt, so every release backs it up and
+/// expires it.
+pub(crate) fn meaning(named_receipt: &[u8]) -> Bytes {
+    [named_receipt, b"\0json"].concat().into()
+}
+
+/// Under which number `wire.lock` keeps the shape of these.
+const FORMAT: u32 = 2;
+const _: () = assert!(FORMAT == shards::rows::FORMAT);

@@ -1,0 +1,245 @@
+//! The operations that a shard's leader executes. Later releases may append variants, which this one rejects.
+
+use bytes::Bytes;
+use genserver::{Pid, Tagged, Wire};
+use keyed::Key;
+use serde::{Deserialize, Serialize};
+use shards::ShardId;
+use shards::rows::Span;
+
+use crate::error::Error;
+use crate::format::refusals::Refusals;
+use crate::status::Collection;
+
+/// The comments name what a successful [`Reply`] holds.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Operation {
+    /// The handler's reply. Since 0.1.3 a trailer has the [`Callers`](genserver::Callers).
+    Call(Call),
+    /// Each [`FullInbox`] among their keys, or nothing from 0.1.2. The messages are in the order of their numbers.
+    Deliver { source: ShardId, generation: u64, messages: Vec<(u64, Message)> },
+    /// A [`Page`](crate::format::rows::Page) of the keys that begin with `prefix` and are not below `from`, with or without their states.
+    Scan { prefix: String, from: Bytes, limit: u32, with_states: bool },
+    /// [`Changes`] of the registers that begin with `prefix`. Without a cursor it only returns one.
+    Changes { prefix: String, cursor: Option<Cursor> },
+    /// An [`Inspected`](crate::Inspected), and its [`Details`].
+    Inspect(Key),
+    /// A step of the backup with this id. All but `Read` return the leader's generation. Since 0.1.3 a trailer has the
+    /// newest format that the reader writes.
+    Backup(u64, BackupStep),
+    /// An `Option` of a [`FullInbox`].
+    Inbox(Key),
+    /// [`Retried`]: makes a page of the failing items of a kind or of one key due now.
+    Retry { kind: String, key: Option<Key>, from: Bytes },
+    /// Whether the key was running a turn.
+    EndTurn(Key),
+    /// A [`Page`](crate::format::rows::Page) of a collection or index, with [ordered](crate::format::encoding::ordered) keys.
+    Page { table: Table, span: Span, limit: u32 },
+    /// [`Entries`] of a log, as soon as it has any.
+    Follow { key: Key, field: String, from: Position },
+    /// [`Entries`] of a stream, from the oldest if no number is given.
+    Events { stream: String, from: Option<u64>, waits: bool },
+    /// Whether the shard had a position of that consumer.
+    RemoveConsumer { stream: String, consumer: String },
+    /// The shard's [`Catalog`](crate::Catalog).
+    Catalog,
+    /// [`Decided`]. A trailer has the [`Callers`](genserver::Callers).
+    Transact { parts: Vec<Part>, identity: Identity },
+    /// Whether the turns of these keys are prepared.
+    Prepare { attempt: u64, keys: Vec<Key> },
+    /// Nothing, when the outcome is committed.
+    Finish { attempt: u64, keys: Vec<Key>, commits: bool },
+    /// The attempt's [`Fate`].
+    Resolve(Attempt),
+    /// Whether the key had an orphaned turn.
+    Settle { key: Key, commits: bool },
+}
+
+impl Operation {
+    /// Whether only the leader of another shard may send it.
+    pub(crate) fn is_internal(&self) -> bool {
+        matches!(
+            self,
+            Self::Deliver { .. }
+                | Self::Prepare { .. }
+                | Self::Finish { .. }
+                | Self::Resolve(_)
+                | Self::Call(Call { identity: Identity::Part { .. }, .. })
+        )
+    }
+}
+
+/// One call of a transaction.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Part {
+    pub(crate) key: Key,
+    pub(crate) message: Tagged,
+    pub(crate) is_cast: bool,
+    pub(crate) refusals: Refusals,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Decided {
+    /// The replies, in the order of the calls.
+    Committed(Vec<Bytes>),
+    Refused {
+        position: u16,
+        reply: Bytes,
+    },
+}
+
+/// One try of a transaction, by one leader of its home.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Attempt {
+    /// Random.
+    pub(crate) id: u64,
+    pub(crate) home: ShardId,
+    /// Of the home.
+    pub(crate) generation: u64,
+}
+
+/// The reply to a call that is [part of a transaction](Identity::Part).
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Ran {
+    /// With the key's server, which later handlers must not call.
+    Locked(Bytes, Pid),
+    Refused(Bytes),
+    /// This attempt cannot commit. The key may be locked.
+    Again,
+    /// Like `Again`, after the first request got no answer.
+    Unknown,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Fate {
+    Running,
+    Committed,
+    Aborted,
+    /// The home was recovered by force, and has no decision.
+    Lost,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Table {
+    Collection { key: Key, field: String },
+    Index { kind: String, name: String },
+}
+
+/// A place in a log or a stream.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Position {
+    /// Changes when the log is replaced or restored. 0 if it is not known.
+    pub(crate) log: u64,
+    pub(crate) number: u64,
+}
+
+/// Consecutive entries of a log, or stored events.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Entries {
+    pub(crate) from: Position,
+    pub(crate) values: Vec<Bytes>,
+}
+
+/// Follows an [`Inspected`](crate::Inspected), since 0.1.3.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Details {
+    pub(crate) collections: Vec<Collection>,
+    /// The JSON of each pending item.
+    pub(crate) messages: Vec<Option<String>>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Call {
+    pub(crate) key: Key,
+    pub(crate) message: Tagged,
+    /// The message is only stored, and is handled later.
+    pub(crate) is_cast: bool,
+    pub(crate) identity: Identity,
+}
+
+/// A call that no handler gets. It deletes the key's failing reminders and its failing message, and returns their number.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Discard;
+
+impl Wire for Discard {
+    const TAG: &'static str = "clusterluck.durable.discard";
+}
+
+/// How a leader recognises the retries of a call.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Identity {
+    /// A caller makes one call at a time in each of its slots, and numbers them.
+    Slot { slot: (u64, u64), number: u64, is_retry: bool },
+    /// An idempotency key.
+    Named(String),
+    /// The turn is part of a transaction, and its reply is [`Ran`]. A retry is rejected, so that an attempt has one turn of each key.
+    Part { attempt: Attempt, refusals: Refusals, prepares: bool, is_retry: bool },
+}
+
+/// A message from one durable server to another.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Message {
+    pub(crate) to: Key,
+    pub(crate) message: Tagged,
+}
+
+/// A key whose inbox takes no further messages.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FullInbox {
+    pub(crate) key: Key,
+    /// The key whose full inbox blocks its first message, the key that blocks that one, and so on.
+    pub(crate) waits_for: Vec<Key>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Retried {
+    pub(crate) items: u64,
+    /// Where to continue.
+    pub(crate) next: Option<Bytes>,
+}
+
+/// A place in the changes that one leader has committed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Cursor {
+    pub(crate) feed: u64,
+    pub(crate) next: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Changes {
+    pub(crate) cursor: Cursor,
+    /// Changes between the request's cursor and these are not known.
+    pub(crate) has_gap: bool,
+    pub(crate) rows: Vec<(Bytes, Option<Bytes>)>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum BackupStep {
+    /// Refuse the messages of other shards.
+    Pause,
+    /// Take a snapshot.
+    Open,
+    /// Accept messages again. It fails if the pause was interrupted.
+    Resume,
+    /// A [`Page`](crate::format::rows::Page) of the snapshot, from the first key up to the second.
+    Read(Bytes, Bytes),
+    Close,
+}
+
+pub(crate) type Reply = shards::Reply<Error>;
+
+pub(crate) fn reply(result: Result<Bytes, Error>) -> Reply {
+    match result {
+        Ok(reply) => Reply::Done(reply),
+        // A node may lead a shard a moment before its program spawns the kind.
+        Err(cause @ Error::UnknownKind { .. }) => Reply::Retry { leader: None, cause },
+        Err(error) => Reply::Failed(error),
+    }
+}
+
+/// The most that one turn writes.
+pub(crate) const TURN_BYTES_MAX: usize = shards::rows::BATCH_BYTES_MAX;
+
+/// Under which number `wire.lock` keeps the shape of these.
+#[expect(dead_code, reason = "read by `cargo xtask wire` from the sources")]
+const PROTOCOL: u16 = 1;

@@ -1,0 +1,40 @@
+//! The kinds, indexes and streams of one shard.
+
+use netkernel::Responder;
+use shards::Broken;
+
+use crate::catalog::{Catalog, IndexInfo, KindInfo, add_kinds};
+use crate::format::registers::KIND_PREFIX;
+use crate::format::rows::end_of;
+use crate::format::rows::turns::{parse_state, state as state_row};
+use crate::format::wire::Reply;
+use crate::leader::Leader;
+
+/// Answers with the catalog of one shard.
+pub(crate) fn answer(leader: &Leader, responder: Responder) -> Result<(), Broken> {
+    let (mut state, mut kinds) = (leader.state(), Vec::new());
+    let info = |name: &str, is_spawned, has_keys| {
+        let declared = leader.node.kind(name).ok();
+        let declared = declared.iter().flat_map(|kind| kind.indexes()).map(|name| (name.to_owned(), false));
+        let stored = state.indexes.of_kind(name).map(|(name, index)| (name.clone(), index.next.is_none()));
+        let indexes = std::collections::BTreeMap::from_iter(declared.chain(stored));
+        let indexes =
+            indexes.into_iter().map(|(name, is_complete)| IndexInfo { name, is_complete }).collect();
+        KindInfo { name: name.to_owned(), is_spawned, has_keys, indexes }
+    };
+    add_kinds(&mut kinds, leader.node.kinds().iter().map(|name| info(name, true, false)).collect());
+    let (mut from, end) = (state_row(""), end_of(&state_row("")));
+    while let Some((row, _)) = state.gate.first(from, &end)?.filter(|_| kinds.len() < KINDS_MAX) {
+        let key = leader.term.health.parsed(parse_state(&row))?;
+        from = end_of(&state_row(&format!("{}/", key.kind())));
+        match key.kind().starts_with(KIND_PREFIX) {
+            true => from = end_of(&state_row(KIND_PREFIX)),
+            false => add_kinds(&mut kinds, vec![info(key.kind(), false, true)]),
+        }
+    }
+    let catalog = Catalog { kinds, streams: state.streams.infos(leader) };
+    leader.reply(&mut state, responder, Reply::done(&catalog));
+    Ok(())
+}
+
+const KINDS_MAX: usize = 1_024;
