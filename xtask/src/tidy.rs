@@ -5,6 +5,7 @@
 mod crates;
 mod logs;
 mod markdown;
+mod modules;
 mod pages;
 mod public_api;
 mod repo;
@@ -35,6 +36,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
 const RULES: &[fn(&Repo) -> Vec<Breach>] = &[
     crates::check,
     logs::check,
+    modules::check,
     pages::check,
     public_api::check,
     tests_wait::check,

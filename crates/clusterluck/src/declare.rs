@@ -79,7 +79,7 @@ impl Builder {
         settings: impl FnOnce(crate::OpenDurable) -> crate::OpenDurable + Send + 'static,
     ) -> Self {
         let founder = founder.as_ref().to_owned();
-        self.declare(|cluster| async move {
+        self.founded_by(&founder).declare(|cluster| async move {
             Ok(settings(cluster.durable().founder(founder)).open().await.map(drop)?)
         })
     }
@@ -111,6 +111,12 @@ impl Builder {
             cluster.run(cluster.locks(voters).keep()?);
             Ok(())
         })
+    }
+
+    #[cfg(feature = "durable")]
+    pub(crate) fn founded_by(mut self, founder: &str) -> Self {
+        self.founder = Some(founder.to_owned());
+        self
     }
 
     pub(crate) fn declare<F>(mut self, set_up: impl FnOnce(Cluster) -> F + Send + 'static) -> Self

@@ -1,4 +1,4 @@
-//! The macros, their documentation, and the items that their generated code uses.
+//! The macros and their documentation.
 
 /// Implements [`Wire`](genserver::Wire): the tag and version of a state, a message or a stored value.
 ///
@@ -107,28 +107,3 @@ pub use ::macros::Wire;
 /// With one argument, the first form that fits is taken, in this order: an object whose only key is the argument's name, the bare
 /// value, an array of one value.
 pub use ::macros::server;
-
-/// Not part of the API.
-#[doc(hidden)]
-pub mod __private {
-    use std::marker::PhantomData;
-
-    pub use serde;
-    use serde::Serialize;
-    use serde::de::DeserializeOwned;
-
-    #[diagnostic::on_unimplemented(
-        message = "`{Self}` cannot be sent to another node",
-        label = "an argument or a reply needs serde",
-        note = "write `#[derive(Serialize, Deserialize)]` on the type",
-        note = "or mark the method `#[call(local)]` or `#[cast(local)]`, if only this node sends it"
-    )]
-    pub trait Portable: Serialize + DeserializeOwned + Send + 'static {}
-
-    #[diagnostic::do_not_recommend]
-    impl<T: Serialize + DeserializeOwned + Send + 'static> Portable for T {}
-
-    /// Naming this type checks `T`, before the compiler reports anything about function bodies.
-    #[derive(Debug)]
-    pub struct IsPortable<T: Portable>(PhantomData<T>);
-}

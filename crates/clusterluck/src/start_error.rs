@@ -86,6 +86,17 @@ pub enum StartError {
     #[cfg(feature = "durable")]
     #[error(transparent)]
     DurableKind(#[from] durable::SpawnError),
+    /// The declarations of an app contradict each other. No file was touched.
+    #[cfg(feature = "durable")]
+    #[error("{reason}")]
+    Declaration {
+        /// The first mistake.
+        reason: String,
+    },
+    /// An environment variable is missing or invalid.
+    #[cfg(feature = "service")]
+    #[error(transparent)]
+    Env(#[from] crate::service::EnvError),
     /// The declared voters are not valid.
     #[cfg(feature = "locks")]
     #[error(transparent)]

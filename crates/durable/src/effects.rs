@@ -16,6 +16,7 @@ use serde::Serialize;
 use shards::Clock;
 use tokio::sync::oneshot;
 
+use crate::client::DeclaredTag;
 use crate::client::address::DurableAddr;
 use crate::error::Error;
 use crate::format::rows::reminders::{STANDBY_MS, Scheduled};
@@ -163,16 +164,17 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
 
     fn send<T: HandleCast<M>, M: Wire>(&mut self, to: &DurableAddr<T>, message: M) {
         let sent = encode(self, &message).and_then(|message| Ok(Message { to: to.parsed()?, message }));
-        Effects::of(self).push(sent.map(|sent| Effect::Send(sent, Some(Transcoder::of::<M>()))));
+        Effects::of(self).push(sent.map(|sent| Effect::Send(sent, Some(Transcoder::of::<M>()), to.declared)));
     }
 
     fn set_register<T: Wire>(&mut self, registers: &str, key: &str, value: &T) {
         let sent = encode(self, value).and_then(|value| registers::message(registers, key, Some(value)));
-        Effects::of(self).push(sent.map(|sent| Effect::Send(sent, None)));
+        Effects::of(self).push(sent.map(|sent| Effect::Send(sent, None, Some(T::TAG))));
     }
 
     fn remove_register(&mut self, registers: &str, key: &str) {
-        Effects::of(self).push(registers::message(registers, key, None).map(|sent| Effect::Send(sent, None)));
+        Effects::of(self)
+            .push(registers::message(registers, key, None).map(|sent| Effect::Send(sent, None, None)));
     }
 
     fn publish<M: Wire + Sync>(&mut self, group: &str, message: M) {
@@ -215,7 +217,7 @@ pub(crate) enum Effect {
     /// Sets the reminder of a name, or cancels it.
     Remind(String, Option<Scheduled>),
     /// The messages of registers have no transcoder, because callers of any release read their values.
-    Send(Message, Option<Transcoder>),
+    Send(Message, Option<Transcoder>, DeclaredTag),
     /// To a stream.
     Emit(String, Bytes),
     /// It follows the commit.
@@ -230,7 +232,7 @@ impl Effects {
     }
 
     pub(crate) fn of<S: GenServer>(cx: &mut Cx<S>) -> &mut Self {
-        cx.extension().expect("`DurableCx` works only in a server that `Store::spawn` has started")
+        cx.extension().expect("`DurableCx` works only in a durable server")
     }
 
     pub(crate) fn take(&mut self) -> Result<Vec<Effect>, Error> {

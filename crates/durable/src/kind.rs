@@ -67,6 +67,8 @@ pub(crate) struct Options {
     pub(crate) inbox: usize,
     pub(crate) turn_timeout: Duration,
     pub(crate) retry: Retry,
+    /// Also outside a transaction.
+    pub(crate) rolls_back_on_err: bool,
     resources: Resources,
     check_cast: Option<Box<CheckCast>>,
 }
@@ -100,6 +102,7 @@ impl<S: GenServer + Wire> Kind<S> {
                 inbox: INBOX,
                 turn_timeout: TIMEOUT_MAX,
                 retry: Retry::default(),
+                rolls_back_on_err: false,
                 resources: Resources::default(),
                 check_cast: None,
             },
@@ -206,6 +209,18 @@ impl<S: GenServer + Wire> Kind<S> {
         self
     }
 
+    /// Like [`resource`](Self::resource), for several values. One that the kind already has is kept.
+    #[must_use]
+    pub fn resources(mut self, resources: &Resources) -> Self {
+        self.options.resources = self.options.resources.or(resources);
+        self
+    }
+
+    pub(crate) fn rolling_back_on_err(mut self) -> Self {
+        self.options.rolls_back_on_err = true;
+        self
+    }
+
     /// For servers in other languages, which have one route for all messages in JSON. It rejects a cast or a reminder before it is
     /// stored. One that no handler can read would be retried indefinitely.
     #[doc(hidden)]
@@ -268,6 +283,13 @@ fn decode_whole<T: Wire>(system: &System, stored: &Tagged) -> Result<T, String> 
     })
 }
 
+impl<S: GenServer + Wire + Default> Default for Kind<S> {
+    /// Servers that begin with the default state.
+    fn default() -> Self {
+        Self::new(|_| S::default())
+    }
+}
+
 impl<S, F> From<F> for Kind<S>
 where
     S: GenServer + Wire,
@@ -290,6 +312,9 @@ pub(crate) trait AnyKind: Send + Sync {
 
     /// The version of its state's type.
     fn version(&self) -> u16;
+
+    /// The tag of its state's type, unless it reads states with this one.
+    fn tag_other_than(&self, tag: &str) -> Option<&'static str>;
 
     /// The names of its indexes.
     fn indexes(&self) -> Vec<&str>;
@@ -320,6 +345,10 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
 
     fn version(&self) -> u16 {
         S::VERSION
+    }
+
+    fn tag_other_than(&self, tag: &str) -> Option<&'static str> {
+        self.readers.keys().all(|(known, _)| *known != tag).then_some(S::TAG)
     }
 
     fn indexes(&self) -> Vec<&str> {

@@ -1,8 +1,8 @@
 //! Durable servers: gen_servers whose state, reminders and sent messages are on a quorum of disks before they reply.
 //!
 //! Keys hash to shards, and each shard is a Raft group. A key's server runs on its shard's leader. The log carries the new state and
-//! never the code, so handlers need not be deterministic. The umbrella crate `clusterluck` sets all this up as `Cluster::durable`,
-//! and its guide has the examples and the guarantees.
+//! never the code, so handlers need not be deterministic. The umbrella crate `clusterluck` sets all this up as an `App`,
+//! and its guide has the examples and the guarantees. Without it, a [`Member`] opens the store on a fixed list of nodes.
 //!
 //! ```text
 //!   caller ──▶ router ──▶ leader of the shard                              followers
@@ -17,7 +17,7 @@
 //!
 //! # Module map
 //!
-//! - For programs: [`Store`] spawns a [`Kind`], and a [`Caller`] reaches it through [`Durable`] and [`DurableAddr`]. Handlers use
+//! - For programs: one of the [`names`] declares a [`Kind`], and a [`Caller`] reaches it through [`Durable`] and [`DurableAddr`]. Handlers use
 //!   [`DurableCx`]. A state may hold a [`Map`] or a [`Log`], have [indexes](Kind::index), and emit to a [`Stream`].
 //!   [`Registers`] are a kind that is built in.
 //! - For a node: [`Service`], [`Topology`], [`Status`], [`Backup`] and [`restore`].
@@ -44,7 +44,9 @@ mod format;
 mod indexes;
 mod kind;
 mod leader;
+mod member;
 mod messages;
+pub mod names;
 mod node;
 mod registers;
 mod reminders;
@@ -80,7 +82,10 @@ pub use effects::{Committed, DurableCx};
 pub use error::{Error, SpawnError};
 pub use format::backup::Contents;
 pub use format::encoding::{Value, ValueError};
+pub use genserver;
 pub use kind::Kind;
+pub use member::Member;
+pub use netkernel;
 pub use reminders::Retry;
 pub use restore::{RestoreError, restore};
 pub use schedule::{Schedule, ScheduleError};
@@ -93,3 +98,10 @@ pub use status::{Collection, Counts, Failing, Inspected, Pending, Problem, Statu
 pub use store::Store;
 pub use streams::{Batch, Stream, WhenFull};
 pub use version::Version;
+
+/// `#[server]` and `#[derive(Wire)]`, for a program that depends on this crate and not on `clusterluck`.
+///
+/// They have the options of `clusterluck::server` and `clusterluck::Wire`. Their code names this crate as `durable`.
+pub mod macros {
+    pub use ::macros::{DurableWire as Wire, durable_server as server};
+}

@@ -18,6 +18,7 @@ use crate::format::registers::{KIND_PREFIX, Register};
 use crate::kind::{AnyKind, Kind};
 use crate::status::Counts;
 use crate::streams::Declared;
+use crate::sync::locked;
 
 pub(crate) struct Node {
     pub(crate) system: System,
@@ -31,6 +32,8 @@ pub(crate) struct Node {
     kinds: watch::Sender<Kinds>,
     streams: watch::Sender<Streams>,
     registers: Arc<dyn AnyKind>,
+    /// The tags of the declared registers' values, by the registers' name.
+    register_tags: std::sync::Mutex<BTreeMap<&'static str, &'static str>>,
     groups: Groups,
     /// Its task starts with the first publication. When it is full, publications are dropped and counted.
     publications: OnceLock<mpsc::Sender<Publication>>,
@@ -52,6 +55,7 @@ impl Node {
             kinds: watch::Sender::new(Kinds::new()),
             streams: watch::Sender::new(Streams::new()),
             registers: Arc::new(Kind::new(|_| Register::default())),
+            register_tags: std::sync::Mutex::default(),
             groups,
             publications: OnceLock::new(),
         }
@@ -74,6 +78,25 @@ impl Node {
         }
         let unknown = || Error::UnknownKind { kind: kind.to_owned(), node: self.system.node().clone() };
         self.kinds.borrow().get(kind).cloned().ok_or_else(unknown)
+    }
+
+    pub(crate) fn add_registers(&self, name: &'static str, tag: &'static str) {
+        locked(&self.register_tags).insert(name, tag);
+    }
+
+    /// Compares the type that a sender has declared for a key, if any, with this node's.
+    pub(crate) fn check_type(&self, key: &Key, expected: Option<&str>) -> Result<(), Error> {
+        let Some(expected) = expected else { return Ok(()) };
+        let other = match key.kind().strip_prefix(KIND_PREFIX) {
+            Some(name) => locked(&self.register_tags).get(name).copied().filter(|tag| *tag != expected),
+            None => self.kinds.borrow().get(key.kind()).and_then(|kind| kind.tag_other_than(expected)),
+        };
+        let Some(declared) = other else { return Ok(()) };
+        Err(Error::invalid(format_args!(
+            "the sender has declared `{}` with the type `{expected:.64}`, and the node `{}` with the type `{declared}`",
+            key.kind().trim_start_matches(KIND_PREFIX),
+            self.system.node()
+        )))
     }
 
     /// The names of the kinds that a program has spawned.

@@ -127,6 +127,10 @@ impl Service {
         Store::new(Arc::clone(node), Arc::clone(leaders), host.clone()).status()
     }
 
+    pub(crate) fn node(&self) -> &Node {
+        &self.0.node
+    }
+
     /// Whether the data directory has files of a store, open or not. It blocks.
     #[must_use]
     pub fn has_files(&self) -> bool {

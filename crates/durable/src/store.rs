@@ -3,8 +3,6 @@
 use std::sync::Arc;
 
 use genserver::{GenServer, Wire};
-use keyed::Owners;
-use serde::de::DeserializeOwned;
 use shards::{FactorError, Host, Recovery};
 
 use crate::client::address::Durable;

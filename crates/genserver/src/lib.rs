@@ -279,6 +279,8 @@
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+#[doc(hidden)]
+pub mod __private;
 mod address;
 mod alarm;
 mod broadcast;
@@ -295,8 +297,11 @@ mod introspect;
 mod json;
 mod locate;
 mod lock;
+#[cfg(feature = "macros")]
+pub mod macros;
 mod mailbox;
 mod message;
+pub mod methods;
 mod monitor;
 mod padded;
 mod pid;

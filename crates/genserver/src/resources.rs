@@ -28,6 +28,15 @@ impl Resources {
         self
     }
 
+    /// Adds those of `defaults` whose types are missing here.
+    #[must_use]
+    pub fn or(mut self, defaults: &Self) -> Self {
+        for (of, resource) in defaults.0.iter().flat_map(|all| all.iter()) {
+            Arc::make_mut(self.0.get_or_insert_default()).entry(*of).or_insert_with(|| Arc::clone(resource));
+        }
+        self
+    }
+
     /// The value of this type.
     #[must_use]
     pub fn get<T: Any>(&self) -> Option<&T> {

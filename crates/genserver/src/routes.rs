@@ -88,6 +88,7 @@ struct CallRoutes<S: GenServer> {
     encoded: CallRoute<S>,
     json: CallRoute<S>,
     letter: CallLetter<S>,
+    returns_result: bool,
 }
 
 /// For a cast alone, and for several that came together.
@@ -140,7 +141,9 @@ impl<S: GenServer> Routes<S> {
         New: Request,
     {
         let (encoded, json) = (call::<false, S, Old, New>, call::<true, S, Old, New>);
-        self.add::<Old>(Some(CallRoutes { encoded, json, letter: call_letter::<S, Old, New> }), None)
+        let letter = call_letter::<S, Old, New>;
+        let returns_result = is_result(type_name::<Old::Reply>());
+        self.add::<Old>(Some(CallRoutes { encoded, json, letter, returns_result }), None)
     }
 
     /// Accepts casts of the older message `Old`. Each is handled as a `New`.
@@ -186,8 +189,9 @@ impl<S: GenServer> Routes<S> {
         Some(self.routes.get(&(tag, version))?.cast.as_ref()?.many)
     }
 
-    pub(crate) fn call_letter(&self, tag: &str, version: u16) -> Option<CallLetter<S>> {
-        Some(self.routes.get(&(tag, version))?.call.as_ref()?.letter)
+    /// With whether the reply is a `Result`.
+    pub(crate) fn call_letter(&self, tag: &str, version: u16) -> Option<(CallLetter<S>, bool)> {
+        self.routes.get(&(tag, version))?.call.as_ref().map(|call| (call.letter, call.returns_result))
     }
 
     /// Also the message's name in the statistics.
@@ -223,6 +227,11 @@ impl<S: GenServer> fmt::Debug for Routes<S> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_set().entries(self.routes.keys()).finish()
     }
+}
+
+/// No trait can tell a `Result` from all other types, so this compares the names that the compiler gives them.
+fn is_result(name: &str) -> bool {
+    name.split('<').next() == type_name::<Result<(), ()>>().split('<').next()
 }
 
 /// Puts a call from another node into the mailbox, still encoded. `JSON`: the caller is to read the reply in that.

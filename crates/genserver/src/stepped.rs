@@ -86,6 +86,15 @@ impl Tagged {
 pub struct SteppedReply {
     call: netkernel::Call,
     node: NodeId,
+    is_result: bool,
+}
+
+impl SteppedReply {
+    /// Whether the handler's reply has the type `Result`.
+    #[must_use]
+    pub fn is_result(&self) -> bool {
+        self.is_result
+    }
 }
 
 impl Future for SteppedReply {
@@ -180,13 +189,14 @@ impl<S: GenServer> Stepped<S> {
     ) -> Result<SteppedReply, JsonError> {
         let translated = self.translate(message, false)?;
         let Tagged { tag, version, body } = translated.as_ref().unwrap_or(message);
-        let letter = self.process.routes.call_letter(tag, *version).ok_or_else(|| unsupported(message))?;
+        let (letter, is_result) =
+            self.process.routes.call_letter(tag, *version).ok_or_else(|| unsupported(message))?;
         let is_json = translated.is_some() && tag != JsonRequest::TAG;
         let call = netkernel::Call::local(timeout, |responder| {
             let body = Held::of(body, body);
             self.turn = Turn::Staged(letter(&self.process, body, callers.chain(), responder, is_json));
         });
-        Ok(SteppedReply { call, node: self.process.system.node().clone() })
+        Ok(SteppedReply { call, node: self.process.system.node().clone(), is_result })
     }
 
     /// Checks that the server can handle a cast, and returns it in the server's own type. It may be a [`JsonRequest`].

@@ -107,6 +107,7 @@ mod events;
 mod keeper;
 mod key;
 mod kind;
+mod methods;
 mod placement;
 pub mod proto;
 mod requests;

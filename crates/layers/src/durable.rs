@@ -67,8 +67,16 @@ impl DurableLayer {
 
     /// The default settings. Only a node without seeds founds a store.
     pub fn settings(&self) -> Settings {
-        let is_founder = !self.base.search.borrow().has_seeds();
-        Settings::default().founder(is_founder).hold_version(self.base.holds_store_version)
+        self.complete(Settings::default(), None)
+    }
+
+    /// Adds the node's own settings to those of a program. Without a `founder`, only a node without seeds founds a store.
+    pub fn complete(&self, settings: Settings, founder: Option<&str>) -> Settings {
+        let settings = settings.founder(match founder {
+            Some(founder) => founder == self.node().as_str(),
+            None => !self.base.search.borrow().has_seeds(),
+        });
+        if self.base.holds_store_version { settings.hold_version(true) } else { settings }
     }
 
     /// Opens the store. Unless the settings are invalid, a failure returns the task that retries it.

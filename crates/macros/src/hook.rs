@@ -4,7 +4,7 @@ use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
 use syn::{Error, FnArg, ImplItemFn, ReceiverKind, Result, Signature, Type};
 
-use crate::syntax::{at, invocation, is_cx, is_named, returned};
+use crate::syntax::{Root, at, invocation, is_cx, is_named, returned};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hook {
@@ -26,11 +26,10 @@ impl Hook {
     }
 
     /// A method of `impl GenServer`. For `Routes` it is a statement, since the macro adds its own routes.
-    pub(crate) fn expand(self, signature: &Signature) -> Result<TokenStream> {
+    pub(crate) fn expand(self, signature: &Signature, root: Root) -> Result<TokenStream> {
         let span = at(signature.ident.span());
         let arguments = self.arguments(signature)?.ok_or_else(|| self.misused(signature))?;
-        let (call, genserver) =
-            (invocation(signature, &arguments), quote_spanned!(span=> ::clusterluck::genserver));
+        let (call, genserver) = (invocation(signature, &arguments), root.at(span));
         Ok(match (self, returned(signature)) {
             (Self::Init, returned) => {
                 let check = returned.map(|_| quote_spanned!(span=> ?));

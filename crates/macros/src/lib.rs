@@ -1,4 +1,5 @@
-//! The procedural macros of `clusterluck`. Use them through that crate, which documents and tests them.
+//! The procedural macros of `clusterluck`. Use them through that crate, which documents them, or through `genserver::macros` or
+//! `durable::macros`. Each has a pair of its own here, because generated code can name only a crate that the program depends on.
 //!
 //! - `server`: splits an `impl` block into messages and hooks, and writes `GenServer` and the trait of typed methods
 //! - `message`: one method as a message type, a handler and a typed method
@@ -14,15 +15,45 @@ mod wire;
 
 use proc_macro::TokenStream;
 
+use crate::syntax::Root;
+
 /// Defined in the crate `clusterluck-macros`.
 #[proc_macro_attribute]
 pub fn server(options: TokenStream, item: TokenStream) -> TokenStream {
-    server::expand(&options.into(), item.into()).into()
+    server::expand(&options.into(), item.into(), Root::UMBRELLA).into()
 }
 
 /// Defined in the crate `clusterluck-macros`.
 #[proc_macro_derive(Wire, attributes(wire))]
 pub fn wire(item: TokenStream) -> TokenStream {
+    derive_wire(item, Root::UMBRELLA)
+}
+
+/// Defined in the crate `clusterluck-macros`.
+#[proc_macro_attribute]
+pub fn genserver_server(options: TokenStream, item: TokenStream) -> TokenStream {
+    server::expand(&options.into(), item.into(), Root::GENSERVER).into()
+}
+
+/// Defined in the crate `clusterluck-macros`.
+#[proc_macro_derive(GenserverWire, attributes(wire))]
+pub fn genserver_wire(item: TokenStream) -> TokenStream {
+    derive_wire(item, Root::GENSERVER)
+}
+
+/// Defined in the crate `clusterluck-macros`.
+#[proc_macro_attribute]
+pub fn durable_server(options: TokenStream, item: TokenStream) -> TokenStream {
+    server::expand(&options.into(), item.into(), Root::DURABLE).into()
+}
+
+/// Defined in the crate `clusterluck-macros`.
+#[proc_macro_derive(DurableWire, attributes(wire))]
+pub fn durable_wire(item: TokenStream) -> TokenStream {
+    derive_wire(item, Root::DURABLE)
+}
+
+fn derive_wire(item: TokenStream, root: Root) -> TokenStream {
     let item = syn::parse_macro_input!(item);
-    wire::expand(&item).unwrap_or_else(syn::Error::into_compile_error).into()
+    wire::expand(&item, root).unwrap_or_else(syn::Error::into_compile_error).into()
 }

@@ -11,7 +11,7 @@ use syn::{
 
 use crate::server::{Server, named};
 use crate::syntax::{
-    at, camel_case, invocation, is_cx, is_named, reply_of, returned, ungrouped, without_self,
+    Root, at, camel_case, invocation, is_cx, is_named, reply_of, returned, ungrouped, without_self,
 };
 use crate::wire::{Identity, IdentityOptions, check_serde, set_once};
 
@@ -108,7 +108,7 @@ impl Message {
                 fields.push(field);
             }
         }
-        let (reply, body) = handler(signature, &arguments, options.is_cast, deferred)?;
+        let (reply, body) = handler(server.root, signature, &arguments, options.is_cast, deferred)?;
         let name = &signature.ident;
         let identity = (!options.is_local).then(|| options.identity.resolve(name, name.unraw().to_string()));
         let default_name = || format_ident!("{}{}", server.name, camel_case(name), span = at(name.span()));
@@ -132,10 +132,9 @@ impl Message {
     /// The message's type, its traits and its handler.
     pub(crate) fn items(&self, server: &Server) -> TokenStream {
         let Self { cfgs, name, body, .. } = self;
-        let (of, genserver, text) =
-            (&server.of, quote_spanned!(self.span()=> ::clusterluck::genserver), name.to_string());
+        let (of, genserver, text) = (&server.of, server.root.at(self.span()), name.to_string());
         let (names, types) = self.names_and_types();
-        let mut items = self.portable_checks();
+        let mut items = self.portable_checks(server.root);
         items.push(self.definition(server));
         // With `for<'any>`, a bound that does not hold omits the implementation, and is no error.
         items.push(quote! {
@@ -189,9 +188,11 @@ impl Message {
         let doc = format!("The message of `{}::{}`.", server.name, method.unraw());
         let is_remote = self.identity.is_some();
         let serde = is_remote.then(|| {
+            let genserver = server.root.at(self.span());
+            let path = format!("{genserver}::__private::serde");
             quote_spanned! {self.span()=>
-                #[derive(::clusterluck::__private::serde::Serialize, ::clusterluck::__private::serde::Deserialize)]
-                #[serde(crate = "::clusterluck::__private::serde", deny_unknown_fields)]
+                #[derive(#genserver::__private::serde::Serialize, #genserver::__private::serde::Deserialize)]
+                #[serde(crate = #path, deny_unknown_fields)]
             }
         });
         let fields = self.fields.iter().map(|Field { name, of, serde }| {
@@ -208,9 +209,13 @@ impl Message {
     }
 
     /// Items that fail to compile, with advice, if an argument or the reply cannot be serialised.
-    fn portable_checks(&self) -> Vec<TokenStream> {
+    fn portable_checks(&self, root: Root) -> Vec<TokenStream> {
         let types = self.fields.iter().map(|field| &field.of).chain(&self.reply);
-        let check = |of: &TokenStream| quote_spanned!(at(of.span())=> const _: ::core::option::Option<::clusterluck::__private::IsPortable<#of>> = ::core::option::Option::None;);
+        let check = |of: &TokenStream| {
+            let span = at(of.span());
+            let genserver = root.at(span);
+            quote_spanned!(span=> const _: ::core::option::Option<#genserver::__private::IsPortable<#of>> = ::core::option::Option::None;)
+        };
         types.filter(|_| self.identity.is_some()).map(check).collect()
     }
 
@@ -222,11 +227,12 @@ impl Message {
     }
 
     /// The method of addresses. It returns what the address's own `call` or `cast` returns, with all its options.
-    pub(crate) fn typed_method(&self) -> TokenStream {
+    pub(crate) fn typed_method(&self, root: Root) -> TokenStream {
         let Self { cfgs, docs, method, name, .. } = self;
         let (names, types) = self.names_and_types();
         let sends = if self.reply.is_some() { quote!(Calls) } else { quote!(Casts) };
-        let sends = quote!(::clusterluck::address::#sends<#name>);
+        let genserver = root.at(Span::call_site());
+        let sends = quote!(#genserver::methods::#sends<#name>);
         let has_docs = docs.iter().any(|attribute| attribute.path().is_ident("doc"));
         let default_doc = (!has_docs).then(|| format!("Sends a `{name}`.")).into_iter();
         quote_spanned! {self.span()=>
@@ -261,6 +267,7 @@ impl Field {
 
 /// The type of the reply, unless it is a cast, and the body of the handler.
 fn handler(
+    root: Root,
     signature: &Signature,
     arguments: &[TokenStream],
     is_cast: bool,
@@ -277,8 +284,9 @@ fn handler(
         let reply = returned.map_or_else(|| quote!(()), ToTokens::to_token_stream);
         return Ok((Some(reply), quote_spanned!(span=> let value = #call; reply.send(value))));
     }
+    let genserver = root.at(span);
     let body = match returned {
-        None => quote_spanned!(span=> #call; ::clusterluck::genserver::Outcome::Continue),
+        None => quote_spanned!(span=> #call; #genserver::Outcome::Continue),
         Some(_) if is_outcome => call,
         Some(of) => {
             return Err(Error::new_spanned(of, if is_cast { CAST_RETURNS } else { DEFERRED_RETURNS }));

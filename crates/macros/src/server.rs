@@ -7,13 +7,14 @@ use syn::{Attribute, Error, FnArg, Ident, ImplItem, ImplItemFn, Item, ItemImpl, 
 
 use crate::hook::Hook;
 use crate::message::{Message, is_ours};
-use crate::syntax::{at, last_segment};
+use crate::syntax::{Root, at, last_segment};
 
 /// The type of the `impl` block.
 pub(crate) struct Server {
     pub(crate) of: Type,
     /// The prefix of the generated names.
     pub(crate) name: Ident,
+    pub(crate) root: Root,
 }
 
 /// What the methods of the block are.
@@ -27,7 +28,7 @@ struct Methods {
 }
 
 /// The user's block and every sound method are written even after an error, so that one mistake gives one error.
-pub(crate) fn expand(options: &TokenStream, item: TokenStream) -> TokenStream {
+pub(crate) fn expand(options: &TokenStream, item: TokenStream, root: Root) -> TokenStream {
     let mut block = match syn::parse2(item.clone()) {
         Ok(Item::Impl(block)) => block,
         Ok(_) => {
@@ -42,7 +43,7 @@ pub(crate) fn expand(options: &TokenStream, item: TokenStream) -> TokenStream {
     if !options.is_empty() {
         errors.push(Error::new_spanned(options, "`#[server]` has no options: `#[call]` and `#[cast]` have"));
     }
-    let generated = Server::of(&block).map(|server| {
+    let generated = Server::of(&block, root).map(|server| {
         let mut methods = Methods::default();
         for item in &block.items {
             if let ImplItem::Fn(method) = item {
@@ -68,7 +69,7 @@ pub(crate) fn expand(options: &TokenStream, item: TokenStream) -> TokenStream {
 }
 
 impl Server {
-    fn of(block: &ItemImpl) -> Result<Self> {
+    fn of(block: &ItemImpl, root: Root) -> Result<Self> {
         if let Some((path, _)) = &block.trait_ {
             return Err(Error::new_spanned(
                 path,
@@ -81,7 +82,7 @@ impl Server {
         }
         let unnamed = || Error::new_spanned(&block.self_ty, "a server is a struct or an enum");
         let name = last_segment(&block.self_ty).ok_or_else(unnamed)?.ident.unraw();
-        Ok(Self { of: (*block.self_ty).clone(), name })
+        Ok(Self { of: (*block.self_ty).clone(), name, root })
     }
 }
 
@@ -89,7 +90,7 @@ impl Methods {
     fn add(&mut self, method: &ImplItemFn, server: &Server) -> Result<()> {
         let marker = method.attrs.iter().find(|attribute| is_ours(attribute));
         if let Some(hook) = Hook::of(method) {
-            let (cfgs, tokens) = (named(&method.attrs, &["cfg"]), hook.expand(&method.sig)?);
+            let (cfgs, tokens) = (named(&method.attrs, &["cfg"]), hook.expand(&method.sig, server.root)?);
             let list = if hook == Hook::Routes { &mut self.routes } else { &mut self.hooks };
             list.push(quote!(#(#cfgs)* #tokens));
             if let Some(marker) = marker {
@@ -118,9 +119,10 @@ impl Methods {
     }
 
     fn expand(&self, server: &Server) -> TokenStream {
-        let (Self { messages, hooks, routes }, Server { of, name }) = (self, server);
+        let (Self { messages, hooks, routes }, Server { of, name, root }) = (self, server);
+        let genserver = root.at(proc_macro2::Span::call_site());
         let items = messages.iter().map(|message| message.items(server));
-        let typed_methods = messages.iter().map(Message::typed_method);
+        let typed_methods = messages.iter().map(|message| message.typed_method(*root));
         let visibility =
             messages.iter().map(|message| &message.visibility).max_by_key(|visibility| width(visibility));
         let methods = format_ident!("{name}Methods", span = at(name.span()));
@@ -129,8 +131,8 @@ impl Methods {
             #(#items)*
 
             #[allow(unused_mut, unused_variables)]
-            impl ::clusterluck::genserver::GenServer for #of {
-                fn routes(routes: &mut ::clusterluck::genserver::Routes<Self>) {
+            impl #genserver::GenServer for #of {
+                fn routes(routes: &mut #genserver::Routes<Self>) {
                     #(#routes)*
                 }
                 #(#hooks)*
@@ -139,11 +141,11 @@ impl Methods {
             #[doc = #doc]
             // Each message type is as visible as its method, which decides who may use the typed method.
             #[allow(dead_code, private_bounds, private_interfaces, clippy::too_many_arguments)]
-            #visibility trait #methods: ::clusterluck::address::Address<Server = #of> {
+            #visibility trait #methods: #genserver::methods::Address<Server = #of> {
                 #(#typed_methods)*
             }
 
-            impl<AnyAddress: ::clusterluck::address::Address<Server = #of>> #methods for AnyAddress {}
+            impl<AnyAddress: #genserver::methods::Address<Server = #of>> #methods for AnyAddress {}
         }
     }
 }

@@ -5,6 +5,22 @@ use quote::{ToTokens, quote_spanned};
 use syn::ext::IdentExt as _;
 use syn::{GenericArgument, Ident, PathArguments, PathSegment, ReturnType, Signature, Type};
 
+/// The path by which a program reaches the crate `genserver`.
+#[derive(Clone, Copy)]
+pub(crate) struct Root(&'static [&'static str]);
+
+impl Root {
+    pub(crate) const UMBRELLA: Self = Self(&["clusterluck", "genserver"]);
+    pub(crate) const GENSERVER: Self = Self(&["genserver"]);
+    pub(crate) const DURABLE: Self = Self(&["durable", "genserver"]);
+
+    /// The path, located where the compiler should report an error about it.
+    pub(crate) fn at(self, span: Span) -> TokenStream {
+        let segments = self.0.iter().map(|name| Ident::new(name, span));
+        quote_spanned!(span=> #(::#segments)*)
+    }
+}
+
 /// A span for generated code. Errors point at the user's code, while lints still treat it as a macro's.
 pub(crate) fn at(span: Span) -> Span {
     Span::call_site().located_at(span)

@@ -6,7 +6,7 @@ use syn::meta::ParseNestedMeta;
 use syn::parse::ParseBuffer;
 use syn::{Attribute, Data, DeriveInput, Error, Ident, LitInt, LitStr, Meta, Result, Type, parse_quote};
 
-use crate::syntax::{at, snake_case, without_self};
+use crate::syntax::{Root, at, snake_case, without_self};
 
 /// The options `tag` and `version`, as far as they are given.
 #[derive(Default)]
@@ -76,7 +76,7 @@ pub(crate) fn set_once<T>(place: &mut Option<T>, value: T, option: &ParseNestedM
     }
 }
 
-pub(crate) fn expand(item: &DeriveInput) -> Result<TokenStream> {
+pub(crate) fn expand(item: &DeriveInput, root: Root) -> Result<TokenStream> {
     let (mut identity, mut reply) = (IdentityOptions::default(), None::<Type>);
     for attribute in item.attrs.iter().filter(|attribute| attribute.path().is_ident("wire")) {
         attribute.parse_nested_meta(|option| match identity.parse(&option)? {
@@ -94,21 +94,22 @@ pub(crate) fn expand(item: &DeriveInput) -> Result<TokenStream> {
     }
     let (name, span) = (&item.ident, at(item.ident.span()));
     let identity = identity.resolve(name, snake_case(name))?;
+    let genserver = root.at(span);
     let mut generics = item.generics.clone();
     if !generics.params.is_empty() {
-        generics.make_where_clause().predicates.push(parse_quote!(Self: ::clusterluck::__private::Portable));
+        generics.make_where_clause().predicates.push(parse_quote!(Self: #genserver::__private::Portable));
     }
     let (parameters, arguments, bounds) = generics.split_for_impl();
     let request = reply.map(|reply| {
         let reply = without_self(reply.into_token_stream(), &parse_quote!(#name #arguments));
         quote_spanned! {span=>
-            impl #parameters ::clusterluck::genserver::Request for #name #arguments #bounds {
+            impl #parameters #genserver::Request for #name #arguments #bounds {
                 type Reply = #reply;
             }
         }
     });
     Ok(quote_spanned! {span=>
-        impl #parameters ::clusterluck::genserver::Wire for #name #arguments #bounds {
+        impl #parameters #genserver::Wire for #name #arguments #bounds {
             #identity
         }
         #request

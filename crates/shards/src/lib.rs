@@ -12,7 +12,7 @@
 //! ```
 //!
 //! The log carries rows and never operations. So followers run none of the application's code, and that code need not be
-//! deterministic. There are no writes across shards.
+//! deterministic. There are no writes across shards. The example `key-value` is a whole application.
 //!
 //! # Module map
 //!
@@ -24,6 +24,7 @@
 //! | `rebuild` | whether damaged files may be set aside |
 //! | `replica` | elections, heartbeats, placement, snapshots and recovery |
 //! | `leader` | [`Application`], [`Leadership`] and the output [`Gate`] |
+//! | `fixed` | [`FixedMembers`]: a cluster from a list, without gossip |
 //! | `router` | [`Router`]: finds leaders, and retries |
 //! | `clock` | [`Clock`]: the time of day by the majority |
 //! | `disk` | the journal, checkpoints, the scrub, free space, and [`found`] for a restore |
@@ -33,6 +34,7 @@
 mod clock;
 mod disk;
 mod error;
+mod fixed;
 mod format;
 mod host;
 mod leader;
@@ -46,6 +48,7 @@ mod sync;
 pub use clock::{Clock, Time};
 pub use disk::{Broken, Health, NotFounded, Reading, Restoring, found};
 pub use error::{Error, FactorError, OpenError};
+pub use fixed::FixedMembers;
 pub use format::{Leader, Reply, ShardId, StoreInfo, encode, rows, server_name};
 pub use host::Host;
 pub use leader::{Application, Entry, Gate, Leadership, Release, Round, Serving, Snapshot};

@@ -145,6 +145,9 @@ impl StoreInfo {
 }
 
 /// A safety rule of the store. Each has a simulation test that fails without it. Those of Raft are in the crate `consensus`.
+///
+/// This crate applies `ConfirmReads`, `FailedEntryEndsServers`, `BarrierEntry`, `ReplicateFirst` and `AskWhenInDoubt`. The crate
+/// `durable` applies and tests the others, and exports this type under its own name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Rule {
@@ -185,17 +188,8 @@ pub enum Rule {
 #[cfg(feature = "sim")]
 pub(crate) type Rules = sim::Rules<Rule>;
 
-/// The rules in force: all of them.
 #[cfg(not(feature = "sim"))]
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Rules {}
-
-#[cfg(not(feature = "sim"))]
-impl Rules {
-    pub(crate) const fn keep(self, _rule: Rule) -> bool {
-        true
-    }
-}
+pub(crate) type Rules = netkernel::host::AllRules;
 
 /// The replication factors.
 pub(crate) const COPIES: [u8; 3] = [1, 3, 5];

@@ -32,8 +32,8 @@ pub use rules::{Rules, disable_rule};
 pub use seeds::{Failure, Runs, Seeds};
 #[cfg(feature = "world")]
 pub use world::{
-    Boot, Crashed, Damage, Error, Fault, Faults, Machine, Member, Nodes, Place, Report, Result, SECOND, Seam,
-    Simulation, Summary, World, history, run,
+    Boot, Crashed, Damage, Error, Fault, Faults, Machine, Member, MeshNode, Nodes, Place, Report, Result,
+    SECOND, Seam, Simulation, Summary, World, history, run,
 };
 
 #[cfg(doctest)]

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 use crate::execution::{Execution, Function};
 use crate::journal::Entry;
-use crate::replay::{End, Replay};
+use crate::replay::{End, Replay, Rest};
 
 /// Runs the function from the top, as a new leader would, but lets no operation run.
 ///
@@ -51,7 +51,7 @@ fn replay(copy: &Arc<Execution>) -> Option<End> {
         match function.poll_if_woken() {
             Some(Poll::Ready(end)) => return Some(end),
             Some(Poll::Pending) => {}
-            None if copy.lock().replay.complete_first() => {}
+            None if copy.lock().replay.rest() == Rest::Completed => {}
             None => return None,
         }
     }

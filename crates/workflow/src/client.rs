@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use crate::error::Error;
 use crate::journal::{Entry, Progress, check_name};
 use crate::kind::Kind;
+use crate::names;
 use crate::payload::Payload;
 use crate::server::{self, Server};
 use crate::summary::{Status, Summary};
@@ -148,6 +149,25 @@ impl<I, O> Run<I, O> {
                 Err(error) => return Err(error.into()),
             }
         }
+    }
+
+    /// Sends a declared signal, as [`signal`](Self::signal) describes.
+    pub fn send<T: Serialize>(&self, signal: names::Signal<T>, value: &T) -> Command<()> {
+        self.signal(signal.name(), value)
+    }
+
+    /// Sends a declared signal from a handler, as [`signal_from`](Self::signal_from) describes.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::TooLarge`] or [`Error::Invalid`]. Nothing is sent.
+    pub fn send_from<S: GenServer, T: Serialize>(
+        &self,
+        cx: &mut Cx<S>,
+        signal: names::Signal<T>,
+        value: &T,
+    ) -> Result<(), Error> {
+        self.signal_from(cx, signal.name(), value)
     }
 
     /// Sends a signal of at most 256 KiB, and returns when it is in the journal. Signals of one name are read in that order.

@@ -1,7 +1,7 @@
 //! One execution of a workflow function, from its top until it returns, leaves memory or is lost.
 
 use std::any::Any;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use durable::Committed;
+use durable::{Committed, Conclusion};
 use futures_util::task::AtomicWaker;
 use genserver::LocalAddr;
 use netkernel::BoxFuture;
@@ -18,11 +18,14 @@ use netkernel::host::Tasks;
 use tokio::time::Sleep;
 
 use crate::check;
+use crate::error::Error;
 use crate::function::Workflow;
+use crate::journal::Id;
 use crate::kind::Definition;
-use crate::replay::{End, Replay};
+use crate::payload::{Payload, Recorded};
+use crate::replay::{End, Replay, Rest};
+use crate::report::Report;
 use crate::server::{Flush, Server};
-use crate::wire::Recorded;
 
 pub(crate) struct Execution {
     pub(crate) definition: Arc<Definition>,
@@ -45,6 +48,12 @@ pub(crate) struct Shared {
     pub(crate) replay: Replay,
     /// The server's turns that are not known to have committed, oldest first.
     uncommitted: VecDeque<Committed>,
+    /// For the server, at most one from each operation, and one for each withdrawal.
+    pub(crate) reports: VecDeque<(Id, Report)>,
+    /// By name, the running transactions with their tickets.
+    conclusions: BTreeMap<String, (Id, u64, Conclude)>,
+    /// The label that the function has set.
+    pub(crate) label: Option<String>,
     /// The label that the server has.
     pub(crate) stored_label: Option<String>,
     /// The function has been passive for long enough to leave memory.
@@ -54,6 +63,9 @@ pub(crate) struct Shared {
     /// A [`Flush`] is on its way.
     pub(crate) is_flushing: bool,
 }
+
+/// Encodes the replies of a transaction as its result.
+pub(crate) type Conclude = Box<dyn Fn(&Conclusion) -> Result<Payload, Error> + Send>;
 
 /// The function's waker. It shows whether the function is at rest.
 #[derive(Default)]
@@ -72,8 +84,41 @@ impl Wake for Alarm {
 impl Shared {
     /// Operations that begin from now on wait for this turn's commit.
     pub(crate) fn begin_turn(&mut self, committed: Committed) {
-        self.replay.turns += 1;
+        self.replay.begin_turn();
         self.uncommitted.push_back(committed);
+    }
+
+    pub(crate) fn report(&mut self, id: &Id, report: Report) {
+        if !matches!(report, Report::Progress(..)) {
+            self.replay.reported(id);
+        }
+        self.reports.push_back((id.clone(), report));
+    }
+
+    /// The function has dropped an operation. Returns whether the server must learn that.
+    pub(crate) fn withdraw(&mut self, id: &Id) -> bool {
+        self.conclusions.remove(&id.name);
+        let must_report = self.replay.withdraw(id, std::thread::panicking());
+        if must_report {
+            self.reports.push_back((id.clone(), Report::Withdrawn));
+        }
+        must_report
+    }
+
+    /// Whether only the server can continue the run, so that the function may leave memory.
+    pub(crate) fn is_passive(&self) -> bool {
+        self.reports.is_empty() && self.replay.is_passive()
+    }
+
+    pub(crate) fn expect_conclusion(&mut self, id: &Id, ticket: u64, conclude: Conclude) {
+        self.conclusions.insert(id.name.clone(), (id.clone(), ticket, conclude));
+    }
+
+    /// The operation that a transaction belongs to, and its result. `None` if it has a result already, or was dropped.
+    pub(crate) fn conclude(&self, conclusion: &Conclusion) -> Option<(Id, Result<Payload, Error>)> {
+        let (id, _, conclude) =
+            self.conclusions.values().find(|(_, ticket, _)| *ticket == conclusion.ticket())?;
+        (!self.replay.is_recorded(id)).then(|| (id.clone(), conclude(conclusion)))
     }
 
     fn poll_commits(&mut self, context: &mut Context<'_>) {
@@ -81,11 +126,7 @@ impl Shared {
             self.uncommitted.front_mut().map(|turn| Pin::new(turn).poll(context))
         {
             self.uncommitted.pop_front();
-            if !is_committed {
-                // The server is being dropped, and this task with it.
-                self.replay.held_until = u64::MAX;
-            }
-            self.replay.committed += 1;
+            self.replay.decide_turn(is_committed);
         }
     }
 }
@@ -131,7 +172,7 @@ impl Execution {
 
     /// Ends the execution. The function is dropped at this `await`.
     pub(crate) async fn stop<T>(&self, end: End) -> T {
-        self.lock().replay.stop.get_or_insert(end);
+        self.lock().replay.stop(end);
         std::future::pending().await
     }
 
@@ -142,7 +183,7 @@ impl Execution {
         if !matches!(end, End::Paused(_)) {
             end = driver.check(self.lock(), Some(&end)).unwrap_or(end);
         }
-        self.lock().replay.stop.get_or_insert_with(|| end.clone());
+        self.lock().replay.stop(end.clone());
         let _reported_by_the_hook = catch_unwind(AssertUnwindSafe(|| drop(driver)));
         let shared = &mut *self.lock();
         shared.end = Some(end);
@@ -159,16 +200,13 @@ pub(crate) struct Function {
 
 impl Function {
     pub(crate) fn new(execution: &Arc<Execution>) -> Self {
-        let first = {
-            let replay = &execution.lock().replay;
-            replay.entries.get(replay.input).cloned()
-        };
+        let input = execution.lock().replay.input();
         let (workflow, definition) =
             (Workflow::new(Arc::clone(execution)), Arc::clone(&execution.definition));
         let future = Box::pin(async move {
-            match first.map(|entry| entry.result) {
-                Some(Ok(input)) => (definition.function)(workflow, input).await,
-                _ => workflow.pause("the journal has no input".to_owned()).await,
+            match input {
+                Some(input) => (definition.function)(workflow, input).await,
+                None => workflow.pause("the journal has no input".to_owned()).await,
             }
         });
         let waker = Waker::from(Arc::clone(&execution.alarm));
@@ -186,7 +224,7 @@ impl Function {
             Ok(polled) => polled.map(End::Returned),
             Err(panic) => Poll::Ready(End::Paused(format!("it panicked: {}", text_of(&*panic)))),
         };
-        Some(self.execution.lock().replay.stop.clone().map_or(polled, Poll::Ready))
+        Some(self.execution.lock().replay.end().cloned().map_or(polled, Poll::Ready))
     }
 }
 
@@ -233,25 +271,27 @@ impl Driver {
     fn decide(&mut self, execution: &Execution, context: &mut Context<'_>) -> Result<bool, End> {
         let mut shared = execution.lock();
         shared.poll_commits(context);
-        if shared.replay.committed < shared.replay.held_until {
-            return Ok(false);
+        match shared.replay.rest() {
+            Rest::Stopped(end) => return Err(end),
+            Rest::Held => return Ok(false),
+            Rest::Completed => {
+                (self.linger, shared.is_idle) = (None, false);
+                return Ok(true);
+            }
+            Rest::Settled => {}
         }
-        if shared.replay.complete_first() {
-            (self.linger, shared.is_idle) = (None, false);
-            return Ok(true);
-        }
-        if execution.definition.checks_replay && self.checked < shared.replay.entries.len() {
+        if execution.definition.checks_replay && self.checked < shared.replay.entries().len() {
             return self.check(shared, None).map_or(Ok(true), Err);
         }
-        let Shared { replay, stored_label, .. } = &mut *shared;
+        let Shared { replay, label, stored_label, .. } = &mut *shared;
         execution.definition.check_journal(replay.size()).map_err(End::Paused)?;
         if replay.allow() {
             (self.linger, shared.is_idle) = (None, false);
             return Ok(true);
         }
         let must_cancel = !replay.to_cancel().is_empty();
-        let is_relabelled = replay.label != *stored_label;
-        shared.is_idle = self.has_lingered(&shared.replay, context)?;
+        let is_relabelled = label != stored_label;
+        shared.is_idle = self.has_lingered(&shared, context)?;
         if must_cancel || is_relabelled || shared.is_idle {
             execution.flush(&mut shared);
         }
@@ -259,13 +299,14 @@ impl Driver {
     }
 
     /// A function stays in memory for longer the more it would have to replay. So a busy run does not take quadratic time.
-    fn has_lingered(&mut self, replay: &Replay, context: &mut Context<'_>) -> Result<bool, End> {
-        if !replay.is_passive() {
+    fn has_lingered(&mut self, shared: &Shared, context: &mut Context<'_>) -> Result<bool, End> {
+        let replay = &shared.replay;
+        if !shared.is_passive() {
             self.linger = None;
             return Ok(false);
         }
         let is_stalled = replay.waiting().next().is_none();
-        let time = match u32::try_from(replay.entries.len()).unwrap_or(u32::MAX) {
+        let time = match u32::try_from(replay.entries().len()).unwrap_or(u32::MAX) {
             _ if is_stalled => STALL,
             ..SHORT_JOURNAL => return Ok(true),
             entries => LINGER_PER_ENTRY * entries,
@@ -281,11 +322,11 @@ impl Driver {
     /// Replays the journal in a second copy of the function. Returns the end of a run whose copy behaves otherwise.
     fn check(&mut self, shared: MutexGuard<'_, Shared>, end: Option<&End>) -> Option<End> {
         let (execution, replay) = (&self.function.execution, &shared.replay);
-        self.checked = replay.entries.len();
+        self.checked = replay.entries().len();
         if !execution.definition.checks_replay || self.checked > check::ENTRIES_MAX {
             return None;
         }
-        let (entries, begun) = (replay.entries.clone(), replay.begun());
+        let (entries, begun) = (replay.entries().to_vec(), replay.begun());
         drop(shared);
         let panic = catch_unwind(AssertUnwindSafe(|| check::assert_replays(execution, entries, &begun, end)))
             .err()?;

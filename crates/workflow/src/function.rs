@@ -1,10 +1,12 @@
 //! The operations of a workflow function.
 
+use std::any::{Any, type_name};
 use std::fmt;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use durable::names::Name;
 use durable::{Calls, DurableCall, Refused};
 use netkernel::{BoxFuture, host};
 use serde::Serialize;
@@ -15,10 +17,12 @@ use crate::error::Error;
 use crate::execution::Execution;
 use crate::failure::{Failure, shortened};
 use crate::journal::{Id, Sort, check_name, since_1970_ms, time};
+use crate::names::Signal;
 use crate::operation::{Operation, Options, Step, Work, attempt, fingerprint, perform};
-use crate::payload::Payload;
-use crate::replay::{End, Report};
-use crate::wire::{Parent, Recorded, Start};
+use crate::payload::{Payload, Recorded};
+use crate::replay::End;
+use crate::report::Report;
+use crate::wire::{Parent, Start};
 
 /// What a workflow function acts through.
 ///
@@ -41,6 +45,22 @@ impl Workflow {
     #[must_use]
     pub fn key(&self) -> &str {
         &self.execution.key
+    }
+
+    /// The handle of a declared name, for [`call`](Self::call), [`atomically`](Self::atomically), [`child`](Self::child) or a step.
+    pub fn get<N: Name>(&self, name: N) -> N::Handle {
+        self.execution.definition.store.get(name)
+    }
+
+    /// The value of this type that the node has declared, such as an HTTP client. Use it in a step.
+    ///
+    /// # Panics
+    ///
+    /// If there is none. That pauses the run until a deploy adds it.
+    #[must_use]
+    pub fn resource<T: Any>(&self) -> &T {
+        let resource = self.execution.definition.resources.get();
+        resource.unwrap_or_else(|| panic!("no resource of the type `{}` is declared", type_name::<T>()))
     }
 
     /// Runs `work` until it succeeds, and records its result of at most 256 KiB. The closure may borrow from the function.
@@ -106,6 +126,15 @@ impl Workflow {
     /// The run was cancelled.
     pub async fn sleep_until(&self, name: impl Into<String>, time: SystemTime) -> Result<(), Failure> {
         self.simple(name.into(), Sort::Sleep, |_| Report::SleepUntil(since_1970_ms(time))).await
+    }
+
+    /// Waits for the next value of a declared signal, as [`signal`](Self::signal) describes.
+    ///
+    /// # Errors
+    ///
+    /// The run was cancelled.
+    pub async fn receive<T: DeserializeOwned>(&self, signal: Signal<T>) -> Result<T, Failure> {
+        self.signal(signal.name()).await
     }
 
     /// Waits for the next [signal](Run::signal) of this name. It may have arrived earlier. A wait that is dropped loses none.
@@ -187,6 +216,20 @@ impl Workflow {
         self.simple(name.into(), Sort::Send, act).await
     }
 
+    /// Like [`send`](Self::send), for a declared signal.
+    ///
+    /// # Errors
+    ///
+    /// As for `send`.
+    pub async fn send_to<I, O, T: Serialize + Sync>(
+        &self,
+        run: &Run<I, O>,
+        signal: Signal<T>,
+        value: &T,
+    ) -> Result<(), Failure> {
+        self.send(signal.name(), run, value).await
+    }
+
     /// Runs the function again with a new input and an empty journal. The run keeps its key and its unread signals.
     ///
     /// A loop without end calls it now and then, because a [journal is limited](crate::Kind::journal_limit). It never returns.
@@ -199,12 +242,12 @@ impl Workflow {
     /// Sets the text of up to 100 bytes under which the run is [listed](Workflows::labelled), such as `awaiting shipment`. It is
     /// stored when the function next waits. The empty text removes it, and so does the end of the run.
     pub fn set_label(&self, label: &str) {
-        let replay = &mut self.execution.lock().replay;
+        let mut shared = self.execution.lock();
         match check_name(label) {
             Err(reason) if !label.is_empty() => {
-                replay.stop.get_or_insert(End::Paused(format!("its label is invalid: {reason}")));
+                shared.replay.stop(End::Paused(format!("its label is invalid: {reason}")));
             }
-            checked => replay.label = checked.ok().map(|()| label.to_owned()),
+            checked => shared.label = checked.ok().map(|()| label.to_owned()),
         }
     }
 
@@ -248,7 +291,7 @@ impl Workflow {
                 let conclude = move |conclusion: &durable::Conclusion| {
                     Payload::of(&Outcome::<C>::Ok(conclusion.replies(&system, &replied)?))
                 };
-                execution.lock().replay.expect_conclusion(step.id(), ticket, Box::new(conclude));
+                execution.lock().expect_conclusion(step.id(), ticket, Box::new(conclude));
                 let transaction = definition.store.atomically(Arc::clone(&calls)).timeout(timeout);
                 let transaction = transaction.concluded_by(&definition.runs.key(&execution.key), ticket);
                 Box::pin(async move { Ok(Payload::of(&transaction.await?)?) })
@@ -276,7 +319,7 @@ impl Workflow {
     async fn read<T: DeserializeOwned>(&self, name: &str, recorded: Recorded) -> Result<T, Failure> {
         let reason = match recorded?.decode_in(self.execution.definition.store.system()) {
             Ok(value) => return Ok(value),
-            Err(error) => format!("`{name}` is no `{}`: {error}", std::any::type_name::<T>()),
+            Err(error) => format!("`{name}` is no `{}`: {error}", type_name::<T>()),
         };
         self.pause(reason).await
     }

@@ -208,7 +208,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), String> {
 /// Under which number `wire.lock` keeps the shape of these.
 #[expect(dead_code, reason = "read by `cargo xtask wire` from the sources")]
 const FORMAT: u32 = 1;
-const NAME_BYTES_MAX: usize = 100;
+pub(crate) const NAME_BYTES_MAX: usize = 100;
 /// Its field names, its numbers, and the key of its row.
 const ENTRY_BYTES: usize = 400;
 /// Longer times are cut to this, so that none overflows.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use durable::{Caller, Durable};
-use genserver::System;
+use genserver::{Resources, System};
 use netkernel::statistics::Subject;
 use netkernel::{BoxFuture, host};
 use serde::Serialize;
@@ -16,11 +16,12 @@ use serde::de::DeserializeOwned;
 use crate::error::Error;
 use crate::failure::Failure;
 use crate::function::Workflow;
-use crate::payload::Payload;
+use crate::names;
+use crate::payload::{Payload, Recorded};
 use crate::retry::Retry;
 use crate::server::Server;
 use crate::slots::Slots;
-use crate::wire::{Recorded, Signal};
+use crate::wire::Signal;
 
 /// A workflow function with the input `I` and the result `O`, for [`Workflows::spawn`](crate::Workflows::spawn).
 ///
@@ -47,6 +48,7 @@ pub struct Kind<I, O> {
     retention: Duration,
     journal_limit: usize,
     checks_replay: Option<bool>,
+    resources: Resources,
     types: PhantomData<fn(I) -> O>,
 }
 
@@ -67,6 +69,7 @@ pub(crate) struct Definition {
     pub(crate) retention: Duration,
     journal_limit: usize,
     pub(crate) checks_replay: bool,
+    pub(crate) resources: Resources,
     pub(crate) store: Caller,
     pub(crate) runs: Durable<Server>,
     pub(crate) statistics: Arc<Subject>,
@@ -97,6 +100,7 @@ where
             retention: Duration::from_secs(30 * 86_400),
             journal_limit: 50_000,
             checks_replay: None,
+            resources: Resources::default(),
             types: PhantomData,
         }
     }
@@ -105,6 +109,17 @@ where
     /// stored, and pauses the run that reads it.
     pub fn signal<T: DeserializeOwned>(mut self, name: &str) -> Self {
         self.signals.insert(name.to_owned(), |value, system| value.decode_in::<T>(system).map(drop));
+        self
+    }
+
+    /// Like [`signal`](Self::signal), for a declared name.
+    pub fn accepting<T: DeserializeOwned>(self, signal: names::Signal<T>) -> Self {
+        self.signal::<T>(signal.name())
+    }
+
+    /// Gives the function values such as an HTTP client, which it gets from [`Workflow::resource`]. One that it already has is kept.
+    pub fn resources(mut self, resources: &Resources) -> Self {
+        self.resources = self.resources.or(resources);
         self
     }
 
@@ -162,6 +177,7 @@ where
             retention: self.retention,
             journal_limit: self.journal_limit,
             checks_replay: self.checks_replay.unwrap_or_else(host::has_simulated_clock),
+            resources: self.resources,
             store: store.clone(),
             runs,
             process: host::random(),

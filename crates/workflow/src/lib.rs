@@ -3,21 +3,26 @@
 //! ```
 //! use std::time::Duration;
 //!
-//! use workflow::{Failure, Kind, Workflow, Workflows};
+//! use workflow::names::{Flow, Signal};
+//! use workflow::{Failure, Kind, Workflow};
+//!
+//! const ORDERS: Flow<u64, bool> = Flow::named("orders");
+//! const SHIPPED: Signal<()> = Signal::named("shipped");
 //!
 //! # async fn charge(_key: &str, _cents: u64) -> std::io::Result<()> { Ok(()) }
 //! async fn order(wf: Workflow, cents: u64) -> Result<bool, Failure> {
 //!     wf.step("pay", |step| async move { Ok(charge(step.idempotency_key(), cents).await?) }).await?;
 //!     tokio::select! {
-//!         shipped = wf.signal::<()>("shipped") => shipped.map(|()| true),
+//!         shipped = wf.receive(SHIPPED) => shipped.map(|()| true),
 //!         expired = wf.sleep("deadline", Duration::from_secs(86_400)) => expired.map(|()| false),
 //!     }
 //! }
 //!
-//! # async fn program(store: durable::Store) -> Result<(), Box<dyn std::error::Error>> {
-//! let orders = Workflows::spawn(&store, "orders", Kind::new(order))?;
+//! # async fn program(member: durable::Member) -> Result<(), Box<dyn std::error::Error>> {
+//! ORDERS.declare(&member, Kind::new(order).accepting(SHIPPED))?;
+//! let orders = member.open(durable::Settings::default()).await?.get(ORDERS);
 //! orders.key("17").start(&450).await?;
-//! orders.key("17").signal("shipped", &()).await?;
+//! orders.key("17").send(SHIPPED, &()).await?;
 //! assert!(orders.key("17").result().await?);
 //! # Ok(())
 //! # }
@@ -32,7 +37,7 @@
 //! # Module map
 //!
 //! - In the function: [`Workflow`], [`Operation`], [`Step`], [`Retry`] and [`Failure`].
-//! - Outside: [`Kind`], [`Workflows`], [`Run`] and [`Summary`].
+//! - Outside: the [`names`], [`Kind`], [`Workflows`], [`Run`] and [`Summary`].
 //! - Inside: `replay` decides which operation completes next, `execution` polls the function, and `server` commits what it reports.
 //!   [`design`] has the rules.
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -45,9 +50,11 @@ mod failure;
 mod function;
 mod journal;
 mod kind;
+pub mod names;
 mod operation;
 mod payload;
 mod replay;
+mod report;
 mod retry;
 mod server;
 mod slots;

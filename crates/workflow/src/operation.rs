@@ -17,10 +17,10 @@ use tokio::sync::oneshot;
 use crate::execution::Execution;
 use crate::failure::Failure;
 use crate::journal::{Id, Pending, Sort};
-use crate::payload::Payload;
-use crate::replay::{Decision, End, Report};
+use crate::payload::{Payload, Recorded};
+use crate::replay::{Decision, End};
+use crate::report::Report;
 use crate::retry::{Retry, Verdict};
-use crate::wire::Recorded;
 
 /// A step, call or transaction of a workflow. Await it, or set its options first.
 ///
@@ -145,7 +145,7 @@ pub(crate) fn fingerprint(execution: &Execution, id: &Id) -> String {
 
 fn report(execution: &Execution, id: &Id, report: Report) {
     let shared = &mut *execution.lock();
-    shared.replay.report(id, report);
+    shared.report(id, report);
     execution.flush(shared);
 }
 
@@ -155,7 +155,7 @@ struct Waiting<'a>(&'a Execution, Id);
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         let shared = &mut *self.0.lock();
-        if shared.replay.withdraw(&self.1, std::thread::panicking()) {
+        if shared.withdraw(&self.1) {
             self.0.flush(shared);
         }
     }

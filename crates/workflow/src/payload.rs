@@ -9,11 +9,15 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
+use crate::failure::Failure;
 
 /// An input, result or signal of at most 256 KiB, with its field names. It is displayed as JSON.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Payload(Bytes);
+
+/// What a function returns, or what an operation returns to it.
+pub(crate) type Recorded = Result<Payload, Failure>;
 
 impl Payload {
     pub(crate) fn of<T: Serialize + ?Sized>(value: &T) -> Result<Self, Error> {

@@ -9,54 +9,81 @@
 //!       └──────────────────────────────── the server has stored the report ───────────────┘
 //!   any stage ──its result is first in the journal──▶ Done ──nobody polls it──▶ Unwatched ──polled──▶ Undecided
 //! ```
+//!
+//! It is a state machine without I/O, clocks or tasks. The function and the server drive it.
+
+mod rules;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::task::{Poll, Waker};
-use std::time::Duration;
 
-use durable::{Committed, Conclusion, DurableAddr, Value};
-use tokio::sync::oneshot;
-
-use crate::error::Error;
+use self::rules::{Rule, Rules};
 use crate::journal::{Entry, Id, Pending, Sort, check_name};
-use crate::payload::Payload;
-use crate::server::Server;
-use crate::wire::{Recorded, Signal, Start};
+use crate::payload::{Payload, Recorded};
 
-/// What one execution of a function shares with its run's server.
+/// One execution of a function, beside the journal of its run.
 #[derive(Default)]
 pub(crate) struct Replay {
+    phase: Phase,
     /// The journal, with the entries of turns that are not committed yet.
-    pub(crate) entries: Vec<Entry>,
+    entries: Vec<Entry>,
     bytes: usize,
     /// The place of the input. Before it there may be unread signals from before a restart.
-    pub(crate) input: usize,
+    input: usize,
     /// The number and the size of the signals that the function has not taken.
     unread: usize,
-    pub(crate) unread_bytes: usize,
+    unread_bytes: usize,
     names: BTreeMap<String, Name>,
     waits: BTreeMap<String, Wait>,
     /// When the latest result that the function has seen was recorded.
     clock_ms: u64,
-    /// The function is at rest, and no result is left for it.
-    pub(crate) is_settled: bool,
-    /// How many turns the server has had, and how many of them are committed.
-    pub(crate) turns: u64,
-    pub(crate) committed: u64,
-    /// No operation completes before this turn has committed.
-    pub(crate) held_until: u64,
-    /// The server's, as of its last turn.
-    pub(crate) pending: BTreeMap<String, Pending>,
-    pub(crate) is_cancelled: bool,
-    /// An operation of this execution has failed as cancelled.
-    pub(crate) has_seen_cancellation: bool,
     /// The place of the latest result that the function has seen, without inserted ones.
     place: usize,
-    pub(crate) label: Option<String>,
-    /// Why the function must not be polled again.
-    pub(crate) stop: Option<End>,
-    /// For the server, at most one from each operation, and one for each withdrawal.
-    pub(crate) reports: VecDeque<(Id, Report)>,
+    /// How many turns the server has had, and how many of them are committed.
+    turns: u64,
+    committed: u64,
+    /// No operation completes before this turn has committed.
+    held_until: u64,
+    /// The server's, as of its last turn.
+    pending: BTreeMap<String, Pending>,
+    cancellation: Cancellation,
+    rules: Rules,
+}
+
+#[derive(Default, PartialEq)]
+enum Phase {
+    /// An operation may have a result that the function has not seen.
+    #[default]
+    Replaying,
+    /// The function is at rest, and no result is left for it.
+    Settled,
+    /// A turn has not committed, so the journal here may be ahead of the stored one. Nothing completes or runs any more.
+    Deposed,
+    /// The function must not be polled again.
+    Stopped(End),
+}
+
+#[derive(Default, PartialEq)]
+enum Cancellation {
+    #[default]
+    None,
+    Requested,
+    /// An operation of this execution has failed as cancelled.
+    Seen,
+}
+
+/// What happens when the function has come to rest.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Rest {
+    /// One operation has got its result.
+    Completed,
+    /// No result is left, so operations may be [allowed](Replay::allow) to run.
+    Settled,
+    /// Nothing, until a turn commits.
+    Held,
+    Stopped(End),
 }
 
 #[derive(Default)]
@@ -74,11 +101,7 @@ struct Wait {
     stage: Stage,
     is_cancellable: bool,
     waker: Option<Waker>,
-    conclusion: Option<(u64, Conclude)>,
 }
-
-/// Encodes the replies of a transaction as its result.
-pub(crate) type Conclude = Box<dyn Fn(&Conclusion) -> Result<Payload, Error> + Send>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
@@ -99,28 +122,6 @@ pub(crate) enum Decision {
     /// With what the server knows of earlier attempts.
     Run(Pending),
     Done(Recorded),
-}
-
-/// What an operation asks the server to store.
-pub(crate) enum Report {
-    Done(Recorded),
-    /// Its result is the time of day.
-    Now,
-    Failed {
-        error: String,
-        delay: Duration,
-    },
-    /// Too many steps of its kind wait already.
-    Crowded,
-    SleepFor(Duration),
-    SleepUntil(u64),
-    /// With a parent, the operation waits for that run's end.
-    Start(DurableAddr<Server>, Start),
-    Signal(DurableAddr<Server>, Signal),
-    /// `None` marks a new attempt. The step goes on running.
-    Progress(Option<(Value, usize)>, oneshot::Sender<Committed>),
-    /// The function has dropped the operation.
-    Withdrawn,
 }
 
 /// How an execution ends.
@@ -157,12 +158,80 @@ impl Replay {
             }
             _ => drop(self.name(&entry.name).results.entry(entry.nth).or_insert(place)),
         }
-        (self.bytes, self.is_settled) = (self.bytes + entry.bytes(), false);
+        self.bytes += entry.bytes();
+        self.unsettle();
         self.entries.push(entry);
     }
 
     fn name(&mut self, name: &str) -> &mut Name {
         self.names.entry(name.to_owned()).or_default()
+    }
+
+    fn unsettle(&mut self) {
+        if self.is_settled() {
+            self.phase = Phase::Replaying;
+        }
+    }
+
+    /// Ends the execution. The first end counts.
+    pub(crate) fn stop(&mut self, end: End) {
+        if self.end().is_none() {
+            self.phase = Phase::Stopped(end);
+        }
+    }
+
+    /// The server begins a turn. Operations that begin from now on wait for its commit.
+    pub(crate) fn begin_turn(&mut self) {
+        self.turns += 1;
+    }
+
+    /// The running turn is part of a transaction. If its operation completed now, it would drop its request, and so abort that.
+    pub(crate) fn hold_for_turn(&mut self) {
+        if self.rules.keep(Rule::HoldForTransaction) {
+            self.held_until = self.turns;
+        }
+    }
+
+    /// The server's state after its turn.
+    pub(crate) fn end_turn(&mut self, pending: &BTreeMap<String, Pending>, is_cancelled: bool) {
+        self.pending.clone_from(pending);
+        if is_cancelled && self.cancellation == Cancellation::None {
+            self.cancellation = Cancellation::Requested;
+        }
+    }
+
+    /// The outcome of the oldest turn that had none.
+    pub(crate) fn decide_turn(&mut self, is_committed: bool) {
+        assert!(self.committed < self.turns, "only a turn that has begun has an outcome");
+        if is_committed || !self.rules.keep(Rule::StopWhenDeposed) {
+            self.committed += 1;
+        } else if self.end().is_none() {
+            self.phase = Phase::Deposed;
+        }
+    }
+
+    pub(crate) fn end(&self) -> Option<&End> {
+        if let Phase::Stopped(end) = &self.phase { Some(end) } else { None }
+    }
+
+    pub(crate) fn is_settled(&self) -> bool {
+        self.phase == Phase::Settled
+    }
+
+    pub(crate) fn has_seen_cancellation(&self) -> bool {
+        self.cancellation == Cancellation::Seen
+    }
+
+    pub(crate) fn entries(&self) -> &[Entry] {
+        &self.entries
+    }
+
+    pub(crate) fn input(&self) -> Option<Payload> {
+        self.entries.get(self.input)?.result.clone().ok()
+    }
+
+    pub(crate) fn unread_bytes(&self) -> usize {
+        self.unread_bytes
     }
 
     /// The entries and bytes of the journal, without unread signals, which have a limit of their own.
@@ -189,10 +258,9 @@ impl Replay {
         }
         let (began_ms, begun) = (self.clock_ms, &mut self.name(name).begun);
         let id = Id { name: name.to_owned(), nth: std::mem::replace(begun, *begun + 1), sort, began_ms };
-        let wait =
-            Wait { id: id.clone(), stage: Stage::Undecided, is_cancellable, waker: None, conclusion: None };
+        let wait = Wait { id: id.clone(), stage: Stage::Undecided, is_cancellable, waker: None };
         self.waits.insert(name.to_owned(), wait);
-        self.is_settled = false;
+        self.unsettle();
         Ok(id)
     }
 
@@ -206,7 +274,8 @@ impl Replay {
                 Poll::Ready(Decision::Run(self.stored(id).cloned().unwrap_or_else(|| Pending::new(id))))
             }
             Stage::Unwatched => {
-                (wait.stage, self.is_settled) = (Stage::Undecided, false);
+                wait.stage = Stage::Undecided;
+                self.unsettle();
                 Poll::Pending
             }
             Stage::Done(place) => self.take(id, place).map(Decision::Done),
@@ -222,10 +291,12 @@ impl Replay {
             (self.unread, self.unread_bytes) = (self.unread - 1, self.unread_bytes - entry.bytes());
         } else if entry.sort != id.sort {
             let reason = format!("`{name}` was recorded as a {}, and is now a {}", entry.sort, id.sort);
-            self.stop.get_or_insert(End::Paused(reason));
+            self.stop(End::Paused(reason));
             return Poll::Pending;
         }
-        self.has_seen_cancellation |= entry.is_cancellation();
+        if entry.is_cancellation() {
+            self.cancellation = Cancellation::Seen;
+        }
         self.clock_ms = self.clock_ms.max(entry.ended_ms);
         if !entry.is_inserted {
             self.place = self.place.max(place);
@@ -233,11 +304,9 @@ impl Replay {
         Poll::Ready(entry.result.clone())
     }
 
-    pub(crate) fn report(&mut self, id: &Id, report: Report) {
-        if !matches!(report, Report::Progress(..)) {
-            self.advance(id, Stage::Running, Stage::Reported);
-        }
-        self.reports.push_back((id.clone(), report));
+    /// The operation has handed the outcome of its attempt to the server.
+    pub(crate) fn reported(&mut self, id: &Id) {
+        self.advance(id, Stage::Running, Stage::Reported);
     }
 
     /// The server has stored the operation's report.
@@ -257,43 +326,49 @@ impl Replay {
             .remove(&id.name)
             .is_some_and(|wait| matches!(wait.stage, Stage::Running | Stage::Reported));
         // A run that pauses keeps its timers.
-        let is_abandoned = !is_unwinding && self.stop.is_none() && !self.is_recorded(id);
-        let must_report = is_abandoned && (has_reported || self.stored(id).is_some());
-        if must_report {
-            self.reports.push_back((id.clone(), Report::Withdrawn));
-        }
-        must_report
+        let is_abandoned = !is_unwinding && self.end().is_none() && !self.is_recorded(id);
+        is_abandoned && (has_reported || self.stored(id).is_some())
     }
 
     fn stored(&self, id: &Id) -> Option<&Pending> {
         self.pending.get(&id.name).filter(|pending| pending.is(id))
     }
 
-    /// Completes the operation whose result is first in the journal. Returns false if none has a result.
-    pub(crate) fn complete_first(&mut self) -> bool {
-        let untaken = self.waits.values_mut().filter(|wait| matches!(wait.stage, Stage::Done(_)));
-        untaken.for_each(|wait| wait.stage = Stage::Unwatched);
-        let open = self.waits.values_mut().filter(|wait| wait.stage != Stage::Unwatched);
-        let with_results = open.filter_map(|wait| {
+    /// The function is at rest. Completes the operation whose result is first in the journal, if there is one.
+    pub(crate) fn rest(&mut self) -> Rest {
+        match &self.phase {
+            Phase::Stopped(end) => return Rest::Stopped(end.clone()),
+            Phase::Deposed => return Rest::Held,
+            _ if self.committed < self.held_until => return Rest::Held,
+            Phase::Replaying | Phase::Settled => {}
+        }
+        for wait in self.waits.values_mut().filter(|wait| matches!(wait.stage, Stage::Done(_))) {
+            if self.rules.keep(Rule::OneResultAtATime) {
+                wait.stage = Stage::Unwatched;
+            }
+        }
+        let with_results = self.waits.values_mut().filter(|wait| wait.is_open()).filter_map(|wait| {
             let name = &self.names[&wait.id.name];
             let signal = name.unread.front().filter(|_| wait.id.sort == Sort::Wait);
             Some((*name.results.get(&wait.id.nth).into_iter().chain(signal).min()?, wait))
         });
-        let Some((place, wait)) = with_results.min_by_key(|(place, _)| *place) else {
-            self.is_settled = true;
-            return false;
+        let is_ordered = self.rules.keep(Rule::JournalOrder);
+        let Some((place, wait)) = with_results.min_by_key(|(place, _)| is_ordered.then_some(*place)) else {
+            self.phase = Phase::Settled;
+            return Rest::Settled;
         };
         wait.wake_as(Stage::Done(place));
-        true
+        Rest::Completed
     }
 
     /// Lets the operations run that may. Returns whether there was one.
     pub(crate) fn allow(&mut self) -> bool {
-        assert!(self.is_settled, "no operation runs while another can complete");
+        assert!(self.is_settled(), "no operation runs while another can complete");
         let (cancelled, mut is_any) = (self.to_cancel(), false);
         for wait in self.waits.values_mut().filter(|wait| !cancelled.contains(&wait.id)) {
             if wait.stage == Stage::Undecided && !wait.is_parked(&self.pending) {
-                wait.stage = Stage::Gated(self.turns);
+                wait.stage =
+                    Stage::Gated(if self.rules.keep(Rule::CommitBeforeRun) { self.turns } else { 0 });
             }
             if matches!(wait.stage, Stage::Gated(turn) if turn <= self.committed) {
                 wait.wake_as(Stage::Allowed);
@@ -303,27 +378,24 @@ impl Replay {
         is_any
     }
 
-    /// Whether only the server can continue the run, so that the function may leave memory.
+    /// Whether all operations wait for the server.
     pub(crate) fn is_passive(&self) -> bool {
         let is_passive = |wait: &Wait| match wait.stage {
             Stage::Undecided => wait.is_parked(&self.pending),
             // An operation is still allowed at rest only if nobody polls it.
             stage => matches!(stage, Stage::Unwatched | Stage::Allowed),
         };
-        self.is_settled && self.reports.is_empty() && self.waits.values().all(is_passive)
+        self.is_settled() && self.waits.values().all(is_passive)
     }
 
     /// The operations without a result.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = &Id> {
-        self.waits
-            .values()
-            .filter(|wait| !matches!(wait.stage, Stage::Done(_) | Stage::Unwatched))
-            .map(|wait| &wait.id)
+        self.waits.values().filter(|wait| wait.is_open()).map(|wait| &wait.id)
     }
 
     /// The operations that must fail because the run is cancelled. That happens again if a deploy has removed those that did.
     pub(crate) fn to_cancel(&self) -> Vec<Id> {
-        if !self.is_cancelled || self.has_seen_cancellation {
+        if self.cancellation != Cancellation::Requested {
             return Vec::new();
         }
         let is_cancellable = |id: &&Id| self.waits[&id.name].is_cancellable && !self.is_inserted(id);
@@ -333,7 +405,8 @@ impl Replay {
     /// Whether a deploy may have put this operation before a recorded one or a running child. If it were cancelled, the function would
     /// abandon those. A wait does not count, because it may never end.
     pub(crate) fn is_inserted(&self, id: &Id) -> bool {
-        if matches!(id.sort, Sort::Wait | Sort::Sleep | Sort::Child) {
+        if matches!(id.sort, Sort::Wait | Sort::Sleep | Sort::Child) || !self.rules.keep(Rule::SpareInserted)
+        {
             return false;
         }
         let is_unreached = |name: &String, nth| self.names.get(name).is_none_or(|name| name.begun <= nth);
@@ -342,19 +415,6 @@ impl Replay {
         later.any(|entry| {
             entry.sort != Sort::Signal && !entry.is_inserted && is_unreached(&entry.name, entry.nth)
         }) || children.any(|(name, pending)| is_unreached(name, pending.nth))
-    }
-
-    pub(crate) fn expect_conclusion(&mut self, id: &Id, ticket: u64, conclude: Conclude) {
-        self.waits.get_mut(&id.name).expect("it is running").conclusion = Some((ticket, conclude));
-    }
-
-    /// The operation that a transaction belongs to, and its result. `None` if it has a result already, or was dropped.
-    pub(crate) fn conclude(&self, conclusion: &Conclusion) -> Option<(Id, Result<Payload, Error>)> {
-        self.waits.values().find_map(|wait| {
-            let (ticket, conclude) = wait.conclusion.as_ref()?;
-            (*ticket == conclusion.ticket() && !self.is_recorded(&wait.id))
-                .then(|| (wait.id.clone(), conclude(conclusion)))
-        })
     }
 
     /// The journal after a restart, and how many of its entries the old one ends with. Few unread signals are copied, so that
@@ -384,6 +444,11 @@ impl Replay {
 }
 
 impl Wait {
+    /// Whether it has no result yet.
+    fn is_open(&self) -> bool {
+        !matches!(self.stage, Stage::Done(_) | Stage::Unwatched)
+    }
+
     fn is_parked(&self, pending: &BTreeMap<String, Pending>) -> bool {
         let stored = pending.get(&self.id.name).filter(|pending| pending.is(&self.id));
         self.id.sort == Sort::Wait || stored.is_some_and(Pending::is_parked)
@@ -395,23 +460,7 @@ impl Wait {
     }
 }
 
-impl Report {
-    /// About what it adds to a turn.
-    pub(crate) fn bytes(&self) -> usize {
-        REPORT_BYTES
-            + match self {
-                Self::Done(Ok(value))
-                | Self::Start(_, Start { input: value, .. })
-                | Self::Signal(_, Signal { value, .. }) => value.len(),
-                Self::Done(Err(failure)) => failure.message().len(),
-                Self::Progress(Some((_, bytes)), _) => *bytes,
-                _ => 0,
-            }
-    }
-}
-
 /// All of them may be in the run's state, which every turn writes.
 const WAITS_MAX: usize = 1_000;
 /// One turn can copy this much.
 pub(crate) const UNREAD_BYTES_MAX: usize = 512 << 10;
-const REPORT_BYTES: usize = 1_024;

@@ -6,12 +6,8 @@ use genserver::{Request, Wire};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::failure::Failure;
-use crate::payload::Payload;
+use crate::payload::{Payload, Recorded};
 use crate::server::Server;
-
-/// What a function returns, or what an operation returns to it.
-pub(crate) type Recorded = Result<Payload, Failure>;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Start {

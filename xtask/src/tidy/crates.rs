@@ -26,7 +26,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("clusterluck-sim", &["clusterluck-storage", "clusterluck-netkernel"]),
     ("clusterluck-consensus", &["clusterluck-netkernel"]),
-    ("clusterluck-genserver", &["clusterluck-netkernel"]),
+    ("clusterluck-genserver", &["clusterluck-macros", "clusterluck-netkernel"]),
     (
         "clusterluck-control",
         &[
@@ -49,6 +49,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "clusterluck-durable",
         &[
+            "clusterluck-macros",
             "clusterluck-netkernel",
             "clusterluck-genserver",
             "clusterluck-groups",

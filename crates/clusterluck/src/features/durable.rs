@@ -3,7 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use durable::{Caller, Durable, OpenError, Registers, Settings, Store};
+use durable::names::Name;
+use durable::{Caller, Calls, Durable, OpenError, Registers, Settings, Store, Transaction};
 use genserver::Wire;
 use layers::DurableLayer;
 
@@ -95,6 +96,16 @@ impl Cluster {
 }
 
 impl Client {
+    /// The handle of a [name](durable::names) that the members have declared. Nothing is sent.
+    pub fn get<N: Name>(&self, name: N) -> N::Handle {
+        self.durable_store().get(name)
+    }
+
+    /// Runs calls to several keys as [one transaction](Caller::atomically): all their turns commit, or none.
+    pub fn atomically<C: Calls>(&self, calls: C) -> Transaction<C> {
+        self.durable_store().atomically(calls)
+    }
+
     /// The durable servers of a kind that the members have spawned.
     #[must_use]
     pub fn durable<S>(&self, kind: &str) -> Durable<S> {

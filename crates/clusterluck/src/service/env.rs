@@ -60,14 +60,22 @@ impl Builder {
     pub fn from_vars(
         variables: impl IntoIterator<Item = (impl Into<OsString>, impl Into<OsString>)>,
     ) -> Result<Self, EnvError> {
-        let ours = variables.into_iter().filter_map(|(name, value)| {
-            let name = name.into().to_str()?.strip_prefix(PREFIX)?.to_owned();
-            Some((name, value.into().into_string().ok().map(Zeroizing::new)))
-        });
-        let env = Env(ours.collect());
-        let id = env.read("ID", parse::<NodeId>)?.ok_or_else(|| error("ID", "set it to the node's id"))?;
-        let builder = env.network(Self::new(id.to_string()))?;
-        env.features(env.process(env.membership(builder)?)?)
+        let env = Env::of(variables);
+        env.configure(Self::new(env.id()?))
+    }
+
+    /// Like [`from_vars`](Self::from_vars), with a default folder. A node without seeds needs no id either.
+    #[cfg(feature = "durable")]
+    pub(crate) fn in_folder(
+        folder: &std::path::Path,
+        variables: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Result<Self, EnvError> {
+        let env = Env::of(variables);
+        let is_set = |name| env.read(name, parse::<String>) != Ok(None);
+        let is_alone = !is_set("ID") && !is_set("MEET");
+        let mut builder = Self::new(if is_alone { "local".to_owned() } else { env.id()? });
+        builder.takes_any_port = is_alone && !is_set("LISTEN") && !is_set("ADVERTISE");
+        env.configure(builder.data_dir(folder))
     }
 }
 
@@ -75,6 +83,23 @@ impl Builder {
 struct Env(BTreeMap<String, Option<Zeroizing<String>>>);
 
 impl Env {
+    fn of(variables: impl IntoIterator<Item = (impl Into<OsString>, impl Into<OsString>)>) -> Self {
+        let ours = variables.into_iter().filter_map(|(name, value)| {
+            let name = name.into().to_str()?.strip_prefix(PREFIX)?.to_owned();
+            Some((name, value.into().into_string().ok().map(Zeroizing::new)))
+        });
+        Self(ours.collect())
+    }
+
+    fn id(&self) -> Result<String, EnvError> {
+        let id = self.read("ID", parse::<NodeId>)?.ok_or_else(|| error("ID", "set it to the node's id"))?;
+        Ok(id.to_string())
+    }
+
+    fn configure(&self, builder: Builder) -> Result<Builder, EnvError> {
+        self.features(self.process(self.membership(self.network(builder)?)?)?)
+    }
+
     fn network(&self, builder: Builder) -> Result<Builder, EnvError> {
         let listen = self.read("LISTEN", address)?.unwrap_or_else(|| LISTEN.to_owned());
         let builder = self.apply(builder.listen(listen), "ADVERTISE", address, Builder::advertise)?;

@@ -20,7 +20,7 @@ use shards::StoreInfo;
 use crate::client::follow::Follower;
 use crate::client::query::Query;
 use crate::client::scan::{Keys, Scan};
-use crate::client::{self, Client};
+use crate::client::{self, Client, DeclaredTag};
 use crate::error::Error;
 use crate::format::encoding;
 use crate::format::refusals::Refusals;
@@ -31,18 +31,24 @@ use crate::status::{Inspected, Pending};
 pub struct Durable<S> {
     client: Arc<Client>,
     kind: Arc<str>,
+    pub(crate) declared: DeclaredTag,
     server: PhantomData<fn(S)>,
 }
 
 impl<S> Durable<S> {
     pub(crate) fn new(client: Arc<Client>, kind: &str) -> Self {
-        Self { client, kind: kind.into(), server: PhantomData }
+        Self { client, kind: kind.into(), declared: None, server: PhantomData }
+    }
+
+    /// Has the leaders reject its messages, unless the kind's type has this tag.
+    pub(crate) fn expecting(self, tag: &'static str) -> Self {
+        Self { declared: Some(tag), ..self }
     }
 
     /// The server of a key of 1 to 255 bytes. Nothing is sent. Messages to another key fail as [`Error::Invalid`].
     pub fn key(&self, name: impl AsRef<str>) -> DurableAddr<S> {
         let key = Key::new(&self.kind, name.as_ref()).map_err(Error::from);
-        DurableAddr { client: Arc::clone(&self.client), key, server: PhantomData }
+        DurableAddr { client: Arc::clone(&self.client), key, declared: self.declared, server: PhantomData }
     }
 
     /// A server in the same shard as `other`, so that a [transaction](crate::Caller::atomically) over both is one write.
@@ -58,7 +64,7 @@ impl<S> Durable<S> {
             let is_beside = |key: &Key| finest.shard_of(key.as_str()) == finest.shard_of(other.as_str());
             Ok(keys.find(|key| key.as_ref().map_or(true, is_beside)).expect("one in 256 keys is")?)
         });
-        DurableAddr { client: Arc::clone(&self.client), key, server: PhantomData }
+        DurableAddr { client: Arc::clone(&self.client), key, declared: self.declared, server: PhantomData }
     }
 
     /// The stored keys that begin with `prefix`, in order. They are read in pages, and are not one snapshot.
@@ -162,6 +168,7 @@ impl<S> Durable<S> {
 pub struct DurableAddr<S> {
     client: Arc<Client>,
     key: Result<Key, Error>,
+    pub(crate) declared: DeclaredTag,
     server: PhantomData<fn(S)>,
 }
 
@@ -249,7 +256,16 @@ impl<S> DurableAddr<S> {
             Ok((key, encode(&self.client.system, &message, refusals.is_none()).map_err(Error::invalid)?))
         };
         let (client, message) = (Arc::clone(&self.client), self.parsed().and_then(encoded));
-        DurableCall { client, message, refusals, idempotency_key: None, timeout: None, callers: None, decode }
+        DurableCall {
+            client,
+            message,
+            refusals,
+            idempotency_key: None,
+            timeout: None,
+            callers: None,
+            declared: self.declared,
+            decode,
+        }
     }
 }
 
@@ -281,6 +297,7 @@ pub struct DurableCall<R> {
     idempotency_key: Option<String>,
     timeout: Option<Duration>,
     callers: Option<Callers>,
+    pub(super) declared: DeclaredTag,
     decode: Decode<R>,
 }
 
@@ -331,13 +348,19 @@ impl<R: 'static> IntoFuture for DurableCall<R> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { client, message, refusals, idempotency_key, timeout, callers, decode } = self;
+        let Self { client, message, refusals, idempotency_key, timeout, callers, declared, decode } = self;
         let deadline = client.deadline(timeout);
         Box::pin(async move {
             // Read here, because only the task that polls the call waits for it.
             let ((key, message), callers) = (message?, callers.unwrap_or_else(Callers::current));
-            let request =
-                client::Request { key, message, is_cast: refusals.is_none(), idempotency_key, callers };
+            let request = client::Request {
+                key,
+                message,
+                is_cast: refusals.is_none(),
+                idempotency_key,
+                callers,
+                declared,
+            };
             decode(&client.system, &client.call(request, deadline).await?)
         })
     }
@@ -354,19 +377,29 @@ impl<'de, S> Deserialize<'de> for DurableAddr<S> {
         let key = Ok(Key::deserialize(deserializer)?);
         let client = Client::in_scope()
             .ok_or_else(|| D::Error::custom("only a node or a client can read a `DurableAddr`"))?;
-        Ok(Self { client, key, server: PhantomData })
+        Ok(Self { client, key, declared: None, server: PhantomData })
     }
 }
 
 impl<S> Clone for Durable<S> {
     fn clone(&self) -> Self {
-        Self { client: Arc::clone(&self.client), kind: Arc::clone(&self.kind), server: PhantomData }
+        Self {
+            client: Arc::clone(&self.client),
+            kind: Arc::clone(&self.kind),
+            declared: self.declared,
+            server: PhantomData,
+        }
     }
 }
 
 impl<S> Clone for DurableAddr<S> {
     fn clone(&self) -> Self {
-        Self { client: Arc::clone(&self.client), key: self.key.clone(), server: PhantomData }
+        Self {
+            client: Arc::clone(&self.client),
+            key: self.key.clone(),
+            declared: self.declared,
+            server: PhantomData,
+        }
     }
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use netkernel::host;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use shards::rows::{COUNTERS, Counters, VERSION};
 use shards::{ShardId, StoreInfo, encode};
 use tokio::task::JoinSet;

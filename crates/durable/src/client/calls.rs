@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use genserver::System;
 
+use super::DeclaredTag;
 use crate::client::address::DurableCall;
 use crate::client::registers::Write;
 use crate::error::Error;
@@ -36,8 +37,11 @@ pub trait Calls: Send + 'static {
 }
 
 /// No other crate can name it, which seals [`Calls`].
-#[derive(Debug)]
-pub struct Parts(pub(super) Vec<Part>);
+#[derive(Debug, Default)]
+pub struct Parts {
+    pub(super) parts: Vec<Part>,
+    pub(super) declared: Vec<DeclaredTag>,
+}
 
 /// Encoded replies, in the order of their calls.
 #[derive(Debug)]
@@ -51,7 +55,9 @@ impl<R: 'static> Calls for DurableCall<R> {
     type Refusal = R;
 
     fn add_to(&self, parts: &mut Parts) -> Result<(), Error> {
-        self.part().map(|part| parts.0.push(part))
+        parts.parts.push(self.part()?);
+        parts.declared.push(self.declared);
+        Ok(())
     }
 
     fn replies(&self, replies: &mut Replies) -> Result<R, Error> {

@@ -9,6 +9,9 @@ pub(crate) mod calls;
 pub(crate) mod conclusion;
 pub(crate) mod events;
 pub(crate) mod follow;
+mod into_stream;
+mod merge;
+mod methods;
 pub(crate) mod query;
 pub(crate) mod registers;
 pub(crate) mod scan;
@@ -31,10 +34,11 @@ use serde::de::DeserializeOwned;
 use shards::{Failed, Members, Router, ShardId, StoreInfo};
 use tokio::time::Instant;
 
+use self::calls::Parts;
 use crate::client::transaction::lock_order;
 use crate::error::Error;
 use crate::format::backup::NEWEST_FORMAT;
-use crate::format::wire::{Call, Identity, Operation, Part, TURN_BYTES_MAX};
+use crate::format::wire::{Call, Identity, Operation, TURN_BYTES_MAX};
 use crate::sync::locked;
 
 /// What all callers of one process share.
@@ -53,7 +57,11 @@ pub(crate) struct Request {
     pub(crate) is_cast: bool,
     pub(crate) idempotency_key: Option<String>,
     pub(crate) callers: Callers,
+    pub(crate) declared: DeclaredTag,
 }
+
+/// The tag of a key's type, if its handle comes from a declared name.
+pub(crate) type DeclaredTag = Option<&'static str>;
 
 /// The slot of one call. It is free again when the call ends in any way.
 struct Slot<'a> {
@@ -84,7 +92,11 @@ impl Client {
 
     /// The client of the system that is decoding a message.
     pub(crate) fn in_scope() -> Option<Arc<Self>> {
-        System::in_scope()?.host::<Weak<Self>>()?.upgrade()
+        Self::of(&System::in_scope()?)
+    }
+
+    pub(crate) fn of(system: &System) -> Option<Arc<Self>> {
+        system.host::<Weak<Self>>()?.upgrade()
     }
 
     /// When a request that begins now ends.
@@ -99,27 +111,29 @@ impl Client {
     }
 
     async fn call_once(&self, request: Request, deadline: Instant) -> Result<Bytes, Error> {
-        let Request { key, message, is_cast, idempotency_key, callers } = request;
+        let Request { key, message, is_cast, idempotency_key, callers, declared } = request;
         if message.body.len() > TURN_BYTES_MAX {
             return Err(Error::TooLarge { bytes: message.body.len(), max: TURN_BYTES_MAX });
         }
         let operation = |identity| {
             Operation::Call(Call { key: key.clone(), message: message.clone(), is_cast, identity })
         };
-        trace::capture().run(self.send_once(&key, operation, (idempotency_key, callers), deadline)).await
+        trace::capture()
+            .run(self.send_once(&key, operation, (idempotency_key, callers), &[declared], deadline))
+            .await
     }
 
     /// Sends a transaction to its home, so that it takes effect at most once.
     pub(crate) async fn transact(
         &self,
-        parts: Vec<Part>,
+        Parts { parts, declared }: Parts,
         idempotency_key: Option<String>,
         callers: Callers,
         deadline: Instant,
     ) -> Result<Bytes, Error> {
         let last = &parts[*lock_order(&parts)?.last().expect("it has a call")].key;
         let operation = |identity| Operation::Transact { parts: parts.clone(), identity };
-        let sent = self.send_once(last, operation, (idempotency_key, callers), deadline);
+        let sent = self.send_once(last, operation, (idempotency_key, callers), &declared, deadline);
         let sent = async { trace::capture().run(sent).await };
         let sent = pin!(trace::span(trace::capture(), "transaction", last.as_str(), sent));
         self.operations.measure("transaction", Error::name, sent).await
@@ -131,6 +145,7 @@ impl Client {
         key: &Key,
         operation: impl Fn(Identity) -> Operation + Sync,
         (idempotency_key, callers): (Option<String>, Callers),
+        declared: &[DeclaredTag],
         deadline: Instant,
     ) -> Result<Bytes, Error> {
         if let Some(bytes) =
@@ -146,7 +161,7 @@ impl Client {
                 Some(name) => Identity::Named(name.clone()),
                 None => Identity::Slot { slot: slot.id, number: slot.number, is_retry },
             };
-            (operation(identity), &callers)
+            (operation(identity), &callers, declared)
         };
         let sent = loop {
             let store = self.store(deadline).await?;

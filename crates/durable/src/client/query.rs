@@ -10,14 +10,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use shards::StoreInfo;
 use shards::rows::Span;
-use shards::{ShardId, StoreInfo};
 
+use super::merge::Merge;
 use crate::client::Client;
 use crate::error::Error;
 use crate::format::cursor;
 use crate::format::encoding::{self, ordered};
-use crate::format::rows::Page;
 use crate::format::wire::{Operation, Table};
 
 /// The rows of a [collection](crate::Durable::rows) or an [index](crate::Durable::index), in ascending order.
@@ -35,24 +35,15 @@ pub struct Query<K, V> {
     timeout: Option<Duration>,
     /// The store that `shards` belongs to. After a restore the query continues in the new one.
     store: Option<StoreInfo>,
-    shards: Vec<Shard>,
+    shards: Merge,
     /// Rows that a failed or cancelled `take` has read. The next call returns them.
     taken: VecDeque<(Bytes, Bytes)>,
     rows: PhantomData<fn() -> (K, V)>,
 }
 
-struct Shard {
-    number: ShardId,
-    page: VecDeque<(Bytes, Bytes)>,
-    /// What lies beyond `page`.
-    rest: Span,
-    /// How many pages it has given.
-    pages: u32,
-}
-
 impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
     pub(crate) fn new(client: Arc<Client>, table: Result<Table, Error>) -> Self {
-        let (range, shards, taken) = (ordered::all(), Vec::new(), VecDeque::new());
+        let (range, shards, taken) = (ordered::all(), Merge::default(), VecDeque::new());
         Self {
             client,
             table,
@@ -168,13 +159,8 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
             if self.store.replace(store) != Some(store) {
                 self.begin(store, &table);
             }
-            while self.taken.len() < needed && !self.shards.iter().any(Shard::is_unread) {
-                let pages =
-                    self.shards.iter_mut().map(|shard| &mut shard.page).filter(|page| !page.is_empty());
-                let order =
-                    |one: &&mut VecDeque<_>, other: &&mut VecDeque<_>| one.front().cmp(&other.front());
-                let first = if self.range.is_reverse { pages.max_by(order) } else { pages.min_by(order) };
-                let Some(row) = first.and_then(VecDeque::pop_front) else { return Ok(()) };
+            while self.taken.len() < needed && !self.shards.must_fetch() {
+                let Some(row) = self.shards.pop() else { return Ok(()) };
                 self.taken.push_back(row);
             }
             if self.taken.len() >= needed {
@@ -197,34 +183,19 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
             Table::Collection { key, .. } => vec![store.shard_of(key.as_str())],
             Table::Index { .. } => (0..store.shards).collect(),
         };
-        let shard = |number| Shard { number, page: VecDeque::new(), rest: rest.clone(), pages: 0 };
-        self.shards = numbers.into_iter().map(shard).collect();
+        self.shards = Merge::new(numbers, &rest);
         self.taken.clear();
     }
 
     /// Reads a page of each shard that has none, from all at once.
     async fn fetch(&mut self, store: StoreInfo, table: &Table, wanted: usize) -> Result<(), Error> {
         // Twice its share, so that one page of each shard is usually enough.
-        let share = wanted.min((wanted.saturating_mul(2) / self.shards.len()).saturating_add(4));
-        let page = |shard: &Shard| {
-            let limit = u32::try_from(share.saturating_mul(1 << shard.pages.min(8))).unwrap_or(u32::MAX);
-            (shard.number, Operation::Page { table: table.clone(), span: shard.rest.clone(), limit })
+        let share = wanted.min((wanted.saturating_mul(2) / self.shards.shards()).saturating_add(4));
+        let page = |rest: &Span, pages: u32| {
+            let limit = u32::try_from(share.saturating_mul(1 << pages.min(8))).unwrap_or(u32::MAX);
+            Operation::Page { table: table.clone(), span: rest.clone(), limit }
         };
-        let unread: Vec<_> = self.shards.iter_mut().filter(|shard| shard.is_unread()).collect();
-        let pages = unread.iter().map(|shard| page(shard)).collect();
-        let pages: Vec<Page> =
-            self.client.ask_each(store.id, pages, self.client.deadline(self.timeout)).await?;
-        for (shard, page) in unread.into_iter().zip(pages) {
-            shard.rest.advance(page.next);
-            (shard.page, shard.pages) = (page.rows.into(), shard.pages.saturating_add(1));
-        }
-        Ok(())
-    }
-}
-
-impl Shard {
-    fn is_unread(&self) -> bool {
-        self.page.is_empty() && !self.rest.is_empty()
+        self.shards.fetch(&self.client, store.id, page, self.client.deadline(self.timeout)).await
     }
 }
 

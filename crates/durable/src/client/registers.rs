@@ -7,8 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use genserver::{GenServer, HandleCall, HandleCast, Request, System, Tagged, Wire};
-use serde::{Deserialize, Serialize};
+use genserver::{System, Tagged, Wire};
 
 use super::watch::Watch;
 use crate::client::Client;
@@ -69,6 +68,10 @@ impl<T: Wire> Read<T> {
 impl<T: Wire> Registers<T> {
     pub(crate) fn new(client: Arc<Client>, name: &str) -> Self {
         Self { servers: Durable::new(client, &format!("{KIND_PREFIX}{name}")), value: PhantomData }
+    }
+
+    pub(crate) fn expecting_its_type(self) -> Self {
+        Self { servers: self.servers.expecting(T::TAG), ..self }
     }
 
     /// Reads a key. It sees every write that has returned before.

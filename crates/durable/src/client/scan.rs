@@ -1,15 +1,16 @@
 //! Listing keys in order, by merging pages of all shards.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use shards::{ShardId, StoreInfo};
+use shards::StoreInfo;
+use shards::rows::Span;
 
+use super::merge::Merge;
 use crate::client::Client;
 use crate::error::Error;
 use crate::format::rows::turns::{parse_state, state};
-use crate::format::rows::{self, Page};
+use crate::format::rows::{self};
 use crate::format::wire::Operation;
 
 /// The keys of a kind, from [`Durable::keys`](crate::Durable::keys).
@@ -58,19 +59,13 @@ pub(crate) struct Scan {
     from: Bytes,
     /// The store that `shards` belongs to. After a restore the scan continues in the new one.
     store: Option<StoreInfo>,
-    shards: Vec<ShardScan>,
-}
-
-#[derive(Debug)]
-struct ShardScan {
-    rows: VecDeque<(Bytes, Bytes)>,
-    next: Option<Bytes>,
+    shards: Merge,
 }
 
 impl Scan {
     pub(crate) fn new(client: Arc<Client>, kind: &str, prefix: &str, with_states: bool) -> Self {
         let (kind, prefix) = (kind.to_owned(), format!("{kind}/{prefix}"));
-        Self { client, kind, prefix, with_states, from: Bytes::new(), store: None, shards: Vec::new() }
+        Self { client, kind, prefix, with_states, from: Bytes::new(), store: None, shards: Merge::default() }
     }
 
     pub(crate) fn after(self, key: &str) -> Self {
@@ -91,21 +86,19 @@ impl Scan {
 
     async fn next_in(&mut self, store: StoreInfo) -> Result<Option<(String, Bytes)>, Error> {
         if self.store.replace(store) != Some(store) {
-            let unread = |_| ShardScan { rows: VecDeque::new(), next: Some(self.from.clone()) };
-            self.shards = (0..store.shards).map(unread).collect();
+            let rest = Span::new(self.from.clone(), rows::end_of(&state(&self.prefix)));
+            self.shards = Merge::new(0..store.shards, &rest);
         }
-        for (shard, scan) in (0..=ShardId::MAX).zip(&mut self.shards) {
-            while let Some(from) = scan.next.clone().filter(|_| scan.rows.is_empty()) {
-                let (prefix, with_states) = (self.prefix.clone(), self.with_states);
-                let operation = Operation::Scan { prefix, from, limit: PAGE_ROWS, with_states };
-                let page: Page =
-                    self.client.ask(store.id, shard, &operation, self.client.deadline(None)).await?;
-                *scan = ShardScan { rows: page.rows.into(), next: page.next };
-            }
+        let page = |rest: &Span, _| Operation::Scan {
+            prefix: self.prefix.clone(),
+            from: rest.from.clone(),
+            limit: PAGE_ROWS,
+            with_states: self.with_states,
+        };
+        while self.shards.must_fetch() {
+            self.shards.fetch(&self.client, store.id, page, self.client.deadline(None)).await?;
         }
-        let first = self.shards.iter_mut().filter(|scan| !scan.rows.is_empty());
-        let first = first.min_by(|one, other| one.rows[0].0.cmp(&other.rows[0].0));
-        let Some((row, value)) = first.and_then(|scan| scan.rows.pop_front()) else { return Ok(None) };
+        let Some((row, value)) = self.shards.pop() else { return Ok(None) };
         self.from = rows::after(&row);
         let key = parse_state(&row).ok_or(Error::UnreadableReply)?;
         Ok(Some((key.name().to_owned(), value)))

@@ -85,12 +85,12 @@ impl<C: Calls> IntoFuture for Transaction<C> {
         let Self { client, calls, idempotency_key, timeout, callers, conclusion } = self;
         let deadline = client.deadline(timeout);
         Box::pin(async move {
-            let mut parts = Parts(Vec::new());
+            let mut parts = Parts::default();
             calls.add_to(&mut parts)?;
-            let count = parts.0.len();
-            parts.0.extend(conclusion.transpose()?);
+            let count = parts.parts.len();
+            parts.parts.extend(conclusion.transpose()?);
             let callers = callers.unwrap_or_else(Callers::current);
-            let reply = client.transact(parts.0, idempotency_key, callers, deadline).await?;
+            let reply = client.transact(parts, idempotency_key, callers, deadline).await?;
             let system = client.system.clone();
             match postcard::from_bytes(&reply).map_err(|_| Error::UnreadableReply)? {
                 Decided::Committed(replies) => {

@@ -2,11 +2,15 @@
 
 use std::fmt;
 
+use bytes::Bytes;
 use genserver::JsonFailure;
 use serde::de::{self, DeserializeOwned, Deserializer, IgnoredAny, Visitor};
 use serde::{Deserialize, Serialize, forward_to_deserialize_any};
 
-/// Which replies of a call refuse its transaction.
+use super::wire::TURN_BYTES_MAX;
+use crate::error::Error;
+
+/// Which replies of a call roll back its turn, and its transaction if it has one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Refusals {
     None,
@@ -20,6 +24,20 @@ impl Refusals {
     /// Asks serde what the type is, because a trait cannot tell a `Result` from all other types.
     pub(crate) fn of<R: DeserializeOwned>() -> Self {
         R::deserialize(Probe).err().map_or(Self::None, |Probed(refusals)| refusals)
+    }
+
+    /// Whether the reply of a plain call refuses. The error is for a `Result` that cannot be sent, because it may be an `Err`.
+    pub(crate) fn judge(self, reply: &Result<Bytes, Error>) -> Result<bool, Error> {
+        let is_unwritten = |reply: &[u8]| self == Self::Json && Self::Result.include(reply);
+        match reply {
+            _ if self == Self::None => Ok(false),
+            Ok(reply) if self.include(reply) && reply.len() > TURN_BYTES_MAX => {
+                Err(Error::TooLarge { bytes: reply.len(), max: TURN_BYTES_MAX })
+            }
+            Ok(reply) if !is_unwritten(reply) => Ok(self.include(reply)),
+            Ok(_) | Err(Error::UnreadableReply) => Err(Error::rolled_back("its reply cannot be encoded")),
+            Err(_) => Ok(false),
+        }
     }
 
     pub(crate) fn include(self, reply: &[u8]) -> bool {

@@ -1,7 +1,7 @@
 //! The operations that a shard's leader executes. Later releases may append variants, which this one rejects.
 
 use bytes::Bytes;
-use genserver::{Pid, Tagged, Wire};
+use genserver::{Callers, Pid, Tagged, Wire};
 use keyed::Key;
 use serde::{Deserialize, Serialize};
 use shards::ShardId;
@@ -14,7 +14,7 @@ use crate::status::Collection;
 /// The comments name what a successful [`Reply`] holds.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Operation {
-    /// The handler's reply. Since 0.1.3 a trailer has the [`Callers`](genserver::Callers).
+    /// The handler's reply. Since 0.1.3 a trailer has the [`Callers`], and since 0.1.4 the [`declared_tags`].
     Call(Call),
     /// Each [`FullInbox`] among their keys, or nothing from 0.1.2. The messages are in the order of their numbers.
     Deliver { source: ShardId, generation: u64, messages: Vec<(u64, Message)> },
@@ -43,7 +43,7 @@ pub(crate) enum Operation {
     RemoveConsumer { stream: String, consumer: String },
     /// The shard's [`Catalog`](crate::Catalog).
     Catalog,
-    /// [`Decided`]. A trailer has the [`Callers`](genserver::Callers).
+    /// [`Decided`]. Its trailer is that of a call.
     Transact { parts: Vec<Part>, identity: Identity },
     /// Whether the turns of these keys are prepared.
     Prepare { attempt: u64, keys: Vec<Key> },
@@ -227,6 +227,11 @@ pub(crate) enum BackupStep {
 }
 
 pub(crate) type Reply = shards::Reply<Error>;
+
+/// For each key of a call or transaction, the tag of the type that its sender has declared. Earlier releases send none.
+pub(crate) fn declared_tags(trailer: &[u8]) -> Vec<Option<&str>> {
+    postcard::from_bytes::<(Callers, _)>(trailer).map(|(_, tags)| tags).unwrap_or_default()
+}
 
 pub(crate) fn reply(result: Result<Bytes, Error>) -> Reply {
     match result {

@@ -41,7 +41,6 @@ pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
                 && state.gate.first(until.clone(), &rows::end_of(b"X"))?.is_some()
             {
                 state.gate.save_time();
-                leader.submitted.notify_one();
                 saved = Instant::now();
             }
             if !writes.is_empty() {

@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use keyed::Key;
 use netkernel::{BoxFuture, Refusal, Responder, Role};
-use shards::{Broken, Gate, Leadership, Rule, Serving, ShardId};
+use shards::{Broken, Gate, Leadership, Serving, ShardId};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -52,8 +52,6 @@ pub(crate) struct Leader {
     pub(crate) term: Leadership,
     pub(crate) takeover: Takeover,
     state: Mutex<State>,
-    /// The gate has a batch to commit.
-    submitted: Notify,
     /// A batch was committed.
     pub(crate) committed: Notify,
     /// There are further rows to delete.
@@ -107,6 +105,12 @@ pub(crate) enum Release {
     Signal(oneshot::Sender<()>),
 }
 
+impl AsMut<Gate<Release>> for State {
+    fn as_mut(&mut self) -> &mut Gate<Release> {
+        &mut self.gate
+    }
+}
+
 impl shards::Release for Release {
     fn bytes(&self) -> usize {
         match self {
@@ -143,7 +147,6 @@ impl Leader {
             term,
             takeover,
             state: Mutex::new(state),
-            submitted: Notify::new(),
             committed: Notify::new(),
             has_garbage: Notify::new(),
             stream_changed: Notify::new(),
@@ -165,32 +168,6 @@ impl Leader {
         leader.spawn(streams::run(Arc::clone(&leader)));
         leader.spawn(locks::watch(Arc::clone(&leader)));
         Ok(leader)
-    }
-
-    /// Commits batches until one fails.
-    async fn commit_all(self: Arc<Self>) {
-        let mut round = None;
-        loop {
-            if self.state().gate.is_empty() {
-                round = None;
-                self.submitted.notified().await;
-                // Calls that arrived together get their turns first, and share the entry.
-                tokio::task::yield_now().await;
-                continue;
-            }
-            round = Some(self.term.next_round(round).await);
-            let entry = self.state().gate.dispatch().expect("only this task empties the gate");
-            if !self.term.replicate(entry).await {
-                if self.term.keeps(Rule::FailedEntryEndsServers) {
-                    return;
-                }
-                drop(self.state().gate.committed());
-                continue;
-            }
-            let releases = self.state().gate.committed();
-            releases.into_iter().for_each(|release| self.release(release));
-            self.committed.notify_waiters();
-        }
     }
 
     fn release(self: &Arc<Self>, release: Release) {
@@ -220,7 +197,6 @@ impl Leader {
         // A task may still run just after the end. The gate takes its writes, so that it reads what it has written.
         let is_over = state.is_over;
         state.gate.submit(writes, changes.into_iter().chain(releases).filter(|_| !is_over));
-        self.submitted.notify_one();
     }
 
     /// Sends a reply when all that has been written so far is committed, and a quorum has confirmed this leader since.
@@ -267,7 +243,15 @@ impl Leader {
 
 impl Serving for Leader {
     fn commit(self: Arc<Self>) -> BoxFuture<'static, ()> {
-        Box::pin(self.commit_all())
+        Box::pin(async move {
+            let release_all = |releases| {
+                for release in releases {
+                    self.release(release);
+                }
+                self.committed.notify_waiters();
+            };
+            self.term.commit(&self.state, release_all).await;
+        })
     }
 
     fn handle(self: Arc<Self>, from: Role, operation: &[u8], responder: Responder) {

@@ -8,7 +8,7 @@ use super::mailbox::{self, Job};
 use super::{Leader, State, backups, catalog, queries, reads};
 use crate::collections::leader as collections;
 use crate::error::Error;
-use crate::format::wire::{Operation, Reply, Table};
+use crate::format::wire::{Operation, Reply, Table, declared_tags};
 use crate::indexes;
 use crate::messages::inbox;
 use crate::registers::feed;
@@ -48,7 +48,21 @@ impl Leader {
         });
     }
 
+    fn check_types(&self, operation: &Operation, trailer: &[u8]) -> Result<(), Error> {
+        match operation {
+            Operation::Call(call) => self.node.check_type(&call.key, declared_tags(trailer).pop().flatten()),
+            Operation::Transact { parts, .. } => {
+                let mut keys = parts.iter().zip(declared_tags(trailer));
+                keys.try_for_each(|(part, tag)| self.node.check_type(&part.key, tag))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn execute(self: &Arc<Self>, operation: Operation, trailer: &[u8], responder: Responder) {
+        if let Err(error) = self.check_types(&operation, trailer) {
+            return Reply::Failed(error).send(responder);
+        }
         // A failed disk drops the responder, so the caller retries.
         let _broken = match operation {
             Operation::Call(call) => return mailbox::admit(self, Job::new(call, trailer, responder)),

@@ -69,7 +69,8 @@ impl Active {
                     }
                     changes.reminders.insert(name, reminder);
                 }
-                Effect::Send(Message { to, message }, transcoder) => {
+                Effect::Send(Message { to, message }, transcoder, declared) => {
+                    node.check_type(&to, declared).map_err(Error::rolled_back)?;
                     changes.messages.push(Message { to, message: namer.name(message, transcoder) });
                 }
                 Effect::Emit(stream, value) => {

@@ -19,6 +19,7 @@ use super::receipts::{Answer, RequestId, write_receipt};
 use super::stored::After;
 use crate::collections::garbage;
 use crate::error::{Error, unanswered};
+use crate::format::refusals::Refusals;
 use crate::format::rows::transactions::{StateFate, TurnRecord};
 use crate::format::rows::{self, Expiring, Write};
 use crate::format::wire::{self, TURN_BYTES_MAX};
@@ -36,7 +37,8 @@ pub(super) enum Cause<'a> {
     },
     /// A message from one of its timers or tasks.
     Own,
-    Call(Waiter),
+    /// With the replies that roll it back.
+    Call(Waiter, Refusals),
     Due(&'a Item),
 }
 
@@ -54,26 +56,34 @@ impl Active {
         let (is_init, due, is_retry) = match cause {
             Cause::Init { is_retry } => (true, None, is_retry),
             Cause::Due(item) => (false, Some(item), item.scheduled.failures > 0),
-            Cause::Own | Cause::Call(_) => (false, None, false),
+            Cause::Own | Cause::Call(..) => (false, None, false),
         };
-        let changes = self.run_handler(is_retry, Duration::MAX).await;
+        let mut changes = self.run_handler(is_retry, Duration::MAX).await;
         let mut answers = poll_fn(|context| Poll::Ready(self.poll_deferred(context))).await;
         let (earlier, mut waiter) = (answers.len(), None);
-        if let Cause::Call(mut call) = cause {
-            answers.push(
-                match poll_fn(|context| Poll::Ready(Pin::new(&mut call.reply).poll(context))).await {
-                    Poll::Ready(reply) => Answer {
-                        request: call.request,
-                        responder: Some(call.responder),
-                        reply: reply.map_err(unanswered),
-                    },
-                    Poll::Pending => {
-                        let request = RequestId { needs_receipt: true, ..call.request.clone() };
-                        waiter = Some(Waiter { request: request.clone(), ..call });
-                        Answer { request, responder: None, reply: Err(Error::NoReply) }
+        if let Cause::Call(mut call, refusals) = cause {
+            match poll_fn(|context| Poll::Ready(Pin::new(&mut call.reply).poll(context))).await {
+                Poll::Ready(reply) => {
+                    let reply = reply.map_err(unanswered);
+                    let is_refused = refusals.judge(&reply);
+                    let answer = Answer { request: call.request, responder: Some(call.responder), reply };
+                    match is_refused {
+                        // With nothing to undo, the server keeps its timers, its tasks and its deferred replies.
+                        Ok(true) if !changes.as_ref().is_ok_and(Changes::is_empty) => {
+                            self.unload(answers);
+                            return self.answer_refusal(answer).map(Ok);
+                        }
+                        Ok(_) => {}
+                        Err(error) => changes = Err(error),
                     }
-                },
-            );
+                    answers.push(answer);
+                }
+                Poll::Pending => {
+                    let request = RequestId { needs_receipt: true, ..call.request.clone() };
+                    waiter = Some(Waiter { request: request.clone(), ..call });
+                    answers.push(Answer { request, responder: None, reply: Err(Error::NoReply) });
+                }
+            }
         }
         let result = match changes {
             Ok(changes) => self.commit(changes, &mut answers, is_init, due)?,
@@ -101,6 +111,17 @@ impl Active {
         let outcome = self.activity.run(kind.options().turn_timeout.min(limit), is_retry, handler).await;
         self.leader.node.turns.fetch_add(1, Ordering::Relaxed);
         self.changes(outcome?.map_err(Error::rolled_back)?)
+    }
+
+    /// Answers with a handler's `Err`, as after a turn that has changed nothing.
+    fn answer_refusal(&self, answer: Answer) -> Result<(), Broken> {
+        let mut state = self.leader.state();
+        let mut writes = Vec::new();
+        if answer.request.needs_receipt {
+            write_receipt(&state, &answer, &mut writes)?;
+        }
+        self.submit(&mut state, writes, vec![answer], Vec::new());
+        Ok(())
     }
 
     pub(super) fn roll_back(&mut self, earlier: Vec<Answer>, caller: Option<Responder>, error: &Error) {

@@ -21,6 +21,7 @@ use crate::client::TIMEOUT_MAX;
 use crate::collections::Source;
 use crate::effects::Effects;
 use crate::error::{Error, unanswered};
+use crate::format::refusals::Refusals;
 use crate::format::registers::KIND_PREFIX;
 use crate::format::rows::Expiring;
 use crate::format::rows::turns::{Receipt, state};
@@ -222,13 +223,25 @@ impl Active {
             Ok(_) if timeout.is_zero() => Error::timed_out_waiting(),
             Ok(server) => match trace.within(|| server.stage_call(&callers, &call.message, timeout)) {
                 Ok(reply) => {
-                    return self.turn(Cause::Call(Waiter { request, responder, reply })).await.map(drop);
+                    let refusals = self.refusals(&call, &reply);
+                    let waiter = Waiter { request, responder, reply };
+                    return self.turn(Cause::Call(waiter, refusals)).await.map(drop);
                 }
                 Err(error) => error.into(),
             },
         };
         self.refuse(responder, Err(error));
         Ok(())
+    }
+
+    /// The replies that roll back the turn of a staged call.
+    fn refusals(&self, call: &Call, reply: &SteppedReply) -> Refusals {
+        let kind = &self.loaded.as_ref().expect("a call is staged").kind;
+        match kind.options().rolls_back_on_err && reply.is_result() {
+            true if call.message.is::<JsonRequest>() => Refusals::Json,
+            true => Refusals::Result,
+            false => Refusals::None,
+        }
     }
 
     /// The answer to a call, if a receipt forbids its turn.

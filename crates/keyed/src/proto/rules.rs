@@ -30,17 +30,8 @@ pub enum Rule {
 #[cfg(feature = "sim")]
 pub(crate) type Rules = sim::Rules<Rule>;
 
-/// The rules in force: all of them.
 #[cfg(not(feature = "sim"))]
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Rules {}
-
-#[cfg(not(feature = "sim"))]
-impl Rules {
-    pub(crate) const fn keep(self, _rule: Rule) -> bool {
-        true
-    }
-}
+pub(crate) type Rules = netkernel::host::AllRules;
 
 #[cfg(feature = "sim")]
 impl Rule {

@@ -52,6 +52,18 @@ pub use self::tasks::{StopGuard, Tasks};
 #[cfg(feature = "sim")]
 use sim::Seam;
 
+/// The rules of a protocol in a build without a simulation, where none can be disabled. It stands in for `sim::Rules`.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default)]
+pub struct AllRules {}
+
+impl AllRules {
+    /// Whether the rule is in force.
+    pub const fn keep(self, _rule: impl Copy) -> bool {
+        true
+    }
+}
+
 /// A random number for a seed, an id or jitter. Never use it for a secret: in a simulation it follows the seed.
 #[must_use]
 pub fn random() -> u64 {

@@ -223,5 +223,5 @@ fn a_store_opens_and_is_scrubbed_where_locks_are_mandatory() {
     let (disk, machines) = open_as("a").unwrap();
     assert_eq!(machines.len(), 1);
     while !disk.scrub.step().unwrap() {}
-    assert!(disk.scrub.verified_bytes.load(std::sync::atomic::Ordering::Relaxed) > 0);
+    assert!(disk.scrub.verified_bytes.load(Ordering::Relaxed) > 0);
 }

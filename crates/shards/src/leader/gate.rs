@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use netkernel::host::{self, Limit};
 use serde::de::DeserializeOwned;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::disk::{Broken, Health, Layer, Reading, Rows};
@@ -30,6 +31,8 @@ pub struct Gate<R> {
     numbers: Arc<AtomicU64>,
     /// The shard time when this leader began, and that moment.
     began: (u64, Instant),
+    /// There is a batch to commit.
+    pub(super) submitted: Arc<Notify>,
 }
 
 /// What waits at a [`Gate`].
@@ -70,6 +73,7 @@ impl<R: Release> Gate<R> {
             counters,
             numbers: Arc::new(AtomicU64::new(next_number)),
             began: (time_ms, Instant::now()),
+            submitted: Arc::default(),
         })
     }
 
@@ -147,6 +151,7 @@ impl<R: Release> Gate<R> {
             assert!(row != rows::COUNTERS && row != rows::REPLICATED, "only the shard writes its own rows");
             batch.writes.insert(row, value);
         }
+        self.submitted.notify_one();
     }
 
     /// Has `release` wait for the last write of a row. Returns false, and makes no release, if that write is committed already.
@@ -212,6 +217,12 @@ impl<R: Release> Gate<R> {
     /// The leader has ended. Returns what waits. Its writes may still commit, under the next leader.
     pub fn abandon(&mut self) -> Vec<R> {
         self.batches.iter_mut().flat_map(|batch| std::mem::take(&mut batch.releases)).collect()
+    }
+}
+
+impl<R> AsMut<Self> for Gate<R> {
+    fn as_mut(&mut self) -> &mut Self {
+        self
     }
 }
 

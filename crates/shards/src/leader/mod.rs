@@ -46,7 +46,7 @@ pub trait Application: Send + Sync + 'static {
 
 /// The application on one shard, for one [`Leadership`].
 pub trait Serving: Send + Sync {
-    /// Commits the batches of its [`Gate`], and returns when one fails.
+    /// Commits the batches of its [`Gate`], and returns when one fails. Implement it with [`Leadership::commit`].
     fn commit(self: Arc<Self>) -> BoxFuture<'static, ()>;
 
     /// Takes an operation that a [`Router`](crate::Router) has sent. It must not block.
@@ -93,6 +93,38 @@ impl Leadership {
     /// The node's files have failed.
     pub fn gate<R: Release>(&self) -> Result<Gate<R>, Broken> {
         Gate::new(Arc::clone(&self.rows), self.health.clone(), self.generation)
+    }
+
+    /// Commits the batches of a [`Gate`] in order, and returns when one fails. That ends the leadership.
+    ///
+    /// `state` is the gate, or a struct that has the gate and whatever must change together with it. After each commit, `release`
+    /// gets what has waited for that batch. The state is not locked meanwhile.
+    pub async fn commit<S: AsMut<Gate<R>>, R: Release>(
+        &self,
+        state: &Mutex<S>,
+        mut release: impl FnMut(Vec<R>),
+    ) {
+        let submitted = Arc::clone(&locked(state).as_mut().submitted);
+        let mut round = None;
+        loop {
+            if locked(state).as_mut().is_empty() {
+                round = None;
+                submitted.notified().await;
+                // Operations that arrived together run first, and share the entry.
+                tokio::task::yield_now().await;
+                continue;
+            }
+            round = Some(self.next_round(round).await);
+            let entry = locked(state).as_mut().dispatch().expect("only this loop empties the gate");
+            let is_committed = self.replicate(entry).await;
+            if !is_committed && self.keeps(Rule::FailedEntryEndsServers) {
+                return;
+            }
+            let releases = locked(state).as_mut().committed();
+            if is_committed {
+                release(releases);
+            }
+        }
     }
 
     /// Waits until the shards that this node leads send their next batches together. Call it before [`Gate::dispatch`].

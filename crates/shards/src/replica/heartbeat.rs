@@ -223,7 +223,7 @@ impl Node {
     /// Why this node may not found the store now. A founder that has lost its disk must find the old store, not found a second.
     fn founding_obstacle(&self) -> Option<String> {
         if !self.settings.is_founder {
-            return Some("start the founder, or name one with `founder`".to_owned());
+            return Some("start the founder, or name one with `founder` or CLUSTERLUCK_DURABLE".to_owned());
         }
         if !self.context.topology.has_met_seeds() {
             return Some(

@@ -17,6 +17,7 @@ pub mod history;
 mod limits;
 mod machine;
 mod membership;
+mod mesh;
 mod nemesis;
 mod network;
 mod nodes;
@@ -34,6 +35,7 @@ use std::time::Duration;
 
 pub use handle::World;
 pub use machine::{Boot, Machine, Member};
+pub use mesh::MeshNode;
 pub use nemesis::{Fault, Faults};
 pub use netkernel::host::sim::Seam;
 pub use nodes::{Crashed, Nodes};

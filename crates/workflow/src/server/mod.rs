@@ -28,10 +28,10 @@ use crate::execution::Execution;
 use crate::failure::{Failure, shortened};
 use crate::journal::{Entry, Pending, Progress, since_1970_ms, time};
 use crate::kind::Definition;
-use crate::payload::{self, Payload};
+use crate::payload::{self, Payload, Recorded};
 use crate::replay::Replay;
 use crate::summary::{Status, Summary};
-use crate::wire::{Alarm, Await, ChildEnded, Control, Describe, Parent, Recorded, Signal, Start};
+use crate::wire::{Alarm, Await, ChildEnded, Control, Describe, Parent, Signal, Start};
 
 /// The reminder that fails while a run is paused, so that the store reports the run with its reason.
 pub const PAUSED_REMINDER: &str = "paused";

@@ -10,10 +10,10 @@ use super::{Dismiss, Flush, LOST, Phase, Server, TIMER, Until, definition, now_m
 use crate::error::Error;
 use crate::failure::{Failure, shortened};
 use crate::journal::{Entry, milliseconds};
-use crate::payload::Payload;
+use crate::payload::{Payload, Recorded};
 use crate::replay::UNREAD_BYTES_MAX;
 use crate::retry::Retry;
-use crate::wire::{Alarm, Await, ChildEnded, Control, Describe, Recorded, Signal, Start};
+use crate::wire::{Alarm, Await, ChildEnded, Control, Describe, Signal, Start};
 
 impl Server {
     /// Returns whether the run is new.
@@ -236,8 +236,7 @@ impl HandleCall<Conclusion> for Server {
         cx: &mut Cx<Self>,
     ) -> Outcome {
         // A rejection changes nothing, so the function stays in memory.
-        let awaited =
-            self.running.as_ref().and_then(|(execution, _)| execution.lock().replay.conclude(&conclusion));
+        let awaited = self.running.as_ref().and_then(|(execution, _)| execution.lock().conclude(&conclusion));
         reply.send(match awaited {
             Some((id, Ok(replies))) => {
                 self.change(cx, |mut turn| turn.conclude(&id, replies));

@@ -11,10 +11,11 @@ use crate::error::Error;
 use crate::execution::Shared;
 use crate::failure::{Failure, shortened};
 use crate::journal::{Entry, Id, Pending, Progress, Sort};
-use crate::payload::Payload;
-use crate::replay::{End, Report};
+use crate::payload::{Payload, Recorded};
+use crate::replay::End;
+use crate::report::Report;
 use crate::retry::Retry;
-use crate::wire::{Alarm, ChildEnded, Control, Recorded, Signal};
+use crate::wire::{Alarm, ChildEnded, Control, Signal};
 
 pub(super) struct Turn<'a> {
     run: &'a mut Server,
@@ -45,8 +46,7 @@ impl Server {
             self.set_timer(cx);
         }
         if let Some((execution, shared)) = execution.as_ref().zip(shared.as_deref_mut()) {
-            shared.replay.pending.clone_from(&self.pending);
-            shared.replay.is_cancelled = self.is_cancelled;
+            shared.replay.end_turn(&self.pending, self.is_cancelled);
             shared.stored_label = self.label.clone().map(|(label, _)| label);
             execution.notify();
         }
@@ -89,7 +89,7 @@ impl Server {
         let (old, _stopped) = self.running.take().expect("the function has asked for it");
         let (journal, has_seen_cancellation) = {
             let replay = &old.lock().replay;
-            (replay.restart(Entry::input(input, now_ms(cx)), first_bytes), replay.has_seen_cancellation)
+            (replay.restart(Entry::input(input, now_ms(cx)), first_bytes), replay.has_seen_cancellation())
         };
         self.is_cancelled &= !has_seen_cancellation;
         self.begin(journal, cx);
@@ -107,11 +107,8 @@ impl Server {
 impl Turn<'_> {
     fn flush(&mut self) -> Next {
         let mut bytes = 0;
-        while let Some((id, report)) = self
-            .shared
-            .as_mut()
-            .filter(|_| bytes < BATCH_BYTES)
-            .and_then(|shared| shared.replay.reports.pop_front())
+        while let Some((id, report)) =
+            self.shared.as_mut().filter(|_| bytes < BATCH_BYTES).and_then(|shared| shared.reports.pop_front())
         {
             bytes += report.bytes();
             self.store(&id, report);
@@ -125,15 +122,15 @@ impl Turn<'_> {
             return Next::Stay;
         }
         let replay = &shared.replay;
-        self.run.unread_bytes = self.run.unread_bytes.min(replay.unread_bytes);
+        self.run.unread_bytes = self.run.unread_bytes.min(replay.unread_bytes());
         if let Some(end) = shared.end.take() {
             return Next::End(end);
         }
-        if !replay.is_settled {
+        if !replay.is_settled() {
             return Next::Stay;
         }
-        if replay.label != shared.stored_label {
-            self.run.label = replay.label.clone().map(|label| (label, self.now_ms));
+        if shared.label != shared.stored_label {
+            self.run.label = shared.label.clone().map(|label| (label, self.now_ms));
         }
         let cancelled = replay.to_cancel();
         if !cancelled.is_empty() {
@@ -141,7 +138,7 @@ impl Turn<'_> {
             return Next::Stay;
         }
         // This turn's reports may have changed what is pending.
-        if !(bytes == 0 && shared.is_idle && replay.is_passive()) {
+        if !(bytes == 0 && shared.is_idle && shared.is_passive()) {
             return Next::Stay;
         }
         let signals = replay.waiting().filter(|id| id.sort == Sort::Wait);
@@ -265,7 +262,7 @@ impl Turn<'_> {
     ) -> Result<(), Error> {
         let entry = Entry::arrived(Sort::Signal, name, value, self.now_ms);
         if let Some(shared) = &self.shared {
-            self.run.unread_bytes = self.run.unread_bytes.min(shared.replay.unread_bytes);
+            self.run.unread_bytes = self.run.unread_bytes.min(shared.replay.unread_bytes());
         }
         if self.run.unread_bytes + entry.bytes() > unread_bytes_max {
             return Err(Error::Backlog);
@@ -313,8 +310,8 @@ impl Turn<'_> {
     /// Records the replies of a transaction in the transaction itself.
     pub(super) fn conclude(&mut self, id: &Id, replies: Payload) {
         let replay = &mut self.shared.as_mut().expect("the function waits for it").replay;
-        // If the operation completed now, it would drop its request, and so abort the transaction.
-        (replay.held_until, self.run.losses) = (replay.held_until.max(replay.turns), 0);
+        replay.hold_for_turn();
+        self.run.losses = 0;
         self.record(id, Ok(replies));
     }
 

@@ -1,0 +1,85 @@
+//! The declarations of an app in any order, and their check before anything starts.
+
+use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet};
+
+use durable::{Service, SpawnError};
+use genserver::Resources;
+
+/// What is declared and its name, such as `("server", "products")`.
+pub(super) type Label = (&'static str, &'static str);
+
+#[derive(Default)]
+pub(super) struct Declarations {
+    items: Vec<(Label, Declaration)>,
+    extensions: Vec<Extension>,
+}
+
+pub(super) struct Declaration {
+    settings: AnySettings,
+    declare: Box<Declare>,
+}
+
+/// A part of another declaration: an index of a server, or a signal of a workflow.
+struct Extension {
+    owner: Label,
+    label: Label,
+    /// `None` if the settings have another type.
+    extend: Box<dyn FnOnce(AnySettings) -> Option<AnySettings> + Send>,
+}
+
+type AnySettings = Box<dyn Any + Send>;
+type Declare = dyn FnOnce(AnySettings, &Service, &Resources) -> Result<(), SpawnError> + Send;
+
+impl Declarations {
+    pub(super) fn add<T: Any + Send>(
+        &mut self,
+        label: Label,
+        settings: T,
+        declare: impl FnOnce(T, &Service, &Resources) -> Result<(), SpawnError> + Send + 'static,
+    ) {
+        let declare: Box<Declare> = Box::new(|settings, node, resources| {
+            declare(*settings.downcast().expect("extensions keep the type"), node, resources)
+        });
+        self.items.push((label, Declaration { settings: Box::new(settings), declare }));
+    }
+
+    pub(super) fn extend<T: Any + Send>(
+        &mut self,
+        owner: Label,
+        label: Label,
+        extend: impl FnOnce(T) -> T + Send + 'static,
+    ) {
+        let extend =
+            |settings: AnySettings| Some(Box::new(extend(*settings.downcast().ok()?)) as AnySettings);
+        self.extensions.push(Extension { owner, label, extend: Box::new(extend) });
+    }
+
+    /// Puts each extension into its owner. The error names the first mistake.
+    pub(super) fn check(self) -> Result<Vec<Declaration>, String> {
+        let shown = |(sort, name): Label| format!("the {sort} `{name}`");
+        let mut items = BTreeMap::new();
+        for (label, item) in self.items {
+            if items.insert(label, item).is_some() {
+                return Err(format!("{} is declared twice", shown(label)));
+            }
+        }
+        let mut seen = BTreeSet::new();
+        for Extension { owner, label, extend } in self.extensions {
+            if !seen.insert((owner, label)) {
+                return Err(format!("{} of {} is declared twice", shown(label), shown(owner)));
+            }
+            let mistake = |problem| format!("{} belongs to {}, which {problem}", shown(label), shown(owner));
+            let mut item = items.remove(&owner).ok_or_else(|| mistake("is not declared"))?;
+            item.settings = extend(item.settings).ok_or_else(|| mistake("is declared with another type"))?;
+            items.insert(owner, item);
+        }
+        Ok(items.into_values().collect())
+    }
+}
+
+impl Declaration {
+    pub(super) fn apply(self, node: &Service, resources: &Resources) -> Result<(), SpawnError> {
+        (self.declare)(self.settings, node, resources)
+    }
+}

@@ -1,0 +1,196 @@
+//! Declares a service once, and runs it on a laptop, in a cluster or in a simulation.
+//!
+//! ```
+//! use clusterluck::app::prelude::*;
+//!
+//! const COUNTERS: Server<Counter> = Server::named("counters");
+//!
+//! #[derive(Default, Serialize, Deserialize, Wire)]
+//! struct Counter {
+//!     total: u64,
+//! }
+//!
+//! #[clusterluck::server]
+//! impl Counter {
+//!     async fn add(&mut self, n: u64) -> u64 {
+//!         self.total += n;
+//!         self.total
+//!     }
+//! }
+//!
+//! # #[cfg(feature = "service")]
+//! # async fn program() -> Result<(), Box<dyn std::error::Error>> {
+//! let node = App::new().server(COUNTERS).open("data").await?;
+//! println!("{}", node.get(COUNTERS).key("ada").add(2).await?);
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! A [constant](durable::names) has a name and its types. `get` turns it into a handle: on a [`Node`], on a
+//! [`Client`](crate::Client), on a handler's `cx` and in a workflow.
+
+mod declarations;
+mod node;
+pub mod prelude;
+#[cfg(feature = "workflow")]
+mod workflows;
+
+use std::any::Any;
+use std::fmt;
+
+use durable::names::{EventStream, Index, Register, Server, SortKey};
+use durable::{Kind, Settings, Stream};
+use genserver::{GenServer, Resources, Wire};
+use netkernel::BoxFuture;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use self::declarations::Declarations;
+pub use self::node::Node;
+use crate::builder::Builder;
+use crate::start_error::StartError;
+
+/// The durable servers, streams and workflows of a service. Every node of its cluster declares the same.
+///
+/// The order of the declarations does not matter. They are checked at the start, and need no other node.
+#[derive(Default)]
+#[must_use = "nothing runs until `open` or `start` is awaited"]
+pub struct App {
+    declarations: Declarations,
+    resources: Resources,
+    settings: Settings,
+    founder: Option<String>,
+}
+
+impl App {
+    /// A service that has nothing yet.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Declares a kind of durable servers, which begin with the default state.
+    ///
+    /// **A handler that returns `Err` rolls its turn back**: its state, collections, reminders, messages and events.
+    pub fn server<S: GenServer + Wire + Default>(self, server: Server<S>) -> Self {
+        self.server_with(server, Kind::default())
+    }
+
+    /// Like [`server`](Self::server), with a first state or settings: `.server_with(CARTS, Kind::default().delete_after(WEEK))`.
+    pub fn server_with<S: GenServer + Wire>(mut self, server: Server<S>, kind: impl Into<Kind<S>>) -> Self {
+        self.declarations.add(("server", server.name()), kind.into(), move |kind, node, resources| {
+            server.declare(node, kind.resources(resources))
+        });
+        self
+    }
+
+    /// Declares an index of one of the servers. Keys that are already stored are indexed in the background.
+    pub fn index<S: GenServer + Wire, K: SortKey>(mut self, index: Index<S, K>) -> Self {
+        let owner = ("server", index.kind().name());
+        self.declarations.extend(owner, ("index", index.name()), move |kind: Kind<S>| kind.indexed_by(index));
+        self
+    }
+
+    /// Declares a stream of events, without consumers.
+    pub fn stream<E: Serialize + DeserializeOwned + 'static>(self, stream: EventStream<E>) -> Self {
+        self.stream_with(stream, Stream::new())
+    }
+
+    /// Like [`stream`](Self::stream), with consumers or settings: `.stream_with(SALES, Stream::new().consumer("export", export))`.
+    pub fn stream_with<E: Serialize + DeserializeOwned + 'static>(
+        mut self,
+        stream: EventStream<E>,
+        settings: Stream<E>,
+    ) -> Self {
+        self.declarations.add(("stream", stream.name()), settings, move |settings, node, _| {
+            stream.declare(node, settings)
+        });
+        self
+    }
+
+    /// Declares registers, so that a caller whose constant has another type is rejected.
+    pub fn register<T: Wire>(mut self, register: Register<T>) -> Self {
+        self.declarations.add(("register", register.name()), register, |register, node, _| {
+            register.declare(node);
+            Ok(())
+        });
+        self
+    }
+
+    /// Gives all servers and workflows a value that is not stored, such as an HTTP client. They get it by its type, from
+    /// `cx.resource()` and `wf.resource()`. It replaces an earlier value of that type.
+    pub fn resource<T: Any + Send + Sync>(mut self, resource: T) -> Self {
+        self.resources = self.resources.with(resource);
+        self
+    }
+
+    /// The number of shards of a new store: a power of two from 1 to 256. Default 16. Choose 64 to grow beyond eight nodes.
+    pub fn shards(self, shards: u16) -> Self {
+        self.settings(|settings| settings.shards(shards))
+    }
+
+    /// Changes any of the store's [`Settings`] but its founder: `.settings(|store| store.copies(5))`.
+    pub fn settings(mut self, change: impl FnOnce(Settings) -> Settings) -> Self {
+        self.settings = change(self.settings);
+        self
+    }
+
+    /// Names the node that founds the store, in place of the variable `CLUSTERLUCK_DURABLE`. It must be the same on all nodes.
+    ///
+    /// Only a new cluster in which every node has seeds needs one. By default the node without seeds founds the store.
+    pub fn founder(mut self, id: impl Into<String>) -> Self {
+        self.founder = Some(id.into());
+        self
+    }
+
+    /// Runs the service with its data in a folder, which is created if necessary.
+    ///
+    /// By default the node has the id `local`, and is alone. It listens at `127.0.0.1:7022`, where the command line finds it, or at
+    /// a free port if that one is taken. The variables of [`Builder::from_env`] make it a member of a cluster, and
+    /// `CLUSTERLUCK_DATA_DIR` replaces the folder.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`]. The stored data is unchanged.
+    #[cfg(feature = "service")]
+    pub async fn open(self, folder: impl AsRef<std::path::Path>) -> Result<Node, StartError> {
+        let builder = Builder::in_folder(folder.as_ref(), std::env::vars_os())?;
+        self.start(builder).await
+    }
+
+    /// Runs the service on a node that the program or a simulation has configured. The node needs a data directory.
+    ///
+    /// It does not wait for other nodes. Calls do, and so does [`ready`](durable::Caller::ready).
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`]. The stored data is unchanged.
+    pub async fn start(self, builder: Builder) -> Result<Node, StartError> {
+        self.start_boxed(builder).await
+    }
+
+    /// An `async fn` is compiled in the crate that awaits it. The box keeps the store out of each program's build.
+    fn start_boxed(self, builder: Builder) -> BoxFuture<'static, Result<Node, StartError>> {
+        let Self { declarations, resources, settings, founder } = self;
+        Box::pin(async move {
+            let declarations = declarations.check().map_err(|reason| StartError::Declaration { reason })?;
+            let founder = founder.or_else(|| builder.founder.clone());
+            let mut builder = builder.declare(|cluster| async move {
+                let layer = &cluster.layers().durable;
+                for declaration in declarations {
+                    declaration.apply(&layer.service, &resources)?;
+                }
+                layer.service.open(layer.complete(settings, founder.as_deref())).await?;
+                Ok(())
+            });
+            // The builder may open the store too, and the first settings count.
+            builder.declarations.rotate_right(1);
+            Ok(Node::of(builder.start().await?))
+        })
+    }
+}
+
+impl fmt::Debug for App {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("App").field("settings", &self.settings).finish_non_exhaustive()
+    }
+}

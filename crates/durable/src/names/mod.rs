@@ -1,0 +1,327 @@
+//! Constants that give a name its types, once for the whole program.
+//!
+//! ```
+//! use durable::macros::{Wire, server};
+//! use durable::names::{Field, Index, Server};
+//! use durable::{Caller, Error, Log};
+//! use serde::{Deserialize, Serialize};
+//!
+//! const PRODUCTS: Server<Product> = Server::named("products");
+//! const BY_STOCK: Index<Product, u64> = PRODUCTS.index("by_stock", |product| vec![product.stock]);
+//! const SALES: Field<Log<u64>> = PRODUCTS.field("sales", |product| &product.sales);
+//!
+//! #[derive(Default, Serialize, Deserialize, Wire)]
+//! struct Product {
+//!     stock: u64,
+//!     sales: Log<u64>,
+//! }
+//!
+//! #[server]
+//! impl Product {
+//!     async fn restock(&mut self, count: u64) {
+//!         self.stock += count;
+//!     }
+//! }
+//!
+//! async fn report(store: &Caller) -> Result<(), Error> {
+//!     store.get(PRODUCTS).key("tea").restock(5).await?;
+//!     let scarce = store.get(BY_STOCK).range(..10).take(20).await?;
+//!     let latest = store.get(SALES).rows("tea").rev().take(20).await?;
+//!     println!("{scarce:?} {latest:?}");
+//!     Ok(())
+//! }
+//! ```
+//!
+//! A name has 1 to 64 bytes without `/`, and does not begin with `$`. In a constant, any other name is a compile error.
+
+mod sort_key;
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use genserver::{Cx, GenServer, Wire};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub use self::sort_key::SortKey;
+use crate::client::Client;
+use crate::{
+    Caller, Durable, DurableCx, Events, Follower, Kind, Log, Map, Query, Registers, Service, SpawnError,
+    Stream,
+};
+
+/// A constant that `get` turns into a handle.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is no declared name",
+    note = "pass a constant such as `const PRODUCTS: Server<Product> = Server::named(\"products\");`"
+)]
+pub trait Name {
+    /// What calls or reads the named thing.
+    type Handle;
+
+    /// The handle. Nothing is sent.
+    fn handle(self, store: &Caller) -> Self::Handle;
+}
+
+impl Caller {
+    /// The handle of a [declared name](crate::names). Nothing is sent.
+    pub fn get<N: Name>(&self, name: N) -> N::Handle {
+        name.handle(self)
+    }
+}
+
+/// Gives handlers `cx.get(NAME)`.
+pub trait GetByName {
+    /// The handle of a declared name. Nothing is sent.
+    ///
+    /// # Panics
+    ///
+    /// In a server whose system belongs to no node or client.
+    fn get<N: Name>(&self, name: N) -> N::Handle;
+}
+
+impl<S: GenServer> GetByName for Cx<S> {
+    fn get<N: Name>(&self, name: N) -> N::Handle {
+        Caller(Client::of(self.system()).expect("`cx.get` works only on a node or a client")).get(name)
+    }
+}
+
+/// A kind of durable servers with the state `S`. Its handle is a [`Durable`].
+pub struct Server<S> {
+    name: &'static str,
+    state: PhantomData<fn(S)>,
+}
+
+impl<S: GenServer + Wire> Server<S> {
+    /// The kind of this name.
+    #[must_use]
+    pub const fn named(name: &'static str) -> Self {
+        Self { name: checked(name, NAME_BYTES_MAX), state: PhantomData }
+    }
+
+    /// An index of this kind. `values` returns the values under which a key is found: none, one, or up to 64.
+    ///
+    /// It must be a pure function. **Give the index a new name when its function changes.**
+    #[must_use]
+    pub const fn index<K: SortKey>(self, name: &'static str, values: fn(&S) -> Vec<K>) -> Index<S, K> {
+        Index { kind: self, name: checked(name, NAME_BYTES_MAX), values }
+    }
+
+    /// A [`Map`] or [`Log`] in the state. `path` is the field's name as serde writes it, or a path such as `carts.open`.
+    ///
+    /// The closure only gives the compiler the field's type.
+    #[must_use]
+    pub const fn field<C>(self, path: &'static str, _field: fn(&S) -> &C) -> Field<C> {
+        Field { kind: self.name, name: path, collection: PhantomData }
+    }
+
+    /// Lets a node run this kind. **A handler that returns `Err` rolls its turn back**, and its caller gets that reply.
+    ///
+    /// # Errors
+    ///
+    /// [`SpawnError`]
+    pub fn declare(self, node: &Service, kind: Kind<S>) -> Result<(), SpawnError> {
+        node.declare(self.name, kind.rolling_back_on_err())
+    }
+}
+
+impl<S: Wire> Name for Server<S> {
+    type Handle = Durable<S>;
+
+    fn handle(self, store: &Caller) -> Durable<S> {
+        store.kind(self.name).expecting(S::TAG)
+    }
+}
+
+/// An index of the servers `S` by values `K`, from [`Server::index`]. Its handle is a [`Query`] of the values with their keys.
+pub struct Index<S, K> {
+    kind: Server<S>,
+    name: &'static str,
+    values: fn(&S) -> Vec<K>,
+}
+
+impl<S, K> Index<S, K> {
+    /// The kind that it orders.
+    #[must_use]
+    pub const fn kind(self) -> Server<S> {
+        self.kind
+    }
+}
+
+impl<S: GenServer + Wire> Kind<S> {
+    /// Maintains a declared index, as [`index`](Self::index) describes.
+    #[must_use]
+    pub fn indexed_by<K: SortKey>(self, index: Index<S, K>) -> Self {
+        self.index(index.name, index.values)
+    }
+}
+
+impl<S, K: SortKey> Name for Index<S, K> {
+    type Handle = Query<K, String>;
+
+    fn handle(self, store: &Caller) -> Self::Handle {
+        store.kind::<S>(self.kind.name).index(self.name)
+    }
+}
+
+/// The collection `C` in each state of a kind, from [`Server::field`]. Its handle is a [`FieldReader`].
+pub struct Field<C> {
+    kind: &'static str,
+    name: &'static str,
+    collection: PhantomData<fn() -> C>,
+}
+
+/// Reads a [`Field`] of any key. No handler runs.
+#[derive(Debug)]
+pub struct FieldReader<C> {
+    servers: Durable<()>,
+    field: Field<C>,
+}
+
+impl<C> Name for Field<C> {
+    type Handle = FieldReader<C>;
+
+    fn handle(self, store: &Caller) -> FieldReader<C> {
+        FieldReader { servers: store.kind(self.kind), field: self }
+    }
+}
+
+impl<K: DeserializeOwned, V: DeserializeOwned> FieldReader<Map<K, V>> {
+    /// The entries of a key's map.
+    pub fn rows(&self, key: impl AsRef<str>) -> Query<K, V> {
+        self.servers.rows(key, self.field.name)
+    }
+}
+
+impl<T: DeserializeOwned> FieldReader<Log<T>> {
+    /// The entries of a key's log, with their numbers.
+    pub fn rows(&self, key: impl AsRef<str>) -> Query<u64, T> {
+        self.servers.rows(key, self.field.name)
+    }
+
+    /// The entries of a key's log from a number on, and those that later turns append.
+    pub fn follow(&self, key: impl AsRef<str>, from: u64) -> Follower<T> {
+        self.servers.follow(key, self.field.name, from)
+    }
+}
+
+/// A stream of events `E`. Its handle is the reader [`Events`].
+pub struct EventStream<E> {
+    name: &'static str,
+    event: PhantomData<fn(E) -> E>,
+}
+
+impl<E: Serialize + DeserializeOwned + 'static> EventStream<E> {
+    /// The stream of this name.
+    #[must_use]
+    pub const fn named(name: &'static str) -> Self {
+        Self { name: checked(name, NAME_BYTES_MAX), event: PhantomData }
+    }
+
+    /// Appends an event in the same write as the handler's turn, as [`DurableCx::emit`] describes.
+    pub fn emit<S: GenServer>(self, cx: &mut Cx<S>, event: &E) {
+        cx.emit(self.name, event);
+    }
+
+    /// Lets the turns on a node emit to this stream, and runs its consumers there.
+    ///
+    /// # Errors
+    ///
+    /// [`SpawnError::Declaration`]
+    pub fn declare(self, node: &Service, stream: Stream<E>) -> Result<(), SpawnError> {
+        node.node().add_stream(self.name, stream.declared)
+    }
+}
+
+impl<E: DeserializeOwned + 'static> Name for EventStream<E> {
+    type Handle = Events<E>;
+
+    fn handle(self, store: &Caller) -> Events<E> {
+        store.events(self.name)
+    }
+}
+
+/// Registers with values `T`. Its handle is [`Registers`].
+pub struct Register<T> {
+    name: &'static str,
+    value: PhantomData<fn(T) -> T>,
+}
+
+impl<T: Wire> Register<T> {
+    /// The registers of this name, which has at most 63 bytes.
+    #[must_use]
+    pub const fn named(name: &'static str) -> Self {
+        Self { name: checked(name, NAME_BYTES_MAX - 1), value: PhantomData }
+    }
+
+    /// Sets a key exactly once, after the handler's turn has committed.
+    pub fn set<S: GenServer>(self, cx: &mut Cx<S>, key: &str, value: &T) {
+        cx.set_register(self.name, key, value);
+    }
+
+    /// Removes a key exactly once, after the handler's turn has committed.
+    pub fn remove<S: GenServer>(self, cx: &mut Cx<S>, key: &str) {
+        cx.remove_register(self.name, key);
+    }
+
+    /// Has a node reject the callers whose constant has another type.
+    pub fn declare(self, node: &Service) {
+        node.node().add_registers(self.name, T::TAG);
+    }
+}
+
+impl<T: Wire> Name for Register<T> {
+    type Handle = Registers<T>;
+
+    fn handle(self, store: &Caller) -> Registers<T> {
+        Registers::new(Arc::clone(&store.0), self.name).expecting_its_type()
+    }
+}
+
+/// A derive would require these traits of the type parameters too.
+macro_rules! constants {
+    ($($constant:ident<$($parameter:ident),*>),*) => {$(
+        impl<$($parameter),*> $constant<$($parameter),*> {
+            /// Its name in the store and on the command line.
+            #[must_use]
+            pub const fn name(self) -> &'static str {
+                self.name
+            }
+        }
+
+        impl<$($parameter),*> Copy for $constant<$($parameter),*> {}
+
+        impl<$($parameter),*> Clone for $constant<$($parameter),*> {
+            fn clone(&self) -> Self {
+                *self
+            }
+        }
+
+        impl<$($parameter),*> fmt::Debug for $constant<$($parameter),*> {
+            fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+                formatter.debug_tuple(stringify!($constant)).field(&self.name).finish()
+            }
+        }
+    )*};
+}
+
+constants!(Server<S>, Index<S, K>, Field<C>, EventStream<E>, Register<T>);
+
+/// Returns a valid name, and panics for any other. It is public for the constants of workflows.
+#[doc(hidden)]
+#[must_use]
+pub const fn checked(name: &'static str, bytes_max: usize) -> &'static str {
+    assert!(!name.is_empty(), "a name cannot be empty");
+    assert!(name.len() <= bytes_max, "this name is too long");
+    assert!(name.as_bytes()[0] != b'$', "a name cannot begin with `$`");
+    let mut rest = name.as_bytes();
+    while let [first, others @ ..] = rest {
+        assert!(*first != b'/', "a name cannot contain `/`");
+        rest = others;
+    }
+    name
+}
+
+/// As for the kind of any key.
+const NAME_BYTES_MAX: usize = 64;

@@ -1,0 +1,22 @@
+//! What the generated code of the macros uses. It is not part of the API.
+
+use std::marker::PhantomData;
+
+pub use serde;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be sent to another node",
+    label = "an argument or a reply needs serde",
+    note = "write `#[derive(Serialize, Deserialize)]` on the type",
+    note = "or mark the method `#[call(local)]` or `#[cast(local)]`, if only this node sends it"
+)]
+pub trait Portable: Serialize + DeserializeOwned + Send + 'static {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Serialize + DeserializeOwned + Send + 'static> Portable for T {}
+
+/// Naming this type checks `T`, before the compiler reports anything about function bodies.
+#[derive(Debug)]
+pub struct IsPortable<T: Portable>(PhantomData<T>);

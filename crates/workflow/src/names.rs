@@ -1,0 +1,108 @@
+//! Constants that give a workflow or a signal its types, once for the whole program. [`durable::names`] has those of the store.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use durable::names::{Name, checked};
+use durable::{Caller, Service, SpawnError};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::client::{KIND_PREFIX, Workflows};
+use crate::journal::NAME_BYTES_MAX;
+use crate::kind::Kind;
+use crate::server;
+
+/// A kind of workflows with the input `I` and the result `O`. Its handle is [`Workflows`].
+pub struct Flow<I, O> {
+    name: &'static str,
+    types: PhantomData<fn(I) -> O>,
+}
+
+impl<I, O> Flow<I, O> {
+    /// The kind of this name, which has at most 55 bytes.
+    #[must_use]
+    pub const fn named(name: &'static str) -> Self {
+        Self { name: checked(name, 64 - KIND_PREFIX.len()), types: PhantomData }
+    }
+
+    /// Its name on the command line.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        self.name
+    }
+
+    /// Lets a node execute the runs of this kind.
+    ///
+    /// # Errors
+    ///
+    /// [`SpawnError::AlreadySpawned`]
+    pub fn declare(self, node: &Service, kind: Kind<I, O>) -> Result<(), SpawnError>
+    where
+        I: Serialize + DeserializeOwned + 'static,
+        O: Serialize + 'static,
+    {
+        let store = node.caller();
+        let stored_as = [KIND_PREFIX, self.name].concat();
+        let definition = kind.define(&store, self.name, store.kind(&stored_as));
+        node.declare(&stored_as, server::kind(Arc::new(definition)))
+    }
+}
+
+impl<I, O> Name for Flow<I, O> {
+    type Handle = Workflows<I, O>;
+
+    fn handle(self, store: &Caller) -> Workflows<I, O> {
+        Workflows::new(store, self.name)
+    }
+}
+
+/// A signal with a value `T`. Callers [`send`](crate::Run::send) it, and the function [`receive`](crate::Workflow::receive)s it.
+pub struct Signal<T> {
+    name: &'static str,
+    value: PhantomData<fn(T) -> T>,
+}
+
+impl<T> Signal<T> {
+    /// The signal of this name, which has 1 to 100 bytes.
+    #[must_use]
+    pub const fn named(name: &'static str) -> Self {
+        assert!(matches!(name.len(), 1..=NAME_BYTES_MAX), "the name of a signal has 1 to 100 bytes");
+        Self { name, value: PhantomData }
+    }
+
+    /// Its name in journals and on the command line.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        self.name
+    }
+}
+
+impl<I, O> Copy for Flow<I, O> {}
+
+impl<I, O> Clone for Flow<I, O> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<I, O> fmt::Debug for Flow<I, O> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_tuple("Flow").field(&self.name).finish()
+    }
+}
+
+impl<T> Copy for Signal<T> {}
+
+impl<T> Clone for Signal<T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T> fmt::Debug for Signal<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_tuple("Signal").field(&self.name).finish()
+    }
+}
