@@ -1,12 +1,8 @@
-//! Benchmarks live in `bench/`, outside the workspace: their peers are nobody else's dependencies. The
-//! command line is measured as it is built, by [`cli`], the builds themselves by [`build`], and tables beside
-//! the latest release by [`released_table`].
-//! Traces are measured by an example of their own crate.
+//! Benchmarks live in `bench/`, outside the workspace: their peers are nobody else's dependencies.
+//! The builds themselves are measured by [`build`], and traces by an example of their own crate.
 
 mod build;
-mod cli;
 mod released_durable;
-mod released_table;
 
 use std::path::Path;
 
@@ -18,8 +14,6 @@ use crate::cargo::{self, cargo};
 /// Each binary of these packages is a benchmark.
 const MANIFESTS: [&str; 2] = ["bench/Cargo.toml", "bench/cluster/Cargo.toml"];
 const BUILD: &str = "build";
-const CLI: &str = "cli";
-const RELEASED_TABLE: &str = "released-table";
 /// An example of the crate for OpenTelemetry, which is a workspace of its own.
 const TRACE: &str = "trace";
 
@@ -36,19 +30,13 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     if arguments.name == BUILD {
         return build::run(root, &arguments.arguments);
     }
-    if arguments.name == CLI {
-        return cli::run(root, &arguments.arguments);
-    }
-    if arguments.name == RELEASED_TABLE {
-        return released_table::run(root);
-    }
     if arguments.name == TRACE {
         let mut command = cargo(root);
         command.args(["run", "--release", "--manifest-path", "opentelemetry/Cargo.toml"]);
         command.args(["--target-dir", "bench/target", "--example", "trace-figures"]);
         return cargo::run(&mut command);
     }
-    let mut known = [BUILD, CLI, RELEASED_TABLE, TRACE].map(str::to_owned).to_vec();
+    let mut known = [BUILD, TRACE].map(str::to_owned).to_vec();
     for manifest in MANIFESTS {
         let names = names(root, manifest)?;
         if names.contains(&arguments.name) {

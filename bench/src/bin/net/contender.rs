@@ -1,6 +1,5 @@
 //! The contenders, and a run of one: two processes, one load.
 
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use crate::job::{Job, Outcome};
@@ -16,11 +15,9 @@ pub enum Contender {
     Mux,
     Erlang,
     Nats,
-    Ractor,
-    Kameo,
 }
 
-pub const ALL: [Contender; 10] = [
+pub const ALL: [Contender; 8] = [
     Contender::Sealed,
     Contender::Tls,
     Contender::Insecure,
@@ -29,8 +26,6 @@ pub const ALL: [Contender; 10] = [
     Contender::Mux,
     Contender::Erlang,
     Contender::Nats,
-    Contender::Ractor,
-    Contender::Kameo,
 ];
 
 impl Contender {
@@ -44,8 +39,6 @@ impl Contender {
             Self::Mux => "plain tokio mux",
             Self::Erlang => "Erlang/OTP",
             Self::Nats => "NATS",
-            Self::Ractor => "ractor_cluster 0.16",
-            Self::Kameo => "kameo 0.22 remote",
         }
     }
 
@@ -58,35 +51,19 @@ impl Contender {
     pub fn missing(self) -> Option<&'static str> {
         match self {
             Self::Erlang if !installed("erlc") => Some("Erlang (Debian: erlang-base)"),
-            Self::Ractor if !self.program().exists() => Some(
-                "its program (cargo build --release --manifest-path bench/ractor_cluster/Cargo.toml --target-dir bench/target)",
-            ),
-            Self::Kameo if !self.program().exists() => Some(
-                "its program (cargo build --release --manifest-path bench/kameo/Cargo.toml --target-dir bench/target)",
-            ),
             Self::Nats if !installed("nats-server") => Some("NATS (Debian: nats-server)"),
             _ => None,
         }
     }
 
-    /// The program that plays it: this one, or one beside it.
-    fn program(self) -> PathBuf {
-        let this = std::env::current_exe().expect("this program has a path");
-        match self {
-            Self::Ractor => this.with_file_name("clusterluck-bench-ractor-cluster"),
-            Self::Kameo => this.with_file_name("clusterluck-bench-kameo"),
-            _ => this,
-        }
-    }
-
     /// Whether it is another project's: what fails there is a figure of the table, what fails here is a bug.
     fn is_peer(self) -> bool {
-        matches!(self, Self::Erlang | Self::Nats | Self::Ractor | Self::Kameo)
+        matches!(self, Self::Erlang | Self::Nats)
     }
 
     pub fn takes(self, job: Job) -> bool {
         match self {
-            Self::Raw | Self::Mux | Self::Erlang | Self::Nats | Self::Ractor | Self::Kameo
+            Self::Raw | Self::Mux | Self::Erlang | Self::Nats
                 if matches!(job, Job::Stream { .. } | Job::StreamAndCalls { .. }) =>
             {
                 false
@@ -102,7 +79,7 @@ impl Contender {
     /// How many times less it is given to do, so that a sample takes about a second.
     fn divisor(self, job: Job) -> u64 {
         match (self, job) {
-            (Self::Erlang | Self::Ractor, _) => 5,
+            (Self::Erlang, _) => 5,
             // The broker drops a subscriber that is more than its limit behind.
             (Self::Nats, Job::Casts { bytes: 65_536.., .. }) => 8,
             _ => 1,
@@ -134,7 +111,7 @@ fn run(contender: Contender, name: &str, job: Job) -> Result<Outcome, String> {
         return erlang::measure(job.scaled(contender.divisor(job)));
     }
     let _server = (contender == Contender::Nats).then(nats::Server::start);
-    let program = contender.program();
+    let program = std::env::current_exe().expect("this program has a path");
     pair::run(Command::new(&program).args(["receive", contender.name()]), |address| {
         let mut sender = Command::new(&program);
         sender.args(["send", contender.name(), name, address]);
@@ -157,7 +134,7 @@ pub fn send(contender: Contender, job: Job, address: &str) {
             process::send(async move { drive::run(limit::connect_mux(&address).await, job).await })
         }
         Contender::Nats => process::send(async move { drive::run(nats::connect(&address).await, job).await }),
-        Contender::Erlang | Contender::Ractor | Contender::Kameo => unreachable!("a program of its own"),
+        Contender::Erlang => unreachable!("a program of its own"),
     }
 }
 
@@ -169,6 +146,6 @@ pub fn receive(contender: Contender) {
         Contender::SealedLimit => process::receive(limit::serve_sealed()),
         Contender::Mux => process::receive(limit::serve_mux()),
         Contender::Nats => process::receive(nats::serve()),
-        Contender::Erlang | Contender::Ractor | Contender::Kameo => unreachable!("a program of its own"),
+        Contender::Erlang => unreachable!("a program of its own"),
     }
 }

@@ -90,17 +90,17 @@ fn new_measure(title: &str, column: &Column) -> Measure<'static> {
 /// What the project wants of its first contender.
 fn targets(job: &str, column: &str) -> Vec<Target> {
     let ratio = |to: Contender, ratio| Target::ratio_to(to.name(), ratio);
-    use Contender::{Erlang, Nats, Ractor, Raw, SealedLimit};
+    use Contender::{Erlang, Nats, Raw, SealedLimit};
     match (job, column) {
-        ("casts-64", "rate") => vec![ratio(Erlang, 8.0), ratio(Ractor, 10.0), ratio(Nats, 1.6)],
+        ("casts-64", "rate") => vec![ratio(Erlang, 8.0), ratio(Nats, 1.6)],
         ("casts-64", "CPU at both ends, a message") => vec![Target::figure(0.6)],
         ("casts-64", "peak memory of the sender" | "peak memory of the receiver") => {
             vec![Target::figure(32.0)]
         }
-        ("casts-64k" | "casts-1m", "throughput") => vec![ratio(SealedLimit, 0.85), ratio(Ractor, 1.0)],
+        ("casts-64k" | "casts-1m", "throughput") => vec![ratio(SealedLimit, 0.85)],
         ("stream-64k", "throughput") => vec![ratio(SealedLimit, 0.85)],
         ("calls-1", "p50") => vec![ratio(Erlang, 0.95), ratio(Raw, 1.1)],
-        ("calls-64", "rate") => vec![ratio(Erlang, 5.0), ratio(Ractor, 2.8), ratio(Nats, 2.0)],
+        ("calls-64", "rate") => vec![ratio(Erlang, 5.0), ratio(Nats, 2.0)],
         ("saturated" | "stream-10g", "p50") => vec![Target::figure(200.0)],
         ("saturated" | "stream-10g", "p99") => vec![Target::figure(3_000.0)],
         ("saturated", "throughput beside calls, of that without") => vec![Target::figure(0.8)],
