@@ -20,7 +20,7 @@ use crate::stopwatch::Stopwatch;
 #[command(no_binary_name = true, name = "cargo xtask bench build")]
 struct Arguments {
     /// What to measure
-    #[arg(value_enum, default_values = ["tests", "readme", "tutorial", "lines"])]
+    #[arg(value_enum, default_values = ["tests", "edit", "readme", "tutorial", "lines"])]
     parts: Vec<Part>,
     /// Measure the last commit of another checkout, such as that of a release
     #[arg(long, value_name = "FOLDER")]
@@ -40,6 +40,8 @@ enum Part {
     Dist,
     /// `cargo test --workspace`
     Tests,
+    /// `cargo test -p clusterluck-workflow`, after an edit in that crate
+    Edit,
     /// A user's smallest program, in the default profiles
     Program,
     /// The tutorial's simulation test, in a project of its own
@@ -87,6 +89,7 @@ impl Bench {
             Part::Release => self.stock_binary("release"),
             Part::Dist => self.stock_binary("dist"),
             Part::Tests => self.tests(),
+            Part::Edit => self.edit(),
             Part::Program => self.program(),
             Part::Tutorial => self.tutorial(),
             Part::Lines => self.lines(),
@@ -124,6 +127,21 @@ impl Bench {
         self.row("running the tests, with the documentation's", &running.to_string());
         self.row("its target folder", &megabytes(folder_bytes(&target)?));
         self.has_failed_tests = running.has_failed;
+        Ok(())
+    }
+
+    /// The first build is not timed. It reuses that of `tests`, as a contributor's would.
+    fn edit(&mut self) -> Result<()> {
+        const WORDS: &str = "test -p clusterluck-workflow";
+        let (target, file) = (self.tree.join("target"), self.tree.join("crates/workflow/src/lib.rs"));
+        time(&self.tree, &target, &format!("{WORDS} --no-run"))?;
+        let source = fs::read_to_string(&file).with_context(|| format!("reading {}", file.display()))?;
+        fs::write(&file, format!("{source}// An edit.\n"))?;
+        let cost = time(&self.tree, &target, WORDS);
+        fs::write(&file, source)?;
+        let cost = cost?;
+        ensure!(!cost.has_failed, "`cargo {WORDS}` failed");
+        self.row(&format!("an edit, then `cargo {WORDS}`"), &cost.to_string());
         Ok(())
     }
 
