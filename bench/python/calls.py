@@ -1,6 +1,6 @@
 """Calls between processes of this machine: from Python and from Rust, and beside gRPC and NATS.
 
-    cargo build --release --package clusterluck --features table,workflow --example beside-python
+    cargo build --release --package xtask --example beside-python
     pip install ./python grpcio nats-py
     python bench/python/calls.py [nats-server]
 

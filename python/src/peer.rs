@@ -221,7 +221,7 @@ impl Peer {
         let (shared, cluster) = self.node()?;
         let how = durable::kind(&shared.queue, cluster.durable().caller(), kind, settings)?;
         shared.host.wait(py, async {
-            let store = cluster.durable().open().await.map_err(failed)?;
+            let store = cluster.durable().open_late().await.map_err(failed)?;
             store.spawn(kind, how).map(drop).map_err(failed)
         })?
     }
@@ -230,7 +230,7 @@ impl Peer {
     fn declare_stream(&self, py: Python<'_>, name: &str, limit: u64) -> PyResult<()> {
         let (shared, cluster) = self.node()?;
         shared.host.wait(py, async {
-            let store = cluster.durable().open().await.map_err(failed)?;
+            let store = cluster.durable().open_late().await.map_err(failed)?;
             store.stream(name, Stream::<Value>::new().limit(limit)).map_err(failed)
         })?
     }
@@ -312,7 +312,7 @@ impl Peer {
             let cluster = cluster.map_err(failed)?;
             if let Some((founder, shards, copies)) = store
                 && let Err(error) =
-                    cluster.durable().founder(founder).shards(shards).copies(copies).open().await
+                    cluster.durable().founder(founder).shards(shards).copies(copies).open_late().await
             {
                 cluster.shutdown(Duration::ZERO).await;
                 return Err(failed(error));

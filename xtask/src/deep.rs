@@ -35,6 +35,10 @@ enum Kind {
     Durable,
     /// Durable servers in the simulation, under faults and changes of their replication factor
     Factor,
+    /// The bank while the version of its store rises
+    StoreVersion,
+    /// Backups, `terminate`, schedules, retention, and streams that drop events
+    Upkeep,
     /// Collections, indexes and streams in the simulation, under all faults
     Collections,
     /// Transactions in the simulation, under all faults
@@ -94,6 +98,8 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         Kind::Voters => world::run(root, "voters", limit, seed, seeds)?,
         Kind::Durable => world::run(root, "durable", limit, seed, seeds)?,
         Kind::Factor => world::run(root, "factor", limit, seed, seeds)?,
+        Kind::StoreVersion => world::run(root, "upgrade", limit, seed, seeds)?,
+        Kind::Upkeep => world::run(root, "upkeep", limit, seed, seeds)?,
         Kind::Collections => world::run(root, "collections", limit, seed, seeds)?,
         Kind::Transactions => world::run(root, "transactions", limit, seed, seeds)?,
         Kind::Workflows => world::run(root, "workflows", limit, seed, seeds)?,

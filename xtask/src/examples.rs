@@ -24,7 +24,6 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("liveness", "--nodes 10 --runs 1 --only loss"),
     ("ring_balance", "ring.svg"),
     ("traffic", "node one 127.0.0.1:0 data cookie one"),
-    ("world", "--story sessions --seeds 1"),
 ];
 
 pub(crate) fn run(root: &Path) -> Result<Outcome> {

@@ -31,9 +31,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
 
 /// Cargo about to build or run the simulators of the protocol cores. A flag such as `--table` selects one.
 pub(crate) fn simulator(root: &Path, verb: &str) -> Command {
-    let mut command = cargo(root);
-    command.args([verb, "--release", "--package", "xtask", "--example", "cores"]);
-    command
+    example(root, verb, "cores")
 }
 
 /// Cargo about to build or run the simulator of failure detectors.
@@ -43,15 +41,6 @@ pub(crate) fn liveness(root: &Path, verb: &str) -> Command {
 
 fn example(root: &Path, verb: &str, name: &str) -> Command {
     let mut command = cargo(root);
-    command.args([
-        verb,
-        "--release",
-        "--package",
-        "clusterluck-gossip",
-        "--features",
-        "sim",
-        "--example",
-        name,
-    ]);
+    command.args([verb, "--release", "--package", "xtask", "--example", name]);
     command
 }

@@ -1,4 +1,5 @@
 //! A cluster whose nodes are child processes of the benchmark.
+#![expect(deprecated, reason = "these nodes start as those of the release that they are compared with")]
 
 use std::io::Read;
 use std::path::{Path, PathBuf};

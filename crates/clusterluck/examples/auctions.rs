@@ -4,10 +4,13 @@
 
 use std::time::Duration;
 
+use clusterluck::app::prelude::*;
 use clusterluck::client;
-use clusterluck::durable::{Change, Registers, Schedule, Store, Watch};
-use clusterluck::prelude::*;
+use clusterluck::durable::{Change, Registers, Schedule, Watch};
 use clusterluck::sim::{self, SECOND};
+
+const AUCTIONS: Server<Auction> = Server::named("auctions");
+const OPEN: Register<u64> = Register::named("open");
 
 #[derive(Default, Clone, Serialize, Deserialize, Wire)]
 struct Auction {
@@ -24,7 +27,7 @@ impl Auction {
         let nightly = Schedule::cron("0 3 * * *", "UTC").expect("the expression is valid");
         cx.remind_on("report", &nightly, AuctionReport);
         let lot = cx.key().to_owned();
-        cx.set_register("open", &lot, &0_u64); // lists the auction, with its price
+        OPEN.set(cx, &lot, &0); // lists the auction, with its price
     }
 
     /// Returns the accepted bids.
@@ -32,7 +35,7 @@ impl Auction {
         if self.is_open && Some(&cents) > self.bids.last() {
             self.bids.push(cents);
             let lot = cx.key().to_owned();
-            cx.set_register("open", &lot, &cents);
+            OPEN.set(cx, &lot, &cents);
         }
         self.bids.clone()
     }
@@ -45,7 +48,7 @@ impl Auction {
     async fn close(&mut self, cx: &mut Cx<Self>) {
         self.is_open = false;
         let lot = cx.key().to_owned();
-        cx.remove_register("open", &lot);
+        OPEN.remove(cx, &lot);
     }
 
     #[cast]
@@ -54,10 +57,8 @@ impl Auction {
     }
 }
 
-async fn house(builder: Builder) -> sim::Result<Store> {
-    let store = builder.start().await?.durable().founder("n1").shards(2).open().await?;
-    store.spawn("auctions", |_: &str| Auction::default())?;
-    Ok(store)
+async fn house(builder: Builder) -> sim::Result<Node> {
+    Ok(App::new().server(AUCTIONS).register(OPEN).shards(2).start(builder).await?)
 }
 
 /// Waits for a price. A change of leader may hide a change, and then the register is read.
@@ -76,7 +77,7 @@ async fn watch_until(watch: &mut Watch<u64>, open: &Registers<u64>, cents: u64) 
 
 /// Runs on a client. The auction's leader is cut off, and then killed.
 async fn bidder(client: &Client, world: &sim::World) -> sim::Result {
-    let (lot, open) = (client.durable::<Auction>("auctions").key("vase"), client.registers::<u64>("open"));
+    let (lot, open) = (client.get(AUCTIONS).key("vase"), client.get(OPEN));
     lot.open(20 * SECOND).await?;
     let (closes, mut watch) = (world.elapsed() + 20 * SECOND, open.watch("").await?);
     lot.bid(5).await?;

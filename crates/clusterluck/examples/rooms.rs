@@ -2,30 +2,18 @@
 
 use std::time::Duration;
 
-use clusterluck::genserver::{
-    Cx, GenServer, HandleCall, HandleCast, LocalAddr, Outcome, ReplyTo, Request, Routes, Wire,
-};
+use clusterluck::Wire;
+use clusterluck::genserver::{Cx, GenServer, HandleCall, HandleCast, LocalAddr, Outcome, ReplyTo, Routes};
 use clusterluck::groups::Change;
 use clusterluck::{Cluster, netkernel::Cookie};
 use serde::{Deserialize, Serialize};
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
 struct Say(String);
 
-impl Wire for Say {
-    const TAG: &'static str = "say";
-}
-
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
+#[wire(reply = String)]
 struct Name;
-
-impl Request for Name {
-    type Reply = String;
-}
-
-impl Wire for Name {
-    const TAG: &'static str = "name";
-}
 
 /// One guest's connection. A real one would write to a socket.
 struct Guest {

@@ -1,6 +1,8 @@
 //! A durable server survives `kill -9`: `cargo run -p clusterluck --features durable,sim --example survivor`
 
-use clusterluck::{durable::Durable, prelude::*, sim};
+use clusterluck::{app::prelude::*, sim};
+
+const COUNTERS: Server<Counter> = Server::named("counters");
 
 #[derive(Default, Serialize, Deserialize, Wire)]
 struct Counter(u64);
@@ -13,16 +15,16 @@ impl Counter {
     }
 }
 
-async fn service(node: Builder) -> sim::Result<Durable<Counter>> {
-    let store = node.start().await?.durable().founder("n1").shards(2).open().await?;
-    Ok(store.spawn("counters", |_key: &str| Counter::default())?)
+async fn service(builder: Builder) -> sim::Result<Node> {
+    Ok(App::new().server(COUNTERS).shards(2).start(builder).await?) // on a real machine: `.open("data")`
 }
 
 fn main() {
     let summary = sim::run(0..2, |world| async move {
         let nodes = world.start(3, service).await?; // the real code, on simulated networks, disks and clocks
         for (node, total) in [("n1", 1), ("n2", 2), ("n3", 3)] {
-            assert_eq!(nodes.on(node, |counters| counters.key("ada").add(1).into_future()).await??, total);
+            let added = nodes.on(node, |node| node.get(COUNTERS).key("ada").add(1).into_future());
+            assert_eq!(added.await??, total);
             world.kill(node); // kill -9
             world.run_for(2 * sim::SECOND).await;
             world.restart(node);

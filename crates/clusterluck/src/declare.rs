@@ -67,20 +67,31 @@ impl Builder {
     /// Declares the durable store, with its [founder](crate::OpenDurable::founder) and default settings. The node does not start
     /// unless it can open the store. [`Cluster::durable`] then opens a handle of it.
     #[cfg(feature = "durable")]
+    #[deprecated(since = "0.1.4", note = "declare the service with `clusterluck::app::App`")]
     pub fn durable(self, founder: impl AsRef<str>) -> Self {
-        self.durable_with(founder, |open| open)
+        self.open_store(founder, |open| open)
     }
 
     /// Declares the durable store with custom settings: `.durable_with("ash", |store| store.shards(64))`.
     #[cfg(feature = "durable")]
+    #[deprecated(since = "0.1.4", note = "declare the service with `clusterluck::app::App`")]
     pub fn durable_with(
+        self,
+        founder: impl AsRef<str>,
+        settings: impl FnOnce(crate::OpenDurable) -> crate::OpenDurable + Send + 'static,
+    ) -> Self {
+        self.open_store(founder, settings)
+    }
+
+    #[cfg(feature = "durable")]
+    pub(crate) fn open_store(
         self,
         founder: impl AsRef<str>,
         settings: impl FnOnce(crate::OpenDurable) -> crate::OpenDurable + Send + 'static,
     ) -> Self {
         let founder = founder.as_ref().to_owned();
         self.founded_by(&founder).declare(|cluster| async move {
-            Ok(settings(cluster.durable().founder(founder)).open().await.map(drop)?)
+            Ok(settings(cluster.durable().founder(founder)).open_late().await.map(drop)?)
         })
     }
 
@@ -95,6 +106,7 @@ impl Builder {
     /// Declares a kind of durable servers, as [`Store::spawn`](durable::Store::spawn) does on a running node. The store must be
     /// [declared](Self::durable) or opened too, and its [`kind`](durable::Caller::kind) then calls them.
     #[cfg(feature = "durable")]
+    #[deprecated(since = "0.1.4", note = "declare the service with `clusterluck::app::App`")]
     pub fn durable_kind<S: GenServer + Wire>(self, kind: &str, how: impl Into<durable::Kind<S>>) -> Self {
         let (kind, how) = (kind.to_owned(), how.into());
         self.declare(|cluster| async move { Ok(cluster.layers().durable.service.declare(&kind, how)?) })

@@ -7,7 +7,8 @@ mod common;
 use std::io::{self, Write};
 use std::sync::{Mutex, Once};
 
-use clusterluck::genserver::{Cx, GenServer, HandleCast, Outcome, ReplyTo, Routes, Wire};
+use clusterluck::Wire;
+use clusterluck::genserver::{Cx, GenServer, HandleCast, Outcome, ReplyTo, Routes};
 use clusterluck::netkernel::MemoryNetwork;
 use common::{SECOND, agree, builder, node, ring_of};
 use serde::{Deserialize, Serialize};
@@ -75,12 +76,8 @@ async fn a_node_that_advertises_the_address_of_another_joins_and_warns() {
 }
 
 /// The server of a key, and all that it is sent.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
 struct Kept;
-
-impl Wire for Kept {
-    const TAG: &'static str = "kept";
-}
 
 impl GenServer for Kept {
     fn routes(routes: &mut Routes<Self>) {
@@ -109,12 +106,8 @@ async fn keyed_servers_that_end_with_a_dropped_node_have_one_line_together() {
 }
 
 /// A server that takes nothing.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
 struct Deaf;
-
-impl Wire for Deaf {
-    const TAG: &'static str = "deaf";
-}
 
 impl GenServer for Deaf {}
 
@@ -138,12 +131,8 @@ async fn a_message_that_no_keyed_server_takes_has_one_line_with_its_kind_and_key
 }
 
 /// A server whose handler never returns.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
 struct Stuck;
-
-impl Wire for Stuck {
-    const TAG: &'static str = "stuck";
-}
 
 impl GenServer for Stuck {
     fn routes(routes: &mut Routes<Self>) {

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use clusterluck::genserver::{CallError, Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, Wire};
+use clusterluck::Wire;
+use clusterluck::genserver::{CallError, Cx, GenServer, HandleCall, Outcome, ReplyTo, Routes};
 use clusterluck::keyed::{Event, Keyed, Kind};
 use clusterluck::netkernel::Cookie;
 use clusterluck::{Client, Cluster};
@@ -22,24 +23,13 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// Adds a guest, and gives all there are.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
+#[wire(reply = BTreeSet<u32>)]
 struct Sign(u32);
 
-impl Request for Sign {
-    type Reply = BTreeSet<u32>;
-}
-
-impl Wire for Sign {
-    const TAG: &'static str = "sign";
-}
-
 /// A book of guests.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, Wire)]
 struct Book(BTreeSet<u32>);
-
-impl Wire for Book {
-    const TAG: &'static str = "book";
-}
 
 impl GenServer for Book {
     fn routes(routes: &mut Routes<Self>) {

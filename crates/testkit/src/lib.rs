@@ -14,6 +14,7 @@
 
 #[cfg(feature = "tokio")]
 mod asynchronous;
+pub mod corpus;
 mod network;
 mod ports;
 mod process;

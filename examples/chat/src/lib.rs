@@ -6,8 +6,11 @@ use axum::extract::{DefaultBodyLimit, Path, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{Html, Response};
 use axum::routing::get;
-use clusterluck::durable::{Error, Follower, Log};
-use clusterluck::prelude::*;
+use clusterluck::app::prelude::*;
+use clusterluck::durable::{Error, Follower};
+
+const ROOMS: Server<Room> = Server::named("rooms");
+const LINES: Field<Log<String>> = ROOMS.field("lines", |room| &room.lines);
 
 /// One room. Its log numbers the lines, so all listeners get them in the same order.
 #[derive(Default, Serialize, Deserialize, Wire)]
@@ -25,31 +28,31 @@ impl Room {
     }
 }
 
-/// Declares the rooms on a node.
-pub fn with_rooms(builder: Builder) -> Builder {
-    builder.durable_kind("rooms", |_name: &str| Room::default())
+/// What every node runs.
+pub fn app() -> App {
+    App::new().server(ROOMS)
 }
 
 /// The HTTP routes of a node.
-pub fn routes(cluster: &Cluster) -> Router {
+pub fn routes(node: Node) -> Router {
     Router::new()
         .route("/", get(Html(include_str!("index.html"))))
         .route("/rooms/{room}", get(listen).post(say))
         .layer(DefaultBodyLimit::max(LINE_BYTES_MAX))
-        .with_state(cluster.durable().caller().kind::<Room>("rooms"))
+        .with_state(node)
 }
 
 type Rejection = (StatusCode, String);
 
 /// All posts with one `Idempotency-Key` store one line, whichever nodes they reach.
 async fn say(
-    State(rooms): State<Durable<Room>>,
+    State(node): State<Node>,
     Path(room): Path<String>,
     headers: HeaderMap,
     text: String,
 ) -> Result<String, Rejection> {
     check_name(&room)?;
-    let mut call = rooms.key(room).say(text);
+    let mut call = node.get(ROOMS).key(room).say(text);
     if let Some(key) = headers.get("idempotency-key") {
         call = call.idempotency_key(key.to_str().map_err(|_| bad_request("an idempotency key is ASCII"))?);
     }
@@ -65,14 +68,14 @@ async fn say(
 
 /// `?from=7` begins at line 7.
 async fn listen(
-    State(rooms): State<Durable<Room>>,
+    State(node): State<Node>,
     Path(room): Path<String>,
     RawQuery(query): RawQuery,
     upgrade: WebSocketUpgrade,
 ) -> Result<Response, Rejection> {
     check_name(&room)?;
     let from = query.map_or(Some(0), |query| query.strip_prefix("from=")?.parse().ok());
-    let lines = rooms.follow(&room, "lines", from.ok_or_else(|| bad_request("expected `?from=<number>`"))?);
+    let lines = node.get(LINES).follow(&room, from.ok_or_else(|| bad_request("expected `?from=<number>`"))?);
     Ok(upgrade.max_message_size(LINE_BYTES_MAX).on_upgrade(|socket| forward(lines, socket)))
 }
 

@@ -1,16 +1,15 @@
 //! One node of the chat. Its argument is the HTTP address, and the variables of `clusterluck start` configure the rest.
 
-use clusterluck::prelude::*;
 use tokio::net::TcpListener;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let address = std::env::args().nth(1).ok_or("give the HTTP address, such as 127.0.0.1:8001")?;
     let listener = TcpListener::bind(address).await?;
-    let cluster = chat::with_rooms(Builder::from_env()?).start().await?;
-    println!("{} at {} serves http://{}", cluster.id(), cluster.address(), listener.local_addr()?);
+    let node = chat::app().open("data").await?;
+    println!("{} at {} serves http://{}", node.id(), node.address(), listener.local_addr()?);
     tokio::select! {
-        served = axum::serve(listener, chat::routes(&cluster)) => Ok(served?),
-        stopped = cluster.run_until_signal() => Ok(stopped?),
+        served = axum::serve(listener, chat::routes(node.clone())) => Ok(served?),
+        stopped = node.run_until_signal() => Ok(stopped?),
     }
 }

@@ -7,15 +7,15 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use clusterluck::durable::{self, Caller, DurableCall};
-use clusterluck::prelude::*;
-use clusterluck::workflow::{self, Workflows};
+use clusterluck::app::prelude::*;
+use clusterluck::durable::DurableCall;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::ledger::{Cart, Customer, CustomerMethods, Order, Product, ProductMethods, Status};
+use crate::ledger::{Cart, CustomerMethods, Order, Product, ProductMethods, Status};
+use crate::shop::{BOOKED, CUSTOMERS, HISTORY, ORDERS, PRODUCTS, SHIPPED};
 
-pub fn routes(store: Caller) -> Router {
+pub fn routes(node: Node) -> Router {
     Router::new()
         .route("/orders/{id}", get(show).put(place))
         .route("/orders/{id}/shipped", post(ship))
@@ -23,77 +23,73 @@ pub fn routes(store: Caller) -> Router {
         .route("/products/{name}", get(product).post(restock))
         .route("/customers/{name}", get(balance).post(top_up))
         .route("/customers/{name}/history", get(history))
-        .with_state(store)
-}
-
-pub fn orders(store: &Caller) -> Workflows<Cart, Status> {
-    Workflows::new(store, "orders")
+        .with_state(node)
 }
 
 // ANCHOR: place
 /// A run starts once for its key, so the browser may repeat this request on any node.
-async fn place(State(store): State<Caller>, Path(id): Path<String>, Json(cart): Json<Cart>) -> Reply<Order> {
+async fn place(State(node): State<Node>, Path(id): Path<String>, Json(cart): Json<Cart>) -> Reply<Order> {
     check_cart(&cart)?;
     // The order's register outlives its run, which is deleted after 30 days.
-    match read(&store, &id).await? {
+    match read(&node, &id).await? {
         Some(order) if order.cart != cart => return Err(workflow::Error::InputDiffers.into()),
         Some(_) => {}
-        None => _ = orders(&store).key(&id).start(&cart).await?,
+        None => _ = node.get(ORDERS).key(&id).start(&cart).await?,
     }
-    wait_for(&store, &id, |status| status != Status::Paying).await
+    wait_for(&node, &id, |status| status != Status::Paying).await
 }
 // ANCHOR_END: place
 
 /// The warehouse learns from the answer whether the order was refunded first.
-async fn ship(State(store): State<Caller>, Path(id): Path<String>) -> Reply<Order> {
-    match orders(&store).key(&id).signal("shipped", &()).await {
+async fn ship(State(node): State<Node>, Path(id): Path<String>) -> Reply<Order> {
+    match node.get(ORDERS).key(&id).send(SHIPPED, &()).await {
         Ok(()) | Err(workflow::Error::Ended(workflow::Status::Completed)) => {}
         Err(error) => return Err(error.into()),
     }
-    wait_for(&store, &id, |status| !matches!(status, Status::Paying | Status::Waiting)).await
+    wait_for(&node, &id, |status| !matches!(status, Status::Paying | Status::Waiting)).await
 }
 
-async fn show(State(store): State<Caller>, Path(id): Path<String>) -> Reply<Order> {
-    read(&store, &id).await?.map(Json).ok_or_else(|| workflow::Error::NotFound.into())
+async fn show(State(node): State<Node>, Path(id): Path<String>) -> Reply<Order> {
+    read(&node, &id).await?.map(Json).ok_or_else(|| workflow::Error::NotFound.into())
 }
 
-async fn waiting(State(store): State<Caller>, Query(page): Query<Page>) -> Reply<Value> {
-    page.of(orders(&store).labelled("waiting"), |id| json!(id)).await
+async fn waiting(State(node): State<Node>, Query(page): Query<Page>) -> Reply<Value> {
+    page.of(node.get(ORDERS).labelled("waiting"), |id| json!(id)).await
 }
 
-async fn product(State(store): State<Caller>, Path(name): Path<String>) -> Reply<Product> {
-    Ok(Json(store.kind::<Product>("products").key(name).show().await?))
+async fn product(State(node): State<Node>, Path(name): Path<String>) -> Reply<Product> {
+    Ok(Json(node.get(PRODUCTS).key(name).show().await?))
 }
 
 async fn restock(
-    State(store): State<Caller>,
+    State(node): State<Node>,
     Path(name): Path<String>,
     headers: HeaderMap,
     Json(Supply { count, cents }): Json<Supply>,
 ) -> Result<(), Rejection> {
-    let product = store.kind::<Product>("products").key(name);
+    let product = node.get(PRODUCTS).key(name);
     once(product.restock(count.into(), Some(cents.into())), &headers).await
 }
 
-async fn balance(State(store): State<Caller>, Path(name): Path<String>) -> Reply<u64> {
-    Ok(Json(store.kind::<Customer>("customers").key(name).balance().await?))
+async fn balance(State(node): State<Node>, Path(name): Path<String>) -> Reply<u64> {
+    Ok(Json(node.get(CUSTOMERS).key(name).balance().await?))
 }
 
 async fn top_up(
-    State(store): State<Caller>,
+    State(node): State<Node>,
     Path(name): Path<String>,
     headers: HeaderMap,
     Json(cents): Json<u32>,
 ) -> Result<(), Rejection> {
-    once(store.kind::<Customer>("customers").key(name).top_up(cents.into()), &headers).await
+    once(node.get(CUSTOMERS).key(name).top_up(cents.into()), &headers).await
 }
 
 async fn history(
-    State(store): State<Caller>,
+    State(node): State<Node>,
     Path(name): Path<String>,
     Query(page): Query<Page>,
 ) -> Reply<Value> {
-    let rows = store.kind::<Customer>("customers").rows::<u64, (String, u64, SystemTime)>(&name, "history");
+    let rows = node.get(HISTORY).rows(&name);
     page.of(rows.rev(), |(order, cents, time)| {
         let seconds = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
         json!({"order": order, "cents": cents, "time": seconds})
@@ -101,15 +97,15 @@ async fn history(
     .await
 }
 
-async fn read(store: &Caller, id: &str) -> Result<Option<Order>, durable::Error> {
-    Ok(store.registers("orders").get(id).await?.into_value())
+async fn read(node: &Node, id: &str) -> Result<Option<Order>, durable::Error> {
+    Ok(node.get(BOOKED).get(id).await?.into_value())
 }
 
-async fn wait_for(store: &Caller, id: &str, is_awaited: fn(Status) -> bool) -> Reply<Order> {
+async fn wait_for(node: &Node, id: &str, is_awaited: fn(Status) -> bool) -> Reply<Order> {
     let awaited = async {
-        let mut changes = store.registers::<Order>("orders").watch(id).await?;
+        let mut changes = node.get(BOOKED).watch(id).await?;
         loop {
-            match read(store, id).await? {
+            match read(node, id).await? {
                 Some(order) if is_awaited(order.status) => return Ok(Json(order)),
                 _ => changes.next().await?,
             };

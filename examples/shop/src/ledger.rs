@@ -1,7 +1,10 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use clusterluck::{durable::Log, host, prelude::*};
+use clusterluck::app::prelude::*;
+use clusterluck::host;
+
+use crate::shop::{BOOKED, CHANGES};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize, Wire)]
 pub struct Product {
@@ -15,6 +18,7 @@ impl Product {
         (self.stock, self.cents) = (self.stock + count, cents.unwrap_or(self.cents));
     }
 
+    /// An `Err` undoes the turn, so the stock stays.
     pub async fn take(&mut self, count: u64, cents: u64) -> Result<(), Status> {
         self.stock = self.stock.checked_sub(count).ok_or(Status::SoldOut)?;
         if cents == self.cents { Ok(()) } else { Err(Status::Repriced) }
@@ -28,8 +32,11 @@ impl Product {
 #[derive(Default, Serialize, Deserialize, Wire)]
 pub struct Customer {
     cents: u64,
-    history: Log<(String, u64, SystemTime)>,
+    pub history: Log<Purchase>,
 }
+
+/// An order's id, its price in cents, and its time.
+pub type Purchase = (String, u64, SystemTime);
 
 #[clusterluck::server]
 impl Customer {
@@ -49,8 +56,8 @@ impl Customer {
         } else if order.status == Status::Refunding {
             self.cents += order.cents;
         }
-        cx.set_register("orders", &id, &order);
-        cx.emit("changes", &(id, order.status));
+        BOOKED.set(cx, &id, &order);
+        CHANGES.emit(cx, &(id, order.status));
         Ok(())
     }
 }

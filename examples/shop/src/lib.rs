@@ -1,4 +1,4 @@
-//! A shop behind axum. Its logic is in `ledger` (the data), `order` (the workflow) and `shop` (their start).
+//! A shop behind axum. Its logic is in `ledger` (the data), `order` (the workflow) and `shop` (their declaration).
 #![expect(missing_docs, missing_debug_implementations, reason = "it is public only for its tests")]
 
 pub mod http;
@@ -8,20 +8,18 @@ pub mod outside;
 pub mod provider;
 pub mod shop;
 
-use clusterluck::Builder;
 use clusterluck::workflow::{Failure, Workflow};
 use tokio::net::TcpListener;
 
 use crate::ledger::{Cart, Status};
 use crate::outside::Outside;
 use crate::provider::Provider;
-use crate::shop::Shop;
 
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// The program. Its workflow is a parameter, so that tests can deploy another.
 #[tokio::main]
-pub async fn run<F>(arguments: &[String], order: fn(Workflow, Shop, Cart) -> F) -> Result<(), Error>
+pub async fn run<F>(arguments: &[String], order: fn(Workflow, Cart) -> F) -> Result<(), Error>
 where
     F: Future<Output = Result<Status, Failure>> + Send + 'static,
 {
@@ -33,12 +31,11 @@ where
         [mode, address, provider] if mode == "node" => {
             // ANCHOR: serve
             let listener = TcpListener::bind(address).await?;
-            let cluster = Builder::from_env()?.start().await?;
-            let store = cluster.durable().founder("n1").shards(4).open().await?;
-            shop::spawn(&store, Outside::http(format!("http://{provider}")), order)?;
+            let outside = Outside::http(format!("http://{provider}"));
+            let node = shop::app(outside, order).shards(4).open("data").await?;
             tokio::select! {
-                served = axum::serve(listener, http::routes(cluster.durable().caller())) => Ok(served?),
-                stopped = cluster.run_until_signal() => Ok(stopped?),
+                served = axum::serve(listener, http::routes(node.clone())) => Ok(served?),
+                stopped = node.run_until_signal() => Ok(stopped?),
             }
             // ANCHOR_END: serve
         }

@@ -3,11 +3,14 @@ use std::time::Duration;
 use clusterluck::workflow::{Failure, Workflow};
 
 use crate::ledger::{Cart, CustomerMethods, Order, ProductMethods, Status};
-use crate::shop::Shop;
+use crate::outside::Outside;
+use crate::shop::{CUSTOMERS, PRODUCTS, SHIPPED};
 
-pub async fn order(wf: Workflow, shop: Shop, cart: Cart) -> Result<Status, Failure> {
-    let (id, customer) = (wf.key(), shop.customers.key(&cart.customer));
-    let lines = || cart.lines.iter().map(|(name, &count)| (shop.products.key(name), count));
+pub async fn order(wf: Workflow, cart: Cart) -> Result<Status, Failure> {
+    let id = wf.key();
+    let outside = wf.resource::<Outside>();
+    let customer = wf.get(CUSTOMERS).key(&cart.customer);
+    let lines = || cart.lines.iter().map(|(name, &count)| (wf.get(PRODUCTS).key(name), count));
     let shows = Vec::from_iter(lines().map(|(item, _)| item.show()));
     let prices = wf.atomically("prices", shows).uncancellable().await??;
     let cents = prices.iter().zip(cart.lines.values()).map(|(price, count)| price.cents * count).sum();
@@ -20,12 +23,12 @@ pub async fn order(wf: Workflow, shop: Shop, cart: Cart) -> Result<Status, Failu
     }
     let fulfil = async {
         clusterluck::host::select! {
-            charged = shop.outside.step(&wf, "charge", (id, &cart.customer, cents)) => charged?,
+            charged = outside.step(&wf, "charge", (id, &cart.customer, cents)) => charged?,
             expired = wf.sleep("payment deadline", HOUR) => return expired.map(|()| Status::Refunding),
         }
         wf.call("paid", book(Status::Waiting)).await.map(|_| wf.set_label("waiting"))?;
         clusterluck::host::select! {
-            shipped = wf.signal("shipped") => shipped.map(|()| Status::Shipped),
+            shipped = wf.receive(SHIPPED) => shipped.map(|()| Status::Shipped),
             expired = wf.sleep("warehouse deadline", 24 * HOUR) => expired.map(|()| Status::Refunding),
         }
     };
@@ -35,11 +38,11 @@ pub async fn order(wf: Workflow, shop: Shop, cart: Cart) -> Result<Status, Failu
     let returns = lines().filter(|_| status == Status::Refunding).map(|(item, n)| item.restock(n, None));
     let _ = wf.atomically("close", (Vec::from_iter(returns), book(status))).uncancellable().await??;
     if status == Status::Refunding {
-        shop.outside.step(&wf, "refund", (id, cents)).uncancellable().await?;
+        outside.step(&wf, "refund", (id, cents)).uncancellable().await?;
         status = Status::Refunded;
         let _ = wf.call("refunded", book(status)).uncancellable().await?;
     }
-    shop.outside.step(&wf, "email", (id, &cart.customer, status)).uncancellable().await?;
+    outside.step(&wf, "email", (id, &cart.customer, status)).uncancellable().await?;
     Ok(status)
 }
 

@@ -1,26 +1,31 @@
-use clusterluck::durable::{Durable, Store, Stream};
-use clusterluck::workflow::{Failure, Kind, Workflow, Workflows};
+//! All that the shop stores, with its names and types.
 
-use crate::ledger::{Cart, Customer, Product, Status};
-use crate::{Error, outside::Outside};
+use clusterluck::app::prelude::*;
 
-#[derive(Clone)]
-pub struct Shop {
-    pub products: Durable<Product>,
-    pub customers: Durable<Customer>,
-    pub outside: Outside,
-}
+use crate::ledger::{Cart, Customer, Order, Product, Purchase, Status};
+use crate::outside::Outside;
 
-pub fn spawn<F>(store: &Store, outside: Outside, order: fn(Workflow, Shop, Cart) -> F) -> Result<(), Error>
+pub const PRODUCTS: Server<Product> = Server::named("products");
+pub const CUSTOMERS: Server<Customer> = Server::named("customers");
+pub const HISTORY: Field<Log<Purchase>> = CUSTOMERS.field("history", |customer| &customer.history);
+pub const BOOKED: Register<Order> = Register::named("orders");
+pub const CHANGES: EventStream<(String, Status)> = EventStream::named("changes");
+pub const ORDERS: Flow<Cart, Status> = Flow::named("orders");
+pub const SHIPPED: Signal<()> = Signal::named("shipped");
+
+/// The workflow is a parameter, so that tests can deploy another.
+pub fn app<F>(outside: Outside, order: fn(Workflow, Cart) -> F) -> App
 where
     F: Future<Output = Result<Status, Failure>> + Send + 'static,
 {
     let target = outside.clone();
-    store.stream("changes", Stream::new().consumer("export", move |batch| target.clone().export(batch)))?;
-    let products = store.spawn("products", |_: &str| Product::default())?;
-    let customers = store.spawn("customers", |_: &str| Customer::default())?;
-    let shop = Shop { products, customers, outside };
-    let kind = Kind::new(move |wf, cart| order(wf, shop.clone(), cart)).signal::<()>("shipped");
-    Workflows::spawn(store, "orders", kind)?;
-    Ok(())
+    let export = durable::Stream::new().consumer("export", move |batch| target.clone().export(batch));
+    App::new()
+        .resource(outside)
+        .server(PRODUCTS)
+        .server(CUSTOMERS)
+        .register(BOOKED)
+        .stream_with(CHANGES, export)
+        .workflow(ORDERS, order)
+        .signal(ORDERS, SHIPPED)
 }

@@ -2,18 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::SystemTime;
 
-use clusterluck::durable::Store;
-use clusterluck::prelude::*;
+use clusterluck::app::prelude::*;
 use clusterluck::sim::{self, Fault, Faults, SECOND, World};
-use clusterluck::workflow::{self, Failure, Workflow};
-use shop::http::orders;
-use shop::ledger::{Cart, Customer, CustomerMethods, Order, Product, ProductMethods, Status};
+use shop::ledger::{Cart, CustomerMethods, Order, ProductMethods, Status};
 use shop::order::order;
 use shop::outside::{Outside, Post};
 use shop::provider::Provider;
-use shop::shop::Shop;
+use shop::shop::{BOOKED, CUSTOMERS, HISTORY, ORDERS, PRODUCTS, SHIPPED};
 
 #[test]
 fn money_and_stock_are_conserved_through_faults_and_a_deploy() {
@@ -24,7 +20,7 @@ fn money_and_stock_are_conserved_through_faults_and_a_deploy() {
         nodes.on("n1", supply).await??;
         provider.books().down.insert("export");
 
-        nodes.each(|store| async move { buy(&store).await }); // every node places every order
+        nodes.each(|node| async move { buy(&node).await }); // every node places every order
         let faults = [Fault::Crash, Fault::Kill, Fault::Partition, Fault::Pause, Fault::Reset];
         world.nemesis(Faults::only(faults), 8 * SECOND).await;
         nodes.deploy(move |node| start(node, new.clone(), notifying_order)).await?;
@@ -32,13 +28,13 @@ fn money_and_stock_are_conserved_through_faults_and_a_deploy() {
         provider.books().down.clear();
         world.run_for(30 * SECOND).await;
         let (audited, books) = (world.clone(), provider.clone());
-        nodes.on("n2", |store| audit(store, books, audited, false)).await??;
+        nodes.on("n2", |node| audit(node, books, audited, false)).await??;
 
-        nodes.on("n3", |store| async move { cancel(&store).await }).await??;
+        nodes.on("n3", |node| async move { cancel(&node).await }).await??;
         ["n1", "n2", "n3"].iter().for_each(|node| world.set_clock_ahead(node, 86_400 * SECOND));
         world.run_for(30 * SECOND).await;
         let audited = world.clone();
-        nodes.on("n2", |store| audit(store, provider, audited, true)).await?
+        nodes.on("n2", |node| audit(node, provider, audited, true)).await?
     });
 }
 
@@ -48,7 +44,7 @@ fn an_order_is_decided_at_the_current_price_whenever_a_new_price_or_a_cancellati
         let nodes = world.start(1, |node| start(node, Provider::default(), order)).await?;
         nodes.on("n1", supply).await??;
         for delay_ms in 0..16 {
-            let Order { status, cents, .. } = nodes.on("n1", move |store| race(store, delay_ms)).await??;
+            let Order { status, cents, .. } = nodes.on("n1", move |node| race(node, delay_ms)).await??;
             world.sometimes(status == Status::Repriced, "the price changes before the checkout");
             assert!(
                 cents == 100 || matches!(status, Status::SoldOut | Status::Repriced),
@@ -59,35 +55,45 @@ fn an_order_is_decided_at_the_current_price_whenever_a_new_price_or_a_cancellati
     });
 }
 
+#[test]
+fn a_direct_take_at_an_old_price_leaves_the_stock() {
+    sim::run(0..1, |world| async move {
+        let nodes = world.start(1, |node| start(node, Provider::default(), order)).await?;
+        nodes.on("n1", supply).await??;
+        let take = |node: Arc<Node>| async move {
+            let tea = node.get(PRODUCTS).key("tea");
+            assert_eq!(tea.take(2, 99).await?, Err(Status::Repriced));
+            assert_eq!(tea.show().await?.stock, 20);
+            Ok(())
+        };
+        nodes.on("n1", take).await?
+    });
+}
+
 /// Orders a new product, which is stocked a moment later. Every other order is then cancelled.
-async fn race(store: Arc<Store>, delay_ms: u32) -> sim::Result<Order> {
+async fn race(node: Arc<Node>, delay_ms: u32) -> sim::Result<Order> {
     let id = format!("new{delay_ms}");
-    let run = orders(&store).key(&id);
+    let run = node.get(ORDERS).key(&id);
     run.start(&Cart { customer: "ada".into(), lines: [(id.clone(), 1)].into() }).await?;
     tokio::time::sleep(delay_ms / 2 * SECOND / 1_000).await;
-    store.kind::<Product>("products").key(&id).restock(1, Some(100)).await?;
+    node.get(PRODUCTS).key(&id).restock(1, Some(100)).await?;
     if delay_ms % 2 == 1 {
         let _it_may_have_ended = run.cancel().await;
     }
     tokio::time::sleep(SECOND).await;
-    Ok(store.registers("orders").get(&id).await?.into_value().ok_or("the order has no status")?)
+    Ok(node.get(BOOKED).get(&id).await?.into_value().ok_or("the order has no status")?)
 }
 
 /// The second build. Its new step comes before those that the orders in flight have recorded.
-async fn notifying_order(wf: Workflow, shop: Shop, cart: Cart) -> Result<Status, Failure> {
-    let _ = shop.outside.step(&wf, "notify", [wf.key()]).uncancellable().await;
-    order(wf, shop, cart).await
+async fn notifying_order(wf: Workflow, cart: Cart) -> Result<Status, Failure> {
+    let _ = wf.resource::<Outside>().step(&wf, "notify", [wf.key()]).uncancellable().await;
+    order(wf, cart).await
 }
 
-async fn start<F>(
-    node: Builder,
-    provider: Provider,
-    order: fn(Workflow, Shop, Cart) -> F,
-) -> sim::Result<Store>
+async fn start<F>(node: Builder, provider: Provider, order: fn(Workflow, Cart) -> F) -> sim::Result<Node>
 where
     F: Future<Output = Result<Status, Failure>> + Send + 'static,
 {
-    let store = node.start().await?.durable().founder("n1").shards(2).open().await?;
     let outside = Outside(Arc::new(move |Post { path, idempotency_key, body }| {
         let status = provider.handle(path, &idempotency_key, body);
         Box::pin(async move {
@@ -95,16 +101,15 @@ where
             Ok(status)
         })
     }));
-    shop::shop::spawn(&store, outside, order)?;
-    Ok(store)
+    Ok(shop::shop::app(outside, order).shards(2).start(node).await?)
 }
 
-async fn supply(store: Arc<Store>) -> sim::Result {
+async fn supply(node: Arc<Node>) -> sim::Result {
     for (name, count) in STOCK {
-        store.kind::<Product>("products").key(name).restock(count, Some(100)).timeout(30 * SECOND).await?;
+        node.get(PRODUCTS).key(name).restock(count, Some(100)).timeout(30 * SECOND).await?;
     }
     for (name, cents) in WALLETS {
-        store.kind::<Customer>("customers").key(name).top_up(cents).timeout(30 * SECOND).await?;
+        node.get(CUSTOMERS).key(name).top_up(cents).timeout(30 * SECOND).await?;
     }
     Ok(())
 }
@@ -114,32 +119,32 @@ fn ids() -> impl Iterator<Item = usize> {
     [13, 99].into_iter().chain(20..32)
 }
 
-async fn buy(store: &Store) {
+async fn buy(node: &Node) {
     for id in ids() {
         let lines = BTreeMap::from([("tea".to_owned(), 1), (STOCK[1 + id % 2].0.to_owned(), 2)]);
         let (run, cart) =
-            (orders(store).key(id.to_string()), Cart { customer: WALLETS[id % 3].0.into(), lines });
+            (node.get(ORDERS).key(id.to_string()), Cart { customer: WALLETS[id % 3].0.into(), lines });
         while run.start(&cart).await.is_err() {}
-        while id % 4 == 0 && matches!(run.signal("shipped", &()).await, Err(workflow::Error::Store(_))) {}
+        while id % 4 == 0 && matches!(run.send(SHIPPED, &()).await, Err(workflow::Error::Store(_))) {}
         tokio::time::sleep(SECOND / 2).await;
     }
 }
 
-async fn cancel(store: &Store) -> sim::Result {
-    let waiting = orders(store).labelled("waiting").take(1).await?;
-    let run = orders(store).key(&waiting.first().ok_or("no order waits")?.1);
+async fn cancel(node: &Node) -> sim::Result {
+    let waiting = node.get(ORDERS).labelled("waiting").take(1).await?;
+    let run = node.get(ORDERS).key(&waiting.first().ok_or("no order waits")?.1);
     assert!(run.cancel().await?);
     assert_eq!(run.result().await?, Status::Refunded);
     Ok(())
 }
 
-async fn audit(store: Arc<Store>, provider: Provider, world: World, is_over: bool) -> sim::Result {
+async fn audit(node: Arc<Node>, provider: Provider, world: World, is_over: bool) -> sim::Result {
     let books = provider.books().clone();
     let mut left: BTreeMap<String, u64> =
         STOCK.iter().chain(&WALLETS).map(|(name, amount)| ((*name).to_owned(), *amount)).collect();
     let (mut waiting, mut accepted) = (Vec::new(), Vec::new());
     for id in ids().map(|id| id.to_string()) {
-        let read = store.registers::<Order>("orders").get(&id).await?;
+        let read = node.get(BOOKED).get(&id).await?;
         let Order { status, cents, cart } = read.into_value().ok_or("an order is missing")?;
         let mut executed = books.orders.get(&id).cloned().unwrap_or_default();
         world.sometimes(
@@ -162,17 +167,17 @@ async fn audit(store: Arc<Store>, provider: Provider, world: World, is_over: boo
         }
     }
     world.sometimes(books.repeated > 0, "the provider gets a request again");
-    let (customers, mut histories) = (store.kind::<Customer>("customers"), Vec::new());
+    let (customers, mut histories) = (node.get(CUSTOMERS), Vec::new());
     for (name, _) in STOCK {
-        assert_eq!(store.kind::<Product>("products").key(name).show().await?.stock, left[name], "{name}");
+        assert_eq!(node.get(PRODUCTS).key(name).show().await?.stock, left[name], "{name}");
     }
     for (name, _) in WALLETS {
         assert_eq!(customers.key(name).balance().await?, left[name], "{name}");
-        let history = customers.rows::<u64, (String, u64, SystemTime)>(name, "history").take(99).await?;
+        let history = node.get(HISTORY).rows(name).take(99).await?;
         histories.extend(history.into_iter().map(|(_, (id, ..))| id));
     }
     let mut listed =
-        Vec::from_iter(orders(&store).labelled("waiting").take(99).await?.into_iter().map(|row| row.1));
+        Vec::from_iter(node.get(ORDERS).labelled("waiting").take(99).await?.into_iter().map(|row| row.1));
     [&mut waiting, &mut listed, &mut accepted, &mut histories].into_iter().for_each(|ids| ids.sort());
     assert_eq!((listed, histories), (waiting, accepted));
     Ok(())

@@ -18,15 +18,15 @@ pub(super) fn run(
     seed: u32,
     seeds: Option<u64>,
 ) -> Result<Verdict> {
-    cargo::run(&mut example(root, "build"))?;
+    cargo::run(&mut program(root, "build"))?;
     let (stopwatch, used_before) = (Stopwatch::start(), processor_seconds());
     let first = u64::from(seed);
     let end = seeds.map_or(u64::MAX, |seeds| first.saturating_add(seeds));
     let (mut next, mut failed_rounds) = (first, 0);
-    // A failure does not end the run, so that a frequent fault cannot hide a rare one. The example lists the seeds.
+    // A failure does not end the run, so that a frequent fault cannot hide a rare one. The program lists the seeds.
     while next < end && stopwatch.passed() < limit {
         let count = SEEDS_A_ROUND.min(end - next);
-        let mut round = example(root, "run");
+        let mut round = program(root, "run");
         round.args(["--", "--story", story, "--seed", &next.to_string(), "--seeds", &count.to_string()]);
         round.args((next - first < SEEDS_RUN_TWICE).then_some("--twice"));
         failed_rounds += u32::from(cargo::run(&mut round).is_err());
@@ -38,27 +38,17 @@ pub(super) fn run(
         said += &format!(", {:.1} min of processor time", (after - before) / 60.0);
     }
     Ok(match seeds {
-        _ if failed_rounds > 0 => {
-            Verdict::Failed(format!("{said}; {failed_rounds} rounds list failing seeds above"))
-        }
+        _ if failed_rounds > 0 => Verdict::Failed(format!(
+            "{said}; {failed_rounds} rounds list failing seeds or unreached branches above"
+        )),
         Some(seeds) if next < end => Verdict::Failed(format!("{said}, of {seeds} asked for")),
         _ => Verdict::Passed(said),
     })
 }
 
-fn example(root: &Path, verb: &str) -> Command {
+fn program(root: &Path, verb: &str) -> Command {
     let mut command = cargo(root);
-    command.args([
-        verb,
-        "--profile",
-        "deep",
-        "--package",
-        "clusterluck",
-        "--features",
-        "locks,sim,table,workflow",
-        "--example",
-        "world",
-    ]);
+    command.args([verb, "--profile", "deep", "--package", "clusterluck-stories"]);
     command
 }
 

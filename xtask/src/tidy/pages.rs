@@ -9,7 +9,7 @@ pub(super) fn check(repo: &Repo) -> Vec<Breach> {
     let mut breaches = Vec::new();
     for file in repo.files.iter().filter(|file| file.path.ends_with(".md")) {
         for (line, target) in markdown::links(&file.text) {
-            if let Some(fault) = fault(repo, file, target) {
+            if let Some(fault) = fault(repo, file, &target) {
                 breaches.push(file.breach(line, format!("`{target}` {fault}")));
             }
         }
@@ -117,12 +117,7 @@ fn resolve(file: &str, target: &str) -> Option<String> {
 
 /// The headings of a page, as links name them.
 fn headings(text: &str) -> impl Iterator<Item = String> {
-    let mut fences = markdown::Fences::default();
-    let headings = text.lines().filter(move |line| {
-        let was_open = fences.is_open();
-        fences.opens(line).is_none() && !was_open && line.starts_with('#')
-    });
-    headings.map(|heading| {
+    markdown::headings(text).map(|heading| {
         let title = heading.trim_start_matches('#').trim().to_lowercase();
         let kept = title.chars().filter(|letter| letter.is_alphanumeric() || " -_".contains(*letter));
         kept.map(|letter| if letter == ' ' { '-' } else { letter }).collect()

@@ -254,6 +254,10 @@ impl Start {
             // After a restart, it must have the same role as before.
             builder = builder.rejoin(true);
         }
+        #[expect(
+            deprecated,
+            reason = "an app fails its start if the store does not open, and this node retries"
+        )]
         if self.demo_accounts {
             builder = builder.durable_kind(account::KIND, |_: &str| Account::default());
         }
@@ -269,7 +273,7 @@ impl Start {
             cluster.open_durable_or_retry(founder.as_str()).await.context("--durable")?;
         }
         if self.demo_orders {
-            crate::order::spawn(&cluster.durable().open().await?, self.id.as_str())?;
+            crate::order::spawn(&cluster.durable().open_late().await?, self.id.as_str())?;
         }
         for (name, copies) in self.tables.iter().flatten() {
             cluster.open_table_or_retry::<Json>(name, *copies).await.context("--table")?;

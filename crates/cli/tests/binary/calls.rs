@@ -1,9 +1,8 @@
 //! `call`, `cast` and `servers <name>`, to a program's own gen_servers.
 
 use clusterluck::Cluster;
-use clusterluck::genserver::{
-    Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Request, Routes, Wire,
-};
+use clusterluck::Wire;
+use clusterluck::genserver::{Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Routes};
 use clusterluck::netkernel::Cookie;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -12,43 +11,24 @@ use crate::schemas::assert_valid;
 use crate::support::{Place, Run, finished, piped};
 
 /// Answers a text, so many times over.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
+#[wire(reply = String)]
 struct Repeat {
     text: String,
     times: usize,
 }
-impl Request for Repeat {
-    type Reply = String;
-}
-impl Wire for Repeat {
-    const TAG: &'static str = "repeat";
-}
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
+#[wire(version = 2, reply = Result<u128, u128>)]
 struct Withdraw(u128);
-impl Request for Withdraw {
-    type Reply = Result<u128, u128>;
-}
-impl Wire for Withdraw {
-    const TAG: &'static str = "withdraw";
-    const VERSION: u16 = 2;
-}
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
 struct Deposit(u128);
-impl Wire for Deposit {
-    const TAG: &'static str = "deposit";
-}
 
 /// Is never answered.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
+#[wire(reply = ())]
 struct Wait;
-impl Request for Wait {
-    type Reply = ();
-}
-impl Wire for Wait {
-    const TAG: &'static str = "wait";
-}
 
 #[derive(Default)]
 struct Account {

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use clusterluck::Cluster;
-use clusterluck::genserver::{Cx, GenServer, HandleCast, Outcome, Routes, Wire};
+use clusterluck::Wire;
+use clusterluck::genserver::{Cx, GenServer, HandleCast, Outcome, Routes};
 use clusterluck::netkernel::Cookie;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
@@ -179,12 +180,8 @@ async fn a_member_that_came_back_in_another_ring_is_found() {
 /// Handles its first message for ever.
 struct Stuck;
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, Wire)]
 struct Order;
-
-impl Wire for Order {
-    const TAG: &'static str = "order";
-}
 
 impl GenServer for Stuck {
     fn routes(routes: &mut Routes<Self>) {

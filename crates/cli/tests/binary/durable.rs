@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use clusterluck::Wire;
 use clusterluck::durable::{DurableAddr, DurableCx, Error, Kind, Registers, Retry};
-use clusterluck::genserver::{
-    Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Request, Routes, Wire,
-};
+use clusterluck::genserver::{Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Routes};
 use clusterluck::{Client, Cluster};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
@@ -147,25 +146,14 @@ async fn a_backup_restores_into_a_new_node_and_a_damaged_one_does_not() {
     assert_eq!(in_time(read(&new, "answer")).await, Some(42));
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
 struct Alarm {
     rings: u64,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
+#[wire(reply = u64)]
 struct Ring;
-
-impl Wire for Alarm {
-    const TAG: &'static str = "alarm";
-}
-
-impl Wire for Ring {
-    const TAG: &'static str = "ring";
-}
-
-impl Request for Ring {
-    type Reply = u64;
-}
 
 impl GenServer for Alarm {
     fn routes(routes: &mut Routes<Self>) {

@@ -9,12 +9,8 @@ use crate::schemas::assert_valid;
 use crate::support::{Place, eventually, in_time};
 use crate::ui::Page;
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
 pub(crate) struct Cart(pub(crate) u64);
-
-impl Wire for Cart {
-    const TAG: &'static str = "cart";
-}
 
 impl GenServer for Cart {
     fn routes(routes: &mut Routes<Self>) {
@@ -22,12 +18,8 @@ impl GenServer for Cart {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
 pub(crate) struct Touch;
-
-impl Wire for Touch {
-    const TAG: &'static str = "touch";
-}
 
 impl HandleCast<Touch> for Cart {
     async fn cast(&mut self, _: Touch, _cx: &mut Cx<Self>) -> Outcome {
@@ -36,16 +28,9 @@ impl HandleCast<Touch> for Cart {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
+#[wire(reply = u64)]
 pub(crate) struct Add(pub(crate) u64);
-
-impl Wire for Add {
-    const TAG: &'static str = "add";
-}
-
-impl Request for Add {
-    type Reply = u64;
-}
 
 impl HandleCall<Add> for Cart {
     async fn call(&mut self, Add(items): Add, reply: ReplyTo<u64>, _cx: &mut Cx<Self>) -> Outcome {

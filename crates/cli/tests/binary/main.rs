@@ -1,5 +1,5 @@
 //! The built binary against real nodes on real sockets.
-
+#![expect(deprecated, reason = "the released ways to open the store stay tested")]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod application;

@@ -14,7 +14,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use clusterluck::genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, Wire};
+use clusterluck::Wire;
+use clusterluck::genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Routes};
 use clusterluck::keyed::Event;
 use clusterluck::lock::{Locks, ReleaseError};
 use clusterluck::{Builder, Cluster};
@@ -416,23 +417,12 @@ impl Load {
     }
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, Wire)]
 struct Counter(u64);
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
+#[wire(reply = u64)]
 struct Add;
-
-impl Wire for Counter {
-    const TAG: &'static str = "counter";
-}
-
-impl Wire for Add {
-    const TAG: &'static str = "add";
-}
-
-impl Request for Add {
-    type Reply = u64;
-}
 
 impl GenServer for Counter {
     fn routes(routes: &mut Routes<Self>) {

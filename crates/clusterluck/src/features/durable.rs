@@ -50,7 +50,14 @@ impl OpenDurable {
     /// # Errors
     ///
     /// [`OpenError`]. The node does not retry by itself: call this again, or exit.
+    #[deprecated(since = "0.1.4", note = "declare the service with `clusterluck::app::App`")]
     pub async fn open(self) -> Result<Store, OpenError> {
+        self.open_late().await
+    }
+
+    /// For the command line and the Python package, which learn of a store after their node has started.
+    #[doc(hidden)]
+    pub async fn open_late(self) -> Result<Store, OpenError> {
         self.layer.service.open(self.settings).await
     }
 
@@ -64,21 +71,7 @@ impl OpenDurable {
 impl Cluster {
     /// The store of durable servers and registers. It needs the feature `durable` and a [data directory](crate::Builder::data_dir).
     ///
-    /// ```
-    /// # use clusterluck::{Cluster, netkernel::Cookie};
-    /// # #[tokio::main]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let data_dir = tempfile::tempdir()?;
-    /// let cluster = Cluster::builder("ash").cookie(Cookie::generate()?).data_dir(data_dir.path()).start().await?;
-    /// let store = cluster.durable().founder("ash").open().await?;
-    /// # store.ready(std::time::Duration::from_secs(60)).await?;
-    ///
-    /// let flags = store.registers::<String>("flags");
-    /// let read = flags.get("mode").await?;
-    /// flags.set("mode", "strict".into()).if_version(read.version()).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
+    /// An [`App`](crate::app::App) opens it. A member that keeps no replicas calls it through [`OpenDurable::caller`].
     pub fn durable(&self) -> OpenDurable {
         let layer = Arc::clone(&self.layers().durable);
         OpenDurable { settings: layer.settings(), layer }

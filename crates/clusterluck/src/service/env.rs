@@ -156,7 +156,9 @@ impl Env {
         #[cfg(feature = "tls")]
         let builder = self.apply(builder, "TLS", parse::<String>, Builder::tls)?;
         #[cfg(feature = "durable")]
-        let builder = self.apply(builder, "DURABLE", parse::<NodeId>, Builder::durable)?;
+        let builder = self.apply(builder, "DURABLE", parse::<NodeId>, |builder, founder| {
+            builder.open_store(founder, |open| open)
+        })?;
         #[cfg(feature = "durable")]
         let builder =
             self.apply(builder, "HOLD_STORE_VERSION", variable::boolean, Builder::hold_store_version)?;
@@ -256,3 +258,29 @@ fn table(text: &str) -> Result<(String, usize), String> {
 const PREFIX: &str = "CLUSTERLUCK_";
 /// Where the command line looks for a node.
 const LISTEN: &str = "127.0.0.1:7022";
+
+#[cfg(test)]
+#[cfg(feature = "durable")]
+mod tests {
+    use netkernel::Cookie;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_node_without_settings_takes_a_free_port_when_its_own_is_taken() {
+        let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let taken = taken.local_addr().unwrap();
+        let start = async |variable: Option<(&str, &str)>| {
+            let folder = tempfile::tempdir().unwrap();
+            let variable = variable.map(|(name, value)| (name.into(), value.into()));
+            let builder = Builder::in_folder(folder.path(), variable).unwrap();
+            let builder = builder.cookie(Cookie::generate().unwrap()).listen(taken.to_string());
+            builder.start().await.map(|cluster| cluster.address().port())
+        };
+        assert_ne!(start(None).await.unwrap(), taken.port());
+        for variable in [("CLUSTERLUCK_ID", "ash"), ("CLUSTERLUCK_LISTEN", "127.0.0.1:0")] {
+            let error = start(Some(variable)).await.unwrap_err().to_string();
+            assert!(error.contains(&taken.to_string()), "{error}");
+        }
+    }
+}

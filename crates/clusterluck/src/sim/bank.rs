@@ -257,7 +257,7 @@ mod tests {
     fn the_load_finds_the_reply_of_a_failed_turn() {
         let simulation = Simulation::new(|world| async move {
             let service = |builder: crate::Builder| async {
-                let store = builder.start().await?.durable().shards(1).open().await?;
+                let store = builder.start().await?.durable().shards(1).open_late().await?;
                 store.spawn("accounts", |_: &str| Lenient)?;
                 Ok(store)
             };

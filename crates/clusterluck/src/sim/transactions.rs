@@ -1,7 +1,6 @@
 //! Random transactions and plain calls on ledgers, and a checker of strict serializability that also takes your own histories.
 
 mod ledger;
-mod serializable;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +10,7 @@ use genserver::Executed;
 
 pub use self::ledger::Ledger;
 use self::ledger::{Post, Verb};
-pub use self::serializable::{Appends, Observed, StrictlySerializable};
+pub use super::history::{Appends, Observed, StrictlySerializable};
 use super::{Random, Result, SECOND, World};
 
 /// Runs transactions and plain calls on the [`Ledger`]s of a kind, about ten a second, while `goes_on` returns true. It checks
@@ -47,7 +46,7 @@ pub async fn audit(caller: Caller, kind: &str) -> Result {
     let ledgers = Ledgers::new(caller, kind);
     for _ in 0..AUDIT_ROUNDS {
         let read = ledgers.record(&ledgers.read_all()).await.ok_or("the ledgers cannot be read")?;
-        if read.values().map(|ledger| ledger.echoes).sum::<i64>() <= 0 {
+        if on_their_way(&read).all(|count| count <= 0) {
             return Ok(());
         }
         tokio::time::sleep(5 * SECOND).await;
@@ -181,11 +180,21 @@ fn name(ledger: &DurableAddr<Ledger>) -> String {
 
 /// The claim that a consistent view of all ledgers breaks.
 fn broken_sum(all: &BTreeMap<String, Ledger>) -> Option<&'static str> {
-    let sum = |part: fn(&Ledger) -> i64| all.values().map(part).sum::<i64>();
-    if sum(|ledger| ledger.cents) != 0 {
+    if all.values().map(|ledger| ledger.cents).sum::<i64>() != 0 {
         return Some("a read of all ledgers finds the same sum");
     }
-    (sum(|ledger| ledger.echoes) < 0).then_some("only committed messages and reminders arrive, and only once")
+    on_their_way(all)
+        .any(|count| count < 0)
+        .then_some("only committed messages and reminders arrive, and only once")
+}
+
+/// For each message and reminder, how often it was sent less how often it has arrived.
+fn on_their_way(all: &BTreeMap<String, Ledger>) -> impl Iterator<Item = i64> {
+    let mut counts = BTreeMap::<&str, i64>::new();
+    for (echo, count) in all.values().flat_map(|ledger| &ledger.echoes) {
+        *counts.entry(echo).or_default() += count;
+    }
+    counts.into_values()
 }
 
 /// The nemesis sets clocks off by up to a minute, in both directions.
@@ -195,14 +204,27 @@ const AUDIT_ROUNDS: u32 = 30;
 mod tests {
     use super::*;
 
+    fn found(cents: i64, received: [i64; 2]) -> Option<&'static str> {
+        let ledger = |cents, [one, other]: [i64; 2]| Ledger {
+            cents,
+            echoes: [("1/a".into(), one), ("2/a".into(), other)].into(),
+            ids: Vec::new(),
+        };
+        broken_sum(
+            &[("a".into(), ledger(-5, [1, 1])), ("b".into(), ledger(cents, received.map(|count| -count)))]
+                .into(),
+        )
+    }
+
     #[test]
     fn a_read_of_all_ledgers_finds_a_wrong_sum_and_a_stray_message() {
-        let found = |cents, echoes| {
-            let payer = Ledger { cents: -5, echoes: 1, ..Ledger::default() };
-            broken_sum(&[("a".into(), payer), ("b".into(), Ledger { cents, echoes, ids: Vec::new() })].into())
-        };
-        assert_eq!([found(5, 0), found(5, -1)], [None, None]);
-        assert!(found(0, 0).unwrap().contains("same sum"));
-        assert!(found(5, -2).unwrap().contains("only once"));
+        assert_eq!([found(5, [0, 0]), found(5, [1, 1])], [None, None]);
+        assert!(found(0, [0, 0]).unwrap().contains("same sum"));
+        assert!(found(5, [2, 1]).unwrap().contains("only once"));
+    }
+
+    #[test]
+    fn a_doubled_message_does_not_make_up_for_a_lost_one() {
+        assert!(found(5, [2, 0]).unwrap().contains("only once"));
     }
 }

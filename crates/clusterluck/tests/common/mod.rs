@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use clusterluck::genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, Wire};
+use clusterluck::Wire;
+use clusterluck::genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Routes};
 use clusterluck::gossip::View;
 use clusterluck::netkernel::{Cookie, MemoryNetwork};
 use clusterluck::{Builder, Cluster};
@@ -60,16 +61,9 @@ pub(crate) struct Echo {
     node: String,
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, Wire)]
+#[wire(reply = (String, String))]
 pub(crate) struct Say(pub(crate) String);
-
-impl Request for Say {
-    type Reply = (String, String);
-}
-
-impl Wire for Say {
-    const TAG: &'static str = "say";
-}
 
 impl Echo {
     /// One that says it is on this node.

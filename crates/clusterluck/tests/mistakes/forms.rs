@@ -56,14 +56,14 @@ impl Shop {
 }
 
 #[derive(Serialize, Deserialize, Wire)]
-#[serde(crate = "clusterluck::__private::serde")]
+#[serde(crate = "clusterluck::genserver::__private::serde")]
 pub struct Sparse {
     #[serde(skip_serializing_if = "Option::is_none")] //~ the encoding has no field names
     note: Option<u8>,
 }
 
 #[derive(Serialize, Deserialize, Wire)]
-#[serde(crate = "clusterluck::__private::serde", untagged)] //~ serde's `untagged` does not work here
+#[serde(crate = "clusterluck::genserver::__private::serde", untagged)] //~ serde's `untagged` does not work here
 pub enum Untagged {
     Number(u8),
 }

@@ -5,20 +5,10 @@ mod decoders;
 
 #[test]
 fn no_command_panics_a_node() {
-    replay("control_command", decoders::commands);
+    testkit::corpus::replay("control_command", decoders::commands);
 }
 
 #[test]
 fn no_relayed_message_panics_a_node() {
-    replay("clusterluck_relay", decoders::relay);
-}
-
-fn replay(target: &str, accepts: fn(&[u8]) -> bool) {
-    for file in std::fs::read_dir(format!("{}/tests/corpus/{target}", env!("CARGO_MANIFEST_DIR")))
-        .expect("the corpus exists")
-    {
-        let file = file.expect("it can be listed");
-        let (name, input) = (file.file_name(), std::fs::read(file.path()).expect("it can be read"));
-        assert_eq!(accepts(&input), !name.to_string_lossy().starts_with("invalid"), "{name:?}");
-    }
+    testkit::corpus::replay("clusterluck_relay", decoders::relay);
 }

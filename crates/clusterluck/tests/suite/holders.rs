@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use clusterluck::genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, Wire};
+use clusterluck::Wire;
+use clusterluck::genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Routes};
 use clusterluck::gossip::{Member, View};
 use clusterluck::netkernel::{Executed, MemoryNetwork};
 use clusterluck::{Client, Cluster, HolderCallError};
@@ -17,16 +18,9 @@ const SOON: Duration = Duration::from_millis(50);
 /// Takes calls, and answers none.
 pub(crate) struct Silent;
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, Wire)]
+#[wire(reply = ())]
 pub(crate) struct Ask;
-
-impl Request for Ask {
-    type Reply = ();
-}
-
-impl Wire for Ask {
-    const TAG: &'static str = "ask";
-}
 
 impl GenServer for Silent {
     fn routes(routes: &mut Routes<Self>) {

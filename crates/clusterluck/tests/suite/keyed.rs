@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use clusterluck::genserver::{
-    CallError, Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Request, Routes, Wire,
-};
+use clusterluck::Wire;
+use clusterluck::genserver::{CallError, Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Routes};
 use clusterluck::gossip::{LeaveError, Member, View};
 use clusterluck::keyed::{KeyAddr, Keyed, SpawnError};
 use clusterluck::netkernel::MemoryNetwork;
@@ -15,41 +14,22 @@ use tokio::time::Instant;
 
 use crate::common::{SECOND, agree, builder, cookie, ring_of};
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, Wire)]
 struct Cart {
     items: Vec<u32>,
 }
 
-impl Wire for Cart {
-    const TAG: &'static str = "cart";
-}
-
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
 struct Put(u32);
 
-impl Wire for Put {
-    const TAG: &'static str = "put";
-}
-
 /// What is in the cart, and which node it is on.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
+#[wire(reply = (Vec<u32>, String))]
 struct Look;
 
-impl Wire for Look {
-    const TAG: &'static str = "look";
-}
-
-impl Request for Look {
-    type Reply = (Vec<u32>, String);
-}
-
 /// Keeps the cart busy for 20 s.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
 struct Count;
-
-impl Wire for Count {
-    const TAG: &'static str = "count";
-}
 
 impl HandleCast<Count> for Cart {
     async fn cast(&mut self, _: Count, _cx: &mut Cx<Self>) -> Outcome {
@@ -126,16 +106,9 @@ async fn each_key_has_one_server_on_its_owner() {
 struct Porter;
 
 /// The address comes back, and whether the cart has it.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
+#[wire(reply = (KeyAddr<Cart>, bool))]
 struct Carry(KeyAddr<Cart>, u32);
-
-impl Wire for Carry {
-    const TAG: &'static str = "carry";
-}
-
-impl Request for Carry {
-    type Reply = (KeyAddr<Cart>, bool);
-}
 
 impl GenServer for Porter {
     fn routes(routes: &mut Routes<Self>) {

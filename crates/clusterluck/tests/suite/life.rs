@@ -1,6 +1,7 @@
 //! How nodes and clients end: within their deadlines, and when nobody holds them; and what they tell meanwhile.
 
-use clusterluck::genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, Wire};
+use clusterluck::Wire;
+use clusterluck::genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes};
 use clusterluck::netkernel::{MemoryNetwork, Net, PeerEvent, Stopped};
 use clusterluck::{Client, Cluster, Event, WeakCluster, gossip};
 use serde::{Deserialize, Serialize};
@@ -11,16 +12,9 @@ use crate::common::{Echo, SECOND, Say, agree, builder, cookie, node, ring_of, se
 /// Never comes to an end with anything.
 struct Stuck;
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, Wire)]
+#[wire(reply = ())]
 struct Hold;
-
-impl Request for Hold {
-    type Reply = ();
-}
-
-impl Wire for Hold {
-    const TAG: &'static str = "hold";
-}
 
 impl GenServer for Stuck {
     fn routes(routes: &mut Routes<Self>) {

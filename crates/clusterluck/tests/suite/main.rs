@@ -1,6 +1,12 @@
 //! Nodes and clients on a network in memory.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![cfg_attr(
+    feature = "durable",
+    expect(deprecated, reason = "the released ways to open the store stay tested")
+)]
 
+#[cfg(all(feature = "service", feature = "sim", feature = "workflow"))]
+mod app;
 mod away;
 mod calling;
 mod client;
@@ -36,8 +42,6 @@ mod operations;
 mod readme;
 mod releases;
 mod seeds;
-#[cfg(all(feature = "locks", feature = "sim", feature = "table"))]
-mod simulation;
 #[cfg(all(feature = "sim", feature = "table"))]
 mod table_faults;
 #[cfg(feature = "table")]

@@ -1,31 +1,21 @@
 //! A trace goes with a message to the holder of its key, as it does to any server.
 
 use clusterluck::Client;
+use clusterluck::Wire;
 use clusterluck::genserver::trace::{self, TraceContext};
-use clusterluck::genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, Wire};
+use clusterluck::genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Routes};
 use clusterluck::netkernel::MemoryNetwork;
 use serde::{Deserialize, Serialize};
 
 use crate::common::{cookie, node, ring_of};
 
 /// Answers which trace it was called in, as the header `traceparent` has it.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
 pub(crate) struct Witness;
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, Wire)]
+#[wire(reply = Option<String>)]
 pub(crate) struct Which;
-
-impl Wire for Witness {
-    const TAG: &'static str = "witness";
-}
-
-impl Wire for Which {
-    const TAG: &'static str = "which";
-}
-
-impl Request for Which {
-    type Reply = Option<String>;
-}
 
 impl GenServer for Witness {
     fn routes(routes: &mut Routes<Self>) {

@@ -6,13 +6,9 @@ use crate::decoders;
 
 #[test]
 fn kept_inputs_are_taken_without_harm() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/groups_inbox");
-    let mut inputs = 0;
-    for entry in std::fs::read_dir(folder).unwrap() {
-        decoders::inbox(&std::fs::read(entry.unwrap().path()).unwrap());
-        inputs += 1;
+    for (_, input) in testkit::corpus::inputs("groups_inbox") {
+        decoders::inbox(&input);
     }
-    assert!(inputs >= 6, "the inputs are there");
 }
 
 proptest! {

@@ -119,13 +119,15 @@ impl Simulation {
         }
         assert!(runs.failed.is_empty(), "the simulation itself has failed: {}", runs.failed[0]);
         let summary = runs.total();
-        match summary.claims.iter().find(|(_, count)| **count == 0 && !is_replay) {
-            Some((claim, _)) => Err(Box::new(Report::of_unreached(claim, summary.seeds))),
+        match summary.unreached().first().filter(|_| !is_replay) {
+            Some(claim) => Err(Box::new(Report::of_unreached(claim, summary.seeds))),
             None => Ok(summary),
         }
     }
 
     /// Runs all seeds, even after a failure, and shrinks nothing. Returns the counts of all, and one line for each failure.
+    ///
+    /// A claim that never held is no failure of a seed, so check [`Summary::unreached`] too.
     #[must_use]
     pub fn survey(&self, seeds: Range<u64>) -> (Summary, Vec<Failure>) {
         let first = seeds.start;

@@ -31,6 +31,12 @@ pub struct Summary {
 }
 
 impl Summary {
+    /// The claims of [`World::sometimes`](crate::World::sometimes) and [`World::must_reach`](crate::World::must_reach) that held in no seed.
+    #[must_use]
+    pub fn unreached(&self) -> Vec<&str> {
+        self.claims.iter().filter(|(_, count)| **count == 0).map(|(claim, _)| claim.as_str()).collect()
+    }
+
     pub(super) fn count_fault(&mut self, kind: Fault, has_fired: bool) {
         match has_fired {
             true => *self.faults.entry(kind).or_default() += 1,

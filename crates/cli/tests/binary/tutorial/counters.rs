@@ -1,6 +1,6 @@
-use clusterluck::prelude::*;
+use clusterluck::app::prelude::*;
 
-type Error = Box<dyn std::error::Error + Send + Sync>;
+const COUNTERS: Server<Counter> = Server::named("counters");
 
 #[derive(Default, Serialize, Deserialize, Wire)]
 struct Counter {
@@ -19,18 +19,15 @@ impl Counter {
     }
 }
 
-/// Starts one node. Every node runs the same code.
-async fn service(builder: Builder) -> Result<Cluster, Error> {
-    let cluster = builder.start().await?;
-    let store = cluster.durable().founder("n1").shards(4).open().await?;
-    store.spawn("counters", |_key: &str| Counter::default())?;
-    Ok(cluster)
+/// What every node runs.
+fn app() -> App {
+    App::new().server(COUNTERS).shards(4)
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Error> {
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
-    let cluster = service(Builder::from_env()?).await?;
-    println!("{} listens at {}", cluster.id(), cluster.address());
-    Ok(cluster.run_until_signal().await?)
+    let node = app().open("data").await?;
+    println!("{} listens at {}", node.id(), node.address());
+    Ok(node.run_until_signal().await?)
 }

@@ -2,7 +2,7 @@
 
 use clusterluck::workflow::{Failure, Workflow};
 use shop::ledger::{Cart, Status};
-use shop::shop::Shop;
+use shop::outside::Outside;
 
 use crate::guide::read;
 use crate::transcripts::Step::{Block, Script, Shell, Typed};
@@ -104,9 +104,9 @@ $ status "$shop/waiting?after=nonsense"
 400
 "#;
 
-async fn notifying_order(wf: Workflow, shop: Shop, cart: Cart) -> Result<Status, Failure> {
-    let _ = shop.outside.step(&wf, "notify", [wf.key()]).uncancellable().await;
-    shop::order::order(wf, shop, cart).await
+async fn notifying_order(wf: Workflow, cart: Cart) -> Result<Status, Failure> {
+    let _ = wf.resource::<Outside>().step(&wf, "notify", [wf.key()]).uncancellable().await;
+    shop::order::order(wf, cart).await
 }
 
 /// The command that stands for `cargo build`. Its program runs a test of this module, with some variables.

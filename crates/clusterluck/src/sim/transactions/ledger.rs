@@ -1,5 +1,6 @@
 //! The durable server of the load: a list of ids with a balance.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use durable::{DurableAddr, DurableCx};
@@ -13,8 +14,8 @@ use crate::sim::World;
 pub struct Ledger {
     pub(super) ids: Vec<u64>,
     pub(super) cents: i64,
-    /// The messages and reminders that it has caused, less those that it has received.
-    pub(super) echoes: i64,
+    /// By the id of a message or reminder, how often it has caused that one, less how often it has received it.
+    pub(super) echoes: BTreeMap<String, i64>,
 }
 
 impl Ledger {
@@ -46,18 +47,21 @@ pub(super) enum Verb {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Echo;
+struct Echo(String);
 
 impl Wire for Ledger {
     const TAG: &'static str = "clusterluck.sim.ledger";
+    const VERSION: u16 = 2;
 }
 
 impl Wire for Post {
     const TAG: &'static str = "clusterluck.sim.post";
+    const VERSION: u16 = 2;
 }
 
 impl Wire for Echo {
     const TAG: &'static str = "clusterluck.sim.echo";
+    const VERSION: u16 = 2;
 }
 
 impl Request for Post {
@@ -77,15 +81,18 @@ impl HandleCall<Post> for Ledger {
             self.ids.push(id);
             self.cents += cents;
         }
-        self.echoes += i64::from(matches!(verb, Verb::Send(_) | Verb::Remind(_)));
+        let echo = Echo(format!("{id}/{}", cx.key()));
+        if matches!(verb, Verb::Send(_) | Verb::Remind(_)) {
+            *self.echoes.entry(echo.0.clone()).or_default() += 1;
+        }
         if let Some(world) = World::current() {
             world.may_hang().await;
         }
         match verb {
             Verb::AppendIfEven if before.ids.len() % 2 == 1 => return reply.send(Err(before)),
             Verb::Read | Verb::Append | Verb::AppendIfEven => {}
-            Verb::Send(to) => cx.send(&to, Echo),
-            Verb::Remind(delay) => cx.remind(&id.to_string(), delay, Echo),
+            Verb::Send(to) => cx.send(&to, echo),
+            Verb::Remind(delay) => cx.remind(&id.to_string(), delay, echo),
             Verb::Fail => return Outcome::fail("the turn was to fail"),
         }
         reply.send(Ok(before))
@@ -93,8 +100,8 @@ impl HandleCall<Post> for Ledger {
 }
 
 impl HandleCast<Echo> for Ledger {
-    async fn cast(&mut self, _: Echo, _cx: &mut Cx<Self>) -> Outcome {
-        self.echoes -= 1;
+    async fn cast(&mut self, Echo(id): Echo, _cx: &mut Cx<Self>) -> Outcome {
+        *self.echoes.entry(id).or_default() -= 1;
         Outcome::Continue
     }
 }

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 use clusterluck::Builder;
 use clusterluck::durable::{self, Caller, Error, RestoreError, Settings};
 use clusterluck::sim::SECOND;
-use clusterluck::sim::bank::{self, Account};
 
 use super::notebook::Step::{Remind, Write};
-use super::notebook::{App, Site, in_a_world, on_nodes, write};
+use super::notebook::{App, Site, on_nodes, write};
+use super::one_seed::in_a_world;
 
 pub(super) async fn back_up(store: &Caller) -> Result<Vec<u8>, Error> {
     let (mut backup, mut file) = (store.backup().await?, Vec::new());
@@ -27,52 +27,6 @@ fn restore(file: &[u8], shards: u16) -> Result<durable::Contents, RestoreError> 
         &Settings::default().shards(shards),
         drop,
     )
-}
-
-#[test]
-fn backups_under_load_restore_into_another_size_with_each_payment_once() {
-    let files = Arc::<Mutex<Vec<Vec<u8>>>>::default();
-    let taken = Arc::clone(&files);
-    in_a_world(move |world| {
-        let taken = Arc::clone(&taken);
-        async move {
-            let nodes = super::bank::start(&world, None).await?;
-            (0..10).for_each(|_| nodes.each(|store| bank::load(store.kind("accounts"))));
-            world.run_for(SECOND).await;
-            for _ in 0..3 {
-                let file = nodes.on("n2", |store| async move { back_up(&store).await }).await??;
-                taken.lock().unwrap().push(file);
-            }
-            Ok(())
-        }
-    });
-    let messages = Arc::new(Mutex::new(0));
-    for (file, shards) in std::mem::take(&mut *files.lock().unwrap()).into_iter().zip([1, 2, 8]) {
-        let (file, messages) = (Arc::new(file), Arc::clone(&messages));
-        in_a_world(move |world| {
-            let (file, messages) = (Arc::clone(&file), Arc::clone(&messages));
-            let service = move |builder: Builder| {
-                let (file, messages) = (Arc::clone(&file), Arc::clone(&messages));
-                async move {
-                    let cluster = builder.start().await?;
-                    if cluster.id().as_str() == "n1" {
-                        let contents = restore(&file, shards)?;
-                        assert_eq!(contents.keys, 8);
-                        *messages.lock().unwrap() += contents.messages;
-                    }
-                    Ok(cluster.durable().founder("n1").open().await?.spawn("accounts", Account::new)?)
-                }
-            };
-            async move {
-                world
-                    .start(2, service)
-                    .await?
-                    .on("n2", |accounts| async move { bank::audit(&accounts).await })
-                    .await?
-            }
-        });
-    }
-    assert!(*messages.lock().unwrap() > 0, "no backup has caught a message on its way");
 }
 
 #[test]

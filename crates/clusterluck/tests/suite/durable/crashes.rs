@@ -1,13 +1,14 @@
 //! Turns that end their process, as a stack overflow does.
-
-use std::sync::Arc;
+//!
+//! These need a whole node. The crate `durable` has the other tests.
 
 use clusterluck::Builder;
 use clusterluck::durable::{Error, Kind};
 use clusterluck::sim::{SECOND, World};
 
-use super::notebook::Step::{Abort, Bug, Mark, Remind, Send, Sleep, Write};
-use super::notebook::{ABORTED, App, Do, KIND, Marks, Notebook, Site, in_a_world, with_kind, write};
+use super::notebook::Step::{Abort, Remind, Send, Sleep, Write};
+use super::notebook::{ABORTED, App, Do, KIND, Marks, Notebook, Site, with_kind};
+use super::one_seed::in_a_world;
 
 /// Restarts every node that has died, as a supervisor would.
 async fn supervise(site: &Site, seconds: u32) {
@@ -123,51 +124,6 @@ fn a_healthy_item_that_three_power_losses_have_interrupted_runs_after_a_minute()
 }
 
 #[test]
-fn a_fatal_item_is_tried_after_a_minute_and_then_after_an_hour() {
-    with_kind(
-        1,
-        |kind| kind,
-        |site, marks| async move {
-            site.call("n1", "ada", [Remind("r".into(), SECOND, fatal())]).await?;
-            for (ahead_s, deaths) in [(0, 3), (60, 4), (3_500, 4), (3_700, 5)] {
-                site.world.set_clock_ahead("n1", ahead_s * SECOND);
-                supervise(&site, 20).await;
-                assert_eq!(marks.count(ABORTED), deaths, "after {ahead_s} s");
-            }
-            Ok(())
-        },
-    );
-}
-
-#[test]
-fn a_long_turn_is_not_blamed_for_graceful_restarts() {
-    for nodes in [1, 3] {
-        with_kind(
-            nodes,
-            |kind| kind,
-            |site, marks| async move {
-                site.cast("n1", "ada", [Mark("began".into()), Sleep(20 * SECOND), Write("done".into())])
-                    .await?;
-                for _ in 0..3 {
-                    let (leader, _) = site.leader("n1", "ada").await;
-                    site.world.shutdown(&leader).await;
-                    site.world.restart(&leader);
-                    site.world.run_for(3 * SECOND).await;
-                }
-                site.world.run_for(20 * SECOND).await;
-                assert!(
-                    marks.count("began") > 3,
-                    "the turn was interrupted {} times",
-                    marks.count("began") - 1
-                );
-                assert_eq!(site.lines("n1", "ada").await, ["done"]);
-                Ok(())
-            },
-        );
-    }
-}
-
-#[test]
 fn a_call_that_ends_its_leader_is_not_retried_after_three_deaths() {
     with_kind(
         3,
@@ -183,26 +139,6 @@ fn a_call_that_ends_its_leader_is_not_retried_after_three_deaths() {
                 matches!(&result?, Err(Error::Unknown { reason }) if reason.contains("may end the process"))
             );
             assert_eq!(marks.count(ABORTED), 3);
-            Ok(())
-        },
-    );
-}
-
-#[test]
-fn a_reminder_that_is_due_at_once_runs_only_after_its_turn_has_committed() {
-    with_kind(
-        3,
-        |kind| kind,
-        |site, marks| async move {
-            let (leader, other) = site.leader("n1", "ada").await;
-            let remind =
-                |name: &str| [Remind("mail".into(), std::time::Duration::ZERO, Do(vec![Mark(name.into())]))];
-            site.call(&leader, "ada", remind("committed")).await?;
-            site.world.run_for(SECOND / 10).await;
-            site.world.partition([&leader]);
-            site.call(&leader, "ada", remind("lost")).await.unwrap_err();
-            site.call(&other, "ada", write("served").0).await?;
-            assert_eq!([marks.count("committed"), marks.count("lost")], [1, 0]);
             Ok(())
         },
     );
@@ -230,68 +166,4 @@ fn a_fatal_reminder_is_held_back_if_the_kind_is_spawned_after_the_store_has_a_le
         assert!(site.findings("n1").await.contains("held back"));
         Ok(())
     });
-}
-
-#[test]
-fn setting_a_fatal_reminder_again_does_not_lift_its_hold_and_discarding_it_does() {
-    with_kind(
-        1,
-        |kind| kind,
-        |site, marks| async move {
-            for _ in 0..3 {
-                site.call("n1", "ada", [Remind("flush".into(), SECOND, fatal())]).await?;
-                supervise(&site, 15).await;
-            }
-            assert_eq!(marks.count(ABORTED), 3);
-            assert_eq!(site.on("n1", |app| async move { app.key("ada").discard_failing().await }).await??, 1);
-            site.call("n1", "ada", [Remind("flush".into(), SECOND, write("flushed"))]).await?;
-            site.world.run_for(2 * SECOND).await;
-            assert_eq!(site.lines("n1", "ada").await, ["flushed"]);
-            Ok(())
-        },
-    );
-}
-
-#[test]
-fn a_long_turn_is_not_blamed_for_leaders_that_were_only_cut_off() {
-    with_kind(
-        3,
-        |kind| kind,
-        |site, marks| async move {
-            site.cast("n1", "ada", [Mark("began".into()), Sleep(20 * SECOND), Write("done".into())]).await?;
-            for _ in 0..4 {
-                let (leader, _) = site.leader("n1", "ada").await;
-                site.world.partition([&leader]);
-                site.world.reset_connections(&leader);
-                site.world.run_for(5 * SECOND).await;
-                site.world.heal();
-                site.world.run_for(8 * SECOND).await;
-            }
-            site.world.run_for(20 * SECOND).await;
-            assert!(marks.count("began") > 4, "the turn was interrupted {} times", marks.count("began") - 1);
-            assert_eq!(site.lines("n1", "ada").await, ["done"]);
-            Ok(())
-        },
-    );
-}
-
-#[test]
-fn a_backlog_drains_without_a_commit_for_each_message_after_its_leader_is_killed() {
-    with_kind(
-        3,
-        |kind| kind,
-        |site, marks| async move {
-            site.cast("n1", "ada", [Bug]).await?;
-            let send = |app: Arc<App>| async move {
-                app.key("bob").call(Do(vec![Send("ada".into(), Do(vec![Mark("ran".into())])); 500])).await
-            };
-            site.on("n1", send).await??;
-            site.world.run_for(20 * SECOND).await;
-            marks.fix();
-            site.world.kill(&site.leader("n1", "ada").await.0);
-            site.world.run_for(SECOND).await;
-            assert_eq!(marks.count("ran"), 500);
-            Ok(())
-        },
-    );
 }

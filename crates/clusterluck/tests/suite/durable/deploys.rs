@@ -9,7 +9,7 @@ use clusterluck::prelude::*;
 use clusterluck::sim::{self, SECOND, Simulation};
 
 use self::new::OrderMethods;
-use super::notebook::in_a_world;
+use super::one_seed::in_a_world;
 
 mod old {
     use super::*;

@@ -8,7 +8,8 @@ use clusterluck::durable::{Error, OpenError, Problem, ShardStatus, Status};
 use clusterluck::sim::{self, Damage, Place, SECOND, World};
 
 use super::notebook::Step::Write;
-use super::notebook::{App, Site, in_a_world, on_nodes};
+use super::notebook::{App, Site, on_nodes};
+use super::one_seed::in_a_world;
 
 const STATE: &str = "/data/durable/state.redb";
 const SECRET: &str = "the only line of ada";

@@ -12,7 +12,7 @@ use clusterluck::genserver::JsonRequest;
 use clusterluck::prelude::*;
 use clusterluck::sim::{self, SECOND, World};
 
-use super::notebook::in_a_world;
+use super::one_seed::in_a_world;
 
 #[derive(Default, Serialize, Deserialize, Wire)]
 struct Diary {

@@ -12,7 +12,7 @@ use clusterluck::prelude::*;
 use clusterluck::sim::{self, Nodes, SECOND, World};
 
 use super::backups::back_up;
-use super::notebook::in_a_world;
+use super::one_seed::in_a_world;
 
 #[derive(Default, Serialize, Deserialize, Wire)]
 struct Session {

@@ -1,43 +1,15 @@
 //! The trouble of one key stays with that key.
+//!
+//! These need a whole node. The crate `durable` has the other tests.
 
 use std::sync::Arc;
 
 use clusterluck::durable::{Durable, Error};
 use clusterluck::sim::{SECOND, World};
 
-use super::notebook::Step::{Bug, Call, FailWhile, Hang, Remind, Send, Sleep, Write};
-use super::notebook::{App, Do, KIND, Notebook, in_a_world, on_nodes, with_kind, write};
-
-#[test]
-fn the_calls_that_wait_for_a_key_that_hangs_leave_room_for_other_keys() {
-    on_nodes(1, |site| async move {
-        site.cast("n1", "stuck", [Hang]).await?;
-        let test = |app: Arc<App>| async move {
-            let large = || Do(vec![FailWhile("x".repeat(900_000))]);
-            let mut calls = tokio::task::JoinSet::new();
-            for _ in 0..80 {
-                calls.spawn(app.key("stuck").call(large()).timeout(20 * SECOND).into_future());
-            }
-            assert_eq!(
-                calls.join_next().await.unwrap()?,
-                Err(Error::Overloaded),
-                "the key has used up its share"
-            );
-            World::current().unwrap().run_for(SECOND).await;
-            for key in 0..12 {
-                app.key(&key.to_string()).call(large()).await?;
-            }
-            calls.join_all().await;
-            let late = app.key("stuck").call(large()).timeout(SECOND).await;
-            assert!(
-                matches!(late, Err(Error::Unknown { .. } | Error::Unavailable { .. })),
-                "abandoned calls take no room: {late:?}"
-            );
-            clusterluck::sim::Result::Ok(())
-        };
-        site.on("n1", test).await?
-    });
-}
+use super::notebook::Step::{Bug, Hang, Remind, Send, Sleep, Write};
+use super::notebook::{App, Do, KIND, Notebook, on_nodes, with_kind, write};
+use super::one_seed::in_a_world;
 
 #[test]
 fn a_turn_is_rolled_back_at_its_time_limit() {
@@ -77,25 +49,6 @@ fn an_operator_sees_a_turn_that_hangs_and_ends_it() {
         assert!(site.findings(&leader).await.contains("stuck-handler"), "its retry hangs too");
         assert_eq!(discard().await??, 1);
         assert_eq!((site.lines(&other, "ada").await.len(), site.findings(&leader).await), (0, String::new()));
-        Ok(())
-    });
-}
-
-#[test]
-fn a_call_that_would_wait_for_itself_fails_at_once() {
-    on_nodes(3, |site| async move {
-        let (began, cycle) = (site.world.elapsed(), r#"Cycle { key: "notes/ada" }"#);
-        let call = |key: &str, then| Call(key.into(), Do(then));
-        assert_eq!(site.call("n1", "ada", [call("ada", vec![])]).await?, [cycle]);
-        site.call("n1", "ada", [call("bob", vec![call("eve", vec![call("ada", vec![])])])]).await?;
-        assert_eq!(site.lines("n1", "eve").await, [cycle]);
-        assert!(site.world.elapsed() - began < SECOND);
-        site.call("n1", "bob", [call("eve", vec![]), call("eve", vec![call("ada", vec![])])]).await?;
-        assert_eq!(
-            [site.lines("n1", "bob").await.len(), site.lines("n1", "eve").await.len()],
-            [0, 1],
-            "a chain is no cycle"
-        );
         Ok(())
     });
 }

@@ -1,41 +1,24 @@
-//! Durable servers, on whole nodes in the simulation.
+//! Durable servers on whole nodes: with gossip, clients and `doctor`.
 
-mod audits;
 mod backups;
-#[path = "../../../examples/world/bank.rs"]
-mod bank;
 mod calls;
 mod clocks;
-mod collections;
 mod crashes;
 mod deploys;
 mod disks;
-mod evolution;
 mod failing;
-mod faults;
-mod flows;
 mod golden;
 mod handles;
-mod indexes;
 mod isolation;
-mod last_record;
 mod limits;
+mod node;
+#[expect(dead_code, reason = "the tests of `durable` use the rest")]
+#[path = "../../../../durable/tests/suite/notebook.rs"]
 mod notebook;
 mod observing;
+#[path = "../../../../durable/tests/suite/one_seed.rs"]
+mod one_seed;
 mod operations;
 mod registers;
 mod reminders;
-mod shelf;
-mod shelves;
-mod snapshots;
-mod spans;
 mod stalls;
-mod streams;
-mod transaction_faults;
-mod transactions;
-mod versions;
-mod workflow_deploys;
-mod workflow_errors;
-mod workflow_faults;
-mod workflow_pressure;
-mod workflows;

@@ -11,7 +11,8 @@ use clusterluck::sim::{self, SECOND};
 use clusterluck::{Builder, Client};
 
 use super::notebook::Step::{Sleep, Write, WriteResource};
-use super::notebook::{App, Do, KIND, Notebook, Site, in_a_world, on_nodes, write};
+use super::notebook::{App, Do, KIND, Notebook, Site, on_nodes, write};
+use super::one_seed::in_a_world;
 
 const KEYS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 

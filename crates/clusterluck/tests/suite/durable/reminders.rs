@@ -1,59 +1,16 @@
 //! Reminders, messages between servers, and publishing.
+//!
+//! These need a whole node. The crate `durable` has the other tests.
 
 use std::sync::{Arc, Mutex};
 
-use clusterluck::durable::{Error, Schedule};
+use clusterluck::durable::Error;
 use clusterluck::genserver::{Cx, GenServer, HandleCast, Outcome, Routes};
 use clusterluck::sim::SECOND;
 
-use super::notebook::Step::{Cancel, Clear, FailWhile, Panic, Publish, Remind, Repeat, Send, Sleep, Write};
-use super::notebook::{App, Do, Site, in_a_world, on_nodes, write};
-
-#[test]
-fn a_reminder_fires_once_and_on_time_after_its_leader_is_killed() {
-    on_nodes(3, |site| async move {
-        let (leader, other) = site.leader("n1", "ada").await;
-        let remind = |name: &str, seconds: u32| {
-            Remind(name.into(), seconds * SECOND, write(&format!("{name} {seconds}")))
-        };
-        site.call(&other, "ada", [remind("kept", 5), remind("replaced", 4), remind("cancelled", 4)]).await?;
-        site.call(&other, "ada", [remind("replaced", 7), Cancel("cancelled".into())]).await?;
-        site.world.kill(&leader);
-        site.world.run_for(9 * SECOND / 2).await;
-        assert_eq!(site.lines(&other, "ada").await, [""; 0]);
-        site.world.run_for(SECOND).await;
-        assert_eq!(site.lines(&other, "ada").await, ["kept 5"]);
-        site.world.restart(&leader);
-        site.world.run_for(10 * SECOND).await;
-        assert_eq!(site.lines(&other, "ada").await, ["kept 5", "replaced 7"]);
-        Ok(())
-    });
-}
-
-#[test]
-fn the_runs_of_a_schedule_that_an_outage_has_missed_make_one() {
-    on_nodes(1, |site| async move {
-        let every = Repeat("r".into(), Schedule::every(10 * SECOND), write("run"));
-        site.call("n1", "ada", [every.clone()]).await?;
-        site.call("n1", "cron", [Repeat("r".into(), Schedule::cron("*/10 * * * * *", "UTC")?, write("run"))])
-            .await?;
-        site.world.run_for(15 * SECOND).await;
-        site.call("n1", "ada", [every]).await?;
-        site.world.run_for(6 * SECOND).await;
-        assert_eq!(site.lines("n1", "ada").await.len(), 2, "setting it again has not moved it");
-        let before = site.lines("n1", "cron").await.len();
-        assert!((2..=3).contains(&before), "{before}");
-        site.world.crash("n1");
-        site.world.run_for(41 * SECOND).await;
-        site.world.restart("n1");
-        site.world.run_for(2 * SECOND).await;
-        assert_eq!(site.lines("n1", "ada").await.len(), 3);
-        assert!((1..=2).contains(&(site.lines("n1", "cron").await.len() - before)));
-        site.world.run_for(7 * SECOND).await;
-        assert_eq!(site.lines("n1", "ada").await.len(), 4);
-        Ok(())
-    });
-}
+use super::notebook::Step::{Cancel, Panic, Publish, Remind, Write};
+use super::notebook::{App, Do, Site, on_nodes, write};
+use super::one_seed::in_a_world;
 
 #[test]
 fn a_reminder_that_always_panics_is_reported_and_holds_up_nothing() {
@@ -72,26 +29,6 @@ fn a_reminder_that_always_panics_is_reported_and_holds_up_nothing() {
         );
         site.call("n1", "ada", [Cancel("bad".into())]).await?;
         assert_eq!(site.findings("n1").await, "");
-        Ok(())
-    });
-}
-
-#[test]
-fn a_message_that_fails_holds_up_only_the_later_ones_to_its_key() {
-    on_nodes(3, |site| async move {
-        site.call("n1", "bob", [Write("closed".into())]).await?;
-        let first = Do(vec![FailWhile("closed".into()), Write("first".into())]);
-        let sends = [
-            Send("bob".into(), first),
-            Send("bob".into(), write("second")),
-            Send("eve".into(), write("third")),
-        ];
-        site.call("n1", "ada", sends).await?;
-        site.world.run_for(2 * SECOND).await;
-        assert_eq!([site.lines("n1", "bob").await, site.lines("n1", "eve").await], [["closed"], ["third"]]);
-        site.call("n1", "bob", [Clear]).await?;
-        site.world.run_for(3 * SECOND).await;
-        assert_eq!(site.lines("n1", "bob").await, ["first", "second"]);
         Ok(())
     });
 }
@@ -132,33 +69,6 @@ fn a_message_that_always_fails_fills_only_its_inbox_and_can_be_discarded() {
         world.run_for(SECOND).await;
         assert_eq!(site.lines("n1", "ada").await, ["a", "b", "c", "d"]);
         assert_eq!(site.findings("n1").await, "");
-        Ok(())
-    });
-}
-
-#[test]
-fn an_acknowledged_cast_is_handled_once_although_its_leader_dies_at_once() {
-    on_nodes(3, |site| async move {
-        let (leader, other) = site.leader("n1", "ada").await;
-        let slow = Do(vec![Sleep(SECOND), Write("cast".into())]);
-        site.on(&other, |app| async move { app.key("ada").cast(slow).await }).await??;
-        site.world.crash(&leader);
-        site.world.run_for(6 * SECOND).await;
-        assert_eq!(site.lines(&other, "ada").await, ["cast"]);
-        Ok(())
-    });
-}
-
-#[test]
-fn reminders_that_are_always_due_do_not_starve_the_inbox() {
-    on_nodes(1, |site| async move {
-        let slow =
-            |name: &str| Repeat(name.into(), Schedule::every(SECOND / 10), Do(vec![Sleep(SECOND / 2)]));
-        site.call("n1", "ada", [slow("one"), slow("other")]).await?;
-        site.world.run_for(2 * SECOND).await;
-        site.call("n1", "bob", [Send("ada".into(), write("mail"))]).await?;
-        site.world.run_for(2 * SECOND).await;
-        assert_eq!(site.lines("n1", "ada").await, ["mail"]);
         Ok(())
     });
 }

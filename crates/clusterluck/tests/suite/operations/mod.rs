@@ -11,10 +11,9 @@ mod readiness;
 use std::future::Future;
 use std::sync::OnceLock;
 
+use clusterluck::Wire;
 use clusterluck::control::{self, ClientError, Command, Departure, Risk, Risks};
-use clusterluck::genserver::{
-    Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Request, Routes, Wire,
-};
+use clusterluck::genserver::{Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Routes};
 use clusterluck::netkernel::MemoryNetwork;
 use clusterluck::table::Table;
 use clusterluck::{Builder, Cluster};
@@ -110,31 +109,16 @@ fn weight(node: &Cluster) -> u32 {
     node.view().member(&node.id()).unwrap().weight
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, Wire)]
 struct Counter(u64);
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
+#[wire(reply = u64)]
 struct Add;
 
 /// Its handler never returns.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, Wire)]
 struct Hang;
-
-impl Wire for Counter {
-    const TAG: &'static str = "counter";
-}
-
-impl Wire for Add {
-    const TAG: &'static str = "add";
-}
-
-impl Wire for Hang {
-    const TAG: &'static str = "hang";
-}
-
-impl Request for Add {
-    type Reply = u64;
-}
 
 impl GenServer for Counter {
     fn routes(routes: &mut Routes<Self>) {

@@ -12,6 +12,7 @@
 mod calls;
 mod linearizable;
 mod locks;
+mod serializable;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -26,6 +27,7 @@ use netkernel::Executed;
 pub use calls::{AtMostOnce, Call};
 pub use linearizable::Model;
 pub use locks::{Exclusive, Locking};
+pub use serializable::{Appends, Observed, StrictlySerializable};
 pub use values::{Access, Values};
 
 use super::state::{Failure, ProcessId, State};

@@ -1,0 +1,207 @@
+//! An app: its declarations, its environment, and the move of a released program to it.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+
+use clusterluck::app::prelude::*;
+use clusterluck::client;
+use clusterluck::sim::{self, SECOND, Simulation};
+
+const TILLS: Server<Till> = Server::named("tills");
+const BY_CENTS: Index<Till, u64> = TILLS.index("by_cents", |till| vec![till.cents]);
+const SALES: EventStream<u64> = EventStream::named("sales");
+const ORDERS: Flow<u64, u64> = Flow::named("orders");
+const TIP: Signal<u64> = Signal::named("tip");
+
+struct Fee(u64);
+
+#[derive(Default, Serialize, Deserialize, Wire)]
+struct Till {
+    cents: u64,
+}
+
+#[clusterluck::server]
+impl Till {
+    fn sell(&mut self, cents: u64, cx: &mut Cx<Self>) -> Result<u64, ()> {
+        self.cents += cents + cx.resource::<Fee>().map_or(0, |fee| fee.0);
+        SALES.emit(cx, &cents);
+        if cents == 13 { Err(()) } else { Ok(self.cents) }
+    }
+
+    fn tip(&self, order: String, cx: &mut Cx<Self>) {
+        cx.get(ORDERS).key(order).send_from(cx, TIP, &20).unwrap();
+    }
+
+    async fn hang(&self) {
+        std::future::pending::<()>().await;
+    }
+}
+
+#[derive(Default, Serialize, Deserialize, Wire)]
+struct Other;
+
+impl GenServer for Other {}
+
+async fn order(wf: Workflow, cents: u64) -> Result<u64, Failure> {
+    let cents = cents + wf.receive(TIP).await? + wf.resource::<Fee>().0;
+    Ok(wf.call("sell", wf.get(TILLS).key("front").sell(cents)).await?.map_err(|()| "refused")?)
+}
+
+/// Each part comes before what it needs.
+fn app() -> App {
+    App::new()
+        .signal(ORDERS, TIP)
+        .index(BY_CENTS)
+        .workflow(ORDERS, order)
+        .server(TILLS)
+        .stream(SALES)
+        .resource(Fee(1))
+        .shards(1)
+}
+
+async fn start(app: App, builder: Builder) -> sim::Result<Node> {
+    Ok(app.start(builder).await?)
+}
+
+#[test]
+fn a_client_a_handler_and_a_workflow_use_the_same_constants() {
+    let shop = |client: Arc<Client>| async move {
+        let run = client.get(ORDERS).key("17");
+        let texts = client.get(Flow::<String, u64>::named("orders")).key("17");
+        assert!(
+            texts.start(&"tea".into()).await.unwrap_err().to_string().contains("the input has another type")
+        );
+        assert!(run.start(&300).await?);
+        let wrong = run.send(Signal::<bool>::named("tip"), &true).await.unwrap_err();
+        assert!(wrong.to_string().contains("the signal `tip` has another type"), "{wrong}");
+
+        client.get(TILLS).key("back").tip("17".into()).await?;
+        assert_eq!(run.result().await?, 322);
+        assert_eq!(client.get(BY_CENTS).take(9).await?, [(322, "front".into())]);
+        assert_eq!(client.get(SALES).next().await?.value, 321);
+        Ok(())
+    };
+    sim::run(0..1, move |world| async move {
+        world.start(3, |builder| start(app(), builder)).await?;
+        let clients =
+            world.start(1, |builder: client::Builder| async { Ok(builder.connect().await?) }).await?;
+        clients.on("c1", shop).await?
+    });
+}
+
+#[test]
+fn a_kind_moves_to_the_app_and_back_with_its_data() {
+    let released = |builder| async {
+        let node = start(App::new().stream(SALES).shards(1), builder).await?;
+        node.store().spawn("tills", |_: &str| Till::default())?;
+        Ok(node)
+    };
+    let total_after_a_refusal = |node: Arc<Node>| async move {
+        let till = node.get(TILLS).key("front");
+        assert_eq!(till.sell(13).await.unwrap(), Err(()));
+        till.sell(0).await.unwrap()
+    };
+    sim::run(0..1, move |world| async move {
+        let nodes = world.start(1, released).await?;
+        assert_eq!(nodes.on("n1", total_after_a_refusal).await?, Ok(13));
+        nodes.deploy(|builder| start(app().resource(Fee(0)), builder)).await?;
+        assert_eq!(nodes.on("n1", total_after_a_refusal).await?, Ok(13));
+        nodes.deploy(released).await?;
+        assert_eq!(nodes.on("n1", total_after_a_refusal).await?, Ok(26));
+        Ok(())
+    });
+}
+
+#[test]
+fn doctor_names_a_stalled_consumer_and_a_key_that_a_slow_transaction_has_locked() {
+    let service = |builder| {
+        let sales = durable::Stream::new().consumer("export", |_| async { Err("the target is down") });
+        start(App::new().server(TILLS).stream_with(SALES, sales).shards(1), builder)
+    };
+    let findings = |node: Arc<Node>| async move {
+        let tills = node.get(TILLS);
+        tills.key("a").sell(1).await.unwrap().unwrap();
+        let slow = node.atomically((tills.key("a").sell(1), tills.key("z").hang())).timeout(40 * SECOND);
+        let (_, health) = tokio::join!(slow.into_future(), async {
+            tokio::time::sleep(35 * SECOND).await;
+            node.health().await
+        });
+        BTreeMap::from_iter(health.findings.iter().map(|finding| (finding.code.clone(), finding.to_string())))
+    };
+    let simulation = Simulation::new(move |world| async move {
+        let found = world.start(1, service).await?.on("n1", findings).await?;
+        assert!(found["consumer-stalled"].contains("the target is down"), "{found:?}");
+        assert!(found["slow-transaction"].contains("tills/a"), "{found:?}");
+        Ok(())
+    });
+    simulation.self_check(0).run(0..1);
+}
+
+#[tokio::test]
+async fn a_mistake_in_the_declarations_is_named_before_any_file_is_made() {
+    let folder = tempfile::tempdir().unwrap();
+    let namesake = Server::<Other>::named("tills");
+    for (app, mistake) in [
+        (app().server(namesake), "the server `tills` is declared twice"),
+        (app().stream(SALES), "the stream `sales` is declared twice"),
+        (app().workflow(ORDERS, order), "the workflow `orders` is declared twice"),
+        (app().signal(ORDERS, TIP), "the signal `tip` of the workflow `orders` is declared twice"),
+        (
+            App::new().index(BY_CENTS),
+            "the index `by_cents` belongs to the server `tills`, which is not declared",
+        ),
+        (
+            App::new().server(namesake).index(BY_CENTS),
+            "the index `by_cents` belongs to the server `tills`, which is declared with another type",
+        ),
+    ] {
+        let builder = Cluster::builder("ash").cookie(Cookie::generate().unwrap()).data_dir(folder.path());
+        assert_eq!(app.start(builder).await.unwrap_err().to_string(), mistake);
+        assert_eq!(files(folder.path()), [].into());
+    }
+}
+
+/// The test runs itself as the program, because that reads its environment.
+#[tokio::test]
+async fn a_program_needs_only_a_folder_and_leaves_that_of_another_node_unchanged() {
+    if std::env::var_os(CHILD).is_some() {
+        return match app().open("data").await {
+            Ok(node) => println!(
+                "{} has {:?}",
+                node.id(),
+                node.get(TILLS).key("a").sell(1).timeout(60 * SECOND).await
+            ),
+            Err(error) => println!("{error}"),
+        };
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let expect = |variables: &[(&str, &str)], expected: &str| {
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        child.args(["a_program_needs_only_a_folder", "--nocapture"]).current_dir(folder.path());
+        child.env_clear().env(CHILD, "1").env("HOME", folder.path());
+        child.env("CLUSTERLUCK_LISTEN", "127.0.0.1:0").envs(variables.iter().copied());
+        let output = child.output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{output:?}");
+    };
+    expect(&[], "local has Ok(Ok(2))");
+    expect(&[], "local has Ok(Ok(4))");
+
+    let before = files(folder.path());
+    let birch = ("CLUSTERLUCK_ID", "birch");
+    expect(&[birch], "belongs to node `local`, but this node is `birch`");
+    expect(&[("CLUSTERLUCK_MEET", "127.0.0.1:0")], "CLUSTERLUCK_ID: set it");
+    assert!(files(folder.path()) == before);
+    expect(&[birch, ("CLUSTERLUCK_DATA_DIR", "other")], "birch has Ok(Ok(2))");
+}
+
+fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flat_map(|entry| files(&entry.unwrap().path())).collect(),
+        Err(_) => [(path.to_owned(), fs::read(path).unwrap())].into(),
+    }
+}
+
+const CHILD: &str = "APP_TEST_CHILD";

@@ -1,0 +1,156 @@
+//! Clusters whose program a test can replace. The tests of the crate `workflow` use them too.
+
+use std::ops::Deref;
+use std::sync::{Arc, Mutex};
+
+use durable::{Contents, Settings, Store};
+use sim::{Nodes, SECOND, World};
+
+use super::node::{self, Builder};
+use super::one_seed::in_a_world;
+
+/// What a program spawns and declares.
+pub(super) type Build = Arc<dyn Fn(&Store) -> sim::Result + Send + Sync>;
+
+pub(super) struct App {
+    pub(super) store: Store,
+}
+
+/// Nodes whose build a test can change.
+pub(super) struct Site {
+    pub(super) world: World,
+    nodes: Nodes<App>,
+    next: Arc<Mutex<(Build, Settings)>>,
+}
+
+impl Site {
+    /// `backup` is restored on the first node.
+    pub(super) async fn start(
+        world: &World,
+        count: usize,
+        program: (Build, Settings),
+        backup: Option<Arc<Vec<u8>>>,
+    ) -> sim::Result<Self> {
+        let next = Arc::new(Mutex::new(program));
+        let shared = Arc::clone(&next);
+        let program = move |builder: Builder| {
+            let ((build, settings), backup) = (shared.lock().unwrap().clone(), backup.clone());
+            async move {
+                let member = node::start(builder).await?;
+                let id = member.caller().system().node().clone();
+                if let Some(backup) = backup.filter(|_| id.as_str() == "n1") {
+                    durable::restore(&backup[..], "/data".as_ref(), &id, &settings, drop)?;
+                }
+                let store = member.open(settings).await?;
+                build(&store)?;
+                Ok(App { store })
+            }
+        };
+        let site = Self { world: world.clone(), nodes: world.start(count, program).await?, next };
+        site.with(async |store| store.ready(30 * SECOND).await).await?;
+        Ok(site)
+    }
+
+    /// Runs on the first node.
+    pub(super) async fn with<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+        &self,
+        body: impl FnOnce(Store) -> F + Send + 'static,
+    ) -> T {
+        self.on("n1", |app| body(app.store.clone())).await.unwrap()
+    }
+
+    /// The next start of a node runs this program.
+    pub(super) fn prepare(&self, build: Build, settings: impl FnOnce(Settings) -> Settings) {
+        let next = &mut *self.next.lock().unwrap();
+        *next = (build, settings(next.1.clone()));
+    }
+
+    /// Restarts all nodes at once with a build.
+    pub(super) async fn switch_to(&self, build: Build) {
+        self.prepare(build, |same| same);
+        self.restart().await;
+    }
+
+    pub(super) async fn restart(&self) {
+        self.world.members().iter().for_each(|node| self.world.kill(node));
+        self.world.members().iter().for_each(|node| self.world.restart(node));
+        self.world.run_for(2 * SECOND).await;
+        self.with(async |store| store.ready(30 * SECOND).await).await.unwrap();
+    }
+
+    pub(super) async fn backup(&self) -> (Vec<u8>, Contents) {
+        self.with(async |store| {
+            let (mut backup, mut file) = (store.backup().await.unwrap(), Vec::new());
+            while let Some(chunk) = backup.chunk().await.unwrap() {
+                file.extend(chunk);
+            }
+            (file, backup.contents())
+        })
+        .await
+    }
+
+    /// The texts of the first node's problems.
+    pub(super) async fn problems(&self) -> String {
+        self.problems_of("n1").await
+    }
+
+    pub(super) async fn problems_of(&self, node: &str) -> String {
+        let status = self.on(node, |app| async move { app.store.status() }).await.unwrap().unwrap();
+        status.problems.iter().map(|problem| format!("{problem:?}\n")).collect()
+    }
+}
+
+impl Deref for Site {
+    type Target = Nodes<App>;
+
+    fn deref(&self) -> &Nodes<App> {
+        &self.nodes
+    }
+}
+
+pub(super) fn shards(count: u16) -> Settings {
+    Settings::default().shards(count)
+}
+
+/// Runs a test on nodes with two shards.
+pub(super) fn on_build<F>(
+    count: usize,
+    build: Build,
+    test: impl Fn(Site) -> F + Clone + Send + Sync + 'static,
+) where
+    F: Future<Output = sim::Result> + Send + 'static,
+{
+    in_a_world(move |world| {
+        let (build, test) = (Arc::clone(&build), test.clone());
+        async move { test(Site::start(&world, count, (build, shards(2)), None).await?).await }
+    });
+}
+
+/// Runs `fill` on one node, and `check` on another with `shard_count` shards that is restored from its backup.
+pub(super) fn through_a_backup<F, G>(
+    (first, second): (Build, Build),
+    shard_count: u16,
+    fill: impl Fn(Arc<Site>) -> F + Clone + Send + Sync + 'static,
+    check: impl Fn(Site) -> G + Clone + Send + Sync + 'static,
+) where
+    F: Future<Output = sim::Result> + Send + 'static,
+    G: Future<Output = sim::Result> + Send + 'static,
+{
+    let file = Arc::<Mutex<Vec<u8>>>::default();
+    let taken = Arc::clone(&file);
+    on_build(1, first, move |site| {
+        let (site, fill, taken) = (Arc::new(site), fill.clone(), Arc::clone(&taken));
+        async move {
+            fill(Arc::clone(&site)).await?;
+            let (file, _) = site.backup().await;
+            *taken.lock().unwrap() = file;
+            Ok(())
+        }
+    });
+    let file = Arc::new(file.lock().unwrap().clone());
+    in_a_world(move |world| {
+        let (program, file, check) =
+            ((Arc::clone(&second), shards(shard_count)), Arc::clone(&file), check.clone());
+        async move { check(Site::start(&world, 1, program, Some(file)).await?).await }
+    });
+}

@@ -1,0 +1,26 @@
+//! Durable servers on a fixed list of members, in the simulation.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod builds;
+mod calls;
+mod clocks;
+mod collections;
+mod crashes;
+mod declared;
+mod evolution;
+mod failing;
+mod indexes;
+mod isolation;
+mod limits;
+mod node;
+#[expect(dead_code, reason = "the umbrella's tests use the rest")]
+mod notebook;
+mod one_seed;
+mod registers;
+mod reminders;
+mod rules;
+mod shelf;
+mod snapshots;
+mod streams;
+mod transactions;
+mod versions;

@@ -1,0 +1,9 @@
+//! The example's key-value store, in the simulation.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod last_record;
+mod members;
+mod rules;
+mod site;
+#[path = "../../examples/key-value/store.rs"]
+mod store;

@@ -1,0 +1,74 @@
+//! Three members of the example's store, with one shard.
+
+use shards::{Error, Settings, Status};
+use sim::{MeshNode, Nodes, SECOND, Simulation, World};
+
+use crate::store::{Node, Versioned};
+
+pub(crate) struct Site {
+    pub(crate) world: World,
+    pub(crate) nodes: Nodes<Node>,
+}
+
+pub(crate) async fn member(node: MeshNode, settings: Settings) -> sim::Result<Node> {
+    Ok(Node::open(&node.bind().await?, &node.members(), "/data".as_ref(), settings).await?)
+}
+
+pub(crate) fn in_a_world<F: Future<Output = sim::Result> + 'static>(
+    test: impl Fn(World) -> F + Send + Sync + 'static,
+) {
+    Simulation::new(test).self_check(0).run(0..1);
+}
+
+impl Site {
+    pub(crate) async fn start(world: &World, settings: Settings) -> sim::Result<Self> {
+        let nodes = world.start(3, move |node| member(node, settings.clone().shards(1))).await?;
+        let site = Self { world: world.clone(), nodes };
+        site.read("n1", "any").await?;
+        // Leadership has then moved to where it stays.
+        world.run_for(2 * SECOND).await;
+        Ok(site)
+    }
+
+    pub(crate) async fn read(&self, node: &str, key: &'static str) -> Result<Versioned, Error> {
+        self.nodes.on(node, move |node| async move { node.get(key).await }).await.unwrap()
+    }
+
+    pub(crate) async fn put(
+        &self,
+        node: &str,
+        key: &'static str,
+        version: u64,
+        value: &str,
+    ) -> Result<Versioned, Error> {
+        let value = value.to_owned();
+        self.nodes.on(node, move |node| async move { node.put(key, version, &value).await }).await.unwrap()
+    }
+
+    /// Adds a line to a value, and returns all its lines.
+    pub(crate) async fn append(
+        &self,
+        node: &str,
+        key: &'static str,
+        line: &str,
+    ) -> Result<Vec<String>, Error> {
+        let Versioned { version, value } = self.read(node, key).await?;
+        let stored = self.put(node, key, version + 1, &format!("{value}{line}\n")).await?;
+        Ok(stored.value.lines().map(str::to_owned).collect())
+    }
+
+    pub(crate) async fn lines(&self, node: &str, key: &'static str) -> Vec<String> {
+        self.read(node, key).await.unwrap().value.lines().map(str::to_owned).collect()
+    }
+
+    pub(crate) async fn status(&self, node: &str) -> Status {
+        self.nodes.on(node, |node| async move { node.host.status() }).await.unwrap().unwrap()
+    }
+
+    /// The leader, and a follower.
+    pub(crate) async fn leader(&self) -> (String, String) {
+        let leader = self.status("n1").await.shards[0].leader.as_ref().unwrap().to_string();
+        let follower = self.world.members().into_iter().find(|member| *member != leader).unwrap();
+        (leader, follower)
+    }
+}

@@ -1,0 +1,13 @@
+//! A few seeds of each story, and the tests of the checkers.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod audits;
+mod backups;
+mod bank;
+mod collections;
+mod layers;
+#[path = "../../../durable/tests/suite/one_seed.rs"]
+mod one_seed;
+mod seeds;
+mod upkeep;
+mod workflows;

@@ -1,0 +1,117 @@
+//! Each story of the durable store, under every kind of fault. `cargo xtask deep` runs more seeds.
+
+use clusterluck::sim::{Fault, Faults, SECOND, Summary};
+use stories::harness::{Stage, Story, app, open};
+use stories::{bank, collections, transactions, upkeep, workflows};
+
+/// A failure is not minimised, which would take minutes. The program `world` does that.
+#[track_caller]
+fn one_seed(story: Story, faults: Faults, seed: u64) -> Summary {
+    let (summary, failures) = story.simulation(faults).self_check(0).survey(seed..seed + 1);
+    assert!(failures.is_empty(), "{}", failures[0]);
+    summary
+}
+
+/// Runs seeds of a story until every kind of fault has had an effect, and every branch was reached.
+///
+/// A seed destroys one disk at most, and a fault may find its machine down. So later seeds plan the kinds that are still missing. Those
+/// are few, and therefore last longer: their pause and partition outlast the silence after which a leader is replaced.
+fn under_every_fault(story: Story, first_seed: u64) -> Summary {
+    let mut summary = Summary::default();
+    for seed in first_seed..first_seed + SEEDS_MAX {
+        let is_missing = |kind: &Fault| !summary.faults.contains_key(kind);
+        let faults = if Fault::KINDS.iter().any(is_missing) {
+            let is_planned =
+                |kind: &Fault| is_missing(kind) || matches!(kind, Fault::Pause | Fault::Partition);
+            Faults::only(Fault::KINDS.iter().copied().filter(is_planned)).each_once()
+        } else if summary.unreached().iter().any(|branch| *branch != bank::SCRUB) {
+            // A single damage may hit bytes that nothing reads. These seeds end before their first scrub.
+            Faults::only([Fault::Crash, Fault::DamagedFile, Fault::DamagedLastWrite])
+        } else {
+            println!("{}: {summary}", story.name);
+            return summary;
+        };
+        summary += one_seed(story.short(), faults, seed);
+    }
+    panic!(
+        "no seed has reached {:?}, or a kind of fault is not among {:?}",
+        summary.unreached(),
+        summary.faults
+    );
+}
+
+#[test]
+fn the_bank_keeps_every_promise() {
+    // It shrinks the gate, the outbox, the pages of snapshots and the life of receipts. The draw depends only on their names.
+    let summary = under_every_fault(bank::STORY, 17_889);
+    assert!(summary.operations > 500 + summary.failed_operations, "{summary}");
+}
+
+#[test]
+fn the_bank_keeps_every_promise_while_its_replication_factor_or_its_version_changes() {
+    let kinds = [Fault::Crash, Fault::Partition];
+    for story in [bank::FACTOR, bank::UPGRADE] {
+        let story = Story { storm: 6 * SECOND, recovery: 5 * SECOND, ..story };
+        let summary = one_seed(story, Faults::only(kinds).each_once(), 0);
+        assert!(kinds.iter().all(|kind| summary.faults.contains_key(kind)), "{summary}");
+        assert_eq!(summary.unreached(), [""; 0]);
+    }
+}
+
+#[test]
+fn collections_indexes_and_streams_keep_every_promise() {
+    let summary = under_every_fault(collections::STORY, SEED);
+    assert!(summary.operations > 100 + summary.failed_operations, "{summary}");
+}
+
+#[test]
+fn transactions_keep_every_promise() {
+    let summary = under_every_fault(transactions::STORY, SEED);
+    assert!(summary.operations > 40 + summary.failed_operations, "{summary}");
+}
+
+#[test]
+fn workflows_keep_every_promise_through_deploys() {
+    let summary = under_every_fault(workflows::STORY, SEED);
+    assert!(summary.operations > 200 + summary.failed_operations, "{summary}");
+}
+
+#[test]
+fn backups_schedules_retention_and_termination_keep_every_promise() {
+    assert_eq!(under_every_fault(upkeep::STORY, SEED).unreached(), [""; 0]);
+}
+
+#[test]
+fn seeds_that_have_failed_pass() {
+    for (story, seed) in [
+        (collections::STORY, 993),    // a reader meets a leader without a quorum
+        (collections::STORY, 2_843),  // a leader wants a voter on a node that has already drained
+        (transactions::STORY, 1_293), // the clocks leap twice before a reminder has run
+        (transactions::STORY, 9_284), // two nodes leave while the others are down
+    ] {
+        one_seed(story, Faults::all(), seed);
+    }
+}
+
+#[test]
+fn the_harness_finds_a_store_that_does_not_heal_and_a_branch_that_is_not_reached() {
+    let story = Story {
+        branches: &["no such branch"],
+        run: |world, _| {
+            Box::pin(async move {
+                let stage = Stage::start(&world, |builder| open(app(1), builder)).await?;
+                assert!(bank::check_version(&stage, 9).await.is_err());
+                world.members().iter().for_each(|node| world.kill(node));
+                Ok(stage)
+            })
+        },
+        ..bank::STORY
+    };
+    let (summary, failures) = story.simulation(Faults::all()).self_check(0).survey(0..1);
+    assert!(failures[0].message.contains("has not healed"), "{}", failures[0]);
+    assert_eq!(summary.unreached(), ["no such branch"]);
+}
+
+/// It shrinks the limits, has the most shards, mixes builds, and has true clocks.
+const SEED: u64 = 3;
+const SEEDS_MAX: u64 = 20;

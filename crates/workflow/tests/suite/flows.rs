@@ -1,0 +1,153 @@
+//! What the tests of workflows share: one kind, a record of the steps that ran, and a counter to call.
+
+use std::sync::{Arc, Mutex};
+
+use durable::macros::Wire;
+use durable::{Durable, DurableAddr, Store};
+use genserver::Cx;
+use serde::{Deserialize, Serialize};
+use sim::SECOND;
+use workflow::{Failure, Kind, Operation, Run, Status, Workflow, Workflows};
+
+use super::builds::{Build, Site, on_build};
+
+pub(super) type Flow = Kind<u64, String>;
+pub(super) type Outcome = Result<String, Failure>;
+
+/// What a workflow function reaches outside itself.
+#[derive(Clone)]
+pub(super) struct Outside {
+    pub(super) flows: Workflows<u64, String>,
+    pub(super) counters: Durable<Counter>,
+    pub(super) ran: Ran,
+}
+
+/// The steps that have run, on any node.
+#[derive(Clone, Default)]
+pub(super) struct Ran(Arc<Mutex<Vec<String>>>);
+
+impl Ran {
+    /// Returns how often it has been noted now.
+    pub(super) fn note(&self, text: &str) -> usize {
+        let ran = &mut *self.0.lock().unwrap();
+        ran.push(text.to_owned());
+        ran.iter().filter(|noted| *noted == text).count()
+    }
+
+    pub(super) fn all(&self) -> Vec<String> {
+        self.0.lock().unwrap().clone()
+    }
+
+    /// A step that returns its name.
+    pub(super) fn step<'a>(&'a self, wf: &'a Workflow, name: &'a str) -> Operation<'a, String> {
+        wf.step(name, move |_| async move {
+            self.note(name);
+            Ok(name.to_owned())
+        })
+    }
+}
+
+#[derive(Default, Serialize, Deserialize, Wire)]
+pub(super) struct Counter(u64);
+
+#[durable::macros::server]
+impl Counter {
+    pub(super) async fn add(&mut self, more: u64) -> u64 {
+        self.0 += more;
+        self.0
+    }
+
+    pub(super) async fn take(&mut self, less: u64) -> Result<u64, String> {
+        self.0 = self.0.checked_sub(less).ok_or("too little")?;
+        Ok(self.0)
+    }
+
+    pub(super) async fn add_slowly(&mut self, seconds: u32) {
+        tokio::time::sleep(seconds * SECOND).await;
+        self.0 += 1;
+    }
+
+    pub(super) async fn add_loudly(&mut self, bytes: usize) -> String {
+        self.0 += 1;
+        "x".repeat(bytes)
+    }
+
+    pub(super) async fn launch(&mut self, key: String, cx: &mut Cx<Self>) {
+        let run = cx.resource::<Workflows<u64, String>>().unwrap().key(key);
+        run.start_from(cx, &self.0).unwrap();
+        run.signal_from(cx, "go", "from a turn").unwrap();
+    }
+}
+
+pub(super) fn build<F>(
+    ran: &Ran,
+    function: impl Fn(Workflow, Outside, u64) -> F + Copy + Send + Sync + 'static,
+    settings: fn(Flow) -> Flow,
+) -> Build
+where
+    F: Future<Output = Outcome> + Send + 'static,
+{
+    let ran = ran.clone();
+    Arc::new(move |store| {
+        let counter = durable::Kind::new(|_| Counter::default()).resource(flows(store));
+        let outside =
+            Outside { flows: flows(store), counters: store.spawn("counters", counter)?, ran: ran.clone() };
+        let kind = Kind::new(move |wf, input| function(wf, outside.clone(), input));
+        Workflows::spawn(store, "flows", settings(kind))?;
+        Ok(())
+    })
+}
+
+/// Runs a test with the cluster of `count` nodes.
+pub(super) fn on_flows<F, T>(
+    count: usize,
+    function: impl Fn(Workflow, Outside, u64) -> F + Copy + Send + Sync + 'static,
+    settings: fn(Flow) -> Flow,
+    test: impl Fn(Site, Ran) -> T + Copy + Send + Sync + 'static,
+) where
+    F: Future<Output = Outcome> + Send + 'static,
+    T: Future<Output = sim::Result> + Send + 'static,
+{
+    let ran = Ran::default();
+    on_build(count, build(&ran, function, settings), move |site| test(site, ran.clone()));
+}
+
+/// Runs a test on the only node.
+pub(super) fn with_flows<F, T>(
+    function: impl Fn(Workflow, Outside, u64) -> F + Copy + Send + Sync + 'static,
+    settings: fn(Flow) -> Flow,
+    test: impl Fn(Store, Ran) -> T + Copy + Send + Sync + 'static,
+) where
+    F: Future<Output = Outcome> + Send + 'static,
+    T: Future<Output = sim::Result> + Send + 'static,
+{
+    let ran = Ran::default();
+    on_build(1, build(&ran, function, settings), move |site| {
+        let ran = ran.clone();
+        async move { site.with(move |store| test(store, ran)).await }
+    });
+}
+
+pub(super) fn defaults(kind: Flow) -> Flow {
+    kind
+}
+
+pub(super) fn flows(store: &Store) -> Workflows<u64, String> {
+    Workflows::new(store, "flows")
+}
+
+pub(super) fn run(store: &Store, key: &str) -> Run<u64, String> {
+    flows(store).key(key)
+}
+
+pub(super) fn counter(store: &Store, key: &str) -> DurableAddr<Counter> {
+    store.kind::<Counter>("counters").key(key)
+}
+
+pub(super) async fn listed(store: &Store, status: Status) -> Vec<String> {
+    flows(store).list(status).take(1_000).await.unwrap().into_iter().map(|(_, key)| key).collect()
+}
+
+pub(super) async fn pass(seconds: u32) {
+    tokio::time::sleep(seconds * SECOND).await;
+}

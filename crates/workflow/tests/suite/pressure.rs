@@ -1,0 +1,171 @@
+//! Workflows that keep operations without polling them, or that get more work than they can do.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+
+use sim::SECOND;
+use workflow::{Status, Workflow};
+
+use super::flows::*;
+
+/// Polls a future once.
+async fn is_ready(future: &mut (impl Future + Unpin)) -> bool {
+    poll_fn(|context| Poll::Ready(std::pin::Pin::new(&mut *future).poll(context).is_ready())).await
+}
+
+#[test]
+fn pinned_operations_complete_in_the_order_of_the_journal_when_they_are_polled_again() {
+    async fn cart(wf: Workflow, _: Outside, _: u64) -> Outcome {
+        let (mut deadline, mut paid) =
+            (pin!(wf.sleep("deadline", 5 * SECOND)), pin!(wf.signal::<()>("paid")));
+        loop {
+            tokio::select! {
+                biased;
+                _ = &mut deadline => return Ok("expired".to_owned()),
+                _ = &mut paid => return Ok("paid".to_owned()),
+                _ = wf.signal::<()>("item") => wf.sleep("busy", 10 * SECOND).await?,
+            }
+        }
+    }
+    with_flows(cart, defaults, async |store, _| {
+        let run = run(&store, "a");
+        run.start(&0).await?;
+        for signal in ["item", "paid"] {
+            pass(1).await;
+            run.signal(signal, &()).await?;
+        }
+        assert_eq!(run.result().await?, "paid");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_step_that_nobody_polls_holds_its_slot_only_until_its_timeout() {
+    async fn hoard(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+        let mut kept = wf.step("kept", |_| std::future::pending::<Outcome>());
+        tokio::select! {
+            _ = &mut kept => unreachable!(),
+            slept = wf.sleep("nap", SECOND) => slept?,
+        }
+        assert!(!is_ready(&mut kept).await);
+        ran.step(&wf, "other").await
+    }
+    with_flows(
+        hoard,
+        |kind| kind.concurrent_steps(1),
+        async |store, _| {
+            assert_eq!(tokio::time::timeout(62 * SECOND, run(&store, "a").execute(&0)).await??, "other");
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn a_step_without_any_time_makes_its_attempt() {
+    async fn hurry(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+        ran.step(&wf, "ready").timeout(std::time::Duration::ZERO).await
+    }
+    with_flows(hurry, defaults, async |store, _| {
+        assert_eq!(tokio::time::timeout(SECOND, run(&store, "a").execute(&0)).await??, "ready");
+        Ok(())
+    });
+}
+
+#[test]
+fn unread_signals_do_not_count_towards_the_limit_of_the_journal() {
+    async fn drain(wf: Workflow, Outside { ran, .. }: Outside, left: u64) -> Outcome {
+        if left == 20 {
+            wf.signal::<()>("begin").await?;
+        }
+        wf.signal::<()>("job").await?;
+        let done = ran.step(&wf, "work").await;
+        if left == 1 { done } else { wf.restart(&(left - 1)).await }
+    }
+    with_flows(
+        drain,
+        |kind| kind.journal_limit(10),
+        async |store, ran| {
+            let run = run(&store, "a");
+            run.start(&20).await?;
+            for signal in ["job"; 20].into_iter().chain(["begin"]) {
+                run.signal(signal, &()).await?;
+            }
+            tokio::time::timeout(5 * SECOND, run.result()).await??;
+            assert_eq!(ran.all().len(), 20);
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn runs_beyond_the_queue_of_steps_leave_memory_and_come_back() {
+    async fn crowd(wf: Workflow, _: Outside, steps: u64) -> Outcome {
+        let work = async |_| {
+            pass(1).await;
+            Ok(())
+        };
+        let mut all = Vec::from_iter((0..steps).map(|number| wf.step(number.to_string(), work)));
+        poll_fn(|context| {
+            all.retain_mut(|step| std::pin::Pin::new(step).poll(context).is_pending());
+            if all.is_empty() { Poll::Ready(Ok(String::new())) } else { Poll::Pending }
+        })
+        .await
+    }
+    with_flows(
+        crowd,
+        |kind| kind.concurrent_steps(1).check_replay(false),
+        async |store, _| {
+            for (key, steps) in [("many", 1_000), ("more", 10), ("late", 1)] {
+                run(&store, key).start(&steps).await?;
+            }
+            tokio::time::sleep(SECOND / 2).await;
+            assert_eq!(listed(&store, Status::Waiting).await, ["late"]);
+            run(&store, "many").terminate().await?;
+            tokio::time::timeout(20 * SECOND, run(&store, "late").result()).await??;
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn a_flood_of_signals_from_another_run_holds_up_no_child_and_survives_restarts() {
+    async fn flood(wf: Workflow, Outside { flows, .. }: Outside, role: u64) -> Outcome {
+        match role {
+            0 => wf.child("sender", &flows, &1).await?,
+            1 => {
+                for digit in 2..=6 {
+                    wf.send("digit", &flows.key("a"), &digit.to_string().repeat(200 << 10)).await?;
+                }
+                return Ok(String::new());
+            }
+            2..10_000 => String::new(),
+            _ => return Ok(role.to_string()),
+        };
+        let digit: u64 = wf.signal::<String>("digit").await?[..1].parse()?;
+        wf.restart(&(role * 10 + digit)).await
+    }
+    with_flows(
+        flood,
+        |kind| kind.check_replay(false),
+        async |store, _| {
+            assert_eq!(tokio::time::timeout(5 * SECOND, run(&store, "a").execute(&0)).await??, "23456");
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn a_reply_over_the_limit_commits_nothing_and_is_shown_as_the_error_of_its_call() {
+    async fn ask(wf: Workflow, Outside { counters, .. }: Outside, _: u64) -> Outcome {
+        wf.call("large", counters.key("a").add_loudly(300 << 10)).await
+    }
+    with_flows(ask, defaults, async |store, _| {
+        run(&store, "a").start(&0).await?;
+        pass(5).await;
+        let pending = run(&store, "a").describe().await?.pending;
+        assert!(pending["large"].last_error.as_ref().unwrap().contains("over the limit"), "{pending:?}");
+        assert_eq!(counter(&store, "a").add(0).await?, 0);
+        Ok(())
+    });
+}
