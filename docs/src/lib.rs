@@ -138,3 +138,11 @@ mod lock_readme {}
 #[cfg(doctest)]
 #[doc = include_str!("../../crates/table/README.md")]
 mod table_readme {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../pages/apps.md")]
+mod apps {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../pages/moving-to-app.md")]
+mod moving_to_app {}
