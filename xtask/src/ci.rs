@@ -16,8 +16,7 @@ use crate::released;
 use crate::steps::{self, Outcome, Scope, Step};
 use crate::tidy;
 
-pub(crate) fn run(root: &Path, allows_skips: bool) -> Result<()> {
-    let building = apart::build_ahead(root);
+pub(crate) fn run(root: &Path, allows_skips: bool, chosen: &[String]) -> Result<()> {
     let mut steps = vec![
         Step::new("format", || call(root, "fmt --all --check")),
         Step::new("lints", || {
@@ -39,6 +38,10 @@ pub(crate) fn run(root: &Path, allows_skips: bool) -> Result<()> {
         Step::new("projects", || projects::run(root, Scope::Gate).map(|()| Outcome::Passed)),
     ];
     steps.extend(matrix::steps(root, Scope::Gate));
+    if !chosen.is_empty() {
+        return steps::run_with(steps::choose(steps, chosen)?, allows_skips);
+    }
+    let building = apart::build_ahead(root);
     let outcome = steps::run_with(steps, allows_skips);
     building.join().expect("it only waits for commands");
     outcome

@@ -38,9 +38,14 @@ enum Command {
         /// Pass although this machine lacks the tools of some checks
         #[arg(long)]
         allow_skips: bool,
+        /// Only these steps, such as `lints tidy`
+        steps: Vec<String>,
     },
     /// A dry run of a release: the checks that take too long for the gate. Nothing is published
-    Release,
+    Release {
+        /// Only these steps, such as `version publish`
+        steps: Vec<String>,
+    },
     /// Build the READMEs' programs as new projects from the packaged crates, and install the command line
     Projects {
         /// Those of every crate and of the tutorial, as for a release
@@ -93,8 +98,8 @@ fn main() -> ExitCode {
 fn run(command: Command) -> anyhow::Result<()> {
     let root = cargo::root()?;
     match command {
-        Command::Ci { allow_skips } => ci::run(&root, allow_skips),
-        Command::Release => release::run(&root),
+        Command::Ci { allow_skips, steps } => ci::run(&root, allow_skips, &steps),
+        Command::Release { steps } => release::run(&root, &steps),
         Command::Projects { all: false } => projects::run(&root, Scope::Gate),
         Command::Projects { all: true } => projects::run(&root, Scope::Release),
         Command::Matrix => steps::run(matrix::steps(&root, Scope::Release)),

@@ -12,7 +12,7 @@ use crate::released::{self, Release};
 use crate::steps::{self, Outcome, Scope, Step};
 use crate::{matrix, projects};
 
-pub(crate) fn run(root: &Path) -> Result<()> {
+pub(crate) fn run(root: &Path, chosen: &[String]) -> Result<()> {
     let mut steps = vec![
         Step::new("version", || version(root)),
         Step::new("publish", || publish(root)),
@@ -24,6 +24,9 @@ pub(crate) fn run(root: &Path) -> Result<()> {
         steps.push(Step::new(kind, move || {
             cargo::run(cargo(root).args(["xtask", "deep", kind, "--minutes", "1"])).map(|()| Outcome::Passed)
         }));
+    }
+    if !chosen.is_empty() {
+        return steps::run(steps::choose(steps, chosen)?);
     }
     steps::run(steps)?;
     println!("The dry run of {VERSION} has passed. Nothing was published.");

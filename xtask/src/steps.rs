@@ -34,6 +34,16 @@ impl<'a> Step<'a> {
     }
 }
 
+/// The steps with these names, in their usual order.
+pub(crate) fn choose<'a>(mut steps: Vec<Step<'a>>, names: &[String]) -> Result<Vec<Step<'a>>> {
+    let known: Vec<&str> = steps.iter().map(|step| step.name).collect();
+    for name in names {
+        ensure!(known.contains(&name.as_str()), "no step is named `{name}`; there are: {}", known.join(", "));
+    }
+    steps.retain(|step| names.iter().any(|name| name == step.name));
+    Ok(steps)
+}
+
 /// Runs all steps in order. The error names those that failed or were skipped.
 pub(crate) fn run(steps: Vec<Step<'_>>) -> Result<()> {
     run_with(steps, false)
@@ -83,6 +93,15 @@ mod tests {
     fn a_skipped_step_fails_the_run() {
         let error = run(vec![Step::new("api", || Ok(Outcome::Skipped("no tool")))]).unwrap_err();
         assert_eq!(error.to_string(), "step `api` cannot run: no tool");
+    }
+
+    #[test]
+    fn only_known_steps_can_be_chosen() {
+        let steps =
+            || vec![Step::new("lints", || bail!("it ran")), Step::new("tidy", || Ok(Outcome::Passed))];
+        run(choose(steps(), &["tidy".into()]).unwrap()).unwrap();
+        let error = choose(steps(), &["tidy".into(), "lint".into()]).err().unwrap();
+        assert_eq!(error.to_string(), "no step is named `lint`; there are: lints, tidy");
     }
 
     #[test]
