@@ -2,7 +2,8 @@
 //!
 //! The tool does not follow a re-export into another crate. The first releases have the operator's protocol in the umbrella, which
 //! now re-exports it from `control`. So their umbrella is split in two for the comparison, each half with its own exports. The items
-//! that `durable` now re-exports from `shards`, and the umbrella from `layers`, are left out, and only the released programs check them.
+//! that `durable` now re-exports from `shards`, and the umbrella from `layers`, `genserver` and `sim`, are left out.
+//! Only the released programs check them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -102,6 +103,9 @@ fn split_tree(root: &Path, release: Release) -> Result<PathBuf> {
     let (umbrella, control) = (tree.join("crates/clusterluck"), tree.join("crates/control"));
     // The copies get new timestamps. The first releases share a version number, so nothing else makes cargo build each of them.
     cargo::run(Command::new("cp").arg("-R").arg(release.tree(root)?).arg(&tree))?;
+    for file in IN_LOWER_CRATES.map(|file| umbrella.join(file)).iter().filter(|file| file.exists()) {
+        edit(file, |text| hiding(text, |_| true))?;
+    }
     if tree.join("crates/layers").exists() {
         return Ok(tree);
     }
@@ -151,6 +155,8 @@ const CONTROL: &str = "pub mod control;";
 const MOVED: [&str; 3] = [CONTROL, "pub mod metrics;", "pub use events::{Event, Events};"];
 /// One item of each export of a released umbrella that now comes from `layers`.
 const IN_LAYERS: [&str; 2] = ["OpenLocks", "RegisterError"];
+/// The files of a released umbrella whose items now come from `genserver` and `sim`.
+const IN_LOWER_CRATES: [&str; 2] = ["src/address.rs", "src/sim/transactions/serializable.rs"];
 /// The items of 0.1.2's `durable` that now come from `shards`.
 const IN_SHARDS: [&str; 10] = [
     "pub enum OpenError",

@@ -23,16 +23,16 @@ pub(super) fn check(repo: &Repo) -> Vec<Breach> {
     breaches
 }
 
-/// Each code span in the last column of a table is the name of a test.
+/// Each code span in the last column of a table is the name of a test, and so is each long name in a paragraph.
 fn check_guarantees(repo: &Repo, page: &File) -> Vec<Breach> {
     let sources = repo.files.iter().filter(|file| file.path.ends_with(".rs"));
     let tests: BTreeSet<&str> = sources.flat_map(|file| test_names(&file.text)).collect();
     let mut breaches = Vec::new();
     for (at, row) in page.text.lines().enumerate() {
-        let Some((_, last_cell)) = row.strip_suffix('|').and_then(|row| row.rsplit_once('|')) else {
-            continue;
-        };
-        for name in last_cell.split('`').skip(1).step_by(2).filter(|name| !tests.contains(name)) {
+        let last_cell = row.strip_suffix('|').and_then(|row| row.rsplit_once('|')).map(|(_, cell)| cell);
+        let spans = last_cell.unwrap_or(row).split('`').skip(1).step_by(2);
+        let names = spans.filter(|span| last_cell.is_some() || span.matches('_').count() >= 3);
+        for name in names.filter(|name| !tests.contains(name)) {
             breaches.push(
                 page.breach(at + 1, format!("there is no test `{name}`: name the test of this guarantee")),
             );
@@ -162,13 +162,15 @@ mod tests {
 
     #[test]
     fn a_guarantee_that_names_no_test_is_caught() {
+        let page = "| `Maybe` | `one`, `two` |\n| crash | `one`, `renamed` |\n| pause | `helper` |\n\
+                    `call_holder` retries.\n`this_test_is_gone` checks it.\n";
         let repo = Repo::made_of(&[
             (SUMMARY, "(guarantees.md)"),
             (TESTS[0], "include_str!(\"../pages/guarantees.md\")"),
             ("suite.rs", "#[test]\nfn one() {}\nfn helper() {}\n#[tokio::test]\nasync fn two() {}\n"),
-            (GUARANTEES, "| `Maybe` | `one`, `two` |\n| crash | `one`, `renamed` |\n| pause | `helper` |\n"),
+            (GUARANTEES, page),
         ]);
-        assert_eq!(places(&check(&repo)), [2, 3].map(|line| format!("{GUARANTEES}:{line}")));
+        assert_eq!(places(&check(&repo)), [2, 3, 5].map(|line| format!("{GUARANTEES}:{line}")));
     }
 
     #[test]

@@ -16,6 +16,8 @@ const ALLOWED: &[&str] = &[
     "serde",
     "tracing",
     "tokio::io::",
+    // The trait of `futures-core`, which readers implement.
+    "futures_util::stream::Stream",
     // Behind a feature, for users' own laws.
     "proptest",
 ];

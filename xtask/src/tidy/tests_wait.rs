@@ -11,6 +11,7 @@ const PAUSED: &[&str] = &[
     "time::pause",
     "world.start(",
     "clusterluck::sim::",
+    "use sim::",
 ];
 
 /// The one sleep on a real clock: between two attempts of a loop that polls a real process. It decides no result.

@@ -61,7 +61,9 @@ const BANS: &[Ban] = &[
         why: "only a secret comes straight from the system: use `netkernel::host::random`",
     },
     Ban {
-        files: |file| file.crate_name().is_some_and(|name| name != "cli"),
+        files: |file| {
+            file.crate_name().is_some_and(|name| name != "cli") && !file.path.ends_with("src/main.rs")
+        },
         words: &["print!(", "println!(", "eprint!(", "eprintln!("],
         comments: false,
         why: "a library returns what it has to say, or makes it a tracing event",
