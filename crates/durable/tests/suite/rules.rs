@@ -142,7 +142,9 @@ fn resets_of_the_link_to_one_live_leader_do_not_fail_a_transaction() {
         tokio::join!(scene.commit([slow(&a, 1_500), append(&z)]), async {
             for _ in 0..5 {
                 scene.world.run_for(SECOND).await;
-                scene.world.reset_connections(&other.leader);
+                // The third node still hears both leaders, so neither is replaced.
+                scene.world.close_link(&home.leader, &other.leader);
+                scene.world.heal();
             }
         });
         scene.end().await
@@ -352,7 +354,7 @@ impl Scene {
 /// A caller outside the store, so that it outlives the members' crashes.
 async fn client(machine: Machine) -> sim::Result<Caller> {
     let config =
-        Config::builder(machine.name().parse()?, Insecure).listen(Address::new(&machine.name(), 7000)?);
+        Config::builder(machine.name().parse()?, Insecure).listen(Address::new(machine.name(), 7000)?);
     let kernel = Kernel::bind(config.transport(machine.transport()).build()?).await?;
     let system = System::new(Arc::new(kernel.clone()), genserver::Config::default());
     kernel.serve(system.dispatch());

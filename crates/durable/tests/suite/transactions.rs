@@ -361,14 +361,19 @@ fn a_prepared_turn_that_has_lost_its_server_reminds_its_own_key_and_no_other() {
 #[test]
 fn a_backup_has_each_transaction_wholly_or_not_at_all() {
     let fill = async |site: Arc<Site>| {
+        async fn transact(store: Store) {
+            let [first, home] = apart(&store).await;
+            drop(store.atomically((first.dawdle(Duration::ZERO), home.dawdle(SECOND / 2))).await);
+        }
+        // The first one also waits for the store's version.
+        site.with(transact).await;
         site.each(|app| async move {
-            let [first, home] = apart(&app.store).await;
             loop {
-                drop(app.store.atomically((first.dawdle(Duration::ZERO), home.dawdle(SECOND / 2))).await);
+                transact(app.store.clone()).await;
             }
         });
         // The backup begins in the third, and has to wait for it.
-        site.world.run_for(SECOND + SECOND / 4).await;
+        site.world.run_for(SECOND * 3 / 4).await;
         Ok(())
     };
     through_a_backup((wallets(), wallets()), 2, fill, async |site| {

@@ -3,7 +3,7 @@
 use shards::{FixedMembers, Settings};
 use sim::{MeshNode, SECOND};
 
-use crate::site::{Site, in_a_world, member};
+use crate::site::{Site, in_a_world, member, register};
 
 #[test]
 fn leaders_are_spread_over_the_list_and_a_lost_disk_is_rebuilt() {
@@ -49,6 +49,7 @@ fn a_list_without_this_node_or_with_an_id_twice_is_rejected() {
                     format!("`n1` is in the list of members {count} times: expected once")
                 );
             }
+            register(node, kernel);
             Ok(())
         };
         world.start(1, program).await.map(drop)

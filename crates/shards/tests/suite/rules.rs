@@ -8,7 +8,7 @@ use shards::{FixedMembers, Host, Router, Rule, Settings};
 use sim::{MeshNode, SECOND, World};
 use tokio::time::timeout;
 
-use crate::site::{Site, in_a_world, member};
+use crate::site::{Site, in_a_world, member, register};
 
 /// The schedule returns whether the promise has held.
 fn needs<F: Future<Output = sim::Result<bool>> + 'static>(rule: Rule, schedule: fn(World, Settings) -> F) {
@@ -55,16 +55,21 @@ fn no_reply_rests_on_an_entry_that_has_failed() {
 fn a_new_leader_sees_the_last_write_of_the_old_one() {
     needs(Rule::BarrierEntry, |world, settings| async move {
         let site = Site::start(&world, settings).await?;
+        // The write follows a checkpoint, so a restarted follower has it only in its log.
+        world.run_for(6 * SECOND).await;
         site.put("n1", "tea", 1, "acknowledged").await?;
-        // The followers have not heard of its commit.
-        world.kill("n1");
+        for node in ["n1", "n2", "n3"] {
+            world.kill(node);
+        }
+        world.restart("n2");
+        world.restart("n3");
         let read = |node| {
             site.nodes.on(node, |node| async move {
                 let mut reads = tokio::task::JoinSet::new();
-                for _ in 0..50 {
+                for _ in 0..1_000 {
                     let node = Arc::clone(&node);
                     reads.spawn(async move { node.get("tea").await.unwrap().version });
-                    tokio::time::sleep(SECOND / 1_000).await;
+                    tokio::time::sleep(SECOND / 400).await;
                 }
                 reads.join_all().await
             })
@@ -89,6 +94,7 @@ fn no_write_is_acknowledged_by_the_disk_of_the_founder_alone() {
                 let router = Arc::new(Router::new(kernel.clone(), members.clone()));
                 let host = Host::new(kernel.clone(), router, Arc::new(members), None);
                 kernel.serve(host.dispatch());
+                register(node, (*kernel).clone());
                 Ok(Err(host))
             }
         };

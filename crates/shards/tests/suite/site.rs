@@ -1,5 +1,6 @@
 //! Three members of the example's store, with one shard.
 
+use netkernel::Kernel;
 use shards::{Error, Settings, Status};
 use sim::{MeshNode, Nodes, SECOND, Simulation, World};
 
@@ -11,7 +12,15 @@ pub(crate) struct Site {
 }
 
 pub(crate) async fn member(node: MeshNode, settings: Settings) -> sim::Result<Node> {
-    Ok(Node::open(&node.bind().await?, &node.members(), "/data".as_ref(), settings).await?)
+    let kernel = node.bind().await?;
+    let opened = Node::open(&kernel, &node.members(), "/data".as_ref(), settings).await?;
+    register(node, kernel);
+    Ok(opened)
+}
+
+/// No test here shuts a member down gracefully.
+pub(crate) fn register(node: MeshNode, kernel: Kernel) {
+    node.register(kernel, || Box::pin(async {}));
 }
 
 pub(crate) fn in_a_world<F: Future<Output = sim::Result> + 'static>(

@@ -50,9 +50,11 @@ impl Load {
             let refuses = self.world.random().one_in(4);
             self.shared().observed.refused.extend(refuses.then_some(id));
             match store.get(TALLIES).key((id % KEYS).to_string()).add(id, refuses).await {
-                Ok(Ok(())) => _ = self.shared().observed.acknowledged.insert(id),
+                Ok(Ok(())) => {
+                    self.shared().observed.acknowledged.insert(id);
+                }
                 Err(error) if error.executed() == Executed::No => {
-                    _ = self.shared().observed.refused.insert(id)
+                    self.shared().observed.refused.insert(id);
                 }
                 Ok(Err(())) | Err(_) => {}
             }

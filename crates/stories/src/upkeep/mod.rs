@@ -63,7 +63,7 @@ async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
 /// Runs a store of its own from a backup, until its messages have arrived.
 async fn restore(machine: Machine, backup: Backup, load: Load) -> sim::Result {
     let config =
-        Config::builder(machine.name().parse()?, Insecure).listen(Address::new(&machine.name(), 7000)?);
+        Config::builder(machine.name().parse()?, Insecure).listen(Address::new(machine.name(), 7000)?);
     let kernel = Kernel::bind(config.transport(machine.transport()).build()?).await?;
     let me = kernel.local();
     let settings = Settings::default().shards(1);

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use clusterluck::app::prelude::*;
 use clusterluck::durable::{Caller, Stream, WhenFull};
-use clusterluck::sim::{self, SECOND};
+use clusterluck::sim::{self, SECOND, World};
 
 use super::check::{KEYS, Tallies};
 use super::load::Load;
-use crate::harness::app;
+use crate::harness::{TURN_TIMEOUT, app};
 
 pub(super) const TALLIES: Server<Tally> = Server::named("tallies");
 const COUNTS: EventStream<u64> = EventStream::named("counts");
@@ -21,7 +21,7 @@ pub(super) fn declare(load: &Load) -> App {
     let counts = Stream::new().limit(STREAM_BYTES).when_full(WhenFull::DropOldest);
     app(2)
         .resource(load.clone())
-        .server(TALLIES)
+        .server_with(TALLIES, durable::Kind::default().turn_timeout(TURN_TIMEOUT))
         .stream_with(COUNTS, counts.consumer("slow", move |batch| consumer.clone().consume(batch)))
         .workflow_with(ENDLESS, workflow::Kind::new(endless).retention(DECADE))
         .workflow_with(BRIEF, workflow::Kind::new(|_, ()| async { Ok(()) }).retention(RETENTION))
@@ -34,11 +34,12 @@ pub(super) struct Tally(Vec<u64>);
 
 #[clusterluck::server]
 impl Tally {
-    pub(super) fn add(&mut self, id: u64, refuses: bool, cx: &mut Cx<Self>) -> Result<(), ()> {
+    pub(super) async fn add(&mut self, id: u64, refuses: bool, cx: &mut Cx<Self>) -> Result<(), ()> {
         self.0.push(id);
         COUNTS.emit(cx, &id);
         let mirror = cx.get(TALLIES).key(format!("mirror {}", cx.key()));
         cx.send(&mirror, TallyMirror { id });
+        World::current().expect("it runs in a simulation").may_hang().await;
         if refuses { Err(()) } else { Ok(()) }
     }
 

@@ -39,7 +39,7 @@ const CASES: &[Case] = &[
     ("a consumer gets only committed events", |seen| seen.consumed.extend([4])),
     ("a consumer is told how many events it has missed", |seen| seen.reported_missed = 0),
     ("a terminated run stays as it is", |seen| {
-        seen.terminated.get_mut("run").unwrap().last = Some((Status::Waiting, 3))
+        seen.terminated.get_mut("run").unwrap().last = Some((Status::Waiting, 3));
     }),
     ("a terminated run stays as it is", |seen| seen.terminated.get_mut("run").unwrap().entries = 2),
     ("a terminated run begins no further step", |seen| seen.rounds.extend([("run".into(), 3)])),
