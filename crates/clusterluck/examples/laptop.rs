@@ -7,13 +7,13 @@ use clusterluck::app::prelude::*;
 const WELCOME: Flow<String, String> = Flow::named("welcome");
 
 async fn welcome(wf: Workflow, name: String) -> Result<String, Failure> {
-    wf.step("greeting", |_| mail(&name, "hello")).await?;
+    wf.step("greeting", async |_| mail(&name, "hello")).await?;
     wf.sleep("pause", Duration::from_secs(3)).await?; // kill the program now, and run it again
-    wf.step("tips", |_| mail(&name, "some tips")).await?;
+    wf.step("tips", async |_| mail(&name, "some tips")).await?;
     Ok(format!("{name} has two mails"))
 }
 
-async fn mail(to: &str, text: &str) -> Result<(), Failure> {
+fn mail(to: &str, text: &str) -> Result<(), Failure> {
     println!("to {to}: {text}");
     Ok(())
 }

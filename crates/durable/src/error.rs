@@ -207,11 +207,23 @@ pub enum SpawnError {
     },
     /// The name of an index, a stream or a consumer is malformed or taken.
     #[error(
-        "`{name}` cannot name an index, stream or consumer: expected a new name of 1 to 64 bytes without `/`"
+        "the index, stream or consumer `{name}` is declared twice, or its name is not 1 to 64 bytes without `/`"
     )]
     Declaration {
         /// The name.
         name: String,
+    },
+    /// A route converts the `Result` of a handler into another type, so its `Err` could not roll the turn back.
+    #[error(
+        "the upgrade of `{tag}` version {version} in `{kind}` hides an `Err`, which would then commit: give that message a handler of its own"
+    )]
+    HiddenErr {
+        /// The kind.
+        kind: String,
+        /// The tag of the old message.
+        tag: String,
+        /// Its version.
+        version: u16,
     },
 }
 

@@ -70,6 +70,7 @@ pub use client::calls::Calls;
 pub use client::conclusion::Conclusion;
 pub use client::events::{Event, Events};
 pub use client::follow::Follower;
+pub use client::into_stream::Items;
 pub use client::query::Query;
 pub use client::registers::{Entries, Read, Registers, Write};
 pub use client::scan::Keys;

@@ -118,7 +118,7 @@ impl Node {
     }
 
     pub(crate) fn add_stream(&self, name: &str, declared: Declared) -> Result<(), SpawnError> {
-        SpawnError::check_names(declared.consumers.iter().map(|(name, _)| name.as_str()))?;
+        declared.check_consumers()?;
         let mut result = Ok(());
         self.streams.send_if_modified(|streams| {
             result = SpawnError::check_names(streams.keys().map(String::as_str).chain([name]));

@@ -37,6 +37,8 @@ pub(crate) trait Server: Send {
     fn poll_stage_own(&mut self, context: &mut Context<'_>) -> Poll<()>;
     fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<Result<Outcome, Exit>>;
     fn has_background(&self) -> bool;
+    /// In the turn of the last call.
+    fn has_started_background(&self) -> bool;
     /// Converts a message that the server handles as a cast.
     fn transcoder(&self, message: &Tagged) -> Option<Transcoder>;
     /// The state and its collections. Between two turns only.
@@ -95,6 +97,10 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
 
     fn has_background(&self) -> bool {
         self.has_background()
+    }
+
+    fn has_started_background(&self) -> bool {
+        self.has_started_background()
     }
 
     fn transcoder(&self, message: &Tagged) -> Option<Transcoder> {

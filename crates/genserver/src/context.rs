@@ -28,6 +28,8 @@ pub struct Cx<S: GenServer> {
     /// Only for a server that uses it: most have neither tasks nor timers.
     background: Option<Box<Background>>,
     monitors: BTreeMap<u64, Subject>,
+    /// A handler has started a task, a timer or a monitor since this was last cleared.
+    pub(crate) has_started_background: bool,
     /// Never locked. It keeps `Cx` `Sync`, so that a handler can hold `&Cx` across an `await`.
     extension: Option<Mutex<Box<dyn Any + Send>>>,
     pub(crate) resources: Resources,
@@ -45,7 +47,14 @@ struct Background {
 
 impl<S: GenServer> Cx<S> {
     pub(crate) fn new(process: Arc<Process<S>>, resources: Resources) -> Self {
-        Self { process, background: None, monitors: BTreeMap::new(), extension: None, resources }
+        Self {
+            process,
+            background: None,
+            monitors: BTreeMap::new(),
+            has_started_background: false,
+            extension: None,
+            resources,
+        }
     }
 
     pub(crate) fn set_extension(&mut self, extension: Box<dyn Any + Send>) {
@@ -166,6 +175,7 @@ impl<S: GenServer> Cx<S> {
         let me: Arc<dyn AnyProcess> = self.process.clone();
         let subject = server.subject();
         self.monitors.insert(number, subject.clone());
+        self.has_started_background = true;
         self.process.system.monitor(number, &me, subject);
         MonitorRef(number)
     }
@@ -196,7 +206,9 @@ impl<S: GenServer> Cx<S> {
         helpers.spawn_on(task, process.system.runtime())
     }
 
+    /// For starting something in it.
     fn background(&mut self) -> &mut Background {
+        self.has_started_background = true;
         self.background.get_or_insert_with(|| {
             let tasks_max = self.process.system.config().tasks_max;
             Box::new(Background {

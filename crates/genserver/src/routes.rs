@@ -65,6 +65,8 @@ use crate::trace::{self, SpanKind};
 pub struct Routes<S: GenServer> {
     routes: BTreeMap<(&'static str, u16), Route<S>>,
     fault: Option<(&'static str, u16)>,
+    /// An old message whose handler returns a `Result`, and whose own reply is none.
+    hiding_err: Option<(&'static str, u16)>,
 }
 
 struct Route<S: GenServer> {
@@ -105,12 +107,19 @@ struct CastRoutes<S: GenServer> {
 
 impl<S: GenServer> Routes<S> {
     pub(crate) fn of_server() -> Result<Self, StartError> {
-        let mut routes = Self { routes: BTreeMap::new(), fault: None };
+        let mut routes = Self { routes: BTreeMap::new(), fault: None, hiding_err: None };
         S::routes(&mut routes);
         match routes.fault {
             Some((tag, version)) => Err(StartError::Route { tag, version }),
             None => Ok(routes),
         }
+    }
+
+    /// The tag and version of a message of `S` whose [upgrade](Self::upgrade) converts a `Result` into another type.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn upgrade_hiding_err() -> Option<(&'static str, u16)> {
+        Self::of_server().ok()?.hiding_err
     }
 
     /// Lets other nodes call with `M`.
@@ -143,6 +152,9 @@ impl<S: GenServer> Routes<S> {
         let (encoded, json) = (call::<false, S, Old, New>, call::<true, S, Old, New>);
         let letter = call_letter::<S, Old, New>;
         let returns_result = is_result(type_name::<Old::Reply>());
+        if !returns_result && is_result(type_name::<New::Reply>()) {
+            self.hiding_err = Some((Old::TAG, Old::VERSION));
+        }
         self.add::<Old>(Some(CallRoutes { encoded, json, letter, returns_result }), None)
     }
 
@@ -230,8 +242,14 @@ impl<S: GenServer> fmt::Debug for Routes<S> {
 }
 
 /// No trait can tell a `Result` from all other types, so this compares the names that the compiler gives them.
+///
+/// serde writes a pointer as its contents, so a `Box` or an `Arc` of a `Result` counts too.
 fn is_result(name: &str) -> bool {
-    name.split('<').next() == type_name::<Result<(), ()>>().split('<').next()
+    fn path<T>() -> Option<&'static str> {
+        type_name::<T>().split('<').next()
+    }
+    let is_pointer = |part: &str| [path::<Box<()>>(), path::<Arc<()>>()].contains(&Some(part));
+    name.split('<').find(|part| !is_pointer(part)) == path::<Result<(), ()>>()
 }
 
 /// Puts a call from another node into the mailbox, still encoded. `JSON`: the caller is to read the reply in that.

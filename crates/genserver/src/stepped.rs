@@ -167,6 +167,12 @@ impl<S: GenServer> Stepped<S> {
         self.core.as_ref().is_some_and(|core| core.cx.has_background())
     }
 
+    /// Whether it has started a timer, a task or a monitor since the last call was staged.
+    #[must_use]
+    pub fn has_started_background(&self) -> bool {
+        self.core.as_ref().is_some_and(|core| core.cx.has_started_background)
+    }
+
     /// Stages a call, which may be a [`JsonRequest`]. The handler's deadline is `timeout` from now.
     ///
     /// # Errors
@@ -191,6 +197,9 @@ impl<S: GenServer> Stepped<S> {
         let Tagged { tag, version, body } = translated.as_ref().unwrap_or(message);
         let (letter, is_result) =
             self.process.routes.call_letter(tag, *version).ok_or_else(|| unsupported(message))?;
+        if let Some(core) = &mut self.core {
+            core.cx.has_started_background = false;
+        }
         let is_json = translated.is_some() && tag != JsonRequest::TAG;
         let call = netkernel::Call::local(timeout, |responder| {
             let body = Held::of(body, body);

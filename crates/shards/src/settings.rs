@@ -125,7 +125,12 @@ impl Settings {
         Err(OpenError::Settings { reason })
     }
 
-    pub(crate) fn check(&self) -> Result<(), OpenError> {
+    /// Finds the mistakes that opening a store would, without touching a file.
+    ///
+    /// # Errors
+    ///
+    /// [`OpenError::Settings`]
+    pub fn check(&self) -> Result<(), OpenError> {
         let Self { shards, copies, .. } = *self;
         let reason = if !shards.is_power_of_two() || shards > 256 {
             format!("a durable store cannot have {shards} shards: expected a power of two from 1 to 256")

@@ -10,7 +10,7 @@ use clusterluck::app::prelude::*;
 use clusterluck::durable::{Error, Follower};
 
 const ROOMS: Server<Room> = Server::named("rooms");
-const LINES: Field<Log<String>> = ROOMS.field("lines", |room| &room.lines);
+const LINES: Field<Log<String>> = field!(ROOMS, lines);
 
 /// One room. Its log numbers the lines, so all listeners get them in the same order.
 #[derive(Default, Serialize, Deserialize, Wire)]

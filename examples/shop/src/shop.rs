@@ -7,7 +7,7 @@ use crate::outside::Outside;
 
 pub const PRODUCTS: Server<Product> = Server::named("products");
 pub const CUSTOMERS: Server<Customer> = Server::named("customers");
-pub const HISTORY: Field<Log<Purchase>> = CUSTOMERS.field("history", |customer| &customer.history);
+pub const HISTORY: Field<Log<Purchase>> = field!(CUSTOMERS, history);
 pub const BOOKED: Register<Order> = Register::named("orders");
 pub const CHANGES: EventStream<(String, Status)> = EventStream::named("changes");
 pub const ORDERS: Flow<Cart, Status> = Flow::named("orders");

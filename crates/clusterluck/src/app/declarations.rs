@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use durable::{Service, SpawnError};
 use genserver::Resources;
 
+use crate::start_error::StartError;
+
 /// What is declared and its name, such as `("server", "products")`.
 pub(super) type Label = (&'static str, &'static str);
 
@@ -17,6 +19,7 @@ pub(super) struct Declarations {
 
 pub(super) struct Declaration {
     settings: AnySettings,
+    check: Box<Check>,
     declare: Box<Declare>,
 }
 
@@ -29,6 +32,7 @@ struct Extension {
 }
 
 type AnySettings = Box<dyn Any + Send>;
+type Check = dyn Fn(&AnySettings) -> Result<(), SpawnError> + Send;
 type Declare = dyn FnOnce(AnySettings, &Service, &Resources) -> Result<(), SpawnError> + Send;
 
 impl Declarations {
@@ -36,12 +40,15 @@ impl Declarations {
         &mut self,
         label: Label,
         settings: T,
+        check: impl Fn(&T) -> Result<(), SpawnError> + Send + 'static,
         declare: impl FnOnce(T, &Service, &Resources) -> Result<(), SpawnError> + Send + 'static,
     ) {
+        let check: Box<Check> =
+            Box::new(move |settings| check(settings.downcast_ref().expect("extensions keep the type")));
         let declare: Box<Declare> = Box::new(|settings, node, resources| {
             declare(*settings.downcast().expect("extensions keep the type"), node, resources)
         });
-        self.items.push((label, Declaration { settings: Box::new(settings), declare }));
+        self.items.push((label, Declaration { settings: Box::new(settings), check, declare }));
     }
 
     pub(super) fn extend<T: Any + Send>(
@@ -55,13 +62,31 @@ impl Declarations {
         self.extensions.push(Extension { owner, label, extend: Box::new(extend) });
     }
 
-    /// Puts each extension into its owner. The error names the first mistake.
-    pub(super) fn check(self) -> Result<Vec<Declaration>, String> {
+    /// The error names the first mistake.
+    pub(super) fn check(self) -> Result<Vec<Declaration>, StartError> {
+        let declarations = self.assemble().map_err(|reason| StartError::Declaration { reason })?;
+        for Declaration { settings, check, .. } in &declarations {
+            check(settings)?;
+        }
+        Ok(declarations)
+    }
+
+    /// Puts each extension into its owner.
+    fn assemble(self) -> Result<Vec<Declaration>, String> {
         let shown = |(sort, name): Label| format!("the {sort} `{name}`");
         let mut items = BTreeMap::new();
         for (label, item) in self.items {
             if items.insert(label, item).is_some() {
                 return Err(format!("{} is declared twice", shown(label)));
+            }
+        }
+        #[cfg(feature = "workflow")]
+        for &(sort, name) in items.keys() {
+            if let Some(flow) = name.strip_prefix(workflow::KIND_PREFIX)
+                && sort == "server"
+                && items.contains_key(&("workflow", flow))
+            {
+                return Err(format!("the workflow `{flow}` is stored under the name of the server `{name}`"));
             }
         }
         let mut seen = BTreeSet::new();

@@ -77,9 +77,12 @@ impl App {
 
     /// Like [`server`](Self::server), with a first state or settings: `.server_with(CARTS, Kind::default().delete_after(WEEK))`.
     pub fn server_with<S: GenServer + Wire>(mut self, server: Server<S>, kind: impl Into<Kind<S>>) -> Self {
-        self.declarations.add(("server", server.name()), kind.into(), move |kind, node, resources| {
-            server.declare(node, kind.resources(resources))
-        });
+        self.declarations.add(
+            ("server", server.name()),
+            kind.into(),
+            move |kind| server.check(kind),
+            move |kind, node, resources| server.declare(node, kind.resources(resources)),
+        );
         self
     }
 
@@ -101,18 +104,26 @@ impl App {
         stream: EventStream<E>,
         settings: Stream<E>,
     ) -> Self {
-        self.declarations.add(("stream", stream.name()), settings, move |settings, node, _| {
-            stream.declare(node, settings)
-        });
+        self.declarations.add(
+            ("stream", stream.name()),
+            settings,
+            move |settings| stream.check(settings),
+            move |settings, node, _| stream.declare(node, settings),
+        );
         self
     }
 
     /// Declares registers, so that a caller whose constant has another type is rejected.
     pub fn register<T: Wire>(mut self, register: Register<T>) -> Self {
-        self.declarations.add(("register", register.name()), register, |register, node, _| {
-            register.declare(node);
-            Ok(())
-        });
+        self.declarations.add(
+            ("register", register.name()),
+            register,
+            |_| Ok(()),
+            |register, node, _| {
+                register.declare(node);
+                Ok(())
+            },
+        );
         self
     }
 
@@ -136,7 +147,8 @@ impl App {
 
     /// Names the node that founds the store, in place of the variable `CLUSTERLUCK_DURABLE`. It must be the same on all nodes.
     ///
-    /// Only a new cluster in which every node has seeds needs one. By default the node without seeds founds the store.
+    /// By default a node without seeds founds the store. That suits one node. In a cluster, give every node seeds and name the founder:
+    /// without seeds, a node that has lost its folder founds a second store.
     pub fn founder(mut self, id: impl Into<String>) -> Self {
         self.founder = Some(id.into());
         self
@@ -172,7 +184,8 @@ impl App {
     fn start_boxed(self, builder: Builder) -> BoxFuture<'static, Result<Node, StartError>> {
         let Self { declarations, resources, settings, founder } = self;
         Box::pin(async move {
-            let declarations = declarations.check().map_err(|reason| StartError::Declaration { reason })?;
+            let declarations = declarations.check()?;
+            settings.check()?;
             let founder = founder.or_else(|| builder.founder.clone());
             let mut builder = builder.declare(|cluster| async move {
                 let layer = &cluster.layers().durable;

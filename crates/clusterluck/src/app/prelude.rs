@@ -4,7 +4,7 @@
 //! Settings are written with their module: `durable::Kind`, `durable::Stream` and `workflow::Kind`.
 
 pub use ::durable::names::{EventStream, Field, GetByName as _, Index, Register, Server};
-pub use ::durable::{self, Log, Map};
+pub use ::durable::{self, Log, Map, field};
 #[cfg(feature = "workflow")]
 pub use ::workflow::names::{Flow, Signal};
 #[cfg(feature = "workflow")]

@@ -28,9 +28,12 @@ impl App {
         I: Serialize + DeserializeOwned + 'static,
         O: Serialize + 'static,
     {
-        self.declarations.add(("workflow", flow.name()), kind, move |kind, node, resources| {
-            flow.declare(node, kind.resources(resources))
-        });
+        self.declarations.add(
+            ("workflow", flow.name()),
+            kind,
+            |_| Ok(()),
+            move |kind, node, resources| flow.declare(node, kind.resources(resources)),
+        );
         self
     }
 

@@ -14,7 +14,8 @@ const ORDERS: Flow<u64, ()> = Flow::named("orders");
 const PAID: Signal<u64> = Signal::named("paid");
 
 const SLASH: Server<Cart> = Server::named("carts/open"); //~ cannot contain `/`
-const LINES: Field<Log<u64>> = CARTS.field("lines", |cart| &cart.lines); //~ mismatched types
+const LINES: Field<Log<u64>> = field!(CARTS, lines); //~ mismatched types
+const TYPO: Field<Log<String>> = field!(CARTS, linse); //~ no field `linse`
 const NEWEST: Index<Cart, std::cmp::Reverse<u64>> = CARTS.index("newest", |_| vec![]); //~ cannot order its keys
 
 async fn order(_: Workflow, _: String) -> Result<(), Failure> {

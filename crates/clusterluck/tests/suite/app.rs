@@ -144,7 +144,14 @@ fn doctor_names_a_stalled_consumer_and_a_key_that_a_slow_transaction_has_locked(
 async fn a_mistake_in_the_declarations_is_named_before_any_file_is_made() {
     let folder = tempfile::tempdir().unwrap();
     let namesake = Server::<Other>::named("tills");
+    let half_moved = durable::Kind::default().index("by_cents", |till: &Till| Some(till.cents));
+    let export = |_| async { Ok::<_, String>(()) };
+    let consumed_twice = durable::Stream::new().consumer("export", export).consumer("export", export);
     for (app, mistake) in [
+        (App::new().server_with(TILLS, half_moved).index(BY_CENTS), "`by_cents` is declared twice"),
+        (App::new().stream_with(SALES, consumed_twice), "`export` is declared twice"),
+        (app().server(Server::<Other>::named("workflow:orders")), "the workflow `orders` is stored under"),
+        (app().shards(3), "cannot have 3 shards"),
         (app().server(namesake), "the server `tills` is declared twice"),
         (app().stream(SALES), "the stream `sales` is declared twice"),
         (app().workflow(ORDERS, order), "the workflow `orders` is declared twice"),
@@ -159,7 +166,8 @@ async fn a_mistake_in_the_declarations_is_named_before_any_file_is_made() {
         ),
     ] {
         let builder = Cluster::builder("ash").cookie(Cookie::generate().unwrap()).data_dir(folder.path());
-        assert_eq!(app.start(builder).await.unwrap_err().to_string(), mistake);
+        let error = app.start(builder).await.unwrap_err().to_string();
+        assert!(error.contains(mistake), "{error}");
         assert_eq!(files(folder.path()), [].into());
     }
 }

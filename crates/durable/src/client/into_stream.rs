@@ -2,7 +2,11 @@
 //!
 //! They do not implement the trait themselves, because `StreamExt::take` would then hide their own `take`.
 
-use futures_util::stream::{BoxStream, unfold};
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use futures_util::stream::{BoxStream, Stream, StreamExt, unfold};
 use genserver::Wire;
 use netkernel::BoxFuture;
 use serde::de::DeserializeOwned;
@@ -15,64 +19,76 @@ use super::scan::Keys;
 use super::watch::{Change, Watch};
 use crate::error::Error;
 
+/// A reader as a `futures::Stream`, from its `into_stream`.
+///
+/// It ends after [`Error::Invalid`], which would repeat. After any other error it goes on, as the reader's `next` does.
+#[must_use = "nothing is read unless it is polled"]
+pub struct Items<T>(BoxStream<'static, Result<T, Error>>);
+
+impl<T> Stream for Items<T> {
+    type Item = Result<T, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.as_mut().poll_next(context)
+    }
+}
+
+impl<T> fmt::Debug for Items<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Items").finish_non_exhaustive()
+    }
+}
+
 impl<K: DeserializeOwned + 'static, V: DeserializeOwned + 'static> Query<K, V> {
-    /// The results of [`next`](Self::next) as a `futures::Stream`. It ends after [`Error::Invalid`], and goes on after other errors.
-    #[must_use]
-    pub fn into_stream(self) -> BoxStream<'static, Result<(K, V), Error>> {
+    /// The results of [`next`](Self::next) as a `futures::Stream`.
+    pub fn into_stream(self) -> Items<(K, V)> {
         stream(self, |reader| Box::pin(reader.next()))
     }
 }
 
 impl Keys {
-    /// The results of [`next`](Self::next) as a `futures::Stream`. It ends after [`Error::Invalid`], and goes on after other errors.
-    #[must_use]
-    pub fn into_stream(self) -> BoxStream<'static, Result<String, Error>> {
+    /// The results of [`next`](Self::next) as a `futures::Stream`.
+    pub fn into_stream(self) -> Items<String> {
         stream(self, |reader| Box::pin(reader.next()))
     }
 }
 
 impl<T: Wire> Entries<T> {
-    /// The results of [`next`](Self::next) as a `futures::Stream`. It ends after [`Error::Invalid`], and goes on after other errors.
-    #[must_use]
-    pub fn into_stream(self) -> BoxStream<'static, Result<(String, Read<T>), Error>> {
+    /// The results of [`next`](Self::next) as a `futures::Stream`.
+    pub fn into_stream(self) -> Items<(String, Read<T>)> {
         stream(self, |reader| Box::pin(reader.next()))
     }
 }
 
 impl<T: DeserializeOwned + 'static> Follower<T> {
-    /// The results of [`next`](Self::next) as a `futures::Stream`. It ends after [`Error::Invalid`], and goes on after other errors.
-    #[must_use]
-    pub fn into_stream(self) -> BoxStream<'static, Result<(u64, T), Error>> {
+    /// The results of [`next`](Self::next) as a `futures::Stream`.
+    pub fn into_stream(self) -> Items<(u64, T)> {
         stream(self, |reader| Box::pin(async { reader.next().await.map(Some) }))
     }
 }
 
 impl<E: DeserializeOwned + 'static> Events<E> {
-    /// The results of [`next`](Self::next) as a `futures::Stream`. It ends after [`Error::Invalid`], and goes on after other errors.
-    #[must_use]
-    pub fn into_stream(self) -> BoxStream<'static, Result<Event<E>, Error>> {
+    /// The results of [`next`](Self::next) as a `futures::Stream`.
+    pub fn into_stream(self) -> Items<Event<E>> {
         stream(self, |reader| Box::pin(async { reader.next().await.map(Some) }))
     }
 }
 
 impl<T: Wire> Watch<T> {
-    /// The results of [`next`](Self::next) as a `futures::Stream`. It ends after [`Error::Invalid`], and goes on after other errors.
-    #[must_use]
-    pub fn into_stream(self) -> BoxStream<'static, Result<Change<T>, Error>> {
+    /// The results of [`next`](Self::next) as a `futures::Stream`.
+    pub fn into_stream(self) -> Items<Change<T>> {
         stream(self, |reader| Box::pin(async { reader.next().await.map(Some) }))
     }
 }
 
 type Next<R, T> = fn(&mut R) -> BoxFuture<'_, Result<Option<T>, Error>>;
 
-fn stream<R: Send + 'static, T: 'static>(
-    reader: R,
-    next: Next<R, T>,
-) -> BoxStream<'static, Result<T, Error>> {
-    Box::pin(unfold(Some(reader), move |reader| async move {
+fn stream<R: Send + 'static, T: 'static>(reader: R, next: Next<R, T>) -> Items<T> {
+    let items = unfold(Some(reader), move |reader| async move {
         let mut reader = reader?;
         let item = next(&mut reader).await.transpose()?;
         let can_go_on = !matches!(item, Err(Error::Invalid { .. }));
         Some((item, can_go_on.then_some(reader)))
-    }))
+    });
+    Items(Box::pin(items.fuse()))
 }

@@ -9,7 +9,7 @@ pub(crate) mod calls;
 pub(crate) mod conclusion;
 pub(crate) mod events;
 pub(crate) mod follow;
-mod into_stream;
+pub(crate) mod into_stream;
 mod merge;
 mod methods;
 pub(crate) mod query;

@@ -3,12 +3,12 @@
 //! ```
 //! use durable::macros::{Wire, server};
 //! use durable::names::{Field, Index, Server};
-//! use durable::{Caller, Error, Log};
+//! use durable::{Caller, Error, Log, field};
 //! use serde::{Deserialize, Serialize};
 //!
 //! const PRODUCTS: Server<Product> = Server::named("products");
 //! const BY_STOCK: Index<Product, u64> = PRODUCTS.index("by_stock", |product| vec![product.stock]);
-//! const SALES: Field<Log<u64>> = PRODUCTS.field("sales", |product| &product.sales);
+//! const SALES: Field<Log<u64>> = field!(PRODUCTS, sales);
 //!
 //! #[derive(Default, Serialize, Deserialize, Wire)]
 //! struct Product {
@@ -40,12 +40,13 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use genserver::{Cx, GenServer, Wire};
+use genserver::{Cx, GenServer, Routes, Wire};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use self::sort_key::SortKey;
 use crate::client::Client;
+use crate::kind::AnyKind;
 use crate::{
     Caller, Durable, DurableCx, Events, Follower, Kind, Log, Map, Query, Registers, Service, SpawnError,
     Stream,
@@ -110,10 +111,22 @@ impl<S: GenServer + Wire> Server<S> {
 
     /// A [`Map`] or [`Log`] in the state. `path` is the field's name as serde writes it, or a path such as `carts.open`.
     ///
-    /// The closure only gives the compiler the field's type.
+    /// The closure only gives the compiler the field's type. [`field!`](crate::field) writes both, unless serde renames the field.
     #[must_use]
     pub const fn field<C>(self, path: &'static str, _field: fn(&S) -> &C) -> Field<C> {
         Field { kind: self.name, name: path, collection: PhantomData }
+    }
+
+    /// Finds the mistakes in a kind that [`declare`](Self::declare) would, without a node.
+    ///
+    /// # Errors
+    ///
+    /// [`SpawnError`]
+    pub fn check(self, kind: &Kind<S>) -> Result<(), SpawnError> {
+        if let Some((tag, version)) = Routes::<S>::upgrade_hiding_err() {
+            return Err(SpawnError::HiddenErr { kind: self.name.to_owned(), tag: tag.to_owned(), version });
+        }
+        SpawnError::check_names(AnyKind::indexes(kind))
     }
 
     /// Lets a node run this kind. **A handler that returns `Err` rolls its turn back**, and its caller gets that reply.
@@ -122,6 +135,7 @@ impl<S: GenServer + Wire> Server<S> {
     ///
     /// [`SpawnError`]
     pub fn declare(self, node: &Service, kind: Kind<S>) -> Result<(), SpawnError> {
+        self.check(&kind)?;
         node.declare(self.name, kind.rolling_back_on_err())
     }
 }
@@ -165,7 +179,20 @@ impl<S, K: SortKey> Name for Index<S, K> {
     }
 }
 
-/// The collection `C` in each state of a kind, from [`Server::field`]. Its handle is a [`FieldReader`].
+/// The [`Field`](crate::names::Field) of a collection in a kind's state: `field!(CUSTOMERS, history)`, or `field!(SHOPS, carts.open)`.
+///
+/// The compiler checks the field's name and type. For a field that serde renames, use [`Server::field`](crate::names::Server::field).
+#[macro_export]
+macro_rules! field {
+    ($server:expr, $first:ident $(. $inner:ident)*) => {
+        $server.field(
+            ::core::concat!(::core::stringify!($first) $(, ".", ::core::stringify!($inner))*),
+            |state| &state.$first $(.$inner)*,
+        )
+    };
+}
+
+/// The collection `C` in each state of a kind, from [`field!`](crate::field). Its handle is a [`FieldReader`].
 pub struct Field<C> {
     kind: &'static str,
     name: &'static str,
@@ -222,6 +249,15 @@ impl<E: Serialize + DeserializeOwned + 'static> EventStream<E> {
     /// Appends an event in the same write as the handler's turn, as [`DurableCx::emit`] describes.
     pub fn emit<S: GenServer>(self, cx: &mut Cx<S>, event: &E) {
         cx.emit(self.name, event);
+    }
+
+    /// Finds the mistakes in a stream that [`declare`](Self::declare) would, without a node.
+    ///
+    /// # Errors
+    ///
+    /// [`SpawnError::Declaration`]
+    pub fn check(self, stream: &Stream<E>) -> Result<(), SpawnError> {
+        stream.declared.check_consumers()
     }
 
     /// Lets the turns on a node emit to this stream, and runs its consumers there.

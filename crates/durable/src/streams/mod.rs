@@ -13,6 +13,7 @@ use netkernel::BoxFuture;
 use serde::de::DeserializeOwned;
 
 use crate::client::events::Event;
+use crate::error::SpawnError;
 use crate::format::encoding;
 
 /// Configures a stream of events `E`, for [`Store::stream`](crate::Store::stream). Turns add to it with [`emit`](crate::DurableCx::emit).
@@ -64,6 +65,12 @@ pub(crate) struct Declared {
     pub(crate) consumers: Vec<(String, Consume)>,
     /// Why bytes are no event of the stream.
     pub(crate) check: fn(&[u8]) -> Result<(), String>,
+}
+
+impl Declared {
+    pub(crate) fn check_consumers(&self) -> Result<(), SpawnError> {
+        SpawnError::check_names(self.consumers.iter().map(|(name, _)| name.as_str()))
+    }
 }
 
 type Consume = Box<

@@ -69,7 +69,7 @@ impl Active {
                     let answer = Answer { request: call.request, responder: Some(call.responder), reply };
                     match is_refused {
                         // With nothing to undo, the server keeps its timers, its tasks and its deferred replies.
-                        Ok(true) if !changes.as_ref().is_ok_and(Changes::is_empty) => {
+                        Ok(true) if !changes.as_ref().is_ok_and(|changes| self.has_no_effect(changes)) => {
                             self.unload(answers);
                             return self.answer_refusal(answer).map(Ok);
                         }
@@ -111,6 +111,12 @@ impl Active {
         let outcome = self.activity.run(kind.options().turn_timeout.min(limit), is_retry, handler).await;
         self.leader.node.turns.fetch_add(1, Ordering::Relaxed);
         self.changes(outcome?.map_err(Error::rolled_back)?)
+    }
+
+    /// A timer or a task of the turn could change the state later.
+    fn has_no_effect(&self, changes: &Changes) -> bool {
+        changes.is_empty()
+            && self.loaded.as_ref().is_some_and(|loaded| !loaded.server.has_started_background())
     }
 
     /// Answers with a handler's `Err`, as after a turn that has changed nothing.

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use durable::macros::{Wire, server};
 use durable::names::{EventStream, Field, GetByName, Index, Register, Server};
-use durable::{DurableCx, Error, Kind, Log, Settings, Store, Stream};
+use durable::{DurableCx, Error, Kind, Log, Settings, Store, Stream, field};
 use futures_util::{StreamExt, TryStreamExt};
-use genserver::{Cx, JsonRequest};
+use genserver::{Cx, JsonRequest, Routes};
 use serde::{Deserialize, Serialize};
 use sim::SECOND;
 use tokio::time::sleep;
@@ -17,7 +17,7 @@ use super::one_seed::in_a_world;
 
 const PRODUCTS: Server<Product> = Server::named("products");
 const BY_SOLD: Index<Product, u64> = PRODUCTS.index("by_sold", |product| vec![product.sold]);
-const SALES: Field<Log<u64>> = PRODUCTS.field("sales", |product| &product.sales);
+const SALES: Field<Log<u64>> = field!(PRODUCTS, sales);
 const SOLD: EventStream<u64> = EventStream::named("sold");
 const LAST_SALE: Register<u64> = Register::named("last_sale");
 
@@ -46,6 +46,23 @@ impl Product {
     }
 
     fn decline(&self) -> Result<(), ()> {
+        Err(())
+    }
+
+    fn decline_in_a_box(&mut self) -> Box<Result<(), ()>> {
+        self.sold += 1;
+        Box::new(Err(()))
+    }
+
+    fn start_and_decline(&self, is_timer: bool, cx: &mut Cx<Self>) -> Result<(), ()> {
+        if is_timer {
+            cx.cast_after(SECOND, ProductCount { count: 1 });
+        } else {
+            cx.cast_when(async {
+                sleep(SECOND).await;
+                ProductCount { count: 1 }
+            });
+        }
         Err(())
     }
 
@@ -164,6 +181,75 @@ fn an_err_without_a_change_leaves_the_timers_running() {
         assert_eq!(tea.add(0).await?, Some(1));
         Ok(())
     });
+}
+
+#[test]
+fn an_err_stops_the_timer_or_task_that_its_turn_has_started() {
+    with_products(|store| async move {
+        let tea = store.get(PRODUCTS).key("tea");
+        for is_timer in [true, false] {
+            assert_eq!(tea.start_and_decline(is_timer).await?, Err(()));
+            sleep(2 * SECOND).await;
+            assert_eq!(tea.add(0).await?, Some(0));
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_boxed_err_rolls_back_as_it_does_in_a_transaction() {
+    with_products(|store| async move {
+        let tea = store.get(PRODUCTS).key("tea");
+        assert!(store.atomically((tea.decline_in_a_box(),)).await?.is_err());
+        assert!(tea.decline_in_a_box().await?.is_err());
+        assert_eq!(tea.add(0).await?, Some(0));
+        Ok(())
+    });
+}
+
+/// It converts an old message, whose reply has no `Err`.
+#[derive(Default, Serialize, Deserialize, Wire)]
+struct Shelf;
+
+#[derive(Serialize, Deserialize, Wire)]
+#[wire(tag = "take_one", reply = IsTaken)]
+struct TakeOne;
+
+#[derive(Serialize, Deserialize)]
+struct IsTaken(bool);
+
+impl From<TakeOne> for ShelfTake {
+    fn from(_: TakeOne) -> Self {
+        Self { count: 1 }
+    }
+}
+
+impl From<Result<(), ()>> for IsTaken {
+    fn from(taken: Result<(), ()>) -> Self {
+        Self(taken.is_ok())
+    }
+}
+
+#[server]
+impl Shelf {
+    fn routes(routes: &mut Routes<Self>) {
+        routes.upgrade::<TakeOne, ShelfTake>();
+    }
+
+    fn take(&self, count: u64) -> Result<(), ()> {
+        if count == 0 { Ok(()) } else { Err(()) }
+    }
+}
+
+#[test]
+fn an_upgrade_that_would_hide_an_err_is_rejected_at_the_declaration() {
+    let service = |builder| async {
+        let member = node::start(builder).await?;
+        let error = Server::<Shelf>::named("shelves").declare(&member, Kind::default()).unwrap_err();
+        assert!(error.to_string().contains("`take_one` version 1"), "{error}");
+        Ok(member.declare("shelves", Kind::<Shelf>::default())?)
+    };
+    in_a_world(move |world| async move { world.start(1, service).await.map(drop) });
 }
 
 #[test]
