@@ -22,7 +22,7 @@ pub(super) enum Step {
     Insert(u8, String, u32),
     Remove(u8, String),
     Get(u8, String),
-    /// From and until the first element of a key, in reverse or not, and at most so many.
+    /// The bounds of the first element of a key, whether the order is reversed, and the limit on rows.
     Range(u8, u8, bool, usize),
     Prefix(u8),
     ClearMap,

@@ -72,7 +72,7 @@ impl Observed {
         }
         require(self.consumed.is_subset(&ids), "a consumer gets only committed events")?;
         let missed = ids.difference(&self.consumed).count() as u64;
-        require(missed <= self.reported_missed, "a consumer is told how many events it has missed")?;
+        require(missed <= self.reported_missed, "a batch reports how many events the consumer has missed")?;
 
         for (key, Terminated { entries, last }) in &self.terminated {
             require(*last == Some((Status::Terminated, *entries)), "a terminated run stays as it is")?;

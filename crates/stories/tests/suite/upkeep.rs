@@ -37,7 +37,7 @@ const CASES: &[Case] = &[
     ("each message arrives once and in order", |seen| seen.restored[0].tallies.mirrored[1] = 1),
     ("a backup has only committed turns", |seen| seen.restored[0].tallies = tallies(&[1, 5])),
     ("a consumer gets only committed events", |seen| seen.consumed.extend([4])),
-    ("a consumer is told how many events it has missed", |seen| seen.reported_missed = 0),
+    ("a batch reports how many events the consumer has missed", |seen| seen.reported_missed = 0),
     ("a terminated run stays as it is", |seen| {
         seen.terminated.get_mut("run").unwrap().last = Some((Status::Waiting, 3));
     }),
