@@ -105,6 +105,18 @@ pub fn has_simulated_clock() -> bool {
     false
 }
 
+/// Runs `work` with [`select!`] in random order, also in a simulation. Returns whether it has begun one there.
+///
+/// That order does not follow the seed. So this is for checking that a result does not depend on it.
+#[doc(hidden)]
+pub fn with_random_select<T>(work: impl FnOnce() -> T) -> (T, bool) {
+    #[cfg(feature = "sim")]
+    if sim::is_replaced(Seam::Select) {
+        return sim::with_random_select(work);
+    }
+    (work(), false)
+}
+
 /// The values of a hash map, for a loop whose order others can observe. In a simulation they are sorted by key.
 pub fn values<K: Ord, V>(map: impl IntoIterator<Item = (K, V)>) -> impl Iterator<Item = V> {
     #[cfg(feature = "sim")]
@@ -181,7 +193,7 @@ macro_rules! host_select {
         ::tokio::select! { biased; $($branches)* }
     };
     ($($branches:tt)*) => {
-        if $crate::host::sim::is_replaced($crate::host::sim::Seam::Select) {
+        if $crate::host::sim::orders_select() {
             ::tokio::select! { biased; $($branches)* }
         } else {
             ::tokio::select! { $($branches)* }

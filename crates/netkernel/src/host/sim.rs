@@ -1,6 +1,6 @@
 //! How a simulator stands in for the machine, on its own thread.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
@@ -72,6 +72,32 @@ pub fn is_replaced(seam: Seam) -> bool {
     CURRENT.with_borrow(|host| host.as_ref().is_some_and(|host| host.replaces(seam)))
 }
 
+/// Whether [`select!`](super::select) polls its branches in written order here.
+#[doc(hidden)]
+#[must_use]
+pub fn orders_select() -> bool {
+    match RANDOM_SELECT.get() {
+        Some(_) => {
+            RANDOM_SELECT.set(Some(true));
+            false
+        }
+        None => is_replaced(Seam::Select),
+    }
+}
+
+pub(super) fn with_random_select<T>(work: impl FnOnce() -> T) -> (T, bool) {
+    struct Restore(Option<bool>);
+
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            RANDOM_SELECT.set(self.0);
+        }
+    }
+
+    let _restore = Restore(RANDOM_SELECT.replace(Some(false)));
+    (work(), RANDOM_SELECT.get() == Some(true))
+}
+
 pub(super) fn host(seam: Seam) -> Option<Rc<dyn Host>> {
     current().filter(|host| host.replaces(seam))
 }
@@ -90,4 +116,6 @@ const STALL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<dyn Host>>> = const { RefCell::new(None) };
+    /// `Some` inside [`with_random_select`], with whether a `select!` has begun there.
+    static RANDOM_SELECT: Cell<Option<bool>> = const { Cell::new(None) };
 }
