@@ -1,5 +1,6 @@
 //! From CBOR to serde.
 
+use std::any::type_name;
 use std::convert::Infallible;
 
 use cbor4ii::core::dec::{self, Decode, Reference};
@@ -20,11 +21,21 @@ pub fn decode<T: DeserializeOwned>(cbor: &[u8]) -> Result<(T, Ignored), Error> {
     if !decoder.ignored.is_partial {
         decoder.ignored.map_keys = Vec::new();
     }
-    if decoder.rest.is_empty() {
-        Ok((value, decoder.ignored))
-    } else {
-        Err(Error::new("bytes follow the value"))
-    }
+    decoder.end()?;
+    Ok((value, decoder.ignored))
+}
+
+/// Decodes a whole value, and reports whether it has a `HashMap` or `HashSet` of several elements. Those have another order each time
+/// that they are decoded. A flattened or untagged part is not examined.
+///
+/// # Errors
+///
+/// As for [`decode`].
+pub fn decode_noting_hash_order<T: DeserializeOwned>(cbor: &[u8]) -> Result<(T, bool), Error> {
+    let mut decoder = Decoder { has_hash_order: Some(false), ..Decoder::new(cbor) };
+    let value = T::deserialize(&mut decoder)?;
+    decoder.end()?;
+    Ok((value, decoder.has_hash_order == Some(true)))
 }
 
 /// Reads one text after the other.
@@ -38,6 +49,8 @@ struct Decoder<'de> {
     depth: Depth,
     untyped_levels: usize,
     ignored: Ignored,
+    /// `None` if nobody asks.
+    has_hash_order: Option<bool>,
 }
 
 impl<'de> dec::Read<'de> for Decoder<'de> {
@@ -64,7 +77,17 @@ impl<'de> dec::Read<'de> for Decoder<'de> {
 
 impl<'de> Decoder<'de> {
     fn new(cbor: &'de [u8]) -> Self {
-        Self { rest: cbor, depth: Depth::new(), untyped_levels: 0, ignored: Ignored::default() }
+        Self {
+            rest: cbor,
+            depth: Depth::new(),
+            untyped_levels: 0,
+            ignored: Ignored::default(),
+            has_hash_order: None,
+        }
+    }
+
+    fn end(&self) -> Result<(), Error> {
+        if self.rest.is_empty() { Ok(()) } else { Err(Error::new("bytes follow the value")) }
     }
 
     /// `expected` names it in an error.
@@ -243,12 +266,14 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let mut entries = self.entries(LIST, None)?;
+        entries.note_order(type_name::<V::Value>());
         let value = visitor.visit_seq(&mut entries)?;
         entries.end().map(|()| value)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let mut entries = self.entries(MAP, None)?;
+        entries.note_order(type_name::<V::Value>());
         let value = visitor.visit_map(&mut entries)?;
         entries.end().map(|()| value)
     }
@@ -303,6 +328,15 @@ impl<'de> Entries<'_, 'de> {
         let has_next = self.left != Some(0);
         self.left = self.left.map(|left| left.saturating_sub(1));
         has_next
+    }
+
+    /// serde says in no other way than by its name which collection it builds.
+    #[inline]
+    fn note_order(&mut self, collection: &str) {
+        if self.decoder.has_hash_order == Some(false) && self.left.is_none_or(|left| left > 1) {
+            let path = collection.split('<').next().unwrap_or_default();
+            self.decoder.has_hash_order = Some(path.ends_with("HashMap") || path.ends_with("HashSet"));
+        }
     }
 
     /// A type that reads fewer would take the rest for its neighbours.

@@ -14,7 +14,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-pub use self::decode::decode;
+pub use self::decode::{decode, decode_noting_hash_order};
 pub use self::encode::encode;
 use crate::message::Wire;
 use crate::remote::body;
