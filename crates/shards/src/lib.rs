@@ -49,7 +49,7 @@ pub use clock::{Clock, Time};
 pub use disk::{Broken, Health, NotFounded, Reading, Restoring, found};
 pub use error::{Error, FactorError, OpenError};
 pub use fixed::FixedMembers;
-pub use format::{Leader, Reply, ShardId, StoreInfo, encode, rows, server_name};
+pub use format::{Leader, Reply, ShardId, StoreInfo, VERSION as STORE_VERSION, encode, rows, server_name};
 pub use host::Host;
 pub use leader::{Application, Entry, Gate, Leadership, Release, Round, Serving, Snapshot};
 pub use replica::Recovery;

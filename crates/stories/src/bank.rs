@@ -109,7 +109,7 @@ async fn raise_version(world: World, plan: Plan) -> sim::Result<Stage> {
     world.settle(plan.recovery).await?;
     let stage = stage.audit(audit).await?;
     check_healing(&world, &stage.nodes, HEALING).await?;
-    check_version(&stage, 2).await.map(|()| stage)
+    check_version(&stage, clusterluck::durable::STORE_VERSION).await.map(|()| stage)
 }
 
 pub async fn check_version(stage: &Stage, expected: u32) -> sim::Result {

@@ -184,7 +184,9 @@ fn shards(store: &StoreInfo) -> Answer {
         store.id, store.copies
     );
     text.extend((!outdated.is_empty()).then(|| match version {
-        1 => format!("a rollback is still possible: the version waits for {outdated}\n"),
+        ..clusterluck::durable::STORE_VERSION => {
+            format!("a rollback is still possible: the version waits for {outdated}\n")
+        }
         _ => format!("no replicas are placed on {outdated}: see `clusterluck doctor`\n"),
     }));
     Answer::new(document, text)

@@ -25,7 +25,7 @@ async fn a_held_version_rises_after_a_restart_and_the_factor_falls_only_when_con
     ash.signal(Signal::TERM);
     assert!(ash.ended().await.0);
     let ash = start("ash", &ports[0], &[]).await;
-    eventually("the version has risen", async || shows(&ports[0], json!([2, []])).await).await;
+    eventually("the version has risen", async || shows(&ports[0], json!([3, []])).await).await;
 
     for (factor, reason) in [("1", "add --yes"), ("2", "1, 3, 5"), ("5", "add members first")] {
         let refusal = ash.run(&["durable", "replication-factor", factor]).await.failure();

@@ -53,7 +53,7 @@ fn outdated(Status { version, outdated, .. }: &Status) -> Option<Finding> {
     let nodes = outdated.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ");
     let (problem, advice) = match version {
         _ if outdated.is_empty() => return None,
-        1 => (format!("stays at version 1 because of {nodes}"), VERSION_WAITS),
+        ..durable::STORE_VERSION => (format!("stays at version {version} because of {nodes}"), VERSION_WAITS),
         _ => (format!("has version {version}, and places no replicas on {nodes}"), VERSION_ROSE),
     };
     Some(Finding::new("store-version", Severity::Warning, SUBJECT, problem, advice))
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn outdated_members_are_named_with_what_can_still_be_done() {
         assert_eq!(reported(|_| {}).0.findings, []);
-        for (version, advice) in [(1, VERSION_WAITS), (2, VERSION_ROSE)] {
+        for (version, advice) in [(1, VERSION_WAITS), (2, VERSION_WAITS), (3, VERSION_ROSE)] {
             let birch = vec![NodeId::new("birch").unwrap()];
             let (status, _) = reported(|store| (store.version, store.outdated) = (version, birch));
             assert!(status.findings[0].problem.ends_with("birch"));

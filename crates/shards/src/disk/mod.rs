@@ -105,14 +105,15 @@ impl Disk {
         self.version.load(Ordering::Relaxed)
     }
 
-    /// Commits the files to the newest version of the store. That cannot be undone.
-    pub(crate) fn upgrade(&self) -> Result<(), Broken> {
+    /// Commits the files to a later version of the store. That cannot be undone.
+    pub(crate) fn upgrade(&self, version: u32) -> Result<(), Broken> {
+        assert!((self.version() + 1..=VERSION).contains(&version), "the version only rises");
         let mut contents = locked(&self.contents);
         self.health.check()?;
-        contents.file.commit(|write| state::write_format(write, VERSION + 1).map(|()| Growth(0)))?;
+        contents.file.commit(|write| state::write_format(write, version + 1).map(|()| Growth(0)))?;
         contents.move_readers()?;
         drop(contents);
-        self.version.store(VERSION, Ordering::Relaxed);
+        self.version.store(version, Ordering::Relaxed);
         self.drain_journal(false).map(drop)
     }
 

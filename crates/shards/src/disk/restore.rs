@@ -113,8 +113,22 @@ impl Restoring<'_> {
     ///
     /// As for [`insert`](Self::insert).
     pub fn upgrade(&mut self) -> Result<(), Broken> {
-        self.format = VERSION + 1;
-        (0..self.store.shards).try_for_each(|shard| self.insert(shard, rows::VERSION, encode(&VERSION)))
+        self.upgrade_to(VERSION)
+    }
+
+    /// Like [`upgrade`](Self::upgrade), to the version that has written the rows. So the release of that version can open the store.
+    ///
+    /// # Errors
+    ///
+    /// As for [`insert`](Self::insert).
+    ///
+    /// # Panics
+    ///
+    /// Unless the version is between 2 and the newest.
+    pub fn upgrade_to(&mut self, version: u32) -> Result<(), Broken> {
+        assert!((2..=VERSION).contains(&version), "this release has no version {version} to upgrade to");
+        self.format = version + 1;
+        (0..self.store.shards).try_for_each(|shard| self.insert(shard, rows::VERSION, encode(&version)))
     }
 
     fn write(&mut self) -> Result<(), redb::Error> {

@@ -31,6 +31,7 @@ const FOLDERS_MAX: usize = 4;
 /// | 1 | no `journal.wal`. It is upgraded when it is opened |
 /// | 2 | those of release 0.1.2 |
 /// | 3 | `journal.wal` has a checksum for each sector |
+/// | 4 | the same files, whose rows release 0.1.3 would misread |
 pub(super) const CURRENT_FORMAT: u32 = 2;
 const _: () = assert!(CURRENT_FORMAT == crate::format::rows::FORMAT);
 

@@ -15,8 +15,8 @@ pub use self::wire::{Leader, Reply, server_name};
 /// The number of a shard.
 pub type ShardId = u16;
 
-/// The newest version of the store that this release knows. Release 0.1.2 has version 1.
-pub(crate) const VERSION: u32 = 2;
+/// The newest version of the store that this release knows. Release 0.1.2 has version 1, and 0.1.3 has version 2.
+pub const VERSION: u32 = 3;
 
 /// What is fixed when a store is founded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

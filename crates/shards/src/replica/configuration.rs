@@ -45,15 +45,25 @@ impl Node {
         if let Some(first) = self.shard(0) {
             self.learn_factor(first.read_row(&rows::FACTOR)?);
         }
-        let is_due = |store| self.disk.version() < VERSION && self.may_upgrade(store);
-        if self.disk.store().is_some_and(is_due) && !self.is_upgrading.swap(true, Ordering::Relaxed) {
+        let due = self
+            .disk
+            .store()
+            .filter(|_| self.disk.version() < VERSION)
+            .and_then(|store| self.due_version(store));
+        if let Some(version) = due
+            && !self.is_upgrading.swap(true, Ordering::AcqRel)
+        {
             let (node, disk) = (Arc::clone(self), Arc::clone(&self.disk));
             self.spawn(async move {
-                node.disk.health.blocking(move || disk.upgrade()).await?;
-                tracing::info!(
-                    version = VERSION,
-                    "the durable store has a new version; earlier releases can no longer open it"
-                );
+                // An earlier upgrade may have ended since the version was chosen.
+                if version > disk.version() {
+                    node.disk.health.blocking(move || disk.upgrade(version)).await?;
+                    tracing::info!(
+                        version,
+                        "the durable store has a new version; earlier releases can no longer open it"
+                    );
+                }
+                node.is_upgrading.store(false, Ordering::Release);
                 node.news.notify_one();
                 Ok(())
             });
@@ -61,21 +71,29 @@ impl Node {
         Ok(())
     }
 
-    fn may_upgrade(&self, store: StoreInfo) -> bool {
+    /// The newest version above that of the files which a peer has reached, or which all nodes allow.
+    fn due_version(&self, store: StoreInfo) -> Option<u32> {
         let peers = locked(&self.peers);
-        let has_risen =
-            peers.open().any(|(node, peer)| peer.store == Some(store) && peers.version(node) >= VERSION);
+        let has_risen = |version| {
+            peers.open().any(|(node, peer)| peer.store == Some(store) && peers.version(node) >= version)
+        };
         // A shard that does not serve may still need an old member for a replica, and its replicas are not known.
         let serves =
             |shard| peers.claim(shard).is_some_and(|(claim, is_current)| is_current && claim.is_serving);
-        has_risen || ((0..store.shards).all(serves) && self.outdated(store, &peers).is_empty())
+        let is_allowed =
+            |version| (0..store.shards).all(serves) && self.below(version, store, &peers).is_empty();
+        (self.disk.version() + 1..=VERSION).rev().find(|version| has_risen(*version) || is_allowed(*version))
     }
 
     /// The nodes that have or may get replicas, and are not known to allow the newest version.
     pub(super) fn outdated(&self, store: StoreInfo, peers: &Peers) -> Vec<NodeId> {
+        self.below(VERSION, store, peers)
+    }
+
+    fn below(&self, version: u32, store: StoreInfo, peers: &Peers) -> Vec<NodeId> {
         let open = peers.open().filter(|(_, peer)| peer.store.is_none_or(|other| other == store));
         let mut nodes: BTreeSet<_> = open.map(|(node, _)| node).chain([&self.context.me]).collect();
-        if self.disk.version() < VERSION {
+        if self.disk.version() < version {
             let claims = (0..store.shards).filter_map(|shard| peers.claim(shard));
             nodes.extend(claims.flat_map(|(claim, _)| claim.membership.nodes.values()));
         }
@@ -83,7 +101,7 @@ impl Node {
             true => self.allowed_version(),
             false => peers.trailer(node).map_or(1, |trailer| trailer.allowed_version),
         };
-        nodes.into_iter().filter(|node| allowed(node) < VERSION).cloned().collect()
+        nodes.into_iter().filter(|node| allowed(node) < version).cloned().collect()
     }
 
     pub(super) fn learn_factor(&self, factor: Option<Factor>) {
@@ -127,8 +145,8 @@ impl Node {
         if usize::from(copies) > members {
             return Err(FactorError::TooFewMembers { copies, members });
         }
-        let nodes = self.outdated(store, &locked(&self.peers));
-        if self.disk.version() < VERSION && !nodes.is_empty() {
+        let nodes = self.below(FACTOR_VERSION, store, &locked(&self.peers));
+        if self.disk.version() < FACTOR_VERSION && !nodes.is_empty() {
             return Err(FactorError::Outdated { nodes });
         }
         let leader =
@@ -158,7 +176,7 @@ impl Node {
             Answer::retry(format_args!("`{}` does not lead shard 0", self.context.me)).send(responder);
             return Ok(());
         };
-        if shard.read_row(&rows::VERSION)? < Some(2_u32) {
+        if shard.read_row(&rows::VERSION)? < Some(FACTOR_VERSION) {
             Answer::retry("shard 0 has not reached version 2 of the store: its replicas must all be up")
                 .send(responder);
             return Ok(());
@@ -223,3 +241,6 @@ impl Shard {
         Ok(writes)
     }
 }
+
+/// The version of the store from which the replication factor can change.
+const FACTOR_VERSION: u32 = 2;

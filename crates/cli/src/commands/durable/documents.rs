@@ -17,7 +17,7 @@ document! {
         /// The replication factor.
         copies: u32,
         shards: Vec<Shard> = each(&store.shards, Shard::new),
-        /// The version of the store on the queried node. Release 0.1.2 opens only version 1.
+        /// The version of the store on the queried node. Release 0.1.2 opens only version 1, and 0.1.3 up to 2.
         version: u32 = store.version.max(1),
         /// The nodes that run an earlier release or hold the version, or that are down while it has not risen.
         outdated: Vec<String>,

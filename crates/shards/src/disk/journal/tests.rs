@@ -33,7 +33,7 @@ fn a_power_loss_during_an_upgrade_loses_nothing() {
     let (disk, machine) = found();
     append(&disk, &machine, 1);
     assert_eq!((disk.version(), disk.journal.checksums()), (1, Checksums::PerRecord));
-    assert_atomic(&volume, 1, Some(1), || disk.upgrade().unwrap());
+    assert_atomic(&volume, 1, Some(1), || disk.upgrade(2).unwrap());
     assert_atomic(&volume, 1, Some(2), || append(&disk, &machine, 2));
     drop((disk, machine));
     let (disk, _) = open_as("a").unwrap();
