@@ -1,8 +1,8 @@
 //! A handler's effects besides its state. They commit atomically with the turn.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
@@ -22,7 +22,7 @@ use crate::error::Error;
 use crate::format::rows::reminders::{STANDBY_MS, Scheduled};
 use crate::format::wire::Message;
 use crate::format::{encoding, registers};
-use crate::leader::Release;
+use crate::leader::{Leader, Release};
 use crate::schedule::{self, Schedule};
 
 /// The effects that a durable server's handlers can have through their [`Cx`].
@@ -62,6 +62,17 @@ pub trait DurableCx<S: GenServer>: sealed::Sealed {
 
     /// The time of day that reminders follow.
     fn now(&mut self) -> SystemTime;
+
+    /// When the reminder of this turn was due, which may be long ago after an outage or a restore. `None` in any other turn.
+    fn due(&mut self) -> Option<SystemTime>;
+
+    /// Whether this key's shard has reached a [version of the store](crate::STORE_VERSION). If so, no earlier release will lead it.
+    fn has_store_version(&mut self, version: u32) -> bool;
+
+    /// Leaves the idempotency key of this call unused, so that a repetition gets another turn. It is for a reply such as "not yet".
+    ///
+    /// The key is used regardless if the turn changes anything. A delayed copy of the call may take effect in place of the repetition.
+    fn keep_idempotency_key_unused(&mut self);
 
     /// Tells a task when this turn and all earlier ones are on a quorum of disks. The handler itself must not await it.
     fn committed(&mut self) -> Committed;
@@ -152,6 +163,19 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
         SystemTime::UNIX_EPOCH + Duration::from_millis(Effects::of(self).clock.now().latest_ms)
     }
 
+    fn due(&mut self) -> Option<SystemTime> {
+        Effects::of(self).due_ms.map(|due_ms| SystemTime::UNIX_EPOCH + Duration::from_millis(due_ms))
+    }
+
+    fn has_store_version(&mut self, version: u32) -> bool {
+        // Without its leader or its files, the turn does not commit.
+        Effects::of(self).leader.upgrade().is_some_and(|leader| leader.has_version(version).unwrap_or(false))
+    }
+
+    fn keep_idempotency_key_unused(&mut self) {
+        Effects::of(self).push(Ok(Effect::KeepKeyUnused));
+    }
+
     fn committed(&mut self) -> Committed {
         let (signal, committed) = oneshot::channel();
         Effects::of(self).push(Ok(Effect::Release(Release::Signal(signal))));
@@ -208,7 +232,10 @@ pub(crate) struct Effects {
     pub(crate) key: Key,
     /// The shard's next number.
     pub(crate) numbers: Arc<AtomicU64>,
+    /// Of the reminder that has the turn.
+    pub(crate) due_ms: Option<u64>,
     clock: Arc<Clock>,
+    leader: Weak<Leader>,
     /// Or the first one that was invalid.
     pending: Result<Vec<Effect>, Error>,
 }
@@ -222,13 +249,22 @@ pub(crate) enum Effect {
     Emit(String, Bytes),
     /// It follows the commit.
     Release(Release),
+    /// The call gets no receipt under its idempotency key, unless the turn has another effect.
+    KeepKeyUnused,
 }
 
 pub(crate) type Publication = Box<dyn FnOnce(Groups) -> BoxFuture<'static, ()> + Send>;
 
 impl Effects {
-    pub(crate) fn new(key: Key, numbers: Arc<AtomicU64>, clock: Arc<Clock>) -> Self {
-        Self { key, numbers, clock, pending: Ok(Vec::new()) }
+    pub(crate) fn new(key: Key, numbers: Arc<AtomicU64>, leader: &Arc<Leader>) -> Self {
+        Self {
+            key,
+            numbers,
+            due_ms: None,
+            clock: Arc::clone(&leader.term.clock),
+            leader: Arc::downgrade(leader),
+            pending: Ok(Vec::new()),
+        }
     }
 
     pub(crate) fn of<S: GenServer>(cx: &mut Cx<S>) -> &mut Self {
@@ -236,6 +272,7 @@ impl Effects {
     }
 
     pub(crate) fn take(&mut self) -> Result<Vec<Effect>, Error> {
+        self.due_ms = None;
         std::mem::replace(&mut self.pending, Ok(Vec::new()))
     }
 

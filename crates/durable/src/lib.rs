@@ -92,8 +92,8 @@ pub use restore::{RestoreError, restore};
 pub use schedule::{Schedule, ScheduleError};
 pub use service::{Parts, Service};
 pub use shards::{
-    DiskStatus, OpenError, Part, Preferences, Recovery, ReplicaStatus, Rule, Settings, ShardStatus, Topology,
-    server_name,
+    DiskStatus, OpenError, Part, Preferences, Recovery, ReplicaStatus, Rule, STORE_VERSION, Settings,
+    ShardStatus, Topology, server_name,
 };
 pub use status::{Collection, Counts, Failing, Inspected, Pending, Problem, Status, StoredState};
 pub use store::Store;

@@ -70,7 +70,7 @@ pub fn restore(
     let founded = shards::found(data_dir, node, settings, |files| {
         let mut reported = 0;
         if frames.format > FORMAT {
-            files.upgrade()?;
+            files.upgrade_to(frames.format)?;
         }
         while !rebuilt.is_complete {
             match frames.next() {
@@ -220,8 +220,10 @@ impl Rebuilt {
     }
 
     fn end(&mut self, files: &mut Restoring<'_>, next_number: u64) -> Result<(), Broken> {
-        // The old store has given out higher versions since. A client that still holds one must not match by chance.
-        let next_number = next_number.max(self.contents.messages + 1).saturating_add(1 << 32);
+        // The old store has given out higher numbers since, and so has each store that was restored from this backup before. They are
+        // the versions of registers, and in the ids of events. The store's id is random.
+        let skipped = (1 << 32) + files.store().id % SKIPPED_MAX;
+        let next_number = next_number.max(self.contents.messages + 1).saturating_add(skipped);
         for shard in 0..files.store().shards {
             let counters = Counters {
                 next_number,
@@ -244,4 +246,6 @@ impl Rebuilt {
 const FRAME_BYTES_MAX: usize = 8 * TURN_BYTES_MAX;
 /// The restored store must have room to count on.
 const NUMBER_MAX: u64 = 1 << 62;
+/// JSON numbers are exact up to 2^53, which leaves room for dozens of restores in a row.
+const SKIPPED_MAX: u64 = 1 << 48;
 const PROGRESS_BYTES: u64 = 8 << 20;

@@ -93,7 +93,14 @@ impl Backup {
             let page: Page = source.step(shard, BackupStep::Read(COUNTERS, rows::after(&COUNTERS))).await?;
             counters.push(page.rows.first().map(|(_, value)| decode(value)).transpose()?.unwrap_or_default());
             let page: Page = source.step(shard, BackupStep::Read(VERSION, rows::after(&VERSION))).await?;
-            format = if page.rows.is_empty() { format } else { NEWEST_FORMAT };
+            if let Some((_, version)) = page.rows.first() {
+                format = format.max(decode(version)?);
+            }
+        }
+        if format > NEWEST_FORMAT {
+            return Err(Error::invalid(format_args!(
+                "the store has version {format}, which a newer release wrote: back it up with that release"
+            )));
         }
         // The messages in outboxes follow those in inboxes, and all `H` rows are known by then. The last four are of format 2.
         let tables = [&b"H"[..], b"I", b"M", b"S", b"O", b"GK", b"K", b"U", b"V"]

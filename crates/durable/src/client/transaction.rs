@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use genserver::{Callers, HandleCall};
+use genserver::{Callers, HandleCall, Tagged};
 use keyed::Key;
 use serde::{Deserialize, Serialize};
 
@@ -74,6 +74,22 @@ impl<C> Transaction<C> {
     pub fn waited_for_by(mut self, callers: Callers) -> Self {
         self.callers = Some(callers);
         self
+    }
+}
+
+impl<C: Calls> Transaction<C> {
+    /// The key and the message of each call, in the order in which they were written. Nothing is sent.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] or [`Error::TooLarge`] for a transaction that no retry can make valid, such as one with a key twice.
+    pub fn messages(&self) -> Result<Vec<(Key, Tagged)>, Error> {
+        let mut parts = Parts::default();
+        self.calls.add_to(&mut parts)?;
+        let (count, mut parts) = (parts.parts.len(), parts.parts);
+        parts.extend(self.conclusion.clone().transpose()?);
+        lock_order(&parts)?;
+        Ok(parts.into_iter().take(count).map(|part| (part.key, part.message)).collect())
     }
 }
 

@@ -15,7 +15,7 @@ pub(crate) mod reads;
 pub(crate) mod testing;
 mod version;
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use keyed::Key;
@@ -65,8 +65,8 @@ pub(crate) struct Leader {
     pub(crate) unlocked: Notify,
     running_reads: Semaphore,
     waiting_reads: Semaphore,
-    /// The shard is known to have version 2 of the store.
-    is_upgraded: AtomicBool,
+    /// The shard is known to have at least this version of the store.
+    version: AtomicU32,
     began: Instant,
 }
 
@@ -155,7 +155,7 @@ impl Leader {
             unlocked: Notify::new(),
             running_reads: Semaphore::new(reads::RUNNING_MAX),
             waiting_reads: Semaphore::new(reads::WAITING_MAX),
-            is_upgraded: AtomicBool::new(false),
+            version: AtomicU32::new(1),
             began: Instant::now(),
         });
         outbox::resume(&leader).and_then(|()| home::resume(&leader)).inspect_err(|Broken| leader.end())?;

@@ -1,4 +1,4 @@
-//! Version 2 of the store, which field names, collections, indexes and streams need.
+//! The version of the store in one shard. Field names, collections, indexes and streams need version 2.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,12 +9,16 @@ use super::Leader;
 use crate::error::Error;
 
 impl Leader {
-    /// Whether no release that lacks these features can become a replica of this shard.
-    pub(crate) fn is_upgraded(&self) -> Result<bool, Broken> {
-        if !self.is_upgraded.load(Ordering::Relaxed) && self.term.version()? >= 2 {
-            self.is_upgraded.store(true, Ordering::Relaxed);
+    /// Whether no release that lacks this version can become a replica of this shard.
+    pub(crate) fn has_version(&self, version: u32) -> Result<bool, Broken> {
+        if self.version.load(Ordering::Relaxed) < version {
+            self.version.fetch_max(self.term.version()?, Ordering::Relaxed);
         }
-        Ok(self.is_upgraded.load(Ordering::Relaxed))
+        Ok(self.version.load(Ordering::Relaxed) >= version)
+    }
+
+    pub(crate) fn is_upgraded(&self) -> Result<bool, Broken> {
+        self.has_version(2)
     }
 
     /// A new store begins at version 1, and rises within a second. Its first turns wait for that, so that they get the features.
@@ -38,7 +42,9 @@ impl Leader {
         let nodes: Vec<_> = self.term.outdated().iter().map(|node| format!("`{node}`")).collect();
         let obstacle = match nodes.is_empty() {
             true => "it rises when all replicas are up".to_owned(),
-            false => format!("these members run release 0.1.2 or hold the version: {}", nodes.join(", ")),
+            false => {
+                format!("these members run an earlier release or hold the version: {}", nodes.join(", "))
+            }
         };
         Error::unavailable(format_args!(
             "collections, streams, transactions and workflows need version 2 of the store, and {obstacle}"

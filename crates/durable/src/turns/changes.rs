@@ -24,6 +24,7 @@ pub(super) struct Changes {
     pub(super) releases: Vec<Release>,
     /// What field names add to the state and the messages.
     pub(super) name_bytes: usize,
+    pub(super) keeps_key_unused: bool,
 }
 
 impl Changes {
@@ -90,6 +91,7 @@ impl Active {
                     changes.events.push(Emitted { stream, value });
                 }
                 Effect::Release(release) => changes.releases.push(release),
+                Effect::KeepKeyUnused => changes.keeps_key_unused = true,
             }
         }
         changes.name_bytes = namer.added_bytes

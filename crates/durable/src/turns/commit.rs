@@ -65,6 +65,10 @@ impl Active {
             match poll_fn(|context| Poll::Ready(Pin::new(&mut call.reply).poll(context))).await {
                 Poll::Ready(reply) => {
                     let reply = reply.map_err(unanswered);
+                    if call.request.is_named && changes.as_ref().is_ok_and(|changes| changes.keeps_key_unused)
+                    {
+                        call.request.needs_receipt = false;
+                    }
                     let is_refused = refusals.judge(&reply);
                     let answer = Answer { request: call.request, responder: Some(call.responder), reply };
                     match is_refused {

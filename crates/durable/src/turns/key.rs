@@ -327,9 +327,13 @@ impl Active {
         let item = changed.as_ref().unwrap_or(item);
         let server = &mut self.loaded.as_mut().expect("it is loaded").server;
         let message = naming::readable(&self.leader.node.system, &**server, &item.scheduled.message);
+        server.effects().due_ms = item.name.as_ref().map(|_| item.scheduled.due_ms);
         match message.and_then(|message| Ok(server.stage_cast(&message)?)) {
             Ok(()) => self.turn(Cause::Due(item)).await.map(drop),
-            Err(error) => self.fail(item, Failure::Turn(error)),
+            Err(error) => {
+                server.effects().due_ms = None;
+                self.fail(item, Failure::Turn(error))
+            }
         }
     }
 
@@ -357,8 +361,7 @@ impl Active {
             };
             let (system, has_names) = (&self.leader.node.system, self.has_names()?);
             let loaded = self.leader.node.kind(self.key.kind()).and_then(|kind| {
-                let effects =
-                    Effects::new(self.key.clone(), Arc::clone(&numbers), Arc::clone(&self.leader.term.clock));
+                let effects = Effects::new(self.key.clone(), Arc::clone(&numbers), &self.leader);
                 let (key, leader) = (self.key.clone(), Arc::downgrade(&self.leader));
                 let source = Arc::new(Source { key, leader, activity: Arc::clone(&self.activity), numbers });
                 let (mut server, ignored) =

@@ -10,10 +10,20 @@ use super::node::{self, Builder};
 use super::one_seed::in_a_world;
 
 /// What a program spawns and declares.
-pub(super) type Build = Arc<dyn Fn(&Store) -> sim::Result + Send + Sync>;
+pub(super) type Build = Arc<dyn Fn(&App) -> sim::Result + Send + Sync>;
 
+/// A node. It dereferences to its store.
 pub(super) struct App {
+    pub(super) member: node::Cluster,
     pub(super) store: Store,
+}
+
+impl Deref for App {
+    type Target = Store;
+
+    fn deref(&self) -> &Store {
+        &self.store
+    }
 }
 
 /// Nodes whose build a test can change.
@@ -31,19 +41,29 @@ impl Site {
         program: (Build, Settings),
         backup: Option<Arc<Vec<u8>>>,
     ) -> sim::Result<Self> {
+        Self::restoring(world, count, program, Arc::new(Mutex::new(backup))).await
+    }
+
+    /// A backup that the test puts there is restored at the next start of the first node.
+    pub(super) async fn restoring(
+        world: &World,
+        count: usize,
+        program: (Build, Settings),
+        backup: Arc<Mutex<Option<Arc<Vec<u8>>>>>,
+    ) -> sim::Result<Self> {
         let next = Arc::new(Mutex::new(program));
         let shared = Arc::clone(&next);
         let program = move |builder: Builder| {
-            let ((build, settings), backup) = (shared.lock().unwrap().clone(), backup.clone());
+            let ((build, settings), backup) = (shared.lock().unwrap().clone(), Arc::clone(&backup));
             async move {
                 let member = node::start(builder).await?;
                 let id = member.caller().system().node().clone();
-                if let Some(backup) = backup.filter(|_| id.as_str() == "n1") {
+                if let Some(backup) = backup.lock().unwrap().take_if(|_| id.as_str() == "n1") {
                     durable::restore(&backup[..], "/data".as_ref(), &id, &settings, drop)?;
                 }
-                let store = member.open(settings).await?;
-                build(&store)?;
-                Ok(App { store })
+                let app = App { store: member.open(settings).await?, member };
+                build(&app)?;
+                Ok(app)
             }
         };
         let site = Self { world: world.clone(), nodes: world.start(count, program).await?, next };
@@ -79,14 +99,15 @@ impl Site {
     }
 
     pub(super) async fn backup(&self) -> (Vec<u8>, Contents) {
-        self.with(async |store| {
-            let (mut backup, mut file) = (store.backup().await.unwrap(), Vec::new());
+        self.on("n1", async |app| {
+            let (mut backup, mut file) = (app.member.caller().backup().await.unwrap(), Vec::new());
             while let Some(chunk) = backup.chunk().await.unwrap() {
                 file.extend(chunk);
             }
             (file, backup.contents())
         })
         .await
+        .unwrap()
     }
 
     /// The texts of the first node's problems.

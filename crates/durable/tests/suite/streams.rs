@@ -266,3 +266,24 @@ fn a_restored_consumer_gets_what_it_had_not_had_and_an_old_cursor_is_refused() {
         }
     });
 }
+
+#[test]
+fn two_restores_of_one_backup_give_their_events_different_ids() {
+    super::one_seed::in_a_world(|world| async move {
+        let (export, restored) = (Export::default(), Arc::new(Mutex::new(None)));
+        let program = (export.build(|stream| stream), super::builds::shards(1));
+        let site = Site::restoring(&world, 1, program, Arc::clone(&restored)).await?;
+        let backup = Arc::new(site.backup().await.0);
+        for value in 0..3 {
+            site.call("ada", [emit(value)]).await?;
+            world.run_for(SECOND).await;
+            *restored.lock().unwrap() = Some(Arc::clone(&backup));
+            world.crash("n1");
+            world.lose_disk("n1");
+            site.restart().await;
+        }
+        let ids = std::collections::BTreeSet::from_iter(export.events().into_iter().map(|event| event.id));
+        assert_eq!((export.values(), ids.len()), (vec![0, 1, 2], 3), "{ids:?}");
+        Ok(())
+    });
+}

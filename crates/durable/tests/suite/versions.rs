@@ -67,7 +67,7 @@ fn the_version_rises_only_when_every_node_with_a_replica_is_up_and_allows_it() {
         world.run_for(4 * SECOND).await;
         for node in world.members() {
             let status = site.status(&node).await;
-            assert!(status.version == 2 && status.outdated.is_empty(), "{status:?}");
+            assert!(status.version == 3 && status.outdated.is_empty(), "{status:?}");
         }
         assert_eq!(site.lines("n3", "ada").await, ["before"]);
         Ok(())
