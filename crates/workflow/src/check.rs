@@ -1,60 +1,130 @@
-//! Finds a function that depends on something which its journal does not have.
+//! Finds a function that depends on something which its journal does not have. Each check replays a copy, in which no operation runs.
 
-use std::collections::BTreeMap;
-use std::pin::pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Poll;
 
-use crate::execution::{Execution, Function};
-use crate::journal::Entry;
+use netkernel::host;
+
+use crate::execution::{Execution, Shared};
+use crate::polling::{Function, locked};
 use crate::replay::{End, Replay, Rest};
 
-/// Runs the function from the top, as a new leader would, but lets no operation run.
+/// The sets of waits at which the functions of a kind were found to have no timer, by their hashes.
+#[derive(Default)]
+pub(crate) struct Timerless(Mutex<BTreeSet<u64>>);
+
+/// Runs the function from the top, as a new leader would.
 ///
 /// # Panics
 ///
 /// If it does not begin the same operations and end in the same way. The panic fails a simulation.
 pub(crate) fn assert_replays(
     original: &Execution,
-    entries: Vec<Entry>,
+    journal: &Replay,
     begun: &BTreeMap<String, u64>,
     end: Option<&End>,
 ) {
-    let run = (original.key.clone(), original.nonce);
-    let copy = Execution::new(Arc::clone(&original.definition), run, Replay::of(entries), None);
-    let replayed = pin!(tokio::task::unconstrained(async { replay(&copy) }));
-    let Poll::Ready(replayed_end) = replayed.poll(&mut Context::from_waker(Waker::noop())) else {
-        unreachable!("it awaits nothing")
-    };
-    let replayed = copy.lock().replay.begun();
-    let count = |counts: &BTreeMap<String, u64>, name| counts.get(name).copied().unwrap_or(0);
-    let difference =
-        match begun.keys().chain(replayed.keys()).find(|name| count(begun, *name) != count(&replayed, *name))
-        {
-            Some(name) => format!(
-                "it began `{name}` {} times, and {} times in a replay",
-                count(begun, name),
-                count(&replayed, name)
-            ),
-            None if !is_same(end, replayed_end.as_ref()) => "a replay ended in another way".to_owned(),
-            None => return,
-        };
-    panic!(
-        "the workflow `{}/{}` is not deterministic: {difference}. Read clocks, random numbers and shared state in a step",
-        original.definition.name, original.key
-    );
-}
-
-fn replay(copy: &Arc<Execution>) -> Option<End> {
-    let mut function = Function::new(copy);
-    loop {
-        match function.poll_if_woken() {
-            Some(Poll::Ready(end)) => return Some(end),
-            Some(Poll::Pending) => {}
-            None if copy.lock().replay.rest() == Rest::Completed => {}
-            None => return None,
+    // A simulation polls the branches of a `select!` in written order, and production does not.
+    for _ in 0..if end.is_some() { LAST_SAMPLES } else { SAMPLES } {
+        let (difference, has_selected) =
+            host::with_random_select(|| difference(&copy(original, journal), begun, end));
+        if let Some(difference) = difference {
+            panic!(
+                "the workflow `{}/{}` is not deterministic: {difference}",
+                original.definition.name, original.key
+            );
+        }
+        if !has_selected {
+            return;
         }
     }
+}
+
+fn difference(copy: &Arc<Execution>, begun: &BTreeMap<String, u64>, end: Option<&End>) -> Option<String> {
+    const ADVICE: &str = "Read clocks, random numbers and shared state in a step";
+    let mut function = copy.function();
+    let replayed_end = replay(copy, &mut function);
+    if let Some(End::Paused(reason)) = replayed_end {
+        return Some(reason);
+    }
+    let replayed = copy.lock().replay.history().begun();
+    let count = |counts: &BTreeMap<String, u64>, name| counts.get(name).copied().unwrap_or(0);
+    match begun.keys().chain(replayed.keys()).find(|name| count(begun, *name) != count(&replayed, *name)) {
+        Some(name) => Some(format!(
+            "it began `{name}` {} times, and {} times in a replay. {ADVICE}",
+            count(begun, name),
+            count(&replayed, name)
+        )),
+        None => {
+            (!is_same(end, replayed_end.as_ref())).then(|| format!("a replay ended in another way. {ADVICE}"))
+        }
+    }
+}
+
+/// The function is about to leave memory. Objects if a timer of tokio would leave with it.
+///
+/// A process examines each set of waits once, unless it checks replays.
+pub(crate) fn search_for_timer(original: &Execution, shared: MutexGuard<'_, Shared>) {
+    let (definition, journal) = (&original.definition, &shared.replay);
+    let waits =
+        journal.waiting().fold(0, |hash, id| xxhash_rust::xxh3::xxh3_64_with_seed(id.name.as_bytes(), hash));
+    let is_new = {
+        let known = locked(&definition.timerless.0);
+        known.len() < TIMERLESS_MAX && !known.contains(&waits)
+    };
+    if !is_new && !(definition.checks_replay && journal.history().entries().len() <= ENTRIES_MAX) {
+        return;
+    }
+    let copy = copy(original, journal);
+    drop(shared);
+    if catch_unwind(AssertUnwindSafe(|| has_timer(&copy))).unwrap_or(false) {
+        original.lock().replay.object(TIMER.to_owned());
+    } else if is_new {
+        locked(&definition.timerless.0).insert(waits);
+    }
+}
+
+/// Replays a copy on a runtime of its own, whose shutdown fires all its timers.
+pub(crate) fn has_timer(copy: &Arc<Execution>) -> bool {
+    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_time().build() else {
+        return false;
+    };
+    let mut function = copy.function();
+    let entered = runtime.enter();
+    let end = replay(copy, &mut function);
+    drop(entered);
+    runtime.shutdown_background();
+    end.is_none() && function.take_wake()
+}
+
+/// An execution that has no server.
+pub(crate) fn copy(original: &Execution, journal: &Replay) -> Arc<Execution> {
+    let run = (original.key.clone(), original.nonce);
+    Execution::new(Arc::clone(&original.definition), run, journal.copy(), None)
+}
+
+/// Gives a copy all the results that it takes. `None` if it then waits.
+pub(crate) fn replay(copy: &Execution, function: &mut Function) -> Option<End> {
+    let mut wakes = 0;
+    while wakes < WAKES_MAX {
+        if function.take_wake() {
+            if let Poll::Ready(end) = function.advance() {
+                return Some(copy.lock().replay.end().cloned().unwrap_or(end));
+            }
+            wakes += 1;
+            continue;
+        }
+        let replay = &mut copy.lock().replay;
+        match replay.rest() {
+            Rest::Woken => wakes = 0,
+            Rest::Doubtful => replay.lose_patience(),
+            Rest::Stopped(end) => return Some(end),
+            Rest::Settled | Rest::Held => return None,
+        }
+    }
+    Some(End::Paused("it keeps waking itself without any operation".to_owned()))
 }
 
 fn is_same(one: Option<&End>, other: Option<&End>) -> bool {
@@ -65,5 +135,13 @@ fn is_same(one: Option<&End>, other: Option<&End>) -> bool {
     }
 }
 
+pub(crate) const TIMER: &str = "it waits for a timer of tokio, which would leave memory with it and never fire: use `wf.timeout` or `wf.sleep`";
 /// Each check replays the whole journal, so a longer one would make a test slow.
 pub(crate) const ENTRIES_MAX: usize = 200;
+/// How often a function with a `select!` is replayed after each operation, and at its end, which no later check repeats.
+const SAMPLES: usize = 2;
+const LAST_SAMPLES: usize = 20;
+/// Names may contain a run's data, so there can be any number of sets.
+const TIMERLESS_MAX: usize = 10_000;
+/// A copy cannot yield its thread.
+const WAKES_MAX: usize = 1 << 20;

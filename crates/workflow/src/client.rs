@@ -30,13 +30,16 @@ pub const KIND_PREFIX: &str = "workflow:";
 ///
 /// A tool that lacks these types uses [`durable::Value`] for both.
 pub struct Workflows<I, O> {
-    store: Caller,
-    runs: Durable<Server>,
+    pub(crate) store: Caller,
+    name: Arc<str>,
+    pub(crate) runs: Durable<Server>,
     types: PhantomData<fn(I) -> O>,
 }
 
 impl<I, O> Workflows<I, O> {
     /// Lets this node execute the runs of a kind. Every node that opens the store must spawn the same kinds.
+    ///
+    /// Its runs are [lenient](crate#strict-and-lenient-runs). New programs declare a [`Flow`](names::Flow).
     ///
     /// # Errors
     ///
@@ -55,7 +58,14 @@ impl<I, O> Workflows<I, O> {
     /// The runs of a kind that the members have spawned, from a node or a client. The types are checked for each value.
     #[must_use]
     pub fn new(store: &Caller, name: &str) -> Self {
-        Self { store: store.clone(), runs: store.kind(&[KIND_PREFIX, name].concat()), types: PhantomData }
+        let runs = store.kind(&[KIND_PREFIX, name].concat());
+        Self { store: store.clone(), name: name.into(), runs, types: PhantomData }
+    }
+
+    /// The name of the kind.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
     }
 
     /// The run of a key of 1 to 255 bytes. Nothing is sent.
@@ -72,6 +82,11 @@ impl<I, O> Workflows<I, O> {
     pub fn labelled(&self, label: &str) -> Query<(String, SystemTime), String> {
         self.runs.index(server::BY_LABEL).prefix(label)
     }
+
+    /// The time and text of each run's latest [warning](crate::Warning), with its key. That run may never have started.
+    pub fn warnings(&self) -> Query<(SystemTime, String), String> {
+        self.runs.index(server::WARNING_INDEX)
+    }
 }
 
 /// One run, which need not exist yet. Its methods fail with an [`Error`].
@@ -87,7 +102,7 @@ impl<I: Serialize, O> Run<I, O> {
         Command(Payload::of(input).map(|input| self.address().call(Start::new(input, None))))
     }
 
-    /// Starts the run exactly once, if the turn of this durable server commits. If its key has another input, that is logged.
+    /// Starts the run exactly once, if the turn of this durable server commits. If its key has another input, that is reported.
     ///
     /// # Errors
     ///
@@ -177,7 +192,10 @@ impl<I, O> Run<I, O> {
         Command(self.checked_signal(name, value).map(|(run, signal)| run.call(signal)))
     }
 
-    /// Sends a signal exactly once, if the turn of this durable server commits. If the run is unknown or has ended, that is logged.
+    /// Sends a signal exactly once, if the turn of this durable server commits.
+    ///
+    /// It [waits a day](Kind::early_signals) for a run that has not started. A signal that is rejected or lost becomes a
+    /// [warning](crate::Warning).
     ///
     /// # Errors
     ///
@@ -191,15 +209,16 @@ impl<I, O> Run<I, O> {
         self.checked_signal(name, value).map(|(run, signal)| cx.send(&run, signal))
     }
 
-    /// Has the operations that the run waits for fail as [cancelled](crate::Failure::is_cancelled). Later ones work, so that the
-    /// function can compensate. **A step that was running may have taken effect.**
+    /// Has the run's operations fail as [cancelled](crate::Failure::is_cancelled) from now on, except undo actions and those that are
+    /// [uncancellable](crate::Operation::uncancellable). **A step that was running may have taken effect.**
     ///
-    /// A run is cancelled once. The result is `false` if it already was.
+    /// In a [lenient](crate#strict-and-lenient-runs) run only the waiting operations fail, and it can be cancelled again after that.
+    /// The result is `false` if an earlier cancellation is still in force.
     pub fn cancel(&self) -> Command<bool> {
         self.control(Control::Cancel)
     }
 
-    /// Ends the run at once. Its function is dropped, and does not compensate.
+    /// Ends the run at once. Its function is dropped, and does not compensate. A strict run's children are terminated too.
     pub fn terminate(&self) -> Command<bool> {
         self.control(Control::Terminate)
     }
@@ -209,6 +228,14 @@ impl<I, O> Run<I, O> {
     /// It also replays a run that waits. Do that after a deploy which has removed its wait. The result is `false` for any other run.
     pub fn retry(&self) -> Command<bool> {
         self.control(Control::Retry)
+    }
+
+    /// Resumes a run that is paused for a divergence, or for a saga that could not undo its work. **Read its reason and its journal first.**
+    ///
+    /// The operations so far are not checked any more, so an effect may be repeated or stay uncompensated. The journal records that.
+    /// The result is `false` unless the run is [acceptable](Summary::is_acceptable), which needs version 3 of the store.
+    pub fn accept(&self) -> Command<bool> {
+        self.control(Control::Accept)
     }
 
     /// Its status, and what it waits for.
@@ -232,6 +259,11 @@ impl<I, O> Run<I, O> {
 
     fn control(&self, control: Control) -> Command<bool> {
         Command(Ok(self.address().call(control)))
+    }
+
+    /// As `kind/key`.
+    pub(crate) fn full_key(&self) -> String {
+        format!("{}/{}", self.kind.name, self.key)
     }
 
     fn address(&self) -> DurableAddr<Server> {
@@ -271,7 +303,9 @@ impl<T> Command<T> {
         Self(self.0.map(|call| call.timeout(timeout)))
     }
 
-    /// As [`DurableCall::idempotency_key`], for a signal that its sender may repeat. A rejection is remembered too.
+    /// As [`DurableCall::idempotency_key`], for a signal that its sender may repeat.
+    ///
+    /// [`Error::NotFound`], [`Error::Backlog`] and [`Error::Invalid`] leave the key unused, so that a repetition can succeed.
     pub fn idempotency_key(self, key: impl Into<String>) -> Self {
         Self(self.0.map(|call| call.idempotency_key(key)))
     }
@@ -289,7 +323,12 @@ impl<T: 'static> IntoFuture for Command<T> {
 
 impl<I, O> Clone for Workflows<I, O> {
     fn clone(&self) -> Self {
-        Self { store: self.store.clone(), runs: self.runs.clone(), types: PhantomData }
+        Self {
+            store: self.store.clone(),
+            name: Arc::clone(&self.name),
+            runs: self.runs.clone(),
+            types: PhantomData,
+        }
     }
 }
 

@@ -32,6 +32,8 @@ pub struct Failure {
     cause: Cause,
     #[serde(skip)]
     pub(crate) again: Again,
+    #[serde(skip)]
+    is_timeout: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +59,7 @@ impl Failure {
             message: shortened(&message.to_string(), MESSAGE_BYTES_MAX),
             cause: Cause::Error,
             again: Again::ByPolicy,
+            is_timeout: false,
         }
     }
 
@@ -75,6 +78,12 @@ impl Failure {
     #[must_use]
     pub fn is_cancelled(&self) -> bool {
         self.cause == Cause::Cancelled
+    }
+
+    /// Whether the time of a [`timeout`](crate::Workflow::timeout) in this function has passed.
+    #[must_use]
+    pub fn is_timeout(&self) -> bool {
+        self.is_timeout
     }
 
     /// Its text.
@@ -97,13 +106,17 @@ impl Failure {
         Self { cause: Cause::Cancelled, ..Self::new("the run was cancelled") }
     }
 
+    pub(crate) fn timeout(name: &str, time: Duration) -> Self {
+        Self { is_timeout: true, ..Self::new(format_args!("`{name}` has passed, after {time:?}")) }
+    }
+
     pub(crate) fn terminated() -> Self {
         Self { cause: Cause::Terminated, ..Self::new("the run was terminated") }
     }
 
     /// As it is read from the journal, so that the function cannot tell a replay from the first time.
     pub(crate) fn recorded(self) -> Self {
-        Self { again: Again::ByPolicy, ..self }
+        Self { again: Again::ByPolicy, is_timeout: false, ..self }
     }
 }
 

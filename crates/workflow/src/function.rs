@@ -3,6 +3,7 @@
 use std::any::{Any, type_name};
 use std::fmt;
 use std::future::ready;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -16,24 +17,25 @@ use crate::client::{Run, Workflows};
 use crate::error::Error;
 use crate::execution::Execution;
 use crate::failure::{Failure, shortened};
-use crate::journal::{Id, Sort, check_name, since_1970_ms, time};
+use crate::journal::{Id, Sort, check_name, fingerprint, since_1970_ms, time};
+use crate::mark::Target;
 use crate::names::Signal;
-use crate::operation::{Operation, Options, Step, Work, attempt, fingerprint, perform};
+use crate::operation::{Operation, Options, Step, Work, attempt, perform};
 use crate::payload::{Payload, Recorded};
-use crate::replay::End;
+use crate::replay::{Begin, End, Fit};
 use crate::report::Report;
 use crate::wire::{Parent, Start};
 
 /// What a workflow function acts through.
 ///
 /// Each operation has a name of 1 to 100 bytes. It is matched with the journal by that name, and by how often the name was used
-/// before. So a loop may repeat a name, and **operations that wait at the same time need different names**. Combine operations with
-/// `join!`, `select!` or `join_all`, up to 1,000 at a time. Do not spawn them as tasks.
+/// before. So a loop may repeat a name, and **operations that wait at the same time need different names** or [scopes](Self::scope).
+/// Combine operations with `join!`, `select!` or `join_all`, up to 1,000 at a time. Do not spawn them as tasks.
 ///
-/// An operation returns [`Failure::is_cancelled`] if the run is cancelled while it waits. If its recorded result does not fit its
+/// An operation returns [`Failure::is_cancelled`] if the run is [cancelled](Run::cancel). If its recorded result does not fit its
 /// type any more, the run is [paused](crate::Status::Paused).
 pub struct Workflow {
-    execution: Arc<Execution>,
+    pub(crate) execution: Arc<Execution>,
 }
 
 impl Workflow {
@@ -67,6 +69,17 @@ impl Workflow {
     ///
     /// It runs **at least once**: again after a failure, and after a crash before its result was recorded. Give its
     /// [idempotency key](Step::idempotency_key) to an outside service. A result over the limit pauses the run.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// # async fn send_mail(_: &str, _: &str) -> std::io::Result<()> { Ok(()) }
+    /// async fn invite(wf: Workflow, guests: Vec<String>) -> Result<(), Failure> {
+    ///     for guest in &guests {
+    ///         wf.step("mail", async |step| Ok(send_mail(guest, step.idempotency_key()).await?)).input(guest).await?;
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
     pub fn step<'a, T, F>(
         &'a self,
         name: impl Into<String>,
@@ -84,13 +97,13 @@ impl Workflow {
             })
         });
         let timeout = self.execution.definition.step_timeout;
-        self.operation((name.into(), Sort::Step), timeout, |_| work, |value| value)
+        self.operation(Begin::new(name.into(), Sort::Step), timeout, |_| work, |value| value)
     }
 
     /// Calls a durable server, and records its reply in the same commit. So it takes effect **exactly once**, however long an outage.
     ///
     /// As in any transaction, a reply that is an `Err` commits nothing. Errors of the store are retried. After a [`Failure`] the call
-    /// has not taken effect, and never will.
+    /// has not taken effect, and never will. A call that can never be valid, such as one to a malformed key, fails at once.
     pub fn call<R>(&self, name: impl Into<String>, call: DurableCall<R>) -> Operation<'_, R>
     where
         R: Serialize + DeserializeOwned + 'static,
@@ -116,7 +129,7 @@ impl Workflow {
     ///
     /// The run was cancelled.
     pub async fn sleep(&self, name: impl Into<String>, duration: Duration) -> Result<(), Failure> {
-        self.simple(name.into(), Sort::Sleep, |_| Report::SleepFor(duration)).await
+        self.simple(Begin::new(name.into(), Sort::Sleep), |_| Report::SleepFor(duration)).await
     }
 
     /// Waits until a time of day.
@@ -125,7 +138,7 @@ impl Workflow {
     ///
     /// The run was cancelled.
     pub async fn sleep_until(&self, name: impl Into<String>, time: SystemTime) -> Result<(), Failure> {
-        self.simple(name.into(), Sort::Sleep, |_| Report::SleepUntil(since_1970_ms(time))).await
+        self.simple(Begin::new(name.into(), Sort::Sleep), |_| Report::SleepUntil(since_1970_ms(time))).await
     }
 
     /// Waits for the next value of a declared signal, as [`signal`](Self::signal) describes.
@@ -139,11 +152,20 @@ impl Workflow {
 
     /// Waits for the next [signal](Run::signal) of this name. It may have arrived earlier. A wait that is dropped loses none.
     ///
+    /// A signal that is no `T` is set aside and reported, and the wait goes on.
+    ///
     /// # Errors
     ///
     /// The run was cancelled.
     pub async fn signal<T: DeserializeOwned>(&self, name: impl Into<String>) -> Result<T, Failure> {
-        self.simple(name.into(), Sort::Wait, |_| unreachable!("a wait never runs")).await
+        let system = self.execution.definition.store.system().clone();
+        let fit: Fit = Box::new(move |value| {
+            // The same panic pauses the run when the function reads the value.
+            let error = catch_unwind(AssertUnwindSafe(|| value.decode_in::<T>(&system).err())).ok()??;
+            Some(format!("is no `{}`: {error}", type_name::<T>()))
+        });
+        let begin = Begin { fit: Some(fit), ..Begin::new(name.into(), Sort::Wait) };
+        self.simple(begin, |_| unreachable!("a wait never runs")).await
     }
 
     /// The time of day when this operation first ran.
@@ -158,7 +180,10 @@ impl Workflow {
 
     /// Starts a run of a workflow exactly once, and waits for its result. Its key begins with this run's key and `name`.
     ///
-    /// A cancellation of this operation cancels the child too. If it is only dropped, or this run is terminated, the child goes on.
+    /// The child is cancelled with this run, and when this operation is dropped. This run then begins no operation, and does not end,
+    /// until the child has ended. It is terminated with this run. [`start`](Self::start) is for a run that must go on alone.
+    ///
+    /// A [lenient](crate#strict-and-lenient-runs) run, outside a saga, only passes a cancellation on, and does not wait.
     ///
     /// # Errors
     ///
@@ -170,8 +195,9 @@ impl Workflow {
         input: &I,
     ) -> Result<O, Failure> {
         let act = |id: &Id| {
-            let (start, unique) = (format!("{}/{}", self.key(), id.name), fingerprint(&self.execution, id));
-            let child = kind.key(format!("{}/{}", shortened(&start, 230), &unique[..16]));
+            let start = shortened(&format!("{}/{}", self.key(), id.name), 230);
+            let child = kind
+                .key(format!("{start}/{:016x}", fingerprint(self.execution.nonce, &id.name, id.nth) >> 64));
             let parent =
                 Parent { run: self.execution.definition.runs.key(self.key()), name: id.name.clone() };
             sent(
@@ -180,7 +206,9 @@ impl Workflow {
                     .map(|(child, input)| Report::Start(child, Start::new(input, Some(parent)))),
             )
         };
-        self.simple(name.into(), Sort::Child, act).await
+        // An input that cannot be encoded fails the operation.
+        let target = Target::input(Some(kind.name()), input).ok();
+        self.simple(Begin { target, ..Begin::new(name.into(), Sort::Child) }, act).await
     }
 
     /// Starts another run exactly once, as [`Run::start_from`] does, and does not wait for it.
@@ -196,7 +224,7 @@ impl Workflow {
     ) -> Result<(), Failure> {
         let act =
             |_: &Id| sent(run.checked(input).map(|(run, input)| Report::Start(run, Start::new(input, None))));
-        self.simple(name.into(), Sort::Send, act).await
+        self.simple(sending(name.into(), run), act).await
     }
 
     /// Sends another run a signal exactly once, as [`Run::signal_from`] does. `name` names both the operation and the signal.
@@ -210,10 +238,10 @@ impl Workflow {
         run: &Run<I, O>,
         value: &T,
     ) -> Result<(), Failure> {
-        let act = |id: &Id| {
-            sent(run.checked_signal(&id.name, value).map(|(run, signal)| Report::Signal(run, signal)))
-        };
-        self.simple(name.into(), Sort::Send, act).await
+        let name = name.into();
+        let act =
+            |_: &Id| sent(run.checked_signal(&name, value).map(|(run, signal)| Report::Signal(run, signal)));
+        self.simple(sending(name.clone(), run), act).await
     }
 
     /// Like [`send`](Self::send), for a declared signal.
@@ -239,6 +267,38 @@ impl Workflow {
         self.execution.stop(End::Restarted(input)).await
     }
 
+    /// Whether this run takes the new code of a change. It is false if another build may have passed this place already.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// # async fn order(wf: Workflow) -> Result<(), Failure> {
+    /// if wf.patched("fraud check") {
+    ///     wf.step("check", async |_| Ok(())).await?; // its failure could not refund the orders that are charged
+    /// }
+    /// wf.step("charge", async |_| Ok(())).await
+    /// # }
+    /// ```
+    ///
+    /// The first answer for a name is recorded, and holds until the run ends or restarts. Keep the patch until no run needs the old code.
+    /// A build without it pauses a run that would take the other branch.
+    #[must_use]
+    pub fn patched(&self, name: &str) -> bool {
+        let replay = &mut self.execution.lock().replay;
+        if let Err(reason) = check_name(name) {
+            replay.stop(End::Paused(format!("its patch is invalid: {reason}")));
+            return false;
+        }
+        replay.patched(name)
+    }
+
+    /// The name of an operation that a deploy has renamed: `wf.step(wf.renamed("charge", "pay"), …)`.
+    ///
+    /// A run that may have begun it keeps the old name, with its result and its idempotency key. It is a [patch](Self::patched).
+    #[must_use]
+    pub fn renamed<'a>(&self, old: &'a str, new: &'a str) -> &'a str {
+        if self.patched(new) { new } else { old }
+    }
+
     /// Sets the text of up to 100 bytes under which the run is [listed](Workflows::labelled), such as `awaiting shipment`. It is
     /// stored when the function next waits. The empty text removes it, and so does the end of the run.
     pub fn set_label(&self, label: &str) {
@@ -253,7 +313,7 @@ impl Workflow {
 
     fn operation<'a, T, U: 'a>(
         &'a self,
-        (name, sort): (String, Sort),
+        mut begin: Begin,
         timeout: Duration,
         work: impl FnOnce(Options) -> Work<'a> + Send + 'a,
         convert: fn(T) -> U,
@@ -261,15 +321,21 @@ impl Workflow {
     where
         T: DeserializeOwned + 'a,
     {
-        let begin = move |options| -> BoxFuture<'a, _> {
+        let start = move |options, input: Option<Result<Target, Error>>| -> BoxFuture<'a, _> {
             Box::pin(async move {
-                let recorded = attempt(&self.execution, (&name, sort), options, work(options)).await;
+                let name = begin.name.clone();
+                if let Some(input) = input {
+                    begin.target = Some(
+                        self.or_pause(input, || format!("the input of `{name}` cannot be recorded")).await,
+                    );
+                }
+                let recorded = attempt(&self.execution, begin, options, work(options)).await;
                 self.read(&name, recorded).await.map(convert)
             })
         };
         Operation::new(
             Options { retry: self.execution.definition.retry, timeout, is_cancellable: true },
-            Box::new(begin),
+            Box::new(start),
         )
     }
 
@@ -283,48 +349,66 @@ impl Workflow {
         C: Calls<Replies: Serialize + DeserializeOwned, Refusal: Serialize + DeserializeOwned> + Sync,
     {
         let (calls, execution) = (Arc::new(calls), &*self.execution);
+        let (store, run) = (&execution.definition.store, execution.definition.runs.key(&execution.key));
+        let messages = store.atomically(Arc::clone(&calls)).concluded_by(&run, 0).messages();
+        let target = messages
+            .as_ref()
+            .ok()
+            .map(|messages| Target::calls(messages.iter().map(|(key, message)| (key.as_str(), message))));
+        let invalid = messages.err().map(Failure::permanent);
         let work = move |Options { timeout, .. }| -> Work<'_> {
             Box::new(move |step| {
-                let (definition, ticket, replied) =
-                    (&execution.definition, host::random(), Arc::clone(&calls));
-                let system = definition.store.system().clone();
+                if let Some(failure) = invalid.clone() {
+                    return Box::pin(ready(Err(failure)));
+                }
+                let (ticket, system, replied) = (host::random(), store.system().clone(), Arc::clone(&calls));
                 let conclude = move |conclusion: &durable::Conclusion| {
                     Payload::of(&Outcome::<C>::Ok(conclusion.replies(&system, &replied)?))
                 };
                 execution.lock().expect_conclusion(step.id(), ticket, Box::new(conclude));
-                let transaction = definition.store.atomically(Arc::clone(&calls)).timeout(timeout);
-                let transaction = transaction.concluded_by(&definition.runs.key(&execution.key), ticket);
+                let transaction =
+                    store.atomically(Arc::clone(&calls)).timeout(timeout).concluded_by(&run, ticket);
                 Box::pin(async move { Ok(Payload::of(&transaction.await?)?) })
             })
         };
-        self.operation((name, Sort::Transaction), TRANSACTION_TIMEOUT, work, convert)
+        self.operation(
+            Begin { target, ..Begin::new(name, Sort::Transaction) },
+            TRANSACTION_TIMEOUT,
+            work,
+            convert,
+        )
     }
 
     /// An operation that has only one thing to report.
     async fn simple<T: DeserializeOwned>(
         &self,
-        name: String,
-        sort: Sort,
+        begin: Begin,
         act: impl Fn(&Id) -> Report,
     ) -> Result<T, Failure> {
-        let recorded =
-            perform(&self.execution, (&name, sort, sort != Sort::Value), |id, _| ready(act(id))).await;
+        let name = begin.name.clone();
+        let recorded = perform(&self.execution, begin, |id, _| ready(act(id))).await;
         self.read(&name, recorded).await
     }
 
     async fn value(&self, name: String, act: fn() -> Report) -> u64 {
-        self.simple(name, Sort::Value, |_| act()).await.expect("a value is neither cancelled nor too large")
+        let value = self.simple(Begin::new(name, Sort::Value), |_| act()).await;
+        value.expect("a value is neither cancelled nor too large")
     }
 
     async fn read<T: DeserializeOwned>(&self, name: &str, recorded: Recorded) -> Result<T, Failure> {
-        let reason = match recorded?.decode_in(self.execution.definition.store.system()) {
-            Ok(value) => return Ok(value),
+        let reason = match recorded?.decode_noting_order(self.execution.definition.store.system()) {
+            Ok((value, is_unordered)) => {
+                if is_unordered {
+                    self.execution.unordered.get_or_init(type_name::<T>);
+                }
+                return Ok(value);
+            }
             Err(error) => format!("`{name}` is no `{}`: {error}", type_name::<T>()),
         };
         self.pause(reason).await
     }
 
-    async fn or_pause(&self, value: Result<Payload, Error>, context: impl FnOnce() -> String) -> Payload {
+    async fn or_pause<T>(&self, value: Result<T, Error>, context: impl FnOnce() -> String) -> T {
         match value {
             Ok(value) => value,
             Err(error) => self.pause(format!("{}: {error}", context())).await,
@@ -356,6 +440,10 @@ impl fmt::Debug for Workflow {
 }
 
 type Outcome<C> = Result<<C as Calls>::Replies, Refused<<C as Calls>::Refusal>>;
+
+fn sending<I, O>(name: String, run: &Run<I, O>) -> Begin {
+    Begin { target: Some(Target::run(&run.full_key())), ..Begin::new(name, Sort::Send) }
+}
 
 /// A message that cannot be sent fails its operation.
 fn sent(report: Result<Report, Error>) -> Report {

@@ -7,7 +7,8 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
-use crate::payload::Payload;
+use crate::mark::{Mark, Note};
+use crate::payload::{Payload, Recorded};
 
 /// One entry of a run's [journal](crate::Run::journal): its input, a signal, or the result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +35,8 @@ pub struct Entry {
     /// A deploy has put its operation before one that was recorded earlier.
     #[serde(default)]
     pub(crate) is_inserted: bool,
+    #[serde(default, skip_serializing_if = "Mark::is_empty")]
+    pub(crate) mark: Mark,
 }
 
 /// The sort of an operation, or of an entry.
@@ -57,7 +60,7 @@ pub enum Sort {
     Child,
     /// The start of another run, or a signal to one.
     Send,
-    /// The time of day, or a random number.
+    /// The time of day, a random number, or a decision such as the answer of [`patched`](crate::Workflow::patched).
     Value,
 }
 
@@ -79,9 +82,12 @@ pub struct Pending {
     pub due_ms: Option<u64>,
     /// The child that it waits for, as `kind/key` of the durable store.
     pub child: Option<String>,
-    /// When its delay began. `None` for a time of day.
+    /// When its delay began, or when its child was cancelled. `None` for a time of day.
     pub(crate) set_ms: Option<u64>,
     pub(crate) has_progress: bool,
+    /// It is stored from version 3 of the store on.
+    #[serde(default, skip_serializing_if = "Mark::is_empty")]
+    pub(crate) mark: Mark,
 }
 
 /// What the steps of a run have [emitted](crate::Step::emit). Each names its step.
@@ -103,11 +109,50 @@ pub(crate) struct Id {
     pub(crate) nth: u64,
     pub(crate) sort: Sort,
     pub(crate) began_ms: u64,
+    pub(crate) mark: Mark,
+    /// It belongs to a strict run or to a saga.
+    pub(crate) is_strict: bool,
+}
+
+/// Tells one journal from all others. Idempotency keys and the keys of children derive from it.
+///
+/// It is random only for a run that a caller or a handler starts. So what a restored run starts again has the same keys.
+pub(crate) type Nonce = [u64; 2];
+
+/// Identifies a use of a name among those of all journals.
+pub(crate) fn fingerprint(nonce: Nonce, name: &str, nth: u64) -> u128 {
+    let [high, low] = nonce.map(u64::to_be_bytes);
+    xxhash_rust::xxh3::xxh3_128(&[&high, &low, &nth.to_be_bytes(), name.as_bytes()].concat())
+}
+
+/// The nonce of the journal that a use of a name begins.
+pub(crate) fn derived(nonce: Nonce, name: &str, nth: u64) -> Nonce {
+    let fingerprint = fingerprint(nonce, name, nth);
+    [(fingerprint >> 64) as u64, fingerprint as u64]
 }
 
 impl Entry {
-    pub(crate) fn input(value: Payload, now_ms: u64) -> Self {
-        Self::arrived(Sort::Input, "input".to_owned(), value, now_ms)
+    /// The [build](crate::Kind::build_id) that began the operation. `None` for a signal, and for an entry of release 0.1.3.
+    #[must_use]
+    pub fn build(&self) -> Option<&str> {
+        self.mark.build.as_deref()
+    }
+
+    /// The keys of a call, or the [input](crate::Operation::input) of a step or child as JSON. It is cut at 160 bytes.
+    #[must_use]
+    pub fn target(&self) -> Option<&str> {
+        self.mark.target.as_ref().map(|target| target.text.as_str())
+    }
+
+    pub(crate) fn input(value: Payload, build: &str, now_ms: u64) -> Self {
+        let mark = Mark { build: Some(build.to_owned()), ..Mark::default() };
+        Self { mark, ..Self::arrived(Sort::Input, "input".to_owned(), value, now_ms) }
+    }
+
+    /// It is a value that counts as inserted, so that release 0.1.3 reads it and ignores it.
+    pub(crate) fn note(note: Note, name: String, result: Recorded, build: &str, now_ms: u64) -> Self {
+        let mark = Mark { build: Some(build.to_owned()), note: Some((note, 0)), ..Mark::default() };
+        Self { result, mark, is_inserted: true, ..Self::arrived(Sort::Value, name, Payload::unit(), now_ms) }
     }
 
     /// An input or a signal.
@@ -124,6 +169,7 @@ impl Entry {
             result: Ok(value),
             unread: BTreeMap::new(),
             is_inserted: false,
+            mark: Mark::default(),
         }
     }
 
@@ -134,12 +180,31 @@ impl Entry {
     /// About its stored size.
     pub(crate) fn bytes(&self) -> usize {
         let result = self.result.as_ref().map_or_else(|failure| failure.message().len(), Payload::len);
-        ENTRY_BYTES + self.name.len() + self.last_error.as_ref().map_or(0, String::len) + result
+        let texts = [self.last_error.as_deref(), self.target()].into_iter().flatten().map(str::len);
+        ENTRY_BYTES + self.name.len() + texts.sum::<usize>() + result
     }
 }
 
 impl Pending {
-    pub(crate) fn new(&Id { nth, sort, began_ms, .. }: &Id) -> Self {
+    /// As [`Entry::build`].
+    #[must_use]
+    pub fn build(&self) -> Option<&str> {
+        self.mark.build.as_deref()
+    }
+
+    /// As [`Entry::target`].
+    #[must_use]
+    pub fn target(&self) -> Option<&str> {
+        self.mark.target.as_ref().map(|target| target.text.as_str())
+    }
+
+    /// Whether its child was cancelled, and has not ended yet. No other operation of the run begins meanwhile.
+    #[must_use]
+    pub fn is_cancelling(&self) -> bool {
+        self.child.is_some() && self.set_ms.is_some()
+    }
+
+    pub(crate) fn new(&Id { nth, sort, began_ms, ref mark, .. }: &Id) -> Self {
         Self {
             nth,
             sort,
@@ -150,11 +215,13 @@ impl Pending {
             child: None,
             set_ms: None,
             has_progress: false,
+            mark: mark.clone(),
         }
     }
 
     pub(crate) fn id(&self, name: &str) -> Id {
-        Id { name: name.to_owned(), nth: self.nth, sort: self.sort, began_ms: self.began_ms }
+        let Self { nth, sort, began_ms, ref mark, .. } = *self;
+        Id { name: name.to_owned(), nth, sort, began_ms, mark: mark.clone(), is_strict: false }
     }
 
     pub(crate) fn is(&self, id: &Id) -> bool {

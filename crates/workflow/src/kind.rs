@@ -1,9 +1,9 @@
 //! Kinds of workflows: a function, and the settings of its runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use durable::{Caller, Durable};
@@ -13,15 +13,18 @@ use netkernel::{BoxFuture, host};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::check::Timerless;
 use crate::error::Error;
-use crate::failure::Failure;
+use crate::failure::{Failure, shortened};
 use crate::function::Workflow;
-use crate::names;
 use crate::payload::{Payload, Recorded};
+use crate::polling::locked;
+use crate::replay::Replay;
 use crate::retry::Retry;
 use crate::server::Server;
 use crate::slots::Slots;
 use crate::wire::Signal;
+use crate::{build_id, names};
 
 /// A workflow function with the input `I` and the result `O`, for [`Workflows::spawn`](crate::Workflows::spawn).
 ///
@@ -48,6 +51,10 @@ pub struct Kind<I, O> {
     retention: Duration,
     journal_limit: usize,
     checks_replay: Option<bool>,
+    build: Option<String>,
+    early_signals: Duration,
+    /// It is declared by a constant.
+    pub(crate) is_strict: bool,
     resources: Resources,
     types: PhantomData<fn(I) -> O>,
 }
@@ -75,6 +82,12 @@ pub(crate) struct Definition {
     pub(crate) statistics: Arc<Subject>,
     /// Random. A run that another process has paused is tried again.
     pub(crate) process: u64,
+    pub(crate) build: String,
+    pub(crate) is_strict: bool,
+    pub(crate) early_signals: Duration,
+    pub(crate) timerless: Timerless,
+    /// The hashes of the warnings that are in the log.
+    logged: Mutex<BTreeSet<u64>>,
 }
 
 impl<I, O> Kind<I, O>
@@ -100,13 +113,16 @@ where
             retention: Duration::from_secs(30 * 86_400),
             journal_limit: 50_000,
             checks_replay: None,
+            build: None,
+            early_signals: Duration::from_secs(86_400),
+            is_strict: false,
             resources: Resources::default(),
             types: PhantomData,
         }
     }
 
     /// Declares a signal. A kind that declares any rejects other names, and values of other types. Otherwise such a value is
-    /// stored, and pauses the run that reads it.
+    /// stored, and the wait that it does not fit sets it aside.
     pub fn signal<T: DeserializeOwned>(mut self, name: &str) -> Self {
         self.signals.insert(name.to_owned(), |value, system| value.decode_in::<T>(system).map(drop));
         self
@@ -163,8 +179,25 @@ where
         self
     }
 
+    /// Names this build in journals, with up to 40 bytes such as a commit. **It must change whenever the function's behaviour may.**
+    ///
+    /// By default it is a hash of the program's file. In a simulation it is then new at each start of a node. Set it if the function
+    /// depends on settings, or comes from a library that is loaded.
+    pub fn build_id(mut self, id: &str) -> Self {
+        let hash =
+            || format!("{}…{:08x}", shortened(id, 28), xxhash_rust::xxh3::xxh3_64(id.as_bytes()) >> 32);
+        self.build = Some(if id.len() <= BUILD_BYTES_MAX { id.to_owned() } else { hash() });
+        self
+    }
+
+    /// How long a signal from a handler or another run waits for the start of its run. Then it is dropped and reported. Default a day.
+    pub fn early_signals(mut self, time: Duration) -> Self {
+        self.early_signals = time;
+        self
+    }
+
     pub(crate) fn define(self, store: &Caller, name: &str, runs: Durable<Server>) -> Definition {
-        let system = store.system().clone();
+        let (system, process) = (store.system().clone(), host::random());
         Definition {
             name: name.to_owned(),
             function: self.function,
@@ -180,7 +213,12 @@ where
             resources: self.resources,
             store: store.clone(),
             runs,
-            process: host::random(),
+            process,
+            build: self.build.unwrap_or_else(|| build_id::default(process)),
+            is_strict: self.is_strict,
+            early_signals: self.early_signals,
+            timerless: Timerless::default(),
+            logged: Mutex::default(),
         }
     }
 }
@@ -214,13 +252,30 @@ impl Definition {
         one == other || digest(one) == digest(other)
     }
 
+    /// Counts a warning of a replay. One cause often has thousands of runs, so each text is logged once.
+    pub(crate) fn report(&self, key: &str, warning: &str) {
+        self.statistics.series("warning").end(None, Some("warned"));
+        let logged = &mut *locked(&self.logged);
+        if logged.len() < LOGGED_MAX && logged.insert(xxhash_rust::xxh3::xxh3_64(warning.as_bytes())) {
+            tracing::warn!(kind = self.name, key, warning, "a run of a workflow has a warning");
+        }
+    }
+
     /// The error is why the run must pause.
-    pub(crate) fn check_journal(&self, (entries, bytes): (usize, usize)) -> Result<(), String> {
+    pub(crate) fn check_journal(&self, replay: &Replay) -> Result<(), String> {
+        let (entries, bytes) = replay.history().size();
         if entries <= self.journal_limit && bytes <= self.journal_limit.saturating_mul(2 << 10).max(4 << 20) {
             return Ok(());
+        }
+        if replay.is_cancelled() && replay.seen_cancellation().is_some_and(|place| place + 1 >= entries) {
+            return Err("its journal is over the limit, because its loop ignores the cancellation: return that failure".to_owned());
         }
         Err(format!(
             "its journal is over the limit, with {entries} entries and {bytes} bytes: call `restart` in its loop, or raise `journal_limit`"
         ))
     }
 }
+
+const BUILD_BYTES_MAX: usize = 40;
+/// Further warnings are still counted, and stored with their runs.
+const LOGGED_MAX: usize = 1_000;

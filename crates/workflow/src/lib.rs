@@ -12,9 +12,9 @@
 //! # async fn charge(_key: &str, _cents: u64) -> std::io::Result<()> { Ok(()) }
 //! async fn order(wf: Workflow, cents: u64) -> Result<bool, Failure> {
 //!     wf.step("pay", |step| async move { Ok(charge(step.idempotency_key(), cents).await?) }).await?;
-//!     tokio::select! {
-//!         shipped = wf.receive(SHIPPED) => shipped.map(|()| true),
-//!         expired = wf.sleep("deadline", Duration::from_secs(86_400)) => expired.map(|()| false),
+//!     match wf.timeout("deadline", Duration::from_secs(86_400), wf.receive(SHIPPED)).await {
+//!         Err(failure) if failure.is_timeout() => Ok(false),
+//!         shipped => shipped.map(|()| true),
 //!     }
 //! }
 //!
@@ -30,38 +30,59 @@
 //!
 //! A *run* is one key of a [`durable`] store, and its *journal* is a log in that key's state. The function runs on the key's
 //! leader. After a crash or a wait it runs again from the top, and operations that are in the journal return their recorded
-//! results. They are matched by name, so a deploy may add, remove and reorder them.
+//! results. They are matched by name, so a deploy may add, remove and reorder them, or else the run pauses.
 //!
 //! **Outside its steps the function must depend only on its input and on the results of its operations.** A simulation checks that.
 //!
+//! # Strict and lenient runs
+//!
+//! A run of a declared [`Flow`](names::Flow) is *strict*. One of [`Workflows::spawn`] is *lenient*, as programs for release 0.1.3
+//! expect, and so is every run that begins below version 3 of the store. A run keeps its rules until it ends or restarts.
+//!
+//! | | strict | lenient |
+//! |---|---|---|
+//! | the same build has another key or input | pauses | pauses |
+//! | any other divergence | pauses | goes on with a [`Warning`] |
+//! | a cancellation | fails every later operation, except compensation | fails those that wait |
+//! | children | end before their parent compensates or ends | are only cancelled with it |
+//!
+//! Inside a [`Saga`], cancellations and children are strict in every run.
+//!
 //! # Module map
 //!
-//! - In the function: [`Workflow`], [`Operation`], [`Step`], [`Retry`] and [`Failure`].
-//! - Outside: the [`names`], [`Kind`], [`Workflows`], [`Run`] and [`Summary`].
-//! - Inside: `replay` decides which operation completes next, `execution` polls the function, and `server` commits what it reports.
-//!   [`design`] has the rules.
+//! - In the function: [`Workflow`], [`Operation`], [`Step`], [`Saga`], [`Retry`] and [`Failure`].
+//! - Outside: the [`names`], [`Kind`], [`Workflows`], [`Run`], [`Summary`] and [`DeployCheck`].
+//! - Inside: `replay` decides which operation completes next, `driver` and `polling` poll the function, and `server` commits what it
+//!   reports. [`design`] has the rules.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod build_id;
 mod check;
 mod client;
+mod deploy;
+mod driver;
 mod error;
 mod execution;
 mod failure;
 mod function;
 mod journal;
 mod kind;
+mod mark;
 pub mod names;
 mod operation;
 mod payload;
+mod polling;
 mod replay;
 mod report;
 mod retry;
+mod scopes;
 mod server;
 mod slots;
 mod summary;
 mod wire;
 
 pub use client::{Command, KIND_PREFIX, Run, Workflows};
+pub use deploy::{AffectedRun, DeployCheck, Impact};
 pub use error::Error;
 pub use failure::Failure;
 pub use function::Workflow;
@@ -70,8 +91,9 @@ pub use kind::Kind;
 pub use operation::{Operation, Step};
 pub use payload::Payload;
 pub use retry::Retry;
-pub use server::PAUSED_REMINDER;
-pub use summary::{Status, Summary};
+pub use scopes::Saga;
+pub use server::{PAUSED_REMINDER, WARNING_INDEX};
+pub use summary::{Status, Summary, Warning};
 
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}

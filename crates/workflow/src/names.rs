@@ -33,16 +33,17 @@ impl<I, O> Flow<I, O> {
         self.name
     }
 
-    /// Lets a node execute the runs of this kind.
+    /// Lets a node execute the runs of this kind. Those that it begins are [strict](crate#strict-and-lenient-runs).
     ///
     /// # Errors
     ///
     /// [`SpawnError::AlreadySpawned`]
-    pub fn declare(self, node: &Service, kind: Kind<I, O>) -> Result<(), SpawnError>
+    pub fn declare(self, node: &Service, mut kind: Kind<I, O>) -> Result<(), SpawnError>
     where
         I: Serialize + DeserializeOwned + 'static,
         O: Serialize + 'static,
     {
+        kind.is_strict = true;
         let store = node.caller();
         let stored_as = [KIND_PREFIX, self.name].concat();
         let definition = kind.define(&store, self.name, store.kind(&stored_as));

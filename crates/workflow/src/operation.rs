@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
@@ -14,11 +14,14 @@ use netkernel::BoxFuture;
 use serde::Serialize;
 use tokio::sync::oneshot;
 
+use crate::error::Error;
 use crate::execution::Execution;
 use crate::failure::Failure;
-use crate::journal::{Id, Pending, Sort};
+use crate::journal::{Id, Pending, Sort, fingerprint};
+use crate::mark::Target;
 use crate::payload::{Payload, Recorded};
-use crate::replay::{Decision, End};
+use crate::polling::locked;
+use crate::replay::{Begin, Decision, End};
 use crate::report::Report;
 use crate::retry::{Retry, Verdict};
 
@@ -26,16 +29,19 @@ use crate::retry::{Retry, Verdict};
 ///
 /// # Cancel safety
 ///
-/// If it is dropped, as the loser of a `select!` is, it is not tried again. It may already have taken effect.
+/// If it is dropped, as the loser of a `select!` is, it is not tried again. A step may already have taken effect. A call has not, unless
+/// the function had stopped polling it before.
 #[must_use = "nothing runs unless it is awaited"]
 pub struct Operation<'a, T> {
     options: Options,
+    input: Option<Result<Target, Error>>,
     /// Until the first poll.
-    begin: Option<Begin<'a, T>>,
+    start: Option<Start<'a, T>>,
     running: Option<BoxFuture<'a, Result<T, Failure>>>,
 }
 
-type Begin<'a, T> = Box<dyn FnOnce(Options) -> BoxFuture<'a, Result<T, Failure>> + Send + 'a>;
+type Start<'a, T> =
+    Box<dyn FnOnce(Options, Option<Result<Target, Error>>) -> BoxFuture<'a, Result<T, Failure>> + Send + 'a>;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Options {
@@ -45,8 +51,17 @@ pub(crate) struct Options {
 }
 
 impl<'a, T> Operation<'a, T> {
-    pub(crate) fn new(options: Options, begin: Begin<'a, T>) -> Self {
-        Self { options, begin: Some(begin), running: None }
+    pub(crate) fn new(options: Options, start: Start<'a, T>) -> Self {
+        Self { options, input: None, start: Some(start), running: None }
+    }
+
+    /// Records what it acts on, so that `show` displays that, and a replay with another input pauses the run.
+    ///
+    /// Give one to each step in a loop: `wf.step("pay", …).input(&person)`. It costs a step one more commit. A deploy may add and remove
+    /// fields, and the order of elements does not count. For a call it takes the place of the keys.
+    pub fn input<I: Serialize + ?Sized>(mut self, input: &I) -> Self {
+        self.input = Some(Target::input(None, input));
+        self
     }
 
     /// Its retry policy, in place of its [kind's](crate::Kind::retry).
@@ -62,8 +77,7 @@ impl<'a, T> Operation<'a, T> {
         self
     }
 
-    /// A [cancellation](crate::Run::cancel) passes it by, and fails the run's other waiting operations, or else its next one. Use it for
-    /// compensations.
+    /// A [cancellation](crate::Run::cancel) does not fail it. The undo actions of a [`Saga`](crate::Saga) need no such mark.
     pub fn uncancellable(mut self) -> Self {
         self.options.is_cancellable = false;
         self
@@ -74,8 +88,9 @@ impl<T> Future for Operation<'_, T> {
     type Output = Result<T, Failure>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { options, begin, running } = &mut *self;
-        running.get_or_insert_with(|| begin.take().expect("it begins once")(*options)).as_mut().poll(context)
+        let Self { options, input, start, running } = &mut *self;
+        let start = || start.take().expect("it begins once")(*options, input.take());
+        running.get_or_insert_with(start).as_mut().poll(context)
     }
 }
 
@@ -95,10 +110,11 @@ pub struct Step {
 
 impl Step {
     /// 32 hexadecimal digits that are the same for all attempts of this step, and differ for every other step of any run. Give them
-    /// to an outside service, so that it can ignore a repetition.
+    /// to an outside service, so that it can ignore a repetition. They stay when the run is restored from a backup.
     #[must_use]
     pub fn idempotency_key(&self) -> &str {
-        self.idempotency_key.get_or_init(|| fingerprint(&self.execution, &self.id))
+        let Id { name, nth, .. } = &self.id;
+        self.idempotency_key.get_or_init(|| format!("{:032x}", fingerprint(self.execution.nonce, name, *nth)))
     }
 
     /// Its number, from 1. An attempt that was lost in a crash does not count.
@@ -137,26 +153,42 @@ impl fmt::Debug for Step {
     }
 }
 
-/// Identifies an operation among those of all runs.
-pub(crate) fn fingerprint(execution: &Execution, id: &Id) -> String {
-    let ([high, low], name) = (execution.nonce.map(u64::to_be_bytes), id.name.as_bytes());
-    format!("{:032x}", xxhash_rust::xxh3::xxh3_128(&[&high, &low, &id.nth.to_be_bytes(), name].concat()))
-}
-
 fn report(execution: &Execution, id: &Id, report: Report) {
     let shared = &mut *execution.lock();
     shared.report(id, report);
     execution.flush(shared);
 }
 
-/// Withdraws an operation when the function drops it.
-struct Waiting<'a>(&'a Execution, Id);
+/// An operation that has begun. It is withdrawn when the function drops it.
+struct Waiting<'a> {
+    execution: &'a Execution,
+    name: String,
+    /// The round of polls in which it has last found no decision, and the waker that it has left.
+    asked: Option<(u64, Waker)>,
+}
+
+impl Waiting<'_> {
+    fn decision(&mut self) -> impl Future<Output = Decision> + Unpin {
+        poll_fn(|context| {
+            let round = self.execution.polls.round();
+            if self
+                .asked
+                .as_ref()
+                .is_some_and(|(asked, waker)| *asked == round && waker.will_wake(context.waker()))
+            {
+                return Poll::Pending;
+            }
+            self.asked = Some((round, context.waker().clone()));
+            self.execution.lock().replay.poll(&self.name, context.waker())
+        })
+    }
+}
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        let shared = &mut *self.0.lock();
-        if shared.withdraw(&self.1) {
-            self.0.flush(shared);
+        let shared = &mut *self.execution.lock();
+        if shared.withdraw(&self.name) {
+            self.execution.flush(shared);
         }
     }
 }
@@ -164,27 +196,33 @@ impl Drop for Waiting<'_> {
 /// The life of any operation. `act` is called each time that it may run, and its report is stored.
 pub(crate) async fn perform<F: Future<Output = Report>>(
     execution: &Execution,
-    (name, sort, is_cancellable): (&str, Sort, bool),
+    mut begin: Begin,
     mut act: impl FnMut(&Id, Pending) -> F,
 ) -> Recorded {
+    locked(&execution.scope).apply(&mut begin);
+    let name = begin.name.clone();
     let begun = match execution.is_in_step.load(Ordering::Relaxed) {
         true => Err(format!("`{name}` begins inside a step, which a replay skips: move it out of the step")),
-        false => execution.lock().replay.begin(name, sort, is_cancellable),
+        false => execution.lock().replay.begin(begin),
     };
-    let waiting = match begun {
-        Ok(id) => Waiting(execution, id),
-        Err(reason) => return execution.stop(End::Paused(reason)).await,
-    };
-    let decision = || poll_fn(|context| execution.lock().replay.poll(&waiting.1, context.waker()));
+    if let Err(reason) = begun {
+        return execution.stop(End::Paused(reason)).await;
+    }
+    let mut waiting = Waiting { execution, name, asked: None };
     loop {
-        let pending = match decision().await {
-            Decision::Run(pending) => pending,
+        let (id, pending) = match waiting.decision().await {
             Decision::Done(result) => return result,
+            Decision::Run(run) => *run,
+            Decision::Announce(id) => {
+                report(execution, &id, Report::Announced);
+                continue;
+            }
         };
-        match select(decision(), pin!(act(&waiting.1, pending))).await {
+        let attempt = pin!(act(&id, pending));
+        match select(waiting.decision(), pin!(execution.polls.run(attempt))).await {
             Either::Left((Decision::Done(result), _)) => return result,
-            Either::Left((Decision::Run(_), _)) => unreachable!("a running operation is not allowed again"),
-            Either::Right((done, _)) => report(execution, &waiting.1, done),
+            Either::Left(_) => unreachable!("a running operation is not allowed again"),
+            Either::Right((done, _)) => report(execution, &id, done),
         }
     }
 }
@@ -195,7 +233,7 @@ pub(crate) type Work<'a> = Box<dyn FnMut(Step) -> BoxFuture<'a, Recorded> + Send
 /// The life of an operation that has attempts.
 pub(crate) async fn attempt(
     execution: &Arc<Execution>,
-    (name, sort): (&str, Sort),
+    begin: Begin,
     options: Options,
     work: Work<'_>,
 ) -> Recorded {
@@ -206,6 +244,9 @@ pub(crate) async fn attempt(
         let step = Step { execution: Arc::clone(execution), id, attempt, idempotency_key: OnceLock::new() };
         async move {
             let id = step.id.clone();
+            if attempt == 1 {
+                warn_of_order(execution, &id);
+            }
             let _slot = match id.sort {
                 Sort::Step => {
                     match execution.definition.steps.acquire(&execution.tasks, options.timeout).await {
@@ -224,7 +265,20 @@ pub(crate) async fn attempt(
             }
         }
     };
-    perform(execution, (name, sort, options.is_cancellable), act).await
+    perform(execution, Begin { is_cancellable: options.is_cancellable, ..begin }, act).await
+}
+
+/// Nothing shows which item a step without an input acts on. The loop may be sorted, so this must not pause the run.
+fn warn_of_order(execution: &Execution, id: &Id) {
+    if let Some(unordered) = execution.unordered.get()
+        && (id.sort, id.nth, &id.mark.target) == (Sort::Step, 1, &None)
+    {
+        execution.lock().replay.warn(format!(
+            "the step `{}` repeats without an `input`, and the function has read a `HashMap` or `HashSet`, whose order is new in \
+             each replay: give the step its `input`, and sort the loop. The type is `{unordered}`",
+            id.name
+        ));
+    }
 }
 
 async fn run(execution: &Execution, limit: Duration, work: &mut Work<'_>, step: Step) -> Recorded {

@@ -59,6 +59,15 @@ impl Payload {
         system.scope(|| self.decode())
     }
 
+    /// Like [`decode_in`](Self::decode_in), with whether the value has a `HashMap` or `HashSet`.
+    pub(crate) fn decode_noting_order<T: DeserializeOwned>(
+        &self,
+        system: &System,
+    ) -> Result<(T, bool), Error> {
+        let decoded = system.scope(|| cbor::decode_noting_hash_order(&self.0));
+        decoded.map_err(|error| Error::Unreadable { reason: error.to_string() })
+    }
+
     /// The same for equal values, whatever the order of their fields and map entries.
     pub(crate) fn digest(&self) -> u64 {
         let text = self.to_string();

@@ -4,6 +4,8 @@
 //! first in the journal. Operations run only when none can complete. So the function sees its results in the same order every time.
 //!
 //! ```text
+//!   New ──at rest──▶ Asked ──polled──▶ Undecided, with its number      Asked ──nobody polls it──▶ Shelved ──polled──▶ New
+//!
 //!   Undecided ──at rest──▶ Gated ──the journal is committed──▶ Allowed ──▶ Running ──▶ Reported
 //!       ▲                                                                                 │
 //!       └──────────────────────────────── the server has stored the report ───────────────┘
@@ -11,31 +13,35 @@
 //! ```
 //!
 //! It is a state machine without I/O, clocks or tasks. The function and the server drive it.
+//! `wait` has the life of one operation, `history` the journal, and `guard` the checks for a divergence.
 
+mod guard;
+mod history;
 mod rules;
 #[cfg(test)]
 mod tests;
+mod wait;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::task::{Poll, Waker};
+use std::task::Waker;
 
+use self::guard::Guard;
+use self::history::History;
+pub(crate) use self::history::UNREAD_BYTES_MAX;
 use self::rules::{Rule, Rules};
-use crate::journal::{Entry, Id, Pending, Sort, check_name};
+pub(crate) use self::wait::{Begin, Decision, Fit, Withdrawal};
+use self::wait::{Stage, Wait};
+use crate::failure::Failure;
+use crate::journal::{Entry, Id, Pending, Sort};
+use crate::mark::{Mode, Note};
 use crate::payload::{Payload, Recorded};
 
 /// One execution of a function, beside the journal of its run.
 #[derive(Default)]
 pub(crate) struct Replay {
     phase: Phase,
-    /// The journal, with the entries of turns that are not committed yet.
-    entries: Vec<Entry>,
-    bytes: usize,
-    /// The place of the input. Before it there may be unread signals from before a restart.
-    input: usize,
-    /// The number and the size of the signals that the function has not taken.
-    unread: usize,
-    unread_bytes: usize,
-    names: BTreeMap<String, Name>,
+    setup: Setup,
+    history: History,
     waits: BTreeMap<String, Wait>,
     /// When the latest result that the function has seen was recorded.
     clock_ms: u64,
@@ -48,8 +54,30 @@ pub(crate) struct Replay {
     held_until: u64,
     /// The server's, as of its last turn.
     pending: BTreeMap<String, Pending>,
-    cancellation: Cancellation,
+    is_cancelled: bool,
+    /// The place of the latest cancellation that the function has seen.
+    cancellation: usize,
+    /// The children that the function has dropped, and that the server has yet to cancel.
+    dropped_children: usize,
+    /// For the server to record, each with the place that it refers to.
+    notes: VecDeque<(Entry, usize)>,
+    guard: Guard,
     rules: Rules,
+}
+
+/// What an execution knows besides its journal.
+#[derive(Clone, Default)]
+pub(crate) struct Setup {
+    pub(crate) mode: Mode,
+    pub(crate) build: String,
+    /// Whether the store's version lets pending operations keep their marks.
+    pub(crate) stores_marks: bool,
+    /// No earlier execution has seen the entries from this place on.
+    pub(crate) unseen: usize,
+    /// A build that had reached all recorded failures has got to this place. So what was inserted before it has bypassed none.
+    pub(crate) reconciled: Option<usize>,
+    /// The signals that the previous execution was waiting for.
+    pub(crate) waits: BTreeMap<String, Pending>,
 }
 
 #[derive(Default, PartialEq)]
@@ -57,6 +85,8 @@ enum Phase {
     /// An operation may have a result that the function has not seen.
     #[default]
     Replaying,
+    /// The function has stopped short of its journal, and has had time to go on.
+    Overdue,
     /// The function is at rest, and no result is left for it.
     Settled,
     /// A turn has not committed, so the journal here may be ahead of the stored one. Nothing completes or runs any more.
@@ -65,63 +95,18 @@ enum Phase {
     Stopped(End),
 }
 
-#[derive(Default, PartialEq)]
-enum Cancellation {
-    #[default]
-    None,
-    Requested,
-    /// An operation of this execution has failed as cancelled.
-    Seen,
-}
-
 /// What happens when the function has come to rest.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Rest {
-    /// One operation has got its result.
-    Completed,
+    /// New operations are asked for their numbers, or one operation has got its result.
+    Woken,
     /// No result is left, so operations may be [allowed](Replay::allow) to run.
     Settled,
     /// Nothing, until a turn commits.
     Held,
+    /// It seems to have left its journal. After `yield_now` it may only seem to be at rest, so give it [time](Replay::lose_patience).
+    Doubtful,
     Stopped(End),
-}
-
-#[derive(Default)]
-struct Name {
-    /// How many operations of this name have begun.
-    begun: u64,
-    /// The place of each one's result in the journal.
-    results: BTreeMap<u64, usize>,
-    /// The places of the signals that the function has not taken.
-    unread: VecDeque<usize>,
-}
-
-struct Wait {
-    id: Id,
-    stage: Stage,
-    is_cancellable: bool,
-    waker: Option<Waker>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    Undecided,
-    /// Until this turn has committed. A deposed leader must not act on results that will be lost.
-    Gated(u64),
-    Allowed,
-    Running,
-    Reported,
-    /// With the place of its result.
-    Done(usize),
-    /// It has a result, but the function keeps it without polling it. If it stayed ready, a later `select!` could find two.
-    Unwatched,
-}
-
-/// What an operation is told.
-pub(crate) enum Decision {
-    /// With what the server knows of earlier attempts.
-    Run(Pending),
-    Done(Recorded),
 }
 
 /// How an execution ends.
@@ -133,42 +118,32 @@ pub(crate) enum End {
 }
 
 impl Replay {
-    pub(crate) fn of(entries: Vec<Entry>) -> Self {
-        let mut replay = Self::default();
+    /// `diverged` is the build for whose divergence the run was paused.
+    pub(crate) fn of(entries: Vec<Entry>, setup: Setup, diverged: Option<String>) -> Self {
+        let mut replay = Self { setup, guard: Guard::new(diverged), ..Self::default() };
         entries.into_iter().for_each(|entry| replay.push(entry));
         replay
     }
 
-    pub(crate) fn push(&mut self, entry: Entry) {
-        let place = self.entries.len();
-        match entry.sort {
-            Sort::Input => {
-                for (text, name) in &mut self.names {
-                    let read = name.unread.len().saturating_sub(entry.unread.get(text).copied().unwrap_or(0));
-                    self.unread -= read;
-                    self.unread_bytes -=
-                        name.unread.drain(..read).map(|place| self.entries[place].bytes()).sum::<usize>();
-                    name.results.clear();
-                }
-                (self.input, self.place, self.clock_ms) = (place, place, entry.ended_ms);
-            }
-            Sort::Signal => {
-                self.name(&entry.name).unread.push_back(place);
-                (self.unread, self.unread_bytes) = (self.unread + 1, self.unread_bytes + entry.bytes());
-            }
-            _ => drop(self.name(&entry.name).results.entry(entry.nth).or_insert(place)),
-        }
-        self.bytes += entry.bytes();
-        self.unsettle();
-        self.entries.push(entry);
+    /// The same journal for another execution of the function, which gets the same answers from `patched`.
+    pub(crate) fn copy(&self) -> Self {
+        let mut copy = Self::of(self.history.entries().to_vec(), self.setup.clone(), None);
+        copy.pending.clone_from(&self.pending);
+        copy.guard.patches.clone_from(&self.guard.patches);
+        copy
     }
 
-    fn name(&mut self, name: &str) -> &mut Name {
-        self.names.entry(name.to_owned()).or_default()
+    pub(crate) fn push(&mut self, entry: Entry) {
+        if entry.sort == Sort::Input {
+            self.place = self.history.entries().len();
+            self.clock_ms = entry.ended_ms;
+        }
+        self.history.push(entry);
+        self.unsettle();
     }
 
     fn unsettle(&mut self) {
-        if self.is_settled() {
+        if matches!(self.phase, Phase::Settled | Phase::Overdue) {
             self.phase = Phase::Replaying;
         }
     }
@@ -178,6 +153,16 @@ impl Replay {
         if self.end().is_none() {
             self.phase = Phase::Stopped(end);
         }
+    }
+
+    /// The function has come to an end. Returns that, or a pause if it has left its journal on the way.
+    pub(crate) fn finish(&mut self, end: End) -> End {
+        if !matches!(end, End::Paused(_)) {
+            self.phase = Phase::Replaying;
+            self.conclude_review(self.objection(Some(&end)));
+        }
+        self.stop(end);
+        self.end().expect("it has stopped").clone()
     }
 
     /// The server begins a turn. Operations that begin from now on wait for its commit.
@@ -195,9 +180,7 @@ impl Replay {
     /// The server's state after its turn.
     pub(crate) fn end_turn(&mut self, pending: &BTreeMap<String, Pending>, is_cancelled: bool) {
         self.pending.clone_from(pending);
-        if is_cancelled && self.cancellation == Cancellation::None {
-            self.cancellation = Cancellation::Requested;
-        }
+        self.is_cancelled = is_cancelled;
     }
 
     /// The outcome of the oldest turn that had none.
@@ -218,188 +201,213 @@ impl Replay {
         self.phase == Phase::Settled
     }
 
-    pub(crate) fn has_seen_cancellation(&self) -> bool {
-        self.cancellation == Cancellation::Seen
+    /// Whether the function may have results to take, after which it could drop an operation.
+    pub(crate) fn is_replaying(&self) -> bool {
+        matches!(self.phase, Phase::Replaying | Phase::Overdue)
     }
 
-    pub(crate) fn entries(&self) -> &[Entry] {
-        &self.entries
+    pub(crate) fn history(&self) -> &History {
+        &self.history
     }
 
     pub(crate) fn input(&self) -> Option<Payload> {
-        self.entries.get(self.input)?.result.clone().ok()
-    }
-
-    pub(crate) fn unread_bytes(&self) -> usize {
-        self.unread_bytes
-    }
-
-    /// The entries and bytes of the journal, without unread signals, which have a limit of their own.
-    pub(crate) fn size(&self) -> (usize, usize) {
-        (self.entries.len() - self.unread, self.bytes - self.unread_bytes)
+        self.history.entries().get(self.history.input())?.result.clone().ok()
     }
 
     pub(crate) fn is_recorded(&self, id: &Id) -> bool {
-        self.names.get(&id.name).is_some_and(|name| name.results.contains_key(&id.nth))
+        self.history.result(&id.name, id.nth).is_some()
     }
 
-    /// Registers an operation at its first poll. The error is why the run must pause.
-    pub(crate) fn begin(&mut self, name: &str, sort: Sort, is_cancellable: bool) -> Result<Id, String> {
-        check_name(name).map_err(|reason| format!("an operation cannot begin: {reason}"))?;
-        if self.waits.contains_key(name) {
-            return Err(format!(
-                "two operations named `{name}` wait at the same time: give each a name of its own"
-            ));
-        }
-        if self.waits.len() >= WAITS_MAX {
-            return Err(format!(
-                "more than {WAITS_MAX} operations wait at the same time: run them in batches"
-            ));
-        }
-        let (began_ms, begun) = (self.clock_ms, &mut self.name(name).begun);
-        let id = Id { name: name.to_owned(), nth: std::mem::replace(begun, *begun + 1), sort, began_ms };
-        let wait = Wait { id: id.clone(), stage: Stage::Undecided, is_cancellable, waker: None };
-        self.waits.insert(name.to_owned(), wait);
-        self.unsettle();
-        Ok(id)
+    /// The build that has diverged, and whether an operator may accept the pause.
+    pub(crate) fn verdict(&self) -> (Option<&String>, bool) {
+        (self.guard.diverged.as_ref(), self.guard.is_acceptable)
     }
 
-    /// A signal counts as read only here, so a wait that is dropped loses none.
-    pub(crate) fn poll(&mut self, id: &Id, waker: &Waker) -> Poll<Decision> {
-        let wait = self.waits.get_mut(&id.name).expect("an operation waits until it is dropped");
-        wait.waker = Some(waker.clone());
-        match wait.stage {
-            Stage::Allowed => {
-                wait.stage = Stage::Running;
-                Poll::Ready(Decision::Run(self.stored(id).cloned().unwrap_or_else(|| Pending::new(id))))
-            }
-            Stage::Unwatched => {
-                wait.stage = Stage::Undecided;
-                self.unsettle();
-                Poll::Pending
-            }
-            Stage::Done(place) => self.take(id, place).map(Decision::Done),
-            _ => Poll::Pending,
-        }
+    /// Whether the server must take a turn for a note or a warning.
+    pub(crate) fn has_news(&self) -> bool {
+        !self.notes.is_empty() || self.guard.warning.is_some()
     }
 
-    fn take(&mut self, id: &Id, place: usize) -> Poll<Recorded> {
-        let (name, entry) = (&id.name, &self.entries[place]);
-        if entry.sort == Sort::Signal {
-            let first = self.names.get_mut(name).and_then(|name| name.unread.pop_front());
-            assert_eq!(first, Some(place), "signals are read in order");
-            (self.unread, self.unread_bytes) = (self.unread - 1, self.unread_bytes - entry.bytes());
-        } else if entry.sort != id.sort {
-            let reason = format!("`{name}` was recorded as a {}, and is now a {}", entry.sort, id.sort);
-            self.stop(End::Paused(reason));
-            return Poll::Pending;
-        }
-        if entry.is_cancellation() {
-            self.cancellation = Cancellation::Seen;
-        }
-        self.clock_ms = self.clock_ms.max(entry.ended_ms);
-        if !entry.is_inserted {
-            self.place = self.place.max(place);
-        }
-        Poll::Ready(entry.result.clone())
+    pub(crate) fn take_warning(&mut self) -> Option<String> {
+        self.guard.warning.take()
     }
 
-    /// The operation has handed the outcome of its attempt to the server.
-    pub(crate) fn reported(&mut self, id: &Id) {
-        self.advance(id, Stage::Running, Stage::Reported);
+    fn add_note(&mut self, note: Note, name: String, result: Recorded, about: usize) {
+        self.notes.push_back((Entry::note(note, name, result, &self.setup.build, self.clock_ms), about));
     }
 
-    /// The server has stored the operation's report.
-    pub(crate) fn acknowledge(&mut self, id: &Id) {
-        self.advance(id, Stage::Reported, Stage::Undecided);
+    /// The server must append it at once.
+    pub(crate) fn take_note(&mut self, now_ms: u64) -> Option<Entry> {
+        let (mut entry, about) = self.notes.pop_front()?;
+        entry.mark.note = entry.mark.note.map(|(note, _)| (note, self.history.entries().len() - about));
+        (entry.began_ms, entry.ended_ms) = (now_ms, now_ms);
+        Some(entry)
     }
 
-    fn advance(&mut self, id: &Id, from: Stage, to: Stage) {
-        let wait = self.waits.get_mut(&id.name).filter(|wait| wait.id.nth == id.nth && wait.stage == from);
-        wait.into_iter().for_each(|wait| wait.stage = to);
-    }
-
-    /// The function has dropped an operation. Returns whether the server must learn that.
-    pub(crate) fn withdraw(&mut self, id: &Id, is_unwinding: bool) -> bool {
-        let has_reported = self
-            .waits
-            .remove(&id.name)
-            .is_some_and(|wait| matches!(wait.stage, Stage::Running | Stage::Reported));
-        // A run that pauses keeps its timers.
-        let is_abandoned = !is_unwinding && self.end().is_none() && !self.is_recorded(id);
-        is_abandoned && (has_reported || self.stored(id).is_some())
-    }
-
-    fn stored(&self, id: &Id) -> Option<&Pending> {
-        self.pending.get(&id.name).filter(|pending| pending.is(id))
-    }
-
-    /// The function is at rest. Completes the operation whose result is first in the journal, if there is one.
+    /// The function is at rest. Wakes its new operations, or else the one whose result is first in the journal.
     pub(crate) fn rest(&mut self) -> Rest {
         match &self.phase {
             Phase::Stopped(end) => return Rest::Stopped(end.clone()),
             Phase::Deposed => return Rest::Held,
-            _ if self.committed < self.held_until => return Rest::Held,
-            Phase::Replaying | Phase::Settled => {}
+            Phase::Replaying | Phase::Overdue | Phase::Settled => {}
         }
-        for wait in self.waits.values_mut().filter(|wait| matches!(wait.stage, Stage::Done(_))) {
-            if self.rules.keep(Rule::OneResultAtATime) {
-                wait.stage = Stage::Unwatched;
+        if self.ask_new_operations() {
+            return Rest::Woken;
+        }
+        if self.committed < self.held_until {
+            return Rest::Held;
+        }
+        if self.complete_first() {
+            self.unsettle();
+            return Rest::Woken;
+        }
+        // With no operation waiting, nothing could run.
+        if self.is_replaying() && self.waiting().next().is_some() {
+            let objection = self.objection(None);
+            if objection.is_some() && self.phase != Phase::Overdue {
+                return Rest::Doubtful;
             }
+            self.conclude_review(objection);
         }
-        let with_results = self.waits.values_mut().filter(|wait| wait.is_open()).filter_map(|wait| {
-            let name = &self.names[&wait.id.name];
-            let signal = name.unread.front().filter(|_| wait.id.sort == Sort::Wait);
-            Some((*name.results.get(&wait.id.nth).into_iter().chain(signal).min()?, wait))
-        });
-        let is_ordered = self.rules.keep(Rule::JournalOrder);
-        let Some((place, wait)) = with_results.min_by_key(|(place, _)| is_ordered.then_some(*place)) else {
-            self.phase = Phase::Settled;
-            return Rest::Settled;
-        };
-        wait.wake_as(Stage::Done(place));
-        Rest::Completed
+        if let Some(end) = self.end() {
+            return Rest::Stopped(end.clone());
+        }
+        self.phase = Phase::Settled;
+        Rest::Settled
     }
 
-    /// Lets the operations run that may. Returns whether there was one.
-    pub(crate) fn allow(&mut self) -> bool {
-        assert!(self.is_settled(), "no operation runs while another can complete");
-        let (cancelled, mut is_any) = (self.to_cancel(), false);
-        for wait in self.waits.values_mut().filter(|wait| !cancelled.contains(&wait.id)) {
-            if wait.stage == Stage::Undecided && !wait.is_parked(&self.pending) {
-                wait.stage =
-                    Stage::Gated(if self.rules.keep(Rule::CommitBeforeRun) { self.turns } else { 0 });
-            }
-            if matches!(wait.stage, Stage::Gated(turn) if turn <= self.committed) {
-                wait.wake_as(Stage::Allowed);
-                is_any = true;
+    /// The function has stayed at rest since it was [doubtful](Rest::Doubtful).
+    pub(crate) fn lose_patience(&mut self) {
+        if self.phase == Phase::Replaying {
+            self.phase = Phase::Overdue;
+        }
+    }
+
+    /// Returns whether there is one. It also withdraws the offers that the function has not taken.
+    fn ask_new_operations(&mut self) -> bool {
+        let mut is_any = false;
+        for wait in self.waits.values_mut() {
+            match wait.stage {
+                Stage::New => {
+                    wait.wake_as(Stage::Asked);
+                    is_any = true;
+                }
+                Stage::Asked => wait.stage = Stage::Shelved,
+                Stage::Done(_) if self.rules.keep(Rule::OneResultAtATime) => wait.stage = Stage::Unwatched,
+                _ => {}
             }
         }
         is_any
     }
 
-    /// Whether all operations wait for the server.
-    pub(crate) fn is_passive(&self) -> bool {
-        let is_passive = |wait: &Wait| match wait.stage {
-            Stage::Undecided => wait.is_parked(&self.pending),
-            // An operation is still allowed at rest only if nobody polls it.
-            stage => matches!(stage, Stage::Unwatched | Stage::Allowed),
-        };
-        self.is_settled() && self.waits.values().all(is_passive)
+    /// Returns whether an operation has a result.
+    fn complete_first(&mut self) -> bool {
+        let is_ordered = self.rules.keep(Rule::JournalOrder);
+        while self.end().is_none() {
+            let history = &self.history;
+            let with_results = self.waits.values_mut().filter(|wait| wait.is_open()).filter_map(|wait| {
+                let Id { name, nth, sort, .. } = &wait.id;
+                let signal = if *sort == Sort::Wait { history.signal(name) } else { None };
+                Some((history.result(name, *nth).into_iter().chain(signal).min()?, wait))
+            });
+            let Some((place, wait)) = with_results.min_by_key(|(place, _)| is_ordered.then_some(*place))
+            else {
+                break;
+            };
+            match wait.misfit(&history.entries()[place]).filter(|_| self.rules.keep(Rule::SetAside)) {
+                Some(reason) => self.set_aside(place, reason),
+                None => {
+                    wait.wake_as(Stage::Done(place));
+                    return true;
+                }
+            }
+        }
+        false
     }
 
-    /// The operations without a result.
+    /// A signal does not fit its wait. If another build has read it and gone on, waiting for the next would repeat history.
+    fn set_aside(&mut self, place: usize, reason: String) {
+        let name = self.history.entries()[place].name.clone();
+        if place > self.history.accepted() && self.has_unreached_after(place) {
+            return self
+                .pause_acceptably(format!("the signal `{name}`, which another build has read, {reason}"));
+        }
+        self.history.remove_signal(place);
+        self.warn(format!("a signal `{name}` was set aside, because it {reason}"));
+        self.add_note(
+            Note::SetAside,
+            format!("set aside {name}"),
+            Err(Failure::new(format_args!("it {reason}"))),
+            place,
+        );
+    }
+
+    /// Lets the operations run that may, and returns their wakers.
+    pub(crate) fn allow(&mut self) -> Vec<Waker> {
+        assert!(self.is_settled(), "no operation runs while another can complete");
+        if self.awaits_children() || (!self.notes.is_empty() && self.rules.keep(Rule::NoteBeforeRun)) {
+            return Vec::new();
+        }
+        let (cancelled, mut wakers) = (self.to_cancel(), Vec::new());
+        let is_cancelled = |wait: &Wait| cancelled.binary_search_by(|id| id.name.cmp(&wait.id.name)).is_ok();
+        for wait in self.waits.values_mut().filter(|wait| !is_cancelled(wait)) {
+            if wait.stage == Stage::Undecided && !wait.is_parked(&self.pending) {
+                wait.stage =
+                    Stage::Gated(if self.rules.keep(Rule::CommitBeforeRun) { self.turns } else { 0 });
+            }
+            if matches!(wait.stage, Stage::Gated(turn) if turn <= self.committed) {
+                wait.stage = Stage::Allowed;
+                wakers.extend(wait.waker.clone());
+            }
+        }
+        wakers
+    }
+
+    /// No operation begins while a child is being cancelled, because it might compensate for what that child has yet to do.
+    fn awaits_children(&self) -> bool {
+        let is_any = self.dropped_children > 0 || self.pending.values().any(Pending::is_cancelling);
+        is_any && self.rules.keep(Rule::ChildrenFirst)
+    }
+
+    /// Whether all operations wait for the server.
+    pub(crate) fn is_passive(&self) -> bool {
+        let awaits_children = self.awaits_children();
+        let is_passive = |wait: &Wait| match wait.stage {
+            Stage::Undecided | Stage::Gated(_) if awaits_children => true,
+            Stage::Undecided => wait.is_parked(&self.pending),
+            // An operation is still allowed at rest only if nobody polls it.
+            stage => matches!(stage, Stage::Unwatched | Stage::Shelved | Stage::Allowed),
+        };
+        self.is_settled() && !self.has_news() && self.waits.values().all(is_passive)
+    }
+
+    /// The operations that have a number and no result.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = &Id> {
         self.waits.values().filter(|wait| wait.is_open()).map(|wait| &wait.id)
     }
 
-    /// The operations that must fail because the run is cancelled. That happens again if a deploy has removed those that did.
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.is_cancelled
+    }
+
+    /// The place of the latest cancellation that the function has seen, unless the run was cancelled again since.
+    pub(crate) fn seen_cancellation(&self) -> Option<usize> {
+        Some(self.cancellation).filter(|place| *place > self.history.cancelled_again())
+    }
+
+    /// The operations that must fail because the run is cancelled, in the order of their names. That happens again if a deploy has
+    /// removed those that did.
     pub(crate) fn to_cancel(&self) -> Vec<Id> {
-        if self.cancellation != Cancellation::Requested {
+        if !self.is_cancelled {
             return Vec::new();
         }
-        let is_cancellable = |id: &&Id| self.waits[&id.name].is_cancellable && !self.is_inserted(id);
-        self.waiting().filter(is_cancellable).cloned().collect()
+        let (is_first, stays) =
+            (self.seen_cancellation().is_none(), self.rules.keep(Rule::CancellationStays));
+        let waits = self.waits.values().filter(|wait| wait.is_open() && wait.is_cancellable);
+        let ids = waits.map(|wait| &wait.id).filter(|id| is_first || (id.is_strict && stays));
+        ids.filter(|id| !self.is_inserted(id) && !self.stored(id).is_some_and(Pending::is_cancelling))
+            .cloned()
+            .collect()
     }
 
     /// Whether a deploy may have put this operation before a recorded one or a running child. If it were cancelled, the function would
@@ -409,58 +417,18 @@ impl Replay {
         {
             return false;
         }
-        let is_unreached = |name: &String, nth| self.names.get(name).is_none_or(|name| name.begun <= nth);
-        let mut later = self.entries.iter().skip(self.place + 1).take_while(|entry| !entry.is_cancellation());
-        let mut children = self.pending.iter().filter(|(_, pending)| pending.child.is_some());
+        let later = self.history.entries().iter().skip(self.place.max(self.history.accepted()) + 1);
+        let mut later = later.take_while(|entry| !entry.is_cancellation());
+        let mut children =
+            self.pending.iter().filter(|(_, pending)| pending.child.is_some() && !pending.mark.is_accepted);
         later.any(|entry| {
-            entry.sort != Sort::Signal && !entry.is_inserted && is_unreached(&entry.name, entry.nth)
-        }) || children.any(|(name, pending)| is_unreached(name, pending.nth))
+            entry.sort != Sort::Signal
+                && !entry.is_inserted
+                && !self.history.is_reached(&entry.name, entry.nth)
+        }) || children.any(|(name, pending)| !self.history.is_reached(name, pending.nth))
     }
 
-    /// The journal after a restart, and how many of its entries the old one ends with. Few unread signals are copied, so that
-    /// they do not keep the old entries. The turn also writes `other_bytes`.
-    pub(crate) fn restart(&self, mut input: Entry, other_bytes: usize) -> (Vec<Entry>, usize) {
-        let mut places: Vec<_> = self.names.values().flat_map(|name| name.unread.iter().copied()).collect();
-        places.sort_unstable();
-        if self.unread_bytes + other_bytes <= UNREAD_BYTES_MAX {
-            return (
-                [input]
-                    .into_iter()
-                    .chain(places.into_iter().map(|place| self.entries[place].clone()))
-                    .collect(),
-                0,
-            );
-        }
-        let unread = self.names.iter().filter(|(_, name)| !name.unread.is_empty());
-        input.unread = unread.map(|(text, name)| (text.clone(), name.unread.len())).collect();
-        let kept = &self.entries[places[0]..];
-        ([kept, &[input]].concat(), kept.len())
-    }
-
-    /// How many operations of each name the function has begun.
-    pub(crate) fn begun(&self) -> BTreeMap<String, u64> {
-        self.names.iter().map(|(text, name)| (text.clone(), name.begun)).collect()
+    fn stored(&self, id: &Id) -> Option<&Pending> {
+        self.pending.get(&id.name).filter(|pending| pending.is(id))
     }
 }
-
-impl Wait {
-    /// Whether it has no result yet.
-    fn is_open(&self) -> bool {
-        !matches!(self.stage, Stage::Done(_) | Stage::Unwatched)
-    }
-
-    fn is_parked(&self, pending: &BTreeMap<String, Pending>) -> bool {
-        let stored = pending.get(&self.id.name).filter(|pending| pending.is(&self.id));
-        self.id.sort == Sort::Wait || stored.is_some_and(Pending::is_parked)
-    }
-
-    fn wake_as(&mut self, stage: Stage) {
-        self.stage = stage;
-        self.waker.take().into_iter().for_each(Waker::wake);
-    }
-}
-
-/// All of them may be in the run's state, which every turn writes.
-const WAITS_MAX: usize = 1_000;
-/// One turn can copy this much.
-pub(crate) const UNREAD_BYTES_MAX: usize = 512 << 10;

@@ -6,6 +6,7 @@ use durable::{Committed, DurableAddr, Value};
 use tokio::sync::oneshot;
 
 use crate::payload::Recorded;
+use crate::replay::Withdrawal;
 use crate::server::Server;
 use crate::wire::{Signal, Start};
 
@@ -27,8 +28,10 @@ pub(crate) enum Report {
     Signal(DurableAddr<Server>, Signal),
     /// `None` marks a new attempt. The step goes on running.
     Progress(Option<(Value, usize)>, oneshot::Sender<Committed>),
+    /// A step's input, before its first attempt.
+    Announced,
     /// The function has dropped the operation.
-    Withdrawn,
+    Withdrawn(Withdrawal),
 }
 
 impl Report {

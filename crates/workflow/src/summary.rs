@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
 use crate::journal::Pending;
+use crate::mark::Mode;
 use crate::payload::Payload;
 
 /// Where a run stands. Runs are [listed](crate::Workflows::list) by it.
@@ -60,6 +62,39 @@ pub struct Summary {
     pub is_cancelling: bool,
     /// The run that waits for it, as `kind/key` of the durable store.
     pub parent: Option<String>,
+    /// The latest problem that has not stopped it.
+    #[serde(default)]
+    pub warning: Option<Warning>,
+    /// Whether it is paused for a reason that an operator may [accept](crate::Run::accept).
+    #[serde(default)]
+    pub is_acceptable: bool,
+    #[serde(default)]
+    pub(crate) mode: Mode,
+    #[serde(default)]
+    pub(crate) reconciled: Option<usize>,
+}
+
+/// A problem that has not stopped its run, such as a signal that was set aside. `doctor` reports it for a day.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Warning {
+    /// When it happened, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// For people.
+    pub text: String,
+}
+
+impl Summary {
+    /// Whether it follows the [strict rules](crate#strict-and-lenient-runs).
+    #[must_use]
+    pub fn is_strict(&self) -> bool {
+        self.mode == Mode::Strict
+    }
+}
+
+impl Warning {
+    /// For how long a warning is reported.
+    pub const LIFE: Duration = Duration::from_secs(86_400);
 }
 
 impl Status {

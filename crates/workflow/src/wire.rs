@@ -6,6 +6,7 @@ use genserver::{Request, Wire};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
+use crate::journal::Nonce;
 use crate::payload::{Payload, Recorded};
 use crate::server::Server;
 
@@ -14,6 +15,13 @@ pub(crate) struct Start {
     pub(crate) input: Payload,
     pub(crate) parent: Option<Parent>,
     pub(crate) trace: Bytes,
+}
+
+/// A start by another run or by a schedule, which chooses the nonce. It needs version 3 of the store.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Launch {
+    pub(crate) start: Start,
+    pub(crate) nonce: Nonce,
 }
 
 /// The run that waits for a child, and the name of that operation.
@@ -40,6 +48,7 @@ pub(crate) enum Control {
     Terminate,
     Retry,
     Schedule(Schedule, Payload),
+    Accept,
 }
 
 /// Its reply is a [`Summary`](crate::Summary) with field names, so that later releases can add some.
@@ -64,7 +73,7 @@ pub(crate) enum Alarm {
     Paused,
     /// A schedule starts a run.
     Tick,
-    /// The retention has passed.
+    /// The retention has passed, or the time for which signals wait for the start.
     Expired,
 }
 
@@ -74,6 +83,10 @@ impl Wire for Start {
 
 impl Request for Start {
     type Reply = Result<bool, Error>;
+}
+
+impl Wire for Launch {
+    const TAG: &'static str = "workflow.launch";
 }
 
 impl Wire for Await {

@@ -5,7 +5,7 @@ use super::repo::{Breach, Repo};
 /// For a crate, its layers of modules from the bottom. A module that is not named here stands above them.
 const LAYERS: &[(&str, &[&[&str]])] = &[
     ("durable", &[&["catalog", "error", "format", "schedule", "status", "sync", "version"], &["client"]]),
-    ("workflow", &[&["error", "failure", "journal", "payload", "summary"], &["replay"]]),
+    ("workflow", &[&["error", "failure", "journal", "mark", "payload", "summary"], &["replay"]]),
 ];
 
 pub(super) fn check(repo: &Repo) -> Vec<Breach> {

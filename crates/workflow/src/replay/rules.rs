@@ -14,6 +14,28 @@ pub(super) enum Rule {
     HoldForTransaction,
     /// A cancellation spares an operation that a deploy has put before a recorded one.
     SpareInserted,
+    /// An operation gets its number only if it is polled while the function is at rest.
+    NumberAtRest,
+    /// An operation gets no result that was recorded for another key or input.
+    SameTarget,
+    /// A step's input is committed before its first attempt.
+    InputBeforeRun,
+    /// A build reaches every operation that it has begun before.
+    ReachOwnOperations,
+    /// No operation follows a failure that keeps the function from the effects of another build.
+    NoInsertedFailure,
+    /// The function does not return before those effects either.
+    NoEarlyEnd,
+    /// A build without a patch does not take the other branch.
+    KeepPatches,
+    /// No operation acts on a decision that could be lost.
+    NoteBeforeRun,
+    /// A signal of another type does not reach the function.
+    SetAside,
+    /// In a strict run or a saga, a cancellation fails every later operation.
+    CancellationStays,
+    /// No operation begins while a child is being cancelled.
+    ChildrenFirst,
 }
 
 #[cfg(test)]

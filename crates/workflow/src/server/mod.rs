@@ -8,9 +8,13 @@
 //!   Scheduled ──────▶ Ended ──retention──▶ Absent
 //! ```
 //!
-//! `requests` has the handlers, and `turn` changes the state together with the function's view of it.
+//! `requests` has the handlers, and `turn` changes the state together with the function's view of it. `children` and `signals` have
+//! the rules for those.
 
+mod children;
+mod inert;
 mod requests;
+mod signals;
 mod turn;
 
 use std::collections::BTreeMap;
@@ -18,29 +22,34 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use durable::{Conclusion, DurableCx, Log, Value};
+use durable::{Conclusion, DurableAddr, DurableCx, Log, Value};
 use genserver::{Cx, GenServer, ReplyTo, Routes, Timer, Wire, trace};
-use netkernel::host::{self, StopGuard};
-use serde::{Deserialize, Serialize};
+use netkernel::host::StopGuard;
+use serde::{Deserialize, Deserializer, Serialize};
 
+pub(crate) use self::inert::Inert;
+use crate::driver;
 use crate::error::Error;
 use crate::execution::Execution;
 use crate::failure::{Failure, shortened};
-use crate::journal::{Entry, Pending, Progress, since_1970_ms, time};
+use crate::journal::{Entry, Nonce, Pending, Progress, since_1970_ms, time};
 use crate::kind::Definition;
+use crate::mark::Mode;
 use crate::payload::{self, Payload, Recorded};
-use crate::replay::Replay;
-use crate::summary::{Status, Summary};
-use crate::wire::{Alarm, Await, ChildEnded, Control, Describe, Parent, Signal, Start};
+use crate::replay::{Replay, Setup};
+use crate::summary::{Status, Summary, Warning};
+use crate::wire::{Alarm, Await, ChildEnded, Control, Describe, Launch, Parent, Signal, Start};
 
 /// The reminder that fails while a run is paused, so that the store reports the run with its reason.
 pub const PAUSED_REMINDER: &str = "paused";
+/// The index behind [`Workflows::warnings`](crate::Workflows::warnings). A leader of release 0.1.3 lacks it.
+pub const WARNING_INDEX: &str = "warning";
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Server {
     phase: Phase,
     started_ms: u64,
-    nonce: [u64; 2],
+    nonce: Nonce,
     trace: Bytes,
     parent: Option<Parent>,
     /// With when it was set.
@@ -54,12 +63,33 @@ pub(crate) struct Server {
     unread_bytes: usize,
     /// The number of restarts, and the first input in a row of its own.
     restarts: Option<(u64, Log<Payload>)>,
+    /// Before the start it has the signals that wait for that.
     journal: Log<Entry>,
     progress: Log<Progress<Value>>,
+    #[serde(default, skip_serializing_if = "Checks::is_empty", deserialize_with = "Checks::read")]
+    checks: Checks,
     #[serde(skip)]
     running: Option<(Arc<Execution>, StopGuard)>,
     #[serde(skip)]
     waiters: Waiters,
+}
+
+/// What version 3 of the store has added to a run. Below that version it stays empty, and is not written.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Checks {
+    mode: Mode,
+    /// The build whose replay has diverged, until a replay fits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    diverged: Option<String>,
+    /// As in [`Setup`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reconciled: Option<usize>,
+    /// If the run is paused, an operator may accept the reason.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_acceptable: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<Warning>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -107,6 +137,9 @@ pub(crate) fn kind(definition: Arc<Definition>) -> durable::Kind<Server> {
     durable::Kind::new(|_| Server::default())
         .index(BY_STATUS, |run: &Server| Some((run.status()?, time(run.started_ms))))
         .index(BY_LABEL, |run: &Server| run.label.clone().map(|(label, since_ms)| (label, time(since_ms))))
+        .index(WARNING_INDEX, |run: &Server| {
+            run.checks.warning.clone().map(|warning| (time(warning.at_ms), warning.text))
+        })
         .idle(IDLE)
         .resource(definition)
 }
@@ -125,6 +158,7 @@ impl GenServer for Server {
             .call::<Describe>()
             .call::<Conclusion>();
         routes.cast::<Start>().cast::<Signal>().cast::<Control>().cast::<ChildEnded>().cast::<Alarm>();
+        routes.cast::<Launch>();
     }
 }
 
@@ -165,6 +199,10 @@ impl Server {
             restarts: self.restarts.as_ref().map_or(0, |(count, _)| *count),
             is_cancelling: self.is_cancelled,
             parent: self.parent.as_ref().and_then(|parent| parent.run.key()).map(ToString::to_string),
+            warning: self.checks.warning.clone(),
+            is_acceptable: self.is_acceptable(),
+            mode: self.checks.mode,
+            reconciled: self.checks.reconciled,
         };
         match &self.phase {
             Phase::Ended { at_ms, outcome } => {
@@ -183,26 +221,55 @@ impl Server {
         Some(summary)
     }
 
+    fn describe(&self) -> Result<Payload, Error> {
+        Payload::unlimited(&self.summary().ok_or(Error::NotFound)?)
+    }
+
+    fn is_acceptable(&self) -> bool {
+        self.checks.is_acceptable && matches!(self.phase, Phase::Paused { until: Until::OtherThan(_), .. })
+    }
+
+    /// Keeps a problem for `show` and `doctor`. The caller logs it.
+    fn warn(&mut self, text: &str, cx: &mut Cx<Self>) {
+        if stores_checks(cx) {
+            self.checks.warning =
+                Some(Warning { at_ms: now_ms(cx), text: shortened(text, WARNING_BYTES_MAX) });
+        }
+    }
+
+    async fn entries(&self) -> Vec<Entry> {
+        self.journal.range(..).take(usize::MAX).await.into_iter().map(|(_, entry)| entry).collect()
+    }
+
     /// Begins a journal, and runs the function. The journal ends with the first `kept` entries already.
-    fn begin(&mut self, (entries, kept): (Vec<Entry>, usize), cx: &mut Cx<Self>) {
-        self.nonce = [host::random(), host::random()];
+    fn begin(&mut self, (entries, kept): (Vec<Entry>, usize), nonce: Nonce, cx: &mut Cx<Self>) {
+        self.nonce = nonce;
+        self.checks.reconciled = None;
+        // An earlier release would number the operations of a new journal otherwise.
+        self.checks.mode = match stores_checks(cx) {
+            false => Mode::Legacy,
+            true if definition(cx).is_strict => Mode::Strict,
+            true => Mode::Lenient,
+        };
         self.journal.keep_last(kept as u64);
         for entry in &entries[kept..] {
             self.journal.push(entry.clone());
         }
-        self.execute(entries, cx);
+        self.execute(entries, 0, cx);
     }
 
     /// Runs the function again from its top.
     async fn resume(&mut self, cx: &mut Cx<Self>) {
-        let entries = self.journal.range(..).take(usize::MAX).await;
-        self.execute(entries.into_iter().map(|(_, entry)| entry).collect(), cx);
+        let entries = self.entries().await;
+        let unseen = entries.len();
+        self.execute(entries, unseen, cx);
     }
 
-    /// Resumes a run that waits, after something has happened to it.
-    async fn wake(&mut self, cx: &mut Cx<Self>) {
+    /// Resumes a run that waits, after something has happened to it. Its journal had `seen` entries before.
+    async fn wake(&mut self, seen: u64, cx: &mut Cx<Self>) {
         if matches!(self.phase, Phase::Waiting(_)) {
-            self.resume(cx).await;
+            let entries = self.entries().await;
+            self.execute(entries, usize::try_from(seen).unwrap_or(usize::MAX), cx);
         }
     }
 
@@ -216,22 +283,29 @@ impl Server {
         }
         // A deploy may have removed what it waits for.
         let is_waiting = matches!(self.phase, Phase::Waiting(_));
-        self.wake(cx).await;
+        self.wake(self.journal.len(), cx).await;
         is_failing || is_waiting
     }
 
-    fn execute(&mut self, entries: Vec<Entry>, cx: &mut Cx<Self>) {
+    fn execute(&mut self, entries: Vec<Entry>, unseen: usize, cx: &mut Cx<Self>) {
         let (definition, key) = (definition(cx), cx.key().to_owned());
-        let replay = Replay::of(entries);
+        let waits = match std::mem::replace(&mut self.phase, Phase::Active) {
+            Phase::Waiting(waits) => waits,
+            _ => BTreeMap::new(),
+        };
+        let (mode, build) = (self.checks.mode, definition.build.clone());
+        let reconciled = self.checks.reconciled;
+        let setup = Setup { mode, build, stores_marks: stores_checks(cx), unseen, reconciled, waits };
+        let replay = Replay::of(entries, setup, self.checks.diverged.clone());
         let execution =
             Execution::new(Arc::clone(&definition), (key.clone(), self.nonce), replay, Some(cx.addr()));
         // Not `cx.spawn`: the function would inherit the deadline and the callers of this turn.
         let tasks = execution.tasks.clone();
-        (self.phase, self.running) = (Phase::Active, Some((Arc::clone(&execution), tasks.guard())));
+        self.running = Some((Arc::clone(&execution), tasks.guard()));
         cx.remind_after_loss(LOST, Alarm::Lost);
         self.change(cx, |_| ());
         let name = format!("workflow {}", definition.name);
-        tasks.spawn(trace::span(trace::decode(&self.trace), &name, &key, execution.run()));
+        tasks.spawn(trace::span(trace::decode(&self.trace), &name, &key, driver::run(execution)));
     }
 
     /// Drops the function.
@@ -273,6 +347,17 @@ impl Server {
     }
 }
 
+impl Checks {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// A store of version 1 may have a schedule without field names, which ends before this field.
+    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if durable::is_named_form() { Self::deserialize(deserializer) } else { Ok(Self::default()) }
+    }
+}
+
 impl Waiters {
     fn add(&mut self, reply: ReplyTo<Result<Option<Recorded>, Error>>, cx: &mut Cx<Server>) {
         if self.replies.len() >= WAITERS_MAX {
@@ -300,6 +385,19 @@ fn tell(Parent { run, name }: &Parent, outcome: &Recorded, cx: &mut Cx<Server>) 
     cx.send(run, ChildEnded { name: name.clone(), child, outcome: outcome.clone() });
 }
 
+/// Starts another run. Below version 3 of the store it chooses its own nonce, which a restore would not keep.
+fn launch(run: &DurableAddr<Server>, start: Start, nonce: Nonce, cx: &mut Cx<Server>) {
+    match stores_checks(cx) {
+        true => cx.send(run, Launch { start, nonce }),
+        false => cx.send(run, start),
+    }
+}
+
+/// Whether release 0.1.3 will never lead this run.
+fn stores_checks(cx: &mut Cx<Server>) -> bool {
+    cx.has_store_version(3)
+}
+
 fn definition(cx: &Cx<Server>) -> Arc<Definition> {
     Arc::clone(cx.resource().expect("the kind has it"))
 }
@@ -315,7 +413,7 @@ fn own_key(cx: &mut Cx<Server>) -> String {
 
 pub(crate) const BY_STATUS: &str = "status";
 pub(crate) const BY_LABEL: &str = "label";
-/// The reminder for the next sleep or retry, for a schedule, or for the retention.
+/// The reminder for the next sleep or retry, for a schedule, for early signals, or for the retention.
 const TIMER: &str = "timer";
 const LOST: &str = "lost";
 /// How long one call waits for the run's end.
@@ -325,3 +423,5 @@ const WAITERS_MAX: usize = 1_024;
 /// An active run stays in memory regardless.
 const IDLE: Duration = Duration::from_secs(1);
 const REASON_BYTES_MAX: usize = 4_096;
+/// It is part of a key of an index, in which a zero byte may take two.
+const WARNING_BYTES_MAX: usize = 480;

@@ -6,20 +6,22 @@ use durable::{Conclusion, DurableCx, Schedule};
 use genserver::{Cx, HandleCall, HandleCast, Outcome, ReplyTo, trace};
 use netkernel::host;
 
-use super::{Dismiss, Flush, LOST, Phase, Server, TIMER, Until, definition, now_ms, own_key, tell};
+use super::signals::Sender;
+use super::{Dismiss, Flush, LOST, Phase, Server, TIMER, Until, definition, launch, now_ms, own_key, tell};
 use crate::error::Error;
 use crate::failure::{Failure, shortened};
-use crate::journal::{Entry, milliseconds};
+use crate::journal::{Entry, Nonce, Sort, derived, milliseconds, since_1970_ms};
+use crate::mark::{Mode, Note};
 use crate::payload::{Payload, Recorded};
-use crate::replay::UNREAD_BYTES_MAX;
 use crate::retry::Retry;
-use crate::wire::{Alarm, Await, ChildEnded, Control, Describe, Signal, Start};
+use crate::wire::{Alarm, Await, ChildEnded, Control, Describe, Launch, Signal, Start};
 
 impl Server {
     /// Returns whether the run is new.
     async fn start(
         &mut self,
         Start { input, parent, trace }: Start,
+        nonce: Option<Nonce>,
         cx: &mut Cx<Self>,
     ) -> Result<bool, Error> {
         input.check()?;
@@ -28,7 +30,9 @@ impl Server {
             if self.trace.is_empty() {
                 self.trace = trace::encode(&trace::begin("workflow start", cx.key())).into();
             }
-            self.begin((vec![Entry::input(input, self.started_ms)], 0), cx);
+            let mut entries = vec![Entry::input(input, &definition(cx).build, self.started_ms)];
+            entries.extend(self.take_early_signals(cx).await);
+            self.begin((entries, 0), nonce.unwrap_or_else(|| [host::random(), host::random()]), cx);
             return Ok(true);
         }
         if let (Some(parent), Phase::Ended { outcome, .. }) = (&parent, &self.phase) {
@@ -43,50 +47,89 @@ impl Server {
     /// A caller learns that its input does not fit. A message has nobody to tell, so its run starts and is paused.
     async fn start_checked(&mut self, start: Start, cx: &mut Cx<Self>) -> Result<bool, Error> {
         check_input(&start.input, cx)?;
-        self.start(start, cx).await
+        self.start(start, None, cx).await
     }
 
-    async fn signal(
-        &mut self,
-        signal: Signal,
-        unread_bytes_max: usize,
-        cx: &mut Cx<Self>,
-    ) -> Result<(), Error> {
-        self.check_open()?;
-        if matches!(self.phase, Phase::Scheduled(_)) {
-            return Err(Error::invalid("a schedule takes no signals: send it to one of its runs"));
+    /// A message from another server has no caller who could get the error.
+    async fn start_unchecked(&mut self, start: Start, nonce: Option<Nonce>, cx: &mut Cx<Self>) -> Outcome {
+        if let Err(error) = self.start(start, nonce, cx).await {
+            self.report_rejection("a start", &error, cx);
         }
-        definition(cx).check_signal(&signal)?;
-        self.change(cx, |mut turn| turn.signal(signal, unread_bytes_max))?;
-        self.wake(cx).await;
-        Ok(())
+        Outcome::Continue
     }
 
     async fn control(&mut self, control: Control, cx: &mut Cx<Self>) -> Result<bool, Error> {
-        if let Control::Schedule(schedule, input) = control {
-            return self.schedule(&schedule, input, cx);
+        if !matches!(control, Control::Schedule(..)) {
+            self.check_open()?;
         }
-        self.check_open()?;
-        match (control, &self.phase) {
-            (Control::Cancel, Phase::Scheduled(_)) => self.end(Err(Failure::cancelled()), cx),
-            (Control::Cancel, _) if self.is_cancelled => return Ok(false),
-            (Control::Cancel, Phase::Paused { .. }) => {
-                self.is_cancelled = true;
-                self.retry(cx).await;
+        Ok(match control {
+            Control::Schedule(schedule, input) => self.schedule(&schedule, input, cx)?,
+            Control::Cancel => self.cancel(cx).await,
+            Control::Retry => self.retry(cx).await,
+            Control::Accept => self.accept(cx).await,
+            Control::Terminate => {
+                self.terminate_children(cx);
+                self.end(Err(Failure::terminated()), cx);
+                true
             }
-            (Control::Cancel, _) => {
-                self.is_cancelled = true;
-                self.change(cx, |_| ());
-                self.wake(cx).await;
-            }
-            (Control::Terminate, _) => self.end(Err(Failure::terminated()), cx),
-            _ => return Ok(self.retry(cx).await),
+        })
+    }
+
+    /// Returns false if an earlier cancellation is in force.
+    async fn cancel(&mut self, cx: &mut Cx<Self>) -> bool {
+        if matches!(self.phase, Phase::Scheduled(_)) {
+            self.end(Err(Failure::cancelled()), cx);
+            return true;
         }
-        Ok(true)
+        let (seen, is_again) = (self.journal.len(), self.is_cancelled);
+        if is_again && (self.checks.mode == Mode::Strict || !self.has_used_cancellation().await) {
+            return false;
+        }
+        self.is_cancelled = true;
+        self.change(cx, |mut turn| {
+            if is_again {
+                turn.note(Note::CancelledAgain, "cancelled again", "");
+            }
+        });
+        match self.phase {
+            Phase::Paused { .. } => drop(self.retry(cx).await),
+            _ => self.wake(seen, cx).await,
+        }
+        true
+    }
+
+    /// Whether an operation has failed since the latest request for a cancellation.
+    async fn has_used_cancellation(&self) -> bool {
+        let mut entries = self.journal.range(..).rev();
+        while let Some((_, entry)) = entries.next().await {
+            if entry.sort == Sort::Input || matches!(entry.mark.note, Some((Note::CancelledAgain, _))) {
+                break;
+            }
+            if entry.is_cancellation() {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns false unless the run is paused for something that can be accepted.
+    async fn accept(&mut self, cx: &mut Cx<Self>) -> bool {
+        let reason = match &self.phase {
+            Phase::Paused { reason, .. } if self.is_acceptable() => reason.clone(),
+            _ => return false,
+        };
+        self.checks.diverged = None;
+        self.checks.is_acceptable = false;
+        self.pending.values_mut().for_each(|pending| pending.mark.is_accepted = true);
+        self.change(cx, |mut turn| turn.note(Note::Accepted, "accepted", &reason));
+        self.retry(cx).await
     }
 
     fn schedule(&mut self, schedule: &Schedule, input: Payload, cx: &mut Cx<Self>) -> Result<bool, Error> {
         check_input(&input, cx)?;
+        if matches!(self.phase, Phase::Absent) && !self.journal.is_empty() {
+            self.lose_early_signals(self.journal.len(), "the key has become a schedule", cx);
+        }
         // A run has an input in its journal. A schedule that has ended may begin again.
         if !self.journal.is_empty() {
             return Err(Error::InputDiffers);
@@ -95,9 +138,20 @@ impl Server {
             !matches!(std::mem::replace(&mut self.phase, Phase::Scheduled(input)), Phase::Scheduled(_));
         if is_new {
             self.started_ms = now_ms(cx);
+            self.nonce = [host::random(), host::random()];
         }
         cx.remind_on(TIMER, schedule, Alarm::Tick);
         Ok(is_new)
+    }
+
+    /// Starts a run of a schedule. Its nonce follows from when it was due, so that a restored schedule repeats it with the same keys.
+    fn tick(&self, input: Payload, cx: &mut Cx<Self>) {
+        let time = i64::try_from(now_ms(cx)).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+        let run =
+            definition(cx).runs.key(format!("{}/{:.3}", shortened(cx.key(), 230), time.unwrap_or_default()));
+        let due_ms = cx.due().map_or_else(host::random, since_1970_ms);
+        let nonce = derived([self.started_ms, self.nonce[0]], &own_key(cx), due_ms);
+        launch(&run, Start::new(input, None), nonce, cx);
     }
 
     /// A step may end its process, and would then end that of each new leader. So its run waits ever longer.
@@ -126,15 +180,16 @@ fn check_input(input: &Payload, cx: &Cx<Server>) -> Result<(), Error> {
     checked.map(drop).map_err(|error| Error::invalid(format_args!("the input has another type: {error}")))
 }
 
-/// A message from another server has no caller who could get the error.
-fn log_rejection(message: &'static str, error: &Error, cx: &mut Cx<Server>) {
-    tracing::warn!(
-        run = own_key(cx),
-        error = error.to_string(),
-        message,
-        "a workflow has rejected a message"
-    );
-    definition(cx).statistics.series("message").end(None, Some("rejected"));
+/// A rejection that may not last leaves the caller's idempotency key unused.
+fn answer<T: Send + 'static>(
+    reply: ReplyTo<Result<T, Error>>,
+    result: Result<T, Error>,
+    cx: &mut Cx<Server>,
+) -> Outcome {
+    if matches!(result, Err(Error::NotFound | Error::Backlog | Error::Invalid { .. })) {
+        cx.keep_idempotency_key_unused();
+    }
+    reply.send(result)
 }
 
 impl HandleCall<Start> for Server {
@@ -144,14 +199,20 @@ impl HandleCall<Start> for Server {
         reply: ReplyTo<Result<bool, Error>>,
         cx: &mut Cx<Self>,
     ) -> Outcome {
-        reply.send(self.start_checked(start, cx).await)
+        let started = self.start_checked(start, cx).await;
+        answer(reply, started, cx)
     }
 }
 
 impl HandleCast<Start> for Server {
     async fn cast(&mut self, start: Start, cx: &mut Cx<Self>) -> Outcome {
-        self.start(start, cx).await.err().inspect(|error| log_rejection("start", error, cx));
-        Outcome::Continue
+        self.start_unchecked(start, None, cx).await
+    }
+}
+
+impl HandleCast<Launch> for Server {
+    async fn cast(&mut self, Launch { start, nonce }: Launch, cx: &mut Cx<Self>) -> Outcome {
+        self.start_unchecked(start, Some(nonce), cx).await
     }
 }
 
@@ -183,17 +244,19 @@ impl HandleCall<Signal> for Server {
         reply: ReplyTo<Result<(), Error>>,
         cx: &mut Cx<Self>,
     ) -> Outcome {
-        reply.send(self.signal(signal, UNREAD_BYTES_MAX, cx).await)
+        let signalled = self.signal(signal, Sender::Caller, cx).await;
+        answer(reply, signalled, cx)
     }
 }
 
 impl HandleCast<Signal> for Server {
     async fn cast(&mut self, signal: Signal, cx: &mut Cx<Self>) -> Outcome {
-        match self.signal(signal, SENT_BYTES_MAX, cx).await {
+        let message = format!("the signal `{}`", signal.name);
+        match self.signal(signal, Sender::Turn, cx).await {
             Ok(()) => {}
-            // It stays in the inbox, and is retried.
-            Err(error @ Error::Backlog) => return Outcome::fail(error),
-            Err(error) => log_rejection("signal", &error, cx),
+            // It stays in the inbox, and is retried. Before the start that would hold up the start itself.
+            Err(error @ Error::Backlog) if self.status().is_some() => return Outcome::fail(error),
+            Err(error) => self.report_rejection(&message, &error, cx),
         }
         Outcome::Continue
     }
@@ -206,7 +269,8 @@ impl HandleCall<Control> for Server {
         reply: ReplyTo<Result<bool, Error>>,
         cx: &mut Cx<Self>,
     ) -> Outcome {
-        reply.send(self.control(control, cx).await)
+        let changed = self.control(control, cx).await;
+        answer(reply, changed, cx)
     }
 }
 
@@ -224,7 +288,7 @@ impl HandleCall<Describe> for Server {
         reply: ReplyTo<Result<Payload, Error>>,
         _: &mut Cx<Self>,
     ) -> Outcome {
-        reply.send(self.summary().ok_or(Error::NotFound).and_then(|summary| Payload::unlimited(&summary)))
+        reply.send(self.describe())
     }
 }
 
@@ -236,7 +300,10 @@ impl HandleCall<Conclusion> for Server {
         cx: &mut Cx<Self>,
     ) -> Outcome {
         // A rejection changes nothing, so the function stays in memory.
-        let awaited = self.running.as_ref().and_then(|(execution, _)| execution.lock().conclude(&conclusion));
+        let awaited = match &self.running {
+            Some((execution, _)) => execution.conclude(&conclusion).await,
+            None => None,
+        };
         reply.send(match awaited {
             Some((id, Ok(replies))) => {
                 self.change(cx, |mut turn| turn.conclude(&id, replies));
@@ -250,8 +317,9 @@ impl HandleCall<Conclusion> for Server {
 
 impl HandleCast<ChildEnded> for Server {
     async fn cast(&mut self, ended: ChildEnded, cx: &mut Cx<Self>) -> Outcome {
+        let seen = self.journal.len();
         if self.change(cx, |mut turn| turn.child_ended(ended)) {
-            self.wake(cx).await;
+            self.wake(seen, cx).await;
         }
         Outcome::Continue
     }
@@ -261,9 +329,10 @@ impl HandleCast<Alarm> for Server {
     async fn cast(&mut self, alarm: Alarm, cx: &mut Cx<Self>) -> Outcome {
         match (alarm, &self.phase) {
             (Alarm::Due(until_ms), _) => {
+                let seen = self.journal.len();
                 self.change(cx, |mut turn| turn.fire(until_ms));
                 self.set_timer(cx);
-                self.wake(cx).await;
+                self.wake(seen, cx).await;
             }
             (Alarm::Lost, Phase::Active) => self.recover(cx).await,
             (Alarm::Paused, Phase::Paused { reason, until }) => match until {
@@ -273,16 +342,8 @@ impl HandleCast<Alarm> for Server {
                 Until::Time(until_ms) if now_ms(cx) < *until_ms => return Outcome::fail(reason),
                 _ => drop(self.retry(cx).await),
             },
-            (Alarm::Tick, Phase::Scheduled(input)) => {
-                let time =
-                    i64::try_from(now_ms(cx)).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-                let run = definition(cx).runs.key(format!(
-                    "{}/{:.3}",
-                    shortened(cx.key(), 230),
-                    time.unwrap_or_default()
-                ));
-                cx.send(&run, Start::new(input.clone(), None));
-            }
+            (Alarm::Tick, Phase::Scheduled(input)) => self.tick(input.clone(), cx),
+            (Alarm::Expired, Phase::Absent) => return self.expire_early_signals(cx).await,
             (Alarm::Expired, Phase::Ended { .. }) => return Outcome::Stop,
             _ => {}
         }
@@ -306,6 +367,4 @@ impl HandleCast<Dismiss> for Server {
 
 /// A rolling deploy moves a shard's leader about this often.
 const LOSSES_TOLERATED: u32 = 5;
-/// A signal that waits in the inbox holds up the ends of children, so only a run that is far behind lets it wait.
-const SENT_BYTES_MAX: usize = 32 << 20;
 const HOLD_MAX: Duration = Duration::from_secs(3_600);

@@ -6,23 +6,23 @@ use std::time::Duration;
 use durable::DurableCx;
 use genserver::Cx;
 
-use super::{Phase, Server, TIMER, Until, definition, now_ms};
-use crate::error::Error;
+use super::{Phase, Server, TIMER, Until, definition, launch, now_ms, stores_checks};
 use crate::execution::Shared;
 use crate::failure::{Failure, shortened};
-use crate::journal::{Entry, Id, Pending, Progress, Sort};
+use crate::journal::{Entry, Id, Pending, Progress, Sort, derived};
+use crate::mark::{Mark, Mode, Note};
 use crate::payload::{Payload, Recorded};
-use crate::replay::End;
+use crate::replay::{End, Withdrawal};
 use crate::report::Report;
 use crate::retry::Retry;
-use crate::wire::{Alarm, ChildEnded, Control, Signal};
+use crate::wire::Alarm;
 
 pub(super) struct Turn<'a> {
-    run: &'a mut Server,
-    cx: &'a mut Cx<Server>,
+    pub(super) run: &'a mut Server,
+    pub(super) cx: &'a mut Cx<Server>,
     /// `None` if the function is not in memory.
     shared: Option<&'a mut Shared>,
-    now_ms: u64,
+    pub(super) now_ms: u64,
 }
 
 /// What becomes of the function after its reports are stored.
@@ -48,7 +48,7 @@ impl Server {
         if let Some((execution, shared)) = execution.as_ref().zip(shared.as_deref_mut()) {
             shared.replay.end_turn(&self.pending, self.is_cancelled);
             shared.stored_label = self.label.clone().map(|(label, _)| label);
-            execution.notify();
+            execution.polls.notify();
         }
         result
     }
@@ -69,6 +69,10 @@ impl Server {
         match self.change(cx, |mut turn| turn.flush()) {
             Next::Stay => {}
             Next::Wait(phase) => self.leave(phase, cx),
+            // The end of the last one wakes the run, and its replay comes to the same end.
+            Next::End(End::Returned(_) | End::Restarted(_)) if self.cancel_children(cx) => {
+                self.leave(Phase::Waiting(BTreeMap::new()), cx);
+            }
             Next::End(End::Returned(outcome)) => self.end(outcome, cx),
             Next::End(End::Paused(reason)) => {
                 self.pause(&reason, Until::OtherThan(definition(cx).process), cx);
@@ -78,6 +82,12 @@ impl Server {
     }
 
     async fn restart(&mut self, input: Payload, cx: &mut Cx<Self>) {
+        let (old, _) = self.running.as_ref().expect("the function has asked for it");
+        let has_seen_cancellation = old.lock().replay.seen_cancellation().is_some();
+        if has_seen_cancellation && self.checks.mode == Mode::Strict {
+            // Every operation of every further journal would fail.
+            return self.end(Err(Failure::cancelled()), cx);
+        }
         let first = if self.restarts.is_none() { self.first_input().await } else { None };
         let first_bytes = first.as_ref().map_or(0, Payload::len);
         let (count, kept) = self.restarts.get_or_insert_default();
@@ -87,12 +97,11 @@ impl Server {
         }
         self.change(cx, |mut turn| turn.abandon_all());
         let (old, _stopped) = self.running.take().expect("the function has asked for it");
-        let (journal, has_seen_cancellation) = {
-            let replay = &old.lock().replay;
-            (replay.restart(Entry::input(input, now_ms(cx)), first_bytes), replay.has_seen_cancellation())
-        };
+        let input = Entry::input(input, &definition(cx).build, now_ms(cx));
+        let journal = old.lock().replay.history().restart(input, first_bytes);
         self.is_cancelled &= !has_seen_cancellation;
-        self.begin(journal, cx);
+        // No operation has the empty name.
+        self.begin(journal, derived(self.nonce, "", 0), cx);
     }
 
     /// The input that the run was started with.
@@ -106,13 +115,8 @@ impl Server {
 
 impl Turn<'_> {
     fn flush(&mut self) -> Next {
-        let mut bytes = 0;
-        while let Some((id, report)) =
-            self.shared.as_mut().filter(|_| bytes < BATCH_BYTES).and_then(|shared| shared.reports.pop_front())
-        {
-            bytes += report.bytes();
-            self.store(&id, report);
-        }
+        let bytes = self.store_batch();
+        self.store_verdict();
         let (Some(shared), Some((execution, _))) = (self.shared.as_deref_mut(), &self.run.running) else {
             return Next::Stay;
         };
@@ -122,7 +126,7 @@ impl Turn<'_> {
             return Next::Stay;
         }
         let replay = &shared.replay;
-        self.run.unread_bytes = self.run.unread_bytes.min(replay.unread_bytes());
+        self.run.unread_bytes = self.run.unread_bytes.min(replay.history().unread_bytes());
         if let Some(end) = shared.end.take() {
             return Next::End(end);
         }
@@ -142,16 +146,58 @@ impl Turn<'_> {
             return Next::Stay;
         }
         let signals = replay.waiting().filter(|id| id.sort == Sort::Wait);
-        let phase = Phase::Waiting(signals.map(|id| (id.name.clone(), Pending::new(id))).collect());
-        // A deploy has removed these steps, or put a wait before them. Their followers still need a mark.
-        self.run.pending.retain(|_, pending| pending.is_parked() || pending.has_progress);
+        let phase = Phase::Waiting(signals.map(|id| (id.name.clone(), storable(id, self.cx))).collect());
+        // A deploy has removed these steps, or put a wait before them. Their followers still need a mark, and a replay their inputs.
+        let has_input = |pending: &Pending| pending.sort == Sort::Step && pending.mark.target.is_some();
+        self.run
+            .pending
+            .retain(|_, pending| pending.is_parked() || pending.has_progress || has_input(pending));
         self.run.pending.values_mut().filter(|step| !step.is_parked()).for_each(|step| step.failures = 0);
         self.run.losses = 0;
         Next::Wait(phase)
     }
 
+    /// Stores notes before reports, which may follow from them. Returns about how many bytes that takes.
+    fn store_batch(&mut self) -> usize {
+        let mut bytes = 0;
+        while let Some(shared) = self.shared.as_mut().filter(|_| bytes < BATCH_BYTES) {
+            if let Some(note) = shared.replay.take_note(self.now_ms) {
+                bytes += note.bytes();
+                self.append(note);
+            } else if let Some((id, report)) = shared.reports.pop_front() {
+                bytes += report.bytes();
+                self.store(&id, report);
+            } else {
+                break;
+            }
+        }
+        bytes
+    }
+
+    /// Stores what the checks of the replay have found.
+    fn store_verdict(&mut self) {
+        let Some(Shared { replay, .. }) = self.shared.as_deref_mut() else { return };
+        if let Some(warning) = replay.take_warning() {
+            definition(self.cx).report(self.cx.key(), &warning);
+            self.run.warn(&warning, self.cx);
+        }
+        if let Some(place) = replay.reconcile().filter(|_| stores_checks(self.cx)) {
+            self.run.checks.reconciled = Some(place);
+        }
+        let (checks, (diverged, is_acceptable)) = (&mut self.run.checks, replay.verdict());
+        if (checks.diverged.as_ref(), checks.is_acceptable) != (diverged, is_acceptable)
+            && stores_checks(self.cx)
+        {
+            checks.diverged = diverged.cloned();
+            checks.is_acceptable = is_acceptable;
+        }
+    }
+
     fn store(&mut self, id: &Id, report: Report) {
         let replay = &mut self.shared.as_mut().expect("the function has reported it").replay;
+        if matches!(report, Report::Withdrawn(Withdrawal::CancelChild)) {
+            replay.acknowledge_dropped_child();
+        }
         if replay.is_recorded(id) {
             return;
         }
@@ -181,7 +227,7 @@ impl Turn<'_> {
                     Some(_) => self.pending(id).child = run.key().map(ToString::to_string),
                     None => self.record(id, Ok(Payload::unit())),
                 }
-                self.cx.send(&run, start);
+                launch(&run, start, derived(self.run.nonce, &id.name, id.nth), self.cx);
             }
             Report::Signal(run, signal) => {
                 self.cx.send(&run, signal);
@@ -196,17 +242,18 @@ impl Turn<'_> {
                 });
                 let _unless_the_step_was_dropped = turn.send(self.cx.committed());
             }
-            Report::Withdrawn => drop(self.close(id)),
+            Report::Announced => self.pending(id).mark = id.mark.clone(),
+            Report::Withdrawn(Withdrawal::CancelChild) if self.cancel_child(id) => {}
+            Report::Withdrawn(_) => drop(self.close(id)),
         }
     }
 
     /// What is stored about an operation. It replaces an earlier one of its name.
     fn pending(&mut self, id: &Id) -> &mut Pending {
-        let pending = self.run.pending.entry(id.name.clone()).or_insert_with(|| Pending::new(id));
-        if !pending.is(id) {
-            *pending = Pending::new(id);
+        if !self.run.pending.get(&id.name).is_some_and(|pending| pending.is(id)) {
+            self.run.pending.insert(id.name.clone(), storable(id, self.cx));
         }
-        pending
+        self.run.pending.get_mut(&id.name).expect("it is there now")
     }
 
     fn close(&mut self, id: &Id) -> Option<Pending> {
@@ -223,9 +270,13 @@ impl Turn<'_> {
         self.run.progress.keep_last(PROGRESS_MAX);
     }
 
-    fn record(&mut self, id: &Id, result: Recorded) {
-        let Pending { nth, sort, began_ms, failures, last_error, .. } =
+    pub(super) fn record(&mut self, id: &Id, result: Recorded) {
+        let Pending { nth, sort, began_ms, failures, last_error, mut mark, .. } =
             self.close(id).unwrap_or_else(|| Pending::new(id));
+        // An earlier attempt of a transaction may have had its keys in another order.
+        if mark.build == id.mark.build || mark.target.is_none() {
+            mark.target.clone_from(&id.mark.target);
+        }
         self.append(Entry {
             name: id.name.clone(),
             nth,
@@ -237,39 +288,27 @@ impl Turn<'_> {
             result,
             unread: BTreeMap::new(),
             is_inserted: self.shared.as_ref().is_some_and(|shared| shared.replay.is_inserted(id)),
+            mark,
         });
     }
 
-    fn append(&mut self, entry: Entry) {
+    /// Records a decision of an operator.
+    pub(super) fn note(&mut self, note: Note, name: &str, text: &str) {
+        let result = Payload::of(text).map_err(Failure::from);
+        let entry = Entry::note(note, name.to_owned(), result, &definition(self.cx).build, self.now_ms);
+        self.append(entry);
+    }
+
+    pub(super) fn append(&mut self, entry: Entry) {
         self.shared.iter_mut().for_each(|shared| shared.replay.push(entry.clone()));
         self.run.journal.push(entry);
     }
 
     /// The function is at rest, so the operation cannot complete in another way.
     fn cancel(&mut self, id: &Id) {
-        let pending = self.run.pending.get(&id.name).filter(|pending| pending.is(id));
-        if let Some((kind, key)) = pending.and_then(|pending| pending.child.as_ref()?.split_once('/')) {
-            let child = definition(self.cx).store.kind::<Server>(kind).key(key);
-            self.cx.send(&child, Control::Cancel);
+        if !(self.cancel_child(id) && id.is_strict) {
+            self.record(id, Err(Failure::cancelled()));
         }
-        self.record(id, Err(Failure::cancelled()));
-    }
-
-    pub(super) fn signal(
-        &mut self,
-        Signal { name, value }: Signal,
-        unread_bytes_max: usize,
-    ) -> Result<(), Error> {
-        let entry = Entry::arrived(Sort::Signal, name, value, self.now_ms);
-        if let Some(shared) = &self.shared {
-            self.run.unread_bytes = self.run.unread_bytes.min(shared.replay.unread_bytes());
-        }
-        if self.run.unread_bytes + entry.bytes() > unread_bytes_max {
-            return Err(Error::Backlog);
-        }
-        self.run.unread_bytes += entry.bytes();
-        self.append(entry);
-        Ok(())
     }
 
     /// Ends the sleeps, and releases the retries, that are due by a time.
@@ -295,18 +334,6 @@ impl Turn<'_> {
         failing.map(|pending| pending.due_ms = None).count() > 0
     }
 
-    /// Returns false if the function does not wait for that child any more.
-    pub(super) fn child_ended(&mut self, ChildEnded { name, child, outcome }: ChildEnded) -> bool {
-        let pending = self.run.pending.get(&name).filter(|pending| pending.child.as_ref() == Some(&child));
-        let Some(id) = pending.map(|pending| pending.id(&name)) else { return false };
-        // The child's cancellation is not this run's.
-        self.record(
-            &id,
-            outcome.map_err(|failure| Failure::new(format_args!("the child `{name}` has failed: {failure}"))),
-        );
-        true
-    }
-
     /// Records the replies of a transaction in the transaction itself.
     pub(super) fn conclude(&mut self, id: &Id, replies: Payload) {
         let replay = &mut self.shared.as_mut().expect("the function waits for it").replay;
@@ -320,6 +347,12 @@ impl Turn<'_> {
             self.close(&id);
         }
     }
+}
+
+/// A pending operation as this version of the store may keep it.
+fn storable(id: &Id, cx: &mut Cx<Server>) -> Pending {
+    let pending = Pending::new(id);
+    if stores_checks(cx) { pending } else { Pending { mark: Mark::default(), ..pending } }
 }
 
 /// A turn stores no further report after this much. The last may be of the largest size.

@@ -7,9 +7,9 @@ use durable::{Durable, DurableAddr, Store};
 use genserver::Cx;
 use serde::{Deserialize, Serialize};
 use sim::SECOND;
-use workflow::{Failure, Kind, Operation, Run, Status, Workflow, Workflows};
+use workflow::{Failure, Kind, Operation, Run, Status, Summary, Workflow, Workflows};
 
-use super::builds::{Build, Site, on_build};
+use super::builds::{App, Build, Site, on_build};
 
 pub(super) type Flow = Kind<u64, String>;
 pub(super) type Outcome = Result<String, Failure>;
@@ -72,6 +72,11 @@ impl Counter {
         "x".repeat(bytes)
     }
 
+    pub(super) async fn notify(&mut self, key: String, name: String, cx: &mut Cx<Self>) {
+        let run = cx.resource::<Workflows<u64, String>>().unwrap().key(key);
+        run.signal_from(cx, &name, "from a turn").unwrap();
+    }
+
     pub(super) async fn launch(&mut self, key: String, cx: &mut Cx<Self>) {
         let run = cx.resource::<Workflows<u64, String>>().unwrap().key(key);
         run.start_from(cx, &self.0).unwrap();
@@ -79,6 +84,7 @@ impl Counter {
     }
 }
 
+/// A program whose runs are lenient.
 pub(super) fn build<F>(
     ran: &Ran,
     function: impl Fn(Workflow, Outside, u64) -> F + Copy + Send + Sync + 'static,
@@ -88,14 +94,51 @@ where
     F: Future<Output = Outcome> + Send + 'static,
 {
     let ran = ran.clone();
-    Arc::new(move |store| {
-        let counter = durable::Kind::new(|_| Counter::default()).resource(flows(store));
-        let outside =
-            Outside { flows: flows(store), counters: store.spawn("counters", counter)?, ran: ran.clone() };
-        let kind = Kind::new(move |wf, input| function(wf, outside.clone(), input));
-        Workflows::spawn(store, "flows", settings(kind))?;
-        Ok(())
+    Arc::new(move |app| Ok(Workflows::spawn(app, "flows", settings(kind(app, &ran, function)?)).map(drop)?))
+}
+
+/// A program whose runs are strict.
+pub(super) fn declared<F>(
+    ran: &Ran,
+    function: impl Fn(Workflow, Outside, u64) -> F + Copy + Send + Sync + 'static,
+    settings: fn(Flow) -> Flow,
+) -> Build
+where
+    F: Future<Output = Outcome> + Send + 'static,
+{
+    let ran = ran.clone();
+    Arc::new(move |app| {
+        Ok(workflow::names::Flow::named("flows")
+            .declare(&app.member, settings(kind(app, &ran, function)?))?)
     })
+}
+
+/// It also spawns the counters.
+fn kind<F>(
+    store: &App,
+    ran: &Ran,
+    function: impl Fn(Workflow, Outside, u64) -> F + Send + Sync + 'static,
+) -> sim::Result<Flow>
+where
+    F: Future<Output = Outcome> + Send + 'static,
+{
+    let counter = durable::Kind::new(|_| Counter::default()).resource(flows(store));
+    let outside =
+        Outside { flows: flows(store), counters: store.spawn("counters", counter)?, ran: ran.clone() };
+    Ok(Kind::new(move |wf, input| function(wf, outside.clone(), input)))
+}
+
+/// Runs a test on one node, whose runs are strict.
+pub(super) fn on_strict<F, T>(
+    function: impl Fn(Workflow, Outside, u64) -> F + Copy + Send + Sync + 'static,
+    settings: fn(Flow) -> Flow,
+    test: impl Fn(Site, Ran) -> T + Copy + Send + Sync + 'static,
+) where
+    F: Future<Output = Outcome> + Send + 'static,
+    T: Future<Output = sim::Result> + Send + 'static,
+{
+    let ran = Ran::default();
+    on_build(1, declared(&ran, function, settings), move |site| test(site, ran.clone()));
 }
 
 /// Runs a test with the cluster of `count` nodes.
@@ -150,4 +193,43 @@ pub(super) async fn listed(store: &Store, status: Status) -> Vec<String> {
 
 pub(super) async fn pass(seconds: u32) {
     tokio::time::sleep(seconds * SECOND).await;
+}
+
+/// As in production, where no second copy of the function finds the fault first.
+pub(super) fn unchecked(kind: Flow) -> Flow {
+    kind.check_replay(false)
+}
+
+impl Site {
+    pub(super) async fn begin(&self, key: &'static str, input: u64) {
+        self.with(async move |store| run(&store, key).start(&input).await).await.unwrap();
+    }
+
+    pub(super) async fn signal(&self, key: &'static str, name: &'static str) {
+        self.with(async move |store| run(&store, key).signal(name, &()).await).await.unwrap();
+    }
+
+    pub(super) async fn cancel(&self, key: &'static str) -> bool {
+        self.with(async move |store| run(&store, key).cancel().await).await.unwrap()
+    }
+
+    pub(super) async fn accept(&self, key: &'static str) -> bool {
+        self.with(async move |store| run(&store, key).accept().await).await.unwrap()
+    }
+
+    /// The run, some seconds from now.
+    pub(super) async fn after(&self, seconds: u32, key: &'static str) -> Summary {
+        self.world.run_for(seconds * SECOND).await;
+        self.with(async move |store| run(&store, key).describe().await).await.unwrap()
+    }
+}
+
+#[track_caller]
+pub(super) fn assert_paused(summary: &Summary, reason: &str) {
+    assert!(summary.reason.as_ref().is_some_and(|text| text.contains(reason)), "{summary:?}");
+}
+
+#[track_caller]
+pub(super) fn assert_warned(summary: &Summary, text: &str) {
+    assert!(summary.warning.as_ref().is_some_and(|warning| warning.text.contains(text)), "{summary:?}");
 }

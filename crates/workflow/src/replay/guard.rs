@@ -1,0 +1,371 @@
+//! Finds a replay that has left its journal, before any further operation runs.
+//!
+//! Results are taken in the journal's order, so later entries cannot change what a build did with earlier ones. A build therefore
+//! begins every operation that it has ever begun, whichever builds have written in between. Another build may omit operations, but
+//! not because a new one has sent it on another path.
+
+use std::collections::BTreeMap;
+
+use netkernel::host;
+
+use super::rules::Rule;
+use super::{End, Replay};
+use crate::journal::{Entry, Id, Sort};
+use crate::mark::{Mark, Mismatch, Mode, Note};
+use crate::payload::Payload;
+
+/// What the checks know about one execution.
+#[derive(Default)]
+pub(super) struct Guard {
+    /// The build whose replay has diverged. Its entries count as this build's until a replay fits, or any deploy would end the pause.
+    pub(super) diverged: Option<String>,
+    /// An operator may accept the reason of the pause.
+    pub(super) is_acceptable: bool,
+    /// The first one that the server does not have yet.
+    pub(super) warning: Option<String>,
+    /// The answers of `patched` in this execution.
+    pub(super) patches: BTreeMap<String, bool>,
+    /// By name, a difference that matters only if the name is used again.
+    doubts: BTreeMap<String, String>,
+    /// The latest failure since the last review: its place, and how far the function had got before it.
+    failure: Option<(usize, usize)>,
+    /// The places of the latest result, signal and sleep that the function has taken.
+    latest: usize,
+    signal: usize,
+    sleep: usize,
+    /// The function has been reviewed at rest.
+    has_caught_up: bool,
+    /// It has begun all operations that earlier executions have stored, so no check can fail any more.
+    has_reached_all: bool,
+}
+
+/// Why an execution should not go on.
+pub(super) struct Objection {
+    reason: String,
+    /// Otherwise it is only reported.
+    pauses: bool,
+    /// The function is not deterministic.
+    blames_build: bool,
+}
+
+/// An operation that an execution has recorded, or has left pending.
+#[derive(Clone, Copy)]
+struct Stored<'a> {
+    name: &'a str,
+    sort: Sort,
+    mark: &'a Mark,
+    is_reached: bool,
+    /// `None` while it is pending.
+    place: Option<usize>,
+    is_inserted: bool,
+    /// Not by a cancellation, which may have interrupted an effect.
+    has_failed: bool,
+}
+
+impl Guard {
+    pub(super) fn new(diverged: Option<String>) -> Self {
+        Self { diverged, ..Self::default() }
+    }
+
+    /// The function takes a result. `frontier` is how far it had got before.
+    pub(super) fn note_result(&mut self, sort: Sort, has_failed: bool, place: usize, frontier: usize) {
+        self.latest = self.latest.max(place);
+        match sort {
+            _ if has_failed => self.failure = self.failure.max(Some((place, frontier))),
+            Sort::Signal => self.signal = self.signal.max(place),
+            Sort::Sleep => self.sleep = self.sleep.max(place),
+            _ => {}
+        }
+    }
+}
+
+impl Replay {
+    /// Reports something, and lets the run go on.
+    pub(crate) fn warn(&mut self, reason: String) {
+        self.guard.warning.get_or_insert(reason);
+    }
+
+    /// Pauses the run, unless an operator has accepted what has happened up to here. Returns whether it pauses.
+    pub(crate) fn pause_unless_accepted(&mut self, reason: String) -> bool {
+        let pauses = self.history.accepted() <= self.guard.latest.max(self.history.input());
+        if pauses {
+            self.pause_acceptably(reason);
+        }
+        pauses
+    }
+
+    pub(super) fn pause_acceptably(&mut self, reason: String) {
+        self.uphold(Objection { reason, pauses: true, blames_build: false });
+    }
+
+    /// Pauses a strict run, and reports any other.
+    pub(crate) fn object(&mut self, reason: String) {
+        match self.setup.mode {
+            Mode::Strict => drop(self.pause_unless_accepted(reason)),
+            Mode::Legacy | Mode::Lenient => self.warn(reason),
+        }
+    }
+
+    /// Whether this run takes the new code of a change. It answers at once, because waiting would change the winner of a recorded race.
+    pub(crate) fn patched(&mut self, name: &str) -> bool {
+        let name = format!("patch {name}");
+        if let Some(answer) = self.guard.patches.get(&name) {
+            return *answer;
+        }
+        let answer = self.history.patches().get(&name).map(|patch| patch.answer).unwrap_or_else(|| {
+            let answer = self.is_on_new_ground();
+            let result = Payload::of(&answer).map_err(Into::into);
+            self.add_note(Note::Patch, name.clone(), result, self.place);
+            answer
+        });
+        self.guard.patches.insert(name, answer);
+        answer
+    }
+
+    /// Whether no other build can have passed the place where the function is.
+    fn is_on_new_ground(&self) -> bool {
+        let input = self.history.entries().get(self.history.input());
+        let is_this_build = |mark: &Mark| mark.build.as_ref() == Some(&self.setup.build);
+        let is_only_build = input.is_some_and(|input| is_this_build(&input.mark))
+            && self.history.accepted() == self.history.input()
+            && self.stored_after(0).all(|stored| is_this_build(stored.mark));
+        is_only_build || (self.place >= self.setup.unseen && !self.has_unreached_after(0))
+    }
+
+    /// Compares an operation that has just got its number with the stored one.
+    pub(super) fn check_target(&mut self, id: &Id) {
+        if let Some(reason) = self.guard.doubts.remove(&id.name) {
+            self.uphold(Objection { reason, pauses: true, blames_build: true });
+        }
+        let Some((mismatch, is_own, recorded)) = self.mismatch(id) else { return };
+        let new = id.mark.target.as_ref().map_or("", |target| &target.text);
+        let operation = format!("use {} of `{}`", id.nth + 1, id.name);
+        let reason = match (mismatch, is_own) {
+            (Mismatch::Arguments, _) => format!("{operation} has other arguments in a replay: {LOOK_FOR}"),
+            (Mismatch::Target, true) => {
+                format!("{operation} was for {recorded}, and is for {new} in a replay: {LOOK_FOR}")
+            }
+            (Mismatch::Target, false) => {
+                format!("{operation} was for {recorded}, and is for {new} in this build: {ROLL_BACK}")
+            }
+        };
+        let is_strict = self.setup.mode == Mode::Strict;
+        // Whether it pauses at once, and whether it does so if the name is used more than once.
+        let (is_certain, is_certain_in_a_loop) = match mismatch {
+            Mismatch::Arguments => (false, is_strict),
+            Mismatch::Target => (is_strict || (is_own && id.sort != Sort::Child), is_own),
+        };
+        let pauses = is_certain || (is_certain_in_a_loop && id.nth > 0);
+        if is_certain_in_a_loop && !pauses {
+            self.guard.doubts.insert(id.name.clone(), reason.clone());
+        }
+        self.uphold(Objection { reason, pauses, blames_build: is_own });
+    }
+
+    /// With whether this build has stored the operation, and the text of that target.
+    fn mismatch(&self, id: &Id) -> Option<(Mismatch, bool, String)> {
+        let new = id.mark.target.as_ref().filter(|_| self.rules.keep(Rule::SameTarget))?;
+        let (mark, result) = match self.history.result(&id.name, id.nth) {
+            Some(place) if place < self.history.accepted() => return None,
+            Some(place) => {
+                let entry = Some(&self.history.entries()[place]).filter(|entry| entry.sort == id.sort)?;
+                (&entry.mark, entry.result.as_ref().ok())
+            }
+            None => (&self.stored(id)?.mark, None),
+        };
+        let (old, is_own) = (mark.target.as_ref().filter(|_| !mark.is_accepted)?, self.is_own(mark));
+        Some((old.mismatch(new, is_own, result)?, is_own, old.text.clone()))
+    }
+
+    /// The function is at rest with no result left, or has come to `end`.
+    pub(super) fn objection(&self, end: Option<&End>) -> Option<Objection> {
+        if self.guard.has_reached_all {
+            return None;
+        }
+        let pauses = self.setup.mode == Mode::Strict;
+        let of_deploy = |reason| Objection { reason, pauses, blames_build: false };
+        let missed = (end.is_some() || !self.guard.has_caught_up).then(|| self.missed_operation()).flatten();
+        missed
+            .map(|reason| Objection { reason, pauses, blames_build: true })
+            .or_else(|| self.lost_patch().map(|reason| Objection { pauses: true, ..of_deploy(reason) }))
+            .or_else(|| self.inserted_failure().map(of_deploy))
+            .or_else(|| self.early_end(end?).map(of_deploy))
+    }
+
+    /// Acts on the [`objection`](Self::objection), or on there being none.
+    pub(super) fn conclude_review(&mut self, objection: Option<Objection>) {
+        if let Some(objection) = objection {
+            self.uphold(objection);
+        }
+        if matches!(self.end(), Some(End::Paused(_))) {
+            return;
+        }
+        if !self.guard.has_caught_up {
+            let has_reached_all = self.stored_after(0).all(|stored| stored.is_reached);
+            self.guard.has_reached_all = has_reached_all;
+        }
+        self.guard.has_caught_up = true;
+        self.guard.diverged = None;
+        self.guard.failure = None;
+    }
+
+    fn uphold(&mut self, Objection { reason, pauses, blames_build }: Objection) {
+        if !pauses {
+            return self.warn(reason);
+        }
+        if self.end().is_some() {
+            return;
+        }
+        if blames_build {
+            self.guard.diverged.get_or_insert_with(|| self.setup.build.clone());
+        }
+        self.guard.is_acceptable = true;
+        self.stop(End::Paused(reason));
+    }
+
+    fn missed_operation(&self) -> Option<String> {
+        let mut stored = self.stored_after(0).filter(|_| self.rules.keep(Rule::ReachOwnOperations));
+        let name = stored.find(|stored| !stored.is_reached && self.is_own(stored.mark))?.name;
+        Some(format!("a replay has not reached `{name}`, which the same build began before: {LOOK_FOR}"))
+    }
+
+    /// The function has passed the place of a patch without asking for it, and may have taken the other branch.
+    fn lost_patch(&self) -> Option<String> {
+        let patches = self.history.patches().iter().filter(|_| self.rules.keep(Rule::KeepPatches));
+        let mut lost = patches.filter(|(name, patch)| {
+            let is_own = |entry: &Entry| self.is_own(&entry.mark);
+            // A build from before the patch takes the old branch too.
+            let agrees = || !patch.answer && self.history.entries()[..patch.place].iter().any(is_own);
+            let has_passed = self.place >= patch.asked && patch.place > self.history.accepted();
+            !self.guard.patches.contains_key(*name) && has_passed && !agrees()
+        });
+        lost.find_map(|(patch_name, patch)| {
+            let mut later = self.stored_after(patch.asked);
+            let name = later.find(|stored| stored.is_effect() && !stored.is_reached && !stored.is_inserted)?.name;
+            Some(format!(
+                "this build lacks the `{patch_name}`, and has not reached `{name}` after it: deploy one that has the patch"
+            ))
+        })
+    }
+
+    /// An operation has failed, and the function has not gone on to the effects of other builds. It could not compensate for them.
+    fn inserted_failure(&self) -> Option<String> {
+        let (place, frontier) = self.guard.failure.filter(|_| self.rules.keep(Rule::NoInsertedFailure))?;
+        let failure = Some(&self.history.entries()[place]).filter(|_| place > self.history.accepted())?;
+        let build = failure.mark.build.as_deref()?;
+        // A build that lacks the failed operation goes on without it, and all that it does then counts as inserted.
+        let others = |after| self.of_others(build, after, place.max(self.setup.reconciled.unwrap_or(0)));
+        // The path of a failure may read the same signals as the other one.
+        let skips_all = || {
+            let effects = || others(frontier).filter(Stored::is_effect);
+            effects().next().filter(|_| effects().all(|effect| !effect.is_reached))
+        };
+        let skipped = left_behind(others(self.guard.signal)).find(Stored::is_effect).or_else(skips_all)?;
+        host::reached("a failure has kept a workflow from the effects of another build");
+        Some(format!(
+            "`{}` has failed before the recorded `{}` was reached, which would not be compensated: {ROLL_BACK}",
+            failure.name, skipped.name
+        ))
+    }
+
+    /// The function has returned before the effects of other builds. A result counts only if it has also skipped the run's wait.
+    fn early_end(&self, end: &End) -> Option<String> {
+        let (build, Guard { signal, sleep, .. }) = (&self.setup.build, &self.guard);
+        let has_failed = matches!(end, End::Returned(Err(_)));
+        let behind = || {
+            left_behind(self.of_others(
+                build,
+                if has_failed { *signal } else { *signal.max(sleep) },
+                usize::MAX,
+            ))
+        };
+        let was_waiting = behind().any(|stored| matches!(stored.sort, Sort::Sleep | Sort::Child))
+            || self.setup.waits.iter().any(|(name, wait)| !self.history.is_reached(name, wait.nth));
+        let skipped = behind().find(Stored::is_effect)?;
+        ((has_failed || was_waiting) && self.rules.keep(Rule::NoEarlyEnd)).then(|| {
+            format!("it has ended before the recorded `{}` was reached, which would not be compensated: {ROLL_BACK}", skipped.name)
+        })
+    }
+
+    /// The operations of other builds after a place. Those that were inserted up to `inserted_until` must not hold the run after a
+    /// rollback, and neither must those that have failed, because a child is not marked as inserted.
+    fn of_others<'a>(
+        &'a self,
+        build: &'a str,
+        after: usize,
+        inserted_until: usize,
+    ) -> impl DoubleEndedIterator<Item = Stored<'a>> {
+        self.stored_after(after).filter(move |stored| {
+            let is_inserted = stored.is_inserted && stored.place <= Some(inserted_until);
+            stored.mark.build.as_deref() != Some(build)
+                && !is_inserted
+                && (stored.is_reached || !stored.has_failed)
+        })
+    }
+
+    /// A new value for [`Setup::reconciled`](super::Setup::reconciled), if there is one.
+    pub(crate) fn reconcile(&mut self) -> Option<usize> {
+        let inserted = self.history.inserted();
+        if inserted <= self.setup.reconciled || !self.history.has_reached_failures() {
+            return None;
+        }
+        self.setup.reconciled = inserted;
+        inserted
+    }
+
+    /// Whether an earlier execution has gone on from a place to an operation that this one has not begun.
+    pub(super) fn has_unreached_after(&self, place: usize) -> bool {
+        self.unreached_after(place).next().is_some()
+    }
+
+    /// The names of those operations.
+    pub(crate) fn unreached_after(&self, place: usize) -> impl Iterator<Item = &str> {
+        let unreached = self.stored_after(place).filter(|stored| !stored.is_reached && !stored.is_inserted);
+        unreached.map(|stored| stored.name)
+    }
+
+    /// The operations that are recorded after a place, and then the pending ones. Those that an operator has accepted are omitted.
+    fn stored_after(&self, place: usize) -> impl DoubleEndedIterator<Item = Stored<'_>> {
+        let entries = self.history.entries().iter().enumerate().skip(place.max(self.history.accepted()) + 1);
+        let operations = entries.filter(|(_, entry)| entry.sort != Sort::Signal && entry.mark.note.is_none());
+        let recorded = operations.map(|(place, entry)| Stored {
+            place: Some(place),
+            name: &entry.name,
+            sort: entry.sort,
+            mark: &entry.mark,
+            is_reached: self.history.is_reached(&entry.name, entry.nth),
+            is_inserted: entry.is_inserted,
+            has_failed: entry.result.is_err() && !entry.is_cancellation(),
+        });
+        let pending = self.pending.iter().map(|(name, pending)| Stored {
+            name,
+            sort: pending.sort,
+            mark: &pending.mark,
+            is_reached: self.history.is_reached(name, pending.nth),
+            place: None,
+            is_inserted: false,
+            has_failed: false,
+        });
+        recorded.chain(pending).filter(|stored| !stored.mark.is_accepted)
+    }
+
+    fn is_own(&self, mark: &Mark) -> bool {
+        mark.build
+            .as_ref()
+            .is_some_and(|build| *build == self.setup.build || Some(build) == self.guard.diverged.as_ref())
+    }
+}
+
+impl Stored<'_> {
+    fn is_effect(&self) -> bool {
+        matches!(self.sort, Sort::Step | Sort::Transaction | Sort::Child | Sort::Send)
+    }
+}
+
+/// Those beyond the last one that the function has reached, the latest first. Earlier ones were removed.
+fn left_behind<'a>(stored: impl DoubleEndedIterator<Item = Stored<'a>>) -> impl Iterator<Item = Stored<'a>> {
+    stored.rev().take_while(|stored| !stored.is_reached)
+}
+
+const LOOK_FOR: &str = "look for a `HashMap`, a clock or shared state outside steps";
+const ROLL_BACK: &str = "roll back, or put the change under `patched`";

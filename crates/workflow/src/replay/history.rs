@@ -1,0 +1,205 @@
+//! A journal in memory, indexed by name, with how far the function has got in it.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::journal::{Entry, Sort};
+use crate::mark::Note;
+
+/// A *place* is an index into its entries.
+#[derive(Default)]
+pub(crate) struct History {
+    /// With the entries of turns that are not committed yet.
+    entries: Vec<Entry>,
+    bytes: usize,
+    /// The place of the input. Before it there may be unread signals from before a restart.
+    input: usize,
+    /// The number and the size of the signals that the function has not taken.
+    unread: usize,
+    unread_bytes: usize,
+    names: BTreeMap<String, Name>,
+    patches: BTreeMap<String, Patch>,
+    /// The places of the latest notes of these two sorts, or else of the input.
+    accepted: usize,
+    cancelled_again: usize,
+    /// The place of the latest inserted operation, and those of the other operations that have failed.
+    inserted: Option<usize>,
+    failures: Vec<usize>,
+}
+
+#[derive(Default)]
+struct Name {
+    /// How many operations of this name have got their numbers.
+    begun: u64,
+    /// The place of each one's result.
+    results: BTreeMap<u64, usize>,
+    /// The places of the signals that the function has not taken.
+    unread: VecDeque<usize>,
+}
+
+pub(super) struct Patch {
+    pub(super) answer: bool,
+    /// The place of the last result before the question.
+    pub(super) asked: usize,
+    pub(super) place: usize,
+}
+
+impl History {
+    pub(super) fn push(&mut self, entry: Entry) {
+        let place = self.entries.len();
+        match (entry.sort, entry.mark.note) {
+            (_, Some((note, distance))) => self.follow(note, &entry, place.checked_sub(distance)),
+            (Sort::Input, None) => self.begin_again(&entry),
+            (Sort::Signal, None) => {
+                self.name(&entry.name).unread.push_back(place);
+                self.unread += 1;
+                self.unread_bytes += entry.bytes();
+            }
+            _ => {
+                self.name(&entry.name).results.entry(entry.nth).or_insert(place);
+                if entry.is_inserted {
+                    self.inserted = Some(place);
+                } else if entry.result.is_err() {
+                    self.failures.push(place);
+                }
+            }
+        }
+        self.bytes += entry.bytes();
+        self.entries.push(entry);
+    }
+
+    /// `about` is `None` if a restart has dropped the entry that the note refers to.
+    fn follow(&mut self, note: Note, entry: &Entry, about: Option<usize>) {
+        let place = self.entries.len();
+        match note {
+            Note::Patch => {
+                let answer = entry.result.as_ref().is_ok_and(|answer| answer.decode() == Ok(true));
+                self.patches.insert(entry.name.clone(), Patch { answer, asked: about.unwrap_or(0), place });
+            }
+            Note::SetAside => {
+                if let Some(signal) = about.filter(|about| *about < place) {
+                    self.remove_signal(signal);
+                }
+            }
+            Note::Accepted => self.accepted = place,
+            Note::CancelledAgain => self.cancelled_again = place,
+        }
+    }
+
+    fn begin_again(&mut self, input: &Entry) {
+        for (text, name) in &mut self.names {
+            let read = name.unread.len().saturating_sub(input.unread.get(text).copied().unwrap_or(0));
+            self.unread -= read;
+            self.unread_bytes -=
+                name.unread.drain(..read).map(|place| self.entries[place].bytes()).sum::<usize>();
+            name.results.clear();
+        }
+        self.patches.clear();
+        self.failures.clear();
+        self.inserted = None;
+        self.input = self.entries.len();
+        self.accepted = self.input;
+        self.cancelled_again = self.input;
+    }
+
+    fn name(&mut self, name: &str) -> &mut Name {
+        self.names.entry(name.to_owned()).or_default()
+    }
+
+    /// The signal at this place was read, or is set aside.
+    pub(super) fn remove_signal(&mut self, place: usize) {
+        let entry = &self.entries[place];
+        if let Some(name) = self.names.get_mut(&entry.name)
+            && let Ok(at) = name.unread.binary_search(&place)
+        {
+            name.unread.remove(at);
+            self.unread -= 1;
+            self.unread_bytes -= entry.bytes();
+        }
+    }
+
+    /// Gives out the next number of a name.
+    pub(super) fn number(&mut self, name: &str) -> u64 {
+        let name = self.name(name);
+        name.begun += 1;
+        name.begun - 1
+    }
+
+    pub(crate) fn entries(&self) -> &[Entry] {
+        &self.entries
+    }
+
+    /// The place of the input.
+    pub(super) fn input(&self) -> usize {
+        self.input
+    }
+
+    /// The entries up to this place are not checked.
+    pub(super) fn accepted(&self) -> usize {
+        self.accepted
+    }
+
+    pub(super) fn cancelled_again(&self) -> usize {
+        self.cancelled_again
+    }
+
+    pub(super) fn patches(&self) -> &BTreeMap<String, Patch> {
+        &self.patches
+    }
+
+    /// The place of an operation's result.
+    pub(super) fn result(&self, name: &str, nth: u64) -> Option<usize> {
+        self.names.get(name)?.results.get(&nth).copied()
+    }
+
+    /// The place of the first unread signal.
+    pub(super) fn signal(&self, name: &str) -> Option<usize> {
+        self.names.get(name)?.unread.front().copied()
+    }
+
+    pub(super) fn is_reached(&self, name: &str, nth: u64) -> bool {
+        self.names.get(name).is_some_and(|name| name.begun > nth)
+    }
+
+    pub(super) fn inserted(&self) -> Option<usize> {
+        self.inserted
+    }
+
+    pub(super) fn has_reached_failures(&self) -> bool {
+        self.failures
+            .iter()
+            .map(|place| &self.entries[*place])
+            .all(|entry| self.is_reached(&entry.name, entry.nth))
+    }
+
+    /// How many operations of each name the function has begun.
+    pub(crate) fn begun(&self) -> BTreeMap<String, u64> {
+        self.names.iter().map(|(text, name)| (text.clone(), name.begun)).collect()
+    }
+
+    pub(crate) fn unread_bytes(&self) -> usize {
+        self.unread_bytes
+    }
+
+    /// Its entries and bytes, without unread signals, which have a limit of their own.
+    pub(crate) fn size(&self) -> (usize, usize) {
+        (self.entries.len() - self.unread, self.bytes - self.unread_bytes)
+    }
+
+    /// The journal after a restart, and how many of its entries the old one ends with. Few unread signals are copied, so that
+    /// they do not keep the old entries. The turn also writes `other_bytes`.
+    pub(crate) fn restart(&self, mut input: Entry, other_bytes: usize) -> (Vec<Entry>, usize) {
+        let mut places: Vec<_> = self.names.values().flat_map(|name| name.unread.iter().copied()).collect();
+        places.sort_unstable();
+        if self.unread_bytes + other_bytes <= UNREAD_BYTES_MAX {
+            let signals = places.into_iter().map(|place| self.entries[place].clone());
+            return ([input].into_iter().chain(signals).collect(), 0);
+        }
+        let unread = self.names.iter().filter(|(_, name)| !name.unread.is_empty());
+        input.unread = unread.map(|(text, name)| (text.clone(), name.unread.len())).collect();
+        let kept = &self.entries[places[0]..];
+        ([kept, &[input]].concat(), kept.len())
+    }
+}
+
+/// One turn can copy this much.
+pub(crate) const UNREAD_BYTES_MAX: usize = 512 << 10;

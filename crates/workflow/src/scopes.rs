@@ -1,0 +1,206 @@
+//! Scopes, which apply to every operation that is first polled inside them.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use netkernel::BoxFuture;
+
+use crate::execution::Execution;
+use crate::failure::Failure;
+use crate::function::Workflow;
+use crate::journal::Sort;
+use crate::polling::locked;
+use crate::replay::Begin;
+
+#[derive(Clone, Default)]
+pub(crate) struct Scope {
+    prefix: String,
+    is_uncancellable: bool,
+    is_in_saga: bool,
+}
+
+impl Scope {
+    pub(crate) fn apply(&self, begin: &mut Begin) {
+        // A signal's name is the sender's.
+        if begin.sort != Sort::Wait {
+            begin.name.insert_str(0, &self.prefix);
+        }
+        begin.is_cancellable &= !self.is_uncancellable;
+        begin.is_in_saga = self.is_in_saga;
+    }
+}
+
+impl Workflow {
+    /// Puts `name/` before the names of the operations in `body`, so that each item of a loop has its own. Signals keep their names.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// # async fn pay(_: &str) -> Result<(), Failure> { Ok(()) }
+    /// async fn payroll(wf: Workflow, people: Vec<String>) -> Result<(), Failure> {
+    ///     let payments = people.iter().map(|person| wf.scope(person, wf.step("pay", move |_| pay(person))));
+    ///     futures_util::future::try_join_all(Vec::from_iter(payments)).await?; // `ada/pay`, `bob/pay`, …
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// A scope around deployed code renames its operations, so add it under [`patched`](Self::patched).
+    pub fn scope<F: Future>(&self, name: impl fmt::Display, body: F) -> impl Future<Output = F::Output> {
+        let prefix = format!("{name}/");
+        within(&self.execution, move |scope| scope.prefix.push_str(&prefix), body)
+    }
+
+    /// Runs `body` so that a [cancellation](crate::Run::cancel) fails none of its operations.
+    pub fn uncancellable<F: Future>(&self, body: F) -> impl Future<Output = F::Output> {
+        within(&self.execution, |scope| scope.is_uncancellable = true, body)
+    }
+
+    /// Runs `body` until a [sleep](Self::sleep) of this name ends, and then drops it. `tokio::time::timeout` would not survive a wait.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use workflow::{Failure, Workflow, names::Signal};
+    /// const APPROVED: Signal<bool> = Signal::named("approved");
+    ///
+    /// async fn review(wf: Workflow, (): ()) -> Result<bool, Failure> {
+    ///     match wf.timeout("deadline", Duration::from_secs(86_400), wf.receive(APPROVED)).await {
+    ///         Err(failure) if failure.is_timeout() => Ok(false),
+    ///         answer => answer,
+    ///     }
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The failure of `body`, a [timeout](Failure::is_timeout), or a cancellation.
+    pub async fn timeout<T>(
+        &self,
+        name: impl Into<String>,
+        duration: Duration,
+        body: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let name = name.into();
+        // A cancellation reaches `body` itself, and must not drop the operations that it has made uncancellable.
+        match select(pin!(body), pin!(self.uncancellable(self.sleep(name.clone(), duration)))).await {
+            Either::Left((result, _)) => result,
+            Either::Right((slept, _)) => slept.and(Err(Failure::timeout(&name, duration))),
+        }
+    }
+
+    /// Begins a list of undo actions, for [`Saga::run`].
+    pub fn saga(&self) -> Saga<'_> {
+        Saga { execution: &self.execution, actions: Mutex::default() }
+    }
+}
+
+/// A compensation scope: work that is undone if it fails or is cancelled. [`Workflow::saga`] creates it.
+///
+/// ```
+/// # use workflow::{Failure, Workflow};
+/// # async fn provider(_: &str) -> Result<(), Failure> { Ok(()) }
+/// async fn order(wf: Workflow, (): ()) -> Result<(), Failure> {
+///     let saga = wf.saga();
+///     saga.run(async {
+///         saga.undo(wf.step("refund", |_| provider("refund")));
+///         wf.step("charge", |_| provider("charge")).await?;
+///         wf.step("ship", |_| provider("ship")).await
+///     })
+///     .await
+/// }
+/// ```
+#[must_use = "nothing is undone unless it is run"]
+pub struct Saga<'a> {
+    execution: &'a Execution,
+    /// Each with the prefix of its names.
+    actions: Mutex<Vec<(String, Action<'a>)>>,
+}
+
+type Action<'a> = BoxFuture<'a, Result<(), Failure>>;
+
+impl<'a> Saga<'a> {
+    /// Registers an operation, or an `async` block of them, that runs only if the saga fails.
+    ///
+    /// Register it **before a step or child**, which may take effect and still fail. Register it **after a call or transaction**,
+    /// which has no effect unless the function gets its reply.
+    pub fn undo(&self, action: impl Future<Output = Result<(), Failure>> + Send + 'a) {
+        let prefix = locked(&self.execution.scope).prefix.clone();
+        locked(&self.actions).push((prefix, Box::pin(action)));
+    }
+
+    /// Runs `body`. If that fails, or ignores a cancellation, the undo actions run in reverse order, and cannot be cancelled.
+    ///
+    /// After a cancellation every operation of `body` fails. Its children end before anything is undone. If it succeeds, its actions
+    /// are dropped: pass one `&Saga` to functions that must be undone together.
+    ///
+    /// # Errors
+    ///
+    /// The failure of `body`, or the cancellation. All is undone by then. If an undo action fails, the others still run, and the
+    /// run pauses until an operator [accepts](crate::Run::accept) that.
+    ///
+    /// # Cancel safety
+    ///
+    /// A saga that is dropped cannot undo anything, so that pauses the run too. Put a timeout inside it.
+    pub async fn run<T>(&self, body: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        let cancellation = || self.execution.lock().replay.seen_cancellation();
+        let (before, is_cancellable) = (cancellation(), !locked(&self.execution.scope).is_uncancellable);
+        let mut unfinished = Unfinished { saga: self, is_undoing: false };
+        let mut result = within(self.execution, |scope| scope.is_in_saga = true, body).await;
+        if result.is_ok() && is_cancellable && cancellation() > before {
+            result = Err(Failure::cancelled());
+        }
+        let actions = std::mem::take(&mut *locked(&self.actions));
+        let Err(failure) = result else { return result };
+        unfinished.is_undoing = true;
+        let mut first_failure = None;
+        for (prefix, action) in actions.into_iter().rev() {
+            let undoing =
+                |scope: &mut Scope| *scope = Scope { prefix, is_uncancellable: true, is_in_saga: true };
+            first_failure = first_failure.or(within(self.execution, undoing, action).await.err());
+        }
+        unfinished.is_undoing = false;
+        if let Some(next) = first_failure {
+            let reason = format!("an undo action has failed: {next}; the saga had failed with: {failure}");
+            if self.execution.lock().replay.pause_unless_accepted(reason) {
+                return std::future::pending().await;
+            }
+        }
+        Err(failure)
+    }
+}
+
+impl fmt::Debug for Saga<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Saga").field("actions", &locked(&self.actions).len()).finish()
+    }
+}
+
+/// Pauses the run if the function drops a saga that has something to undo. At the end of an execution that changes nothing.
+struct Unfinished<'s, 'a> {
+    saga: &'s Saga<'a>,
+    is_undoing: bool,
+}
+
+impl Drop for Unfinished<'_, '_> {
+    fn drop(&mut self) {
+        if (self.is_undoing || !locked(&self.saga.actions).is_empty()) && !std::thread::panicking() {
+            let reason = "a saga was dropped before it could undo its work: put the timeout, `select!` or `try_join!` inside it";
+            self.saga.execution.lock().replay.pause_unless_accepted(reason.to_owned());
+        }
+    }
+}
+
+async fn within<F: Future>(execution: &Execution, change: impl FnOnce(&mut Scope), body: F) -> F::Output {
+    let mut scope = locked(&execution.scope).clone();
+    change(&mut scope);
+    let mut body = pin!(body);
+    poll_fn(|context| {
+        std::mem::swap(&mut *locked(&execution.scope), &mut scope);
+        let polled = body.as_mut().poll(context);
+        std::mem::swap(&mut *locked(&execution.scope), &mut scope);
+        polled
+    })
+    .await
+}

@@ -1,0 +1,35 @@
+//! The server of a run that can only be read.
+
+use genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Routes, Wire};
+use serde::{Deserialize, Serialize};
+
+use super::Server;
+use crate::error::Error;
+use crate::payload::Payload;
+use crate::wire::Describe;
+
+/// It has no route for its reminders and messages, so they stay where they are.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Inert(Server);
+
+impl Wire for Inert {
+    const TAG: &'static str = Server::TAG;
+}
+
+impl GenServer for Inert {
+    fn routes(routes: &mut Routes<Self>) {
+        routes.call::<Describe>();
+    }
+}
+
+impl HandleCall<Describe> for Inert {
+    async fn call(
+        &mut self,
+        _: Describe,
+        reply: ReplyTo<Result<Payload, Error>>,
+        _: &mut Cx<Self>,
+    ) -> Outcome {
+        reply.send(self.0.describe())
+    }
+}

@@ -1,0 +1,272 @@
+//! Deploys that change what a run in flight would do.
+
+use sim::SECOND;
+use workflow::{Failure, Status, Workflow};
+
+use super::flows::*;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Code {
+    Old,
+    AddsFailingStep,
+    AddsToleratedStep,
+    AddsReturn,
+    AddsWait,
+    Patched,
+    Renames,
+    HasDroppedTheOldName,
+}
+
+/// The guide's order, with a handwritten refund.
+async fn order(wf: Workflow, ran: Ran, code: Code) -> Outcome {
+    let check = || wf.step("check", async |_| Err::<(), _>(Failure::permanent("suspicious")));
+    match code {
+        Code::AddsFailingStep => check().await?,
+        Code::AddsToleratedStep => drop(check().await),
+        Code::AddsReturn => return ran.step(&wf, "decline").await,
+        Code::AddsWait => wf.signal("approved").await?,
+        Code::Patched if wf.patched("check") => check().await?,
+        _ => {}
+    }
+    let charge = match code {
+        Code::Renames => wf.renamed("charge", "pay"),
+        Code::HasDroppedTheOldName => "pay",
+        _ => "charge",
+    };
+    ran.step(&wf, charge).await?;
+    wf.signal::<()>("packed").await.ok();
+    let shipped = wf.signal("shipped").await.map(|()| String::new());
+    if shipped.is_err() {
+        ran.step(&wf, "refund").uncancellable().await?;
+    }
+    shipped
+}
+
+async fn deploy(site: &super::builds::Site, ran: &Ran, code: Code) {
+    site.switch_to(declared(ran, move |wf, Outside { ran, .. }, _| order(wf, ran, code), defaults)).await;
+}
+
+fn on_old<T: Future<Output = sim::Result> + Send + 'static>(
+    test: impl Fn(super::builds::Site, Ran) -> T + Copy + Send + Sync + 'static,
+) {
+    on_strict(
+        |wf, Outside { ran, .. }, _| order(wf, ran, Code::Old),
+        defaults,
+        move |site, ran| async move {
+            site.begin("a", 0).await;
+            site.world.run_for(SECOND).await;
+            test(site, ran).await
+        },
+    );
+}
+
+#[test]
+fn a_deploy_that_would_skip_a_refund_pauses_the_run_until_the_rollback() {
+    for (code, reason) in [
+        (Code::AddsFailingStep, "`check` has failed before the recorded `charge` was reached"),
+        (Code::AddsReturn, "it has ended before the recorded `charge` was reached"),
+        (Code::AddsWait, "`approved` has failed before the recorded `charge` was reached"),
+    ] {
+        on_old(move |site, ran| async move {
+            deploy(&site, &ran, code).await;
+            site.cancel("a").await;
+            assert_paused(&site.after(1, "a").await, reason);
+            deploy(&site, &ran, Code::Old).await;
+            assert_eq!(site.after(1, "a").await.status, Status::Cancelled);
+            assert!(
+                ran.all().iter().filter(|step| *step != "decline").eq(["charge", "refund"]),
+                "{:?}",
+                ran.all()
+            );
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_second_deploy_does_not_skip_what_the_rollback_has_charged() {
+    async fn appeal(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
+        if is_new && wf.step::<(), _>("check", async |_| Err(Failure::permanent("suspicious"))).await.is_err()
+        {
+            ran.step(&wf, "ask").await?;
+            return wf.signal::<()>("go").await.and(Err("declined".into()));
+        }
+        ran.step(&wf, "charge").await?;
+        wf.signal("go").await.map(|()| String::new())
+    }
+    on_strict(
+        |wf, Outside { ran, .. }, _| appeal(wf, ran, true),
+        defaults,
+        async |site, ran| {
+            site.begin("a", 0).await;
+            site.world.run_for(SECOND).await;
+            site.switch_to(declared(&ran, |wf, Outside { ran, .. }, _| appeal(wf, ran, false), defaults))
+                .await;
+            site.with(async |store| run(&store, "a").retry().await).await?;
+            site.world.run_for(SECOND).await;
+            site.switch_to(declared(&ran, |wf, Outside { ran, .. }, _| appeal(wf, ran, true), defaults))
+                .await;
+            site.signal("a", "go").await;
+            assert_paused(&site.after(1, "a").await, "`check` has failed before the recorded `charge`");
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn the_rollback_of_an_added_step_does_not_pause_a_run_that_has_tolerated_a_failure() {
+    async fn tolerant(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
+        if is_new {
+            ran.step(&wf, "added").await?;
+        }
+        wf.step::<(), _>("mail", async |_| Err(Failure::permanent("bounced"))).await.ok();
+        wf.signal::<()>("never").await.ok();
+        Ok(String::new())
+    }
+    on_strict(
+        |wf, Outside { ran, .. }, _| tolerant(wf, ran, false),
+        defaults,
+        async |site, ran| {
+            site.begin("a", 0).await;
+            for is_new in [true, false] {
+                site.world.run_for(SECOND).await;
+                site.switch_to(declared(
+                    &ran,
+                    move |wf, Outside { ran, .. }, _| tolerant(wf, ran, is_new),
+                    defaults,
+                ))
+                .await;
+                site.with(async |store| run(&store, "a").retry().await).await?;
+            }
+            assert_eq!((site.after(1, "a").await.status, ran.all().len()), (Status::Waiting, 1));
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn a_lenient_run_reports_the_refund_that_it_skips() {
+    let old = |wf, Outside { ran, .. }, _| order(wf, ran, Code::Old);
+    on_flows(1, old, defaults, async |site, ran| {
+        site.begin("a", 0).await;
+        site.world.run_for(SECOND).await;
+        site.switch_to(declared(
+            &ran,
+            |wf, Outside { ran, .. }, _| order(wf, ran, Code::AddsFailingStep),
+            defaults,
+        ))
+        .await;
+        site.signal("a", "packed").await;
+        let summary = site.after(1, "a").await;
+        assert_warned(&summary, "`check` has failed before the recorded `charge`");
+        assert_eq!(summary.status, Status::Failed);
+        Ok(())
+    });
+}
+
+#[test]
+fn an_added_step_whose_failure_is_tolerated_pauses_nothing() {
+    on_old(async |site, ran| {
+        deploy(&site, &ran, Code::AddsToleratedStep).await;
+        site.cancel("a").await;
+        assert_eq!(site.after(1, "a").await.status, Status::Cancelled);
+        assert_eq!(ran.all(), ["charge", "refund"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_patch_changes_only_the_runs_that_have_not_passed_it() {
+    on_old(async |site, ran| {
+        deploy(&site, &ran, Code::Patched).await;
+        site.begin("new", 0).await;
+        assert_eq!(site.after(1, "new").await.status, Status::Failed);
+        site.signal("a", "packed").await;
+        site.world.run_for(SECOND).await;
+        site.restart().await;
+        site.signal("a", "shipped").await;
+        assert_eq!((site.after(1, "a").await.status, ran.all().len()), (Status::Completed, 1));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_patch_after_a_wait_applies_to_the_runs_in_that_wait() {
+    async fn late(wf: Workflow, is_new: bool) -> Outcome {
+        wf.signal::<()>("go").await?;
+        Ok((is_new && wf.patched("late")).to_string())
+    }
+    on_strict(
+        |wf, _, _| late(wf, false),
+        defaults,
+        async |site, ran| {
+            site.begin("a", 0).await;
+            site.world.run_for(SECOND).await;
+            site.switch_to(declared(&ran, |wf, _, _| late(wf, true), defaults)).await;
+            site.signal("a", "go").await;
+            assert_eq!(site.with(async |store| run(&store, "a").result().await).await?, "true");
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn a_renamed_step_runs_once_and_a_build_that_knows_only_one_name_pauses_the_runs_of_the_other() {
+    on_old(async |site, ran| {
+        deploy(&site, &ran, Code::Renames).await;
+        site.begin("new", 0).await;
+        site.signal("a", "packed").await;
+        site.world.run_for(SECOND).await;
+        for (code, paused, finished) in
+            [(Code::Old, "new", None), (Code::HasDroppedTheOldName, "a", Some("new"))]
+        {
+            deploy(&site, &ran, code).await;
+            site.signal(paused, if paused == "new" { "packed" } else { "shipped" }).await;
+            assert_paused(&site.after(1, paused).await, "this build lacks the `patch pay`");
+            if let Some(key) = finished {
+                site.signal(key, "shipped").await;
+                assert_eq!(site.after(1, key).await.status, Status::Completed);
+            }
+        }
+        deploy(&site, &ran, Code::Renames).await;
+        assert_eq!(site.after(1, "a").await.status, Status::Completed);
+        assert_eq!(ran.all(), ["charge", "pay"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_deploy_may_add_a_key_to_a_transaction_and_pauses_a_run_whose_key_it_changes() {
+    async fn book(
+        wf: Workflow,
+        Outside { counters, flows, .. }: Outside,
+        key: &str,
+        is_wide: bool,
+    ) -> Outcome {
+        let mut calls = vec![counters.key(key).add(1)];
+        if is_wide {
+            calls.push(wf.get(durable::names::Server::<Counter>::named("audits")).key(flows.name()).add(1));
+        }
+        wf.atomically("book", calls).await??;
+        wf.signal::<()>("go").await?;
+        wf.signal("go").await.map(|()| String::new())
+    }
+    on_strict(
+        |wf, outside, _| book(wf, outside, "ada", false),
+        defaults,
+        async |site, ran| {
+            site.begin("a", 0).await;
+            site.world.run_for(SECOND).await;
+            site.switch_to(declared(&ran, |wf, outside, _| book(wf, outside, "ada", true), defaults)).await;
+            site.signal("a", "go").await;
+            assert_eq!(site.after(1, "a").await.status, Status::Waiting);
+            site.switch_to(declared(&ran, |wf, outside, _| book(wf, outside, "bob", false), defaults)).await;
+            site.signal("a", "go").await;
+            assert_paused(
+                &site.after(1, "a").await,
+                "was for add counters/ada, and is for add counters/bob in this build",
+            );
+            Ok(())
+        },
+    );
+}

@@ -1,0 +1,74 @@
+//! What a restored run repeats has the idempotency keys that it had before.
+
+use std::sync::Arc;
+
+use durable::Schedule;
+use sim::SECOND;
+use workflow::Workflow;
+
+use super::builds::{Site, shards};
+use super::flows::*;
+use super::one_seed::in_a_world;
+
+/// A backup without keys, as a store of this version writes it.
+pub(super) fn empty_backup(version: u32) -> Vec<u8> {
+    // One record, which is the end, with the next number 0.
+    let frame = [1, 4, 0];
+    let bytes =
+        [&b"clusterluck durable backup\n"[..], &version.to_le_bytes(), &3_u32.to_le_bytes(), &frame].concat();
+    [&bytes[..], blake3::hash(&bytes).as_bytes()].concat()
+}
+
+async fn plan(wf: Workflow, Outside { ran, flows, .. }: Outside, case: u64) -> Outcome {
+    if case < 10 {
+        wf.sleep("trial", 30 * SECOND).await?;
+    }
+    match case {
+        0 => wf.child("bill", &flows, &10).await,
+        1 => wf.start("bill", &flows.key("bill"), &11).await.map(|()| String::new()),
+        2 => wf.restart(&12).await,
+        3 => wf.child("middle", &flows, &0).await,
+        20 => wf.child("bill", &flows, &13).await,
+        _ => {
+            wf.step("charge", async |step| {
+                Ok(ran.note(&format!("{case} {}", step.idempotency_key())).to_string())
+            })
+            .await
+        }
+    }
+}
+
+#[test]
+fn children_started_runs_restarts_and_schedules_keep_their_idempotency_keys() {
+    in_a_world(|world| async move {
+        let ran = Ran::default();
+        let program = declared(&ran, plan, defaults);
+        let backup = Arc::new(std::sync::Mutex::new(None));
+        let site = Site::restoring(&world, 1, (program, shards(2)), Arc::clone(&backup)).await?;
+        for (case, key) in (0..).zip(["child", "start", "restart", "grandchild"]) {
+            site.begin(key, case).await;
+        }
+        site.with(async |store| run(&store, "tick").start_on(&Schedule::every(60 * SECOND), &20).await)
+            .await?;
+        let (file, _) = site.backup().await;
+        world.run_for(70 * SECOND).await;
+        let mut before = ran.all();
+
+        *backup.lock().unwrap() = Some(Arc::new(file));
+        world.crash("n1");
+        world.lose_disk("n1");
+        world.restart("n1");
+        world.run_for(40 * SECOND).await;
+        let mut after = ran.all().split_off(before.len());
+        before.sort();
+        after.sort();
+        before.dedup();
+        assert_eq!((before.len(), &before), (5, &after));
+        world.run_for(30 * SECOND).await;
+        assert!(
+            !before.contains(ran.all().last().unwrap()),
+            "the schedule's next run has the keys of an earlier one"
+        );
+        Ok(())
+    });
+}
