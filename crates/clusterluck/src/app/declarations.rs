@@ -13,12 +13,13 @@ pub(super) type Label = (&'static str, &'static str);
 
 #[derive(Default)]
 pub(super) struct Declarations {
-    items: Vec<(Label, Declaration)>,
+    items: Vec<Declaration>,
     extensions: Vec<Extension>,
 }
 
 pub(super) struct Declaration {
-    settings: AnySettings,
+    pub(super) label: Label,
+    pub(super) settings: AnySettings,
     check: Box<Check>,
     declare: Box<Declare>,
 }
@@ -31,7 +32,7 @@ struct Extension {
     extend: Box<dyn FnOnce(AnySettings) -> Option<AnySettings> + Send>,
 }
 
-type AnySettings = Box<dyn Any + Send>;
+pub(super) type AnySettings = Box<dyn Any + Send>;
 type Check = dyn Fn(&AnySettings) -> Result<(), SpawnError> + Send;
 type Declare = dyn FnOnce(AnySettings, &Service, &Resources) -> Result<(), SpawnError> + Send;
 
@@ -48,7 +49,7 @@ impl Declarations {
         let declare: Box<Declare> = Box::new(|settings, node, resources| {
             declare(*settings.downcast().expect("extensions keep the type"), node, resources)
         });
-        self.items.push((label, Declaration { settings: Box::new(settings), check, declare }));
+        self.items.push(Declaration { label, settings: Box::new(settings), check, declare });
     }
 
     pub(super) fn extend<T: Any + Send>(
@@ -75,7 +76,8 @@ impl Declarations {
     fn assemble(self) -> Result<Vec<Declaration>, String> {
         let shown = |(sort, name): Label| format!("the {sort} `{name}`");
         let mut items = BTreeMap::new();
-        for (label, item) in self.items {
+        for item in self.items {
+            let label = item.label;
             if items.insert(label, item).is_some() {
                 return Err(format!("{} is declared twice", shown(label)));
             }

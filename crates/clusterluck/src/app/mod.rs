@@ -30,6 +30,8 @@
 //! [`Client`](crate::Client), on a handler's `cx` and in a workflow.
 
 mod declarations;
+#[cfg(feature = "workflow")]
+mod deploy_check;
 mod node;
 pub mod prelude;
 #[cfg(feature = "workflow")]
@@ -46,6 +48,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::declarations::Declarations;
+#[cfg(feature = "workflow")]
+pub use self::deploy_check::CheckError;
 pub use self::node::Node;
 use crate::builder::Builder;
 use crate::start_error::StartError;
@@ -60,6 +64,8 @@ pub struct App {
     resources: Resources,
     settings: Settings,
     founder: Option<String>,
+    #[cfg(feature = "workflow")]
+    flows: Vec<(&'static str, Box<workflows::CheckRuns>)>,
 }
 
 impl App {
@@ -182,7 +188,7 @@ impl App {
 
     /// An `async fn` is compiled in the crate that awaits it. The box keeps the store out of each program's build.
     fn start_boxed(self, builder: Builder) -> BoxFuture<'static, Result<Node, StartError>> {
-        let Self { declarations, resources, settings, founder } = self;
+        let Self { declarations, resources, settings, founder, .. } = self;
         Box::pin(async move {
             let declarations = declarations.check()?;
             settings.check()?;

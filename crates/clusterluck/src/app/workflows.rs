@@ -1,14 +1,25 @@
 //! The declarations of workflows.
 
+use durable::Caller;
+use genserver::Resources;
+use netkernel::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use workflow::names::{Flow, Signal};
-use workflow::{Failure, Kind, Workflow};
+use workflow::{DeployCheck, Failure, Kind, Workflow};
 
 use super::App;
+use super::declarations::AnySettings;
+
+/// Checks the runs of one kind against its settings, which have the function.
+pub(super) type CheckRuns = dyn Fn(AnySettings, &Caller, &Resources) -> BoxFuture<'static, Result<DeployCheck, workflow::Error>>
+    + Send
+    + Sync;
 
 impl App {
     /// Declares a kind of workflows. `function` is usually an `async fn(Workflow, I) -> Result<O, Failure>`.
+    ///
+    /// Its runs are [strict](workflow#strict-and-lenient-runs).
     pub fn workflow<I, O, F>(
         self,
         flow: Flow<I, O>,
@@ -34,6 +45,12 @@ impl App {
             |_| Ok(()),
             move |kind, node, resources| flow.declare(node, kind.resources(resources)),
         );
+        let check_runs: Box<CheckRuns> = Box::new(move |kind, store, resources| {
+            let kind = kind.downcast::<Kind<I, O>>().expect("extensions keep the type").resources(resources);
+            let runs = store.get(flow);
+            Box::pin(async move { runs.check_deploy(kind).await })
+        });
+        self.flows.push((flow.name(), check_runs));
         self
     }
 

@@ -213,3 +213,39 @@ fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 const CHILD: &str = "APP_TEST_CHILD";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_check_before_a_deploy_finds_the_same_runs_in_a_cluster_and_in_its_backup() {
+    let [folder, scratch] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let cookie = Cookie::generate().unwrap();
+    let node = app().start(Cluster::builder("n1").cookie(cookie).data_dir(folder.path())).await.unwrap();
+    let run = node.get(ORDERS).key("17");
+    run.start(&100).timeout(100 * SECOND).await.unwrap();
+    while run.describe().await.unwrap().status != workflow::Status::Waiting {
+        tokio::task::yield_now().await;
+    }
+    let (mut backup, mut file) = (node.store().backup().await.unwrap(), Vec::new());
+    while let Some(chunk) = backup.chunk().await.unwrap() {
+        file.extend(chunk);
+    }
+    let audited = || {
+        let audit = async |wf: Workflow, cents| {
+            let fee = wf.resource::<Fee>().0;
+            wf.step("audit", async |_| if fee > 0 { panic!("the check has executed it") } else { Ok(()) })
+                .await?;
+            order(wf, cents).await
+        };
+        App::new().workflow(ORDERS, audit).resource(Fee(1))
+    };
+    let live = audited().check_deploy(node.store()).await.unwrap();
+    assert_eq!(live.to_string(), "1 of 1 unfinished runs would be affected\norders/17 would execute `audit`");
+    assert_eq!(audited().check_backup(std::io::Cursor::new(file), scratch.path()).await.unwrap(), live);
+    assert!(app().check_deploy(node.store()).await.unwrap().is_clean());
+    assert_eq!(
+        App::new().check_deploy(node.store()).await.unwrap().affected[0].impact,
+        workflow::Impact::Abandoned
+    );
+    let foreign = app().check_backup(&b"no backup"[..], tempfile::tempdir().unwrap().path()).await;
+    assert!(matches!(foreign, Err(clusterluck::app::CheckError::Restore(_))), "{foreign:?}");
+    node.shutdown(100 * SECOND).await;
+}
