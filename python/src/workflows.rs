@@ -81,6 +81,10 @@ impl Runs {
         self.control(py, key, Run::retry, timeout)
     }
 
+    fn accept(&self, py: Python<'_>, key: String, timeout: f64) -> PyResult<Job> {
+        self.control(py, key, Run::accept, timeout)
+    }
+
     fn describe(&self, py: Python<'_>, key: String) -> PyResult<Job> {
         let run = self.run(key)?;
         Ok(Job::new(py, &self.peer, async move { Ok(summary(&run.describe().await?).to_string()) }))
@@ -216,6 +220,8 @@ fn summary(run: &Summary) -> serde_json::Value {
         "restarts": run.restarts,
         "is_cancelling": run.is_cancelling,
         "parent": run.parent,
+        "warning": run.warning.as_ref().map(|warning| &warning.text),
+        "is_acceptable": run.is_acceptable,
     })
 }
 
@@ -227,6 +233,8 @@ fn pending(operation: &Pending) -> serde_json::Value {
         "last_error": operation.last_error,
         "due": operation.due_ms.map(time),
         "child": operation.child,
+        "target": operation.target(),
+        "build": operation.build(),
     })
 }
 
@@ -241,6 +249,8 @@ fn entry(entry: &Entry) -> serde_json::Value {
         "last_error": entry.last_error,
         "result": result,
         "error": error,
+        "target": entry.target(),
+        "build": entry.build(),
     })
 }
 

@@ -107,6 +107,8 @@ def test_a_node_finds_a_paused_run_and_retries_it(ash: str, node_of: NodeOf) -> 
     assert "it broke" in str(paused.reason)
     assert (paused.pending["pack"].failures, paused.pending["pack"].last_error) == (1, "it broke")
     (stuck,) = orders.list("paused")
+    assert not orders[stuck.key].describe().is_acceptable and not orders[stuck.key].accept()
+    assert all(entry.build for entry in orders[stuck.key].journal() if entry.sort == "input")
     assert orders[stuck.key].retry()
     assert [item.event for item in islice(orders["glass"].follow(), 4)] == ["value", "restarted", "value", "ended"]
     reached(orders["glass"], "waiting")
@@ -204,7 +206,7 @@ def test_asyncio_does_the_same_and_a_cancelled_wait_leaves_the_run(ash: str, coo
             assert "async" in [listed.key async for listed in orders.labelled("packed")]
             with pytest.raises(asyncio.TimeoutError):
                 await asyncio.wait_for(run.result(), 0.01)
-            assert [await run.start(Order("tea")), await run.retry()] == [False, True]
+            assert [await run.start(Order("tea")), await run.accept(), await run.retry()] == [False, False, True]
             await run.signal("shipped", "air")
             assert await executed == await run.result() == (Order("tea"), "air")
             assert [entry.name async for entry in run.journal(reverse=True)][:2] == ["shipped", "pack"]

@@ -52,6 +52,10 @@ class Run(Generic[T]):
         """Resumes a paused run, replays a waiting one, and retries failing operations now. Otherwise `False`."""
         return await self._wait(self._runs.retry(self._key, timeout).begin) == "true"
 
+    async def accept(self, *, timeout: float = TIMEOUT) -> bool:
+        """Resumes a run that has diverged, or could not undo its work. Otherwise `False`."""
+        return await self._wait(self._runs.accept(self._key, timeout).begin) == "true"
+
     async def describe(self) -> RunSummary:
         """Its status, and what it waits for."""
         return _runs.summary(await self._wait(self._runs.describe(self._key).begin))

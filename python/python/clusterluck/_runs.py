@@ -35,6 +35,10 @@ class PendingOperation:
     """When a sleep ends, or when the next attempt begins."""
     child: str | None
     """The run that it waits for, as `kind/key` of the durable store."""
+    target: str | None = None
+    """The keys of a call, or the input of a step or child, as text for people."""
+    build: str | None = None
+    """The build that began it."""
 
 
 @dataclass(frozen=True)
@@ -61,6 +65,10 @@ class RunSummary:
     """Whether it was cancelled, and has not ended yet."""
     parent: str | None
     """The run that waits for it, as `kind/key` of the durable store."""
+    warning: str | None = None
+    """The latest problem that has not stopped it, such as a signal that was set aside."""
+    is_acceptable: bool = False
+    """Whether it is paused for a reason that `accept` ends."""
 
 
 @dataclass(frozen=True)
@@ -79,6 +87,10 @@ class JournalEntry:
     """Its value, as JSON data."""
     error: str | None
     """The failure that the function got instead of a value."""
+    target: str | None = None
+    """The keys of a call, or the input of a step or child, as text for people."""
+    build: str | None = None
+    """The build that began it."""
 
 
 @dataclass(frozen=True)

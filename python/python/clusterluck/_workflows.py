@@ -68,6 +68,10 @@ class Run(Generic[T]):
         """Resumes a paused run, replays a waiting one, and retries failing operations now. Otherwise `False`."""
         return run(self._runs.retry(self._key, timeout)) == "true"
 
+    def accept(self, *, timeout: float = TIMEOUT) -> bool:
+        """Resumes a run that has diverged, or could not undo its work. Otherwise `False`."""
+        return run(self._runs.accept(self._key, timeout)) == "true"
+
     def describe(self) -> RunSummary:
         """Its status, and what it waits for. It has a fixed timeout of 5 s."""
         return _runs.summary(run(self._runs.describe(self._key)))

@@ -100,6 +100,8 @@ pub(crate) enum Workflow {
         #[arg(long, conflicts_with = "name")]
         waiting: bool,
     },
+    /// Resume a run that has diverged, or could not undo its work; an effect may be repeated or stay
+    Accept(Run),
     /// Cancel a run, so that it can compensate; or end a schedule
     Cancel(Run),
     /// End a run at once; it does not compensate
@@ -154,6 +156,7 @@ impl Workflow {
             Self::Retry { kind, key: Some(key), .. } => {
                 Run { kind, key }.change(&session, RunChange::Retry, None).await.map(answer)
             }
+            Self::Accept(run) => run.change(&session, RunChange::Accept, None).await.map(answer),
             Self::Cancel(run) => run.change(&session, RunChange::Cancel, None).await.map(answer),
             Self::Terminate(run) => run.change(&session, RunChange::Terminate, None).await.map(answer),
         };
@@ -217,12 +220,17 @@ pub(crate) fn outcome(command: &control::ChangeRun, changed: bool) -> Result<Cha
         changed || command.change != RunChange::Retry,
         "nothing was retried: {run} is not paused or waiting, and has no failing operation"
     );
+    ensure!(
+        changed || command.change != RunChange::Accept,
+        "nothing was accepted: {run} is not paused for a divergence or a saga, or the store is below version 3"
+    );
     let says = match &command.change {
         RunChange::Start(_) if changed => format!("started {run}"),
         RunChange::Start(_) => format!("{run} was already started with this input"),
         RunChange::Signal(name, _) => format!("sent the signal `{name}` to {run}"),
         RunChange::Cancel if changed => format!("cancelled {run}; it may compensate before it ends"),
         RunChange::Cancel => format!("{run} was already cancelled, and has not ended yet"),
+        RunChange::Accept => format!("accepted the journal of {run} as it is; the run goes on"),
         RunChange::Terminate => format!("terminated {run}"),
         _ => format!("retrying {run}"),
     };
@@ -262,7 +270,7 @@ async fn json(typed: String) -> Result<String> {
     checked(&if typed == "-" { input().await? } else { typed })
 }
 
-/// A text is not taken for a string: a mistyped signal would pause the run that reads it.
+/// A text is not taken for a string: the run would set a mistyped signal aside.
 pub(crate) fn checked(typed: &str) -> Result<String> {
     let typed = unmarked(typed);
     check(typed).map_err(|error| {

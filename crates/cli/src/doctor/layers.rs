@@ -9,7 +9,7 @@ use crate::render::text::listed;
 use crate::survey::Survey;
 
 /// The codes that only nodes report. A code of a later release is shown as `other`.
-pub(super) const CODES: [&str; 37] = [
+pub(super) const CODES: [&str; 38] = [
     "cannot-open",
     "opening",
     "unresponsive",
@@ -45,6 +45,7 @@ pub(super) const CODES: [&str; 37] = [
     "slow-transaction",
     "workflow-paused",
     "workflow-retrying",
+    "workflow-warning",
     "workflow-abandoned",
     "workflows-unchecked",
 ];

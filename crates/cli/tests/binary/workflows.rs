@@ -106,6 +106,55 @@ async fn an_operator_finds_draws_and_retries_runs_without_their_types() {
     assert!(metrics.contains("workflow_runs_total{kind=\"orders\",outcome=\"completed\"} 2.0"), "{metrics}");
     assert_eq!(health.findings, []);
     a_step_that_hangs_is_shown(&entry, &store).await;
+    a_divergence_is_shown_and_accepted(&place, &entry, &store).await;
+}
+
+async fn a_divergence_is_shown_and_accepted(place: &Place, node: &Node<'_>, store: &Store) {
+    static IS_FLIPPED: AtomicBool = AtomicBool::new(false);
+    let payroll = async |wf: Workflow, (): ()| {
+        let person = if IS_FLIPPED.load(Ordering::Relaxed) { "bob" } else { "<b>ada" };
+        wf.step("pay", async |_| Ok(())).input(person).await?;
+        wf.signal::<()>("go").await
+    };
+    Workflows::spawn(store, "payrolls", Kind::new(payroll).build_id("v1.2")).unwrap();
+    let has = async |key, field: &str, text: &str| {
+        let shown = data(node, &format!("show payrolls {key}")).await;
+        shown["run"]["status"] != "running"
+            && shown["run"][field].as_str().is_some_and(|shown| shown.contains(text))
+    };
+    for key in ["may", "june"] {
+        data(node, &format!("start payrolls {key}")).await;
+        data(node, &format!("signal payrolls {key} go 7")).await;
+        eventually("the signal is set aside", async || has(key, "warning", "was set aside").await).await;
+    }
+    let is_reported =
+        async || node.run(&["doctor", "--timeout", "60s"]).await.out.contains("workflow-warning");
+    eventually("doctor reports the warning", is_reported).await;
+    assert!(run(node, "accept payrolls may").await.failure().contains("nothing was accepted"));
+
+    IS_FLIPPED.store(true, Ordering::Relaxed);
+    for key in ["may", "june"] {
+        data(node, &format!("signal payrolls {key} go")).await;
+        eventually("the run pauses", async || has(key, "reason", "in a replay").await).await;
+    }
+    let drawn = run(node, "show payrolls may --text").await.out;
+    for part in ["v1.2, lenient rules", r#"→ "<b>ada""#, "✗ set aside go", "`workflow accept`"] {
+        assert!(drawn.contains(part), "no {part} in {drawn}");
+    }
+    data(node, "accept payrolls may").await;
+    assert_eq!(data(node, "result payrolls may").await, json!({"result": null}));
+
+    let page = Page::at(&node.port, place, &["--timeout", "60s"]).await;
+    let Some(mut browser) = Browser::start(place).await else { return };
+    browser.open(&page.url).await;
+    browser.click("Workflows").await;
+    browser.click("paused").await;
+    browser.click("june").await;
+    browser.shows(&["v1.2, lenient rules", r#"→ "<b>ada""#, "was set aside"]).await;
+    browser.run("window.confirm = () => true").await;
+    browser.click("Accept and go on").await;
+    browser.shows(&["completed", "✓ accepted"]).await;
+    browser.close().await;
 }
 
 async fn a_step_that_hangs_is_shown(node: &Node<'_>, store: &Store) {

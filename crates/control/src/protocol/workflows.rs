@@ -70,6 +70,12 @@ pub struct RunInfo {
     pub is_cancelling: bool,
     /// The run that waits for it, as `kind/key`.
     pub parent: Option<String>,
+    /// The latest problem that has not stopped it.
+    pub warning: Option<String>,
+    /// Whether it is paused for a reason that [`RunChange::Accept`] ends.
+    pub is_acceptable: bool,
+    /// Whether it follows the strict rules of replay.
+    pub is_strict: bool,
 }
 
 /// An entry of a run's journal, or a pending operation.
@@ -101,6 +107,12 @@ pub struct OperationInfo {
     pub error: Option<String>,
     /// The child that it waits for, as `kind/key`.
     pub child: Option<String>,
+    /// The keys of a call, or the input of a step or child. A long one is cut.
+    pub target: Option<String>,
+    /// The build that began it.
+    pub build: Option<String>,
+    /// Whether its child was cancelled, and has not ended yet.
+    pub is_cancelling: bool,
 }
 
 /// Reads a run, and the end of its journal.
@@ -132,6 +144,8 @@ pub struct RunJournal {
     pub earlier: u64,
     /// The node's time of day.
     pub now_ms: u64,
+    /// The build that began the journal.
+    pub build: Option<String>,
 }
 
 /// Changes a run. The answer is false if there was nothing to do.
@@ -164,6 +178,8 @@ pub enum RunChange {
     Terminate,
     /// Resumes it if it is paused, and retries its failing operations now.
     Retry,
+    /// Resumes it although its replay has diverged, or a saga could not undo its work.
+    Accept,
 }
 
 /// Waits for a run's result. The answer is `None` if it has not ended by then.
@@ -178,7 +194,7 @@ pub struct AwaitRun {
     pub wait_ms: u64,
 }
 
-/// Looks for the problems of workflows that no single node sees: runs that keep retrying, and runs whose kind no node has.
+/// Looks for the problems of workflows that no single node sees: runs that keep retrying or have a warning, and runs whose kind no node has.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct CheckWorkflows {}

@@ -72,8 +72,13 @@ fn of_workflows(series: &[SeriesInfo]) -> Vec<Metric> {
         counter("workflow_runs", "Runs of workflows that have ended on the node", outcomes),
         counter("workflow_pauses", "Times that a run was paused", events("pause")),
         counter(
+            "workflow_warnings",
+            "Times that a replay has found a problem, and gone on",
+            events("warning"),
+        ),
+        counter(
             "workflow_messages_rejected",
-            "Starts and signals from turns that a run has rejected",
+            "Starts and signals from turns that a run has rejected, or that no run has started for",
             events("message"),
         ),
         errors("workflow_step_errors", "Failed attempts of workflow steps and transactions", &steps),

@@ -45,6 +45,7 @@ impl DurableLayer {
             return if is_schedule { Ok(shown) } else { Err(failure(&kind, &key, Error::NotFound)) };
         };
         shown.run.started_ms.get_or_insert(input.began_ms);
+        shown.build = input.build().map(str::to_owned);
         shown.input = input.result.ok().map(|input| input.to_string());
         let before = before.unwrap_or(u64::MAX).max(first + 1);
         let (mut entries, mut room) = (run.journal().range(first + 1..before).rev(), Room::new(limit));
@@ -79,6 +80,7 @@ impl DurableLayer {
             }
             RunChange::Cancel => limited(run.cancel(), limits).await,
             RunChange::Terminate => limited(run.terminate(), limits).await,
+            RunChange::Accept => limited(run.accept(), limits).await,
             RunChange::Retry => match limited(run.retry(), limits).await {
                 Err(Error::Ended(_)) => Ok(false),
                 retried => retried,
@@ -151,6 +153,9 @@ fn undescribed(kind: &str, key: &str, obstacle: String) -> RunInfo {
 fn run_info(kind: &str, key: &str, summary: Summary) -> RunInfo {
     let mut info = RunInfo::default();
     (info.kind, info.key, info.status) = (kind.to_owned(), key.to_owned(), Some(summary.status.to_string()));
+    info.is_strict = summary.is_strict();
+    info.is_acceptable = summary.is_acceptable;
+    info.warning = summary.warning.map(|warning| warning.text);
     (info.label, info.started_ms, info.ended_ms) =
         (summary.label, Some(summary.started_ms), summary.ended_ms);
     (info.restarts, info.is_cancelling) = (summary.restarts, summary.is_cancelling);
@@ -167,6 +172,9 @@ fn run_info(kind: &str, key: &str, summary: Summary) -> RunInfo {
 
 fn pending_info((name, pending): (String, Pending)) -> OperationInfo {
     let mut info = OperationInfo::default();
+    info.target = pending.target().map(str::to_owned);
+    info.build = pending.build().map(str::to_owned);
+    info.is_cancelling = pending.is_cancelling();
     (info.name, info.nth, info.sort) = (name, pending.nth, pending.sort.to_string());
     (info.began_ms, info.due_ms, info.child) =
         (pending.began_ms, pending.due_ms, pending.child.map(unprefixed));
@@ -176,6 +184,8 @@ fn pending_info((name, pending): (String, Pending)) -> OperationInfo {
 
 fn entry_info(number: u64, entry: Entry) -> OperationInfo {
     let mut info = OperationInfo::default();
+    info.target = entry.target().map(str::to_owned);
+    info.build = entry.build().map(str::to_owned);
     (info.number, info.name, info.nth, info.sort) =
         (Some(number), entry.name, entry.nth, entry.sort.to_string());
     (info.began_ms, info.ended_ms) = (entry.began_ms, Some(entry.ended_ms));

@@ -33,12 +33,14 @@ async function runsView(query) {
 async function runView(query) {
   const shown = await read("workflows/run", { limit: 100, ...query }), { run, input } = shown;
   const when = time => time && `${time.slice(0, 19).replace("T", " ")} UTC`, value = json => json && make("pre", {}, laidOut(json));
-  const facts = Object.entries({ label: run.label, parent: run.parent && relative(run.parent), started: when(run.started),
+  const facts = Object.entries({ warning: run.warning && make("span", { className: "note" }, run.warning), label: run.label, parent: run.parent && relative(run.parent), started: when(run.started),
+    build: shown.build && `${shown.build}${run.obstacle ? "" : run.strict ? ", strict rules" : ", lenient rules"}`,
     restarted: run.restarts && counted(run.restarts, "time"), ended: when(run.ended), input: value(input), result: value(run.result) });
   const isStuck = ["paused", "retrying"].includes(run.status);
   if (query === visit.query) {
     $("acting").hidden = !!run.ended || !!run.obstacle;
     $("retry").hidden = !isStuck;
+    $("accept").hidden = !run.acceptable;
     $("signals").replaceChildren(...run.pending.filter(({ sort }) => sort === "wait").map(({ name }) => make("option", { value: name })));
   }
   return [make("section", { className: { bad: "fault", note: "warning" }[run.obstacle ? "note" : STATUSES[run.status]] ?? "" },
@@ -46,21 +48,24 @@ async function runView(query) {
     make("dl", {}, ...facts.flatMap(([name, fact]) => fact ? [make("dt", {}, name), make("dd", {}, fact)] : []))), timeline(query, shown)];
 }
 
-function timeline(query, { run, entries, earlier, now: at }) {
+function timeline(query, { run, entries, earlier, now: at, build: firstBuild }) {
   const operations = [...entries, ...run.pending].map(one => ({ ...one, from: Date.parse(one.began), to: Date.parse(one.ended ?? at) }));
   const first = Math.min(...operations.map(one => one.from)), length = Math.max(1, ...operations.map(one => one.to - first));
   const isPaused = run.status === "paused", share = ms => `${Math.max(0, ms) / length * 100}%`;
-  const rows = operations.flatMap(({ name, nth, sort, from, to, ended, due, failures, last_error, error, child, value }) => {
+  const sequel = (text, style) => row(make("td", { className: `text sequel ${style}`, colSpan: 7 }, text));
+  let shownBuild = firstBuild;
+  const rows = operations.flatMap(({ name, nth, sort, from, to, ended, due, failures, last_error, error, child, cancelling, value, target, build }) => {
+    const deploy = build && build !== shownBuild ? [sequel(`─ build ${shownBuild = build}`, "faint")] : [];
     const state = error || !ended && failures ? "bad" : !ended ? "note" : "", tries = failures + !!(ended || !due && !isPaused);
     const bar = make("i", { className: `${state} ${ended ? "" : "open"} ${sort === "signal" ? "point" : ""}`,
       style: `left: ${share(from - first)}; width: ${share(to - from)}` });
-    const notes = [error ?? (last_error && `last error: ${last_error}`),
+    const notes = [target && `→ ${target}`, cancelling && "the child is cancelled", error ?? (last_error && `last error: ${last_error}`),
       due && !isPaused && `${sort === "sleep" ? "ends" : "next attempt"} in ${span(Math.max(0, Date.parse(due) - Date.parse(at)))}`].filter(Boolean);
-    return [row(make("td", { className: `name ${state}`, title: name }, `${error ? "✗" : ended ? "✓" : failures ? "!" : "…"} `, make("b", {}, name), nth ? ` #${nth + 1}` : ""),
+    return [...deploy, row(make("td", { className: `name ${state}`, title: name }, `${error ? "✗" : ended ? "✓" : failures ? "!" : "…"} `, make("b", {}, name), nth ? ` #${nth + 1}` : ""),
       cell(sort, "faint"), cell(lasted(from - Date.parse(run.started)), "n"), cell(sort === "signal" ? "" : lasted(to - from), "n"),
       cell(/step|transaction/.test(sort) ? whole(tries) : "", failures ? "n note" : "n"), cell(make("div", {}, bar), "track"),
       child ? cell(relative(child), "value") : value && value !== "null" ? valueCell(value) : cell("")),
-    ...notes.length ? [row(make("td", { className: `text sequel ${state === "bad" ? "bad" : "faint"}`, colSpan: 7 }, `↳ ${notes.join(" · ")}`))] : []];
+    ...notes.length ? [sequel(`↳ ${notes.join(" · ")}`, state === "bad" ? "bad" : "faint")] : []];
   });
   return card("Timeline", make("nav", { className: "pager", hidden: !earlier && !query.before },
     earlier ? link("workflows/run", { ...query, before: entries[0].number }, `${whole(earlier)} earlier`) : faint("none earlier"),
@@ -92,6 +97,7 @@ $("opening").onsubmit = submitted => {
   go("workflows/run", { kind: $("flow").value, key: $("run").value });
 };
 $("retry").onclick = () => act("retry");
+$("accept").onclick = () => confirm("Go on as it is? An effect may be repeated, or stay uncompensated.") && act("accept");
 $("cancel").onclick = () => confirm("Cancel this run? That cannot be undone.") && act("cancel");
 // A signal takes effect once, however often it is submitted before the form changes.
 let signalKey;

@@ -41,6 +41,7 @@ impl Request {
                 Self::Show(control::ShowRun { kind, key, before, limit: limit(target)? })
             }
             (&Method::POST, ["retry"]) => Self::Change(run()?, RunChange::Retry, None),
+            (&Method::POST, ["accept"]) => Self::Change(run()?, RunChange::Accept, None),
             (&Method::POST, ["cancel"]) => Self::Change(run()?, RunChange::Cancel, None),
             (&Method::POST, ["signal"]) => {
                 let value = str::from_utf8(body).map_err(|_| invalid("the value is not UTF-8".to_owned()))?;

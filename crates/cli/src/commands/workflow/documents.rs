@@ -29,6 +29,8 @@ document! {
         /// Absent for a schedule.
         #[serde(skip_serializing_if = "Option::is_none")]
         input: Option<Json> = shown.input.clone().map(embed),
+        /// The build that began its journal.
+        build: Option<String>,
         /// The last entries of its journal, oldest first.
         entries: Vec<Operation> = each(&shown.entries, |entry| Operation::new(entry, embed)),
         /// The number of entries before those. --before with the first one's number shows them.
@@ -60,6 +62,12 @@ document! {
         cancelling: bool = run.is_cancelling,
         /// The run that waits for it, as kind/key.
         parent: Option<String>,
+        /// The latest problem that has not stopped it.
+        warning: Option<String>,
+        /// It is paused for a reason that `workflow accept` ends.
+        acceptable: bool = run.is_acceptable,
+        /// It follows the strict rules of replay.
+        strict: bool = run.is_strict,
     }
 
     struct Operation(operation: &OperationInfo, embed: Embed) {
@@ -85,9 +93,15 @@ document! {
         error: Option<String>,
         /// The child that it waits for, as kind/key.
         child: Option<String>,
+        /// That child was cancelled. No other operation begins until it has ended.
+        cancelling: bool = operation.is_cancelling,
+        /// The keys of a call, or the input of a step or child, as text for people. A long one is cut.
+        target: Option<String>,
+        /// The build that began it.
+        build: Option<String>,
     }
 
-    /// workflow start, signal, cancel, terminate, and retry with a key
+    /// workflow start, signal, accept, cancel, terminate, and retry with a key
     struct Changed {
         /// false: the run was already started with this input, or already cancelled.
         changed: bool,

@@ -32,7 +32,12 @@ pub(super) fn text(shown: &RunJournal, shows_values: bool, columns: usize) -> St
             format_args!("{FAINT}⋮ {} earlier: --before {number}{FAINT:#}", count(shown.earlier)),
         );
     }
+    let mut build = shown.build.as_ref();
     for (row, operation) in rows.zip(operations) {
+        if let Some(next) = operation.build.as_ref().filter(|next| build != Some(next)) {
+            line(&mut text, format_args!("{FAINT}─ build {}{FAINT:#}", printable(next)));
+            build = Some(next);
+        }
         let (_, style) = mark(operation);
         line(&mut text, format_args!("{}{style}{}{style:#}", padded(row), axis.bar(operation, room)));
         for (note, style) in notes(shown, operation, shows_values) {
@@ -44,19 +49,26 @@ pub(super) fn text(shown: &RunJournal, shows_values: bool, columns: usize) -> St
     text
 }
 
-fn facts(RunJournal { run, input, now_ms, .. }: &RunJournal, columns: usize) -> String {
+fn facts(RunJournal { run, input, now_ms, build, .. }: &RunJournal, columns: usize) -> String {
     let (name, style) = (printable(&format!("{}/{}", run.kind, run.key)), style(run));
     let cancelling = if run.is_cancelling { ", being cancelled" } else { "" };
     let mut text =
         format!("{STRONG}{name}{STRONG:#}  {style}{}{style:#}{cancelling}\n", printable(status(run)));
     let at = |ms| format!("{} UTC, {} ago", rfc_3339(ms)[..19].replace('T', " "), between(ms, *now_ms));
     let restarts = (run.restarts > 0).then(|| counted(run.restarts, "time"));
+    let rules = if run.is_strict { "strict" } else { "lenient" };
+    let build = build
+        .as_ref()
+        .map(|build| if run.obstacle.is_some() { build.clone() } else { format!("{build}, {rules} rules") });
     for (heading, fact, lines) in [
         ("note", run.obstacle.clone(), REASON_LINES_MAX),
         ("reason", run.reason.clone(), REASON_LINES_MAX),
+        ("note", run.is_acceptable.then(|| "`workflow accept` resumes it as it is".to_owned()), 2),
+        ("warning", run.warning.clone(), REASON_LINES_MAX),
         ("label", run.label.clone(), 2),
         ("parent", run.parent.clone(), REASON_LINES_MAX),
         ("started", run.started_ms.map(at), 1),
+        ("build", build, 1),
         ("restarted", restarts, 1),
         ("ended", run.ended_ms.map(at), 1),
         ("input", input.clone(), NOTE_LINES_MAX),
@@ -107,19 +119,21 @@ fn mark(operation: &OperationInfo) -> (char, Style) {
 
 /// The lines below an operation.
 fn notes(shown: &RunJournal, operation: &OperationInfo, shows_values: bool) -> Vec<(String, Style)> {
-    let OperationInfo { error, last_error, due_ms, child, value, ended_ms, .. } = operation;
+    let OperationInfo { error, last_error, due_ms, child, value, ended_ms, target, .. } = operation;
+    let cancelled = if operation.is_cancelling { ", which is cancelled" } else { "" };
     let due = |due_ms| {
         let event = if operation.sort == "sleep" { "ends" } else { "next attempt" };
         format!("{event} in {}", between(shown.now_ms, due_ms))
     };
     let notes = [
+        (target.as_ref().map(|target| format!("→ {target}")), FAINT),
         (error.clone(), BAD),
         (
             last_error.as_ref().filter(|_| error.is_none()).map(|error| format!("last error: {error}")),
             if ended_ms.is_some() { FAINT } else { BAD },
         ),
         (due_ms.filter(|_| status(&shown.run) != "paused").map(due), FAINT),
-        (child.as_ref().map(|child| format!("waits for {child}")), FAINT),
+        (child.as_ref().map(|child| format!("waits for {child}{cancelled}")), FAINT),
         (value.as_ref().filter(|_| shows_values).map(|value| format!("= {value}")), FAINT),
     ];
     notes.into_iter().filter_map(|(note, style)| Some((note?, style))).collect()
@@ -227,6 +241,10 @@ mod tests {
         (shown.entries[1].failures, shown.entries[1].last_error) = (2, Some("status 503".into()));
         let mut ship = operation("ship", "step", 50_000, None);
         (ship.failures, ship.last_error, ship.due_ms) = (5, Some("no courier".into()), Some(130_000));
+        shown.build = Some("v1".into());
+        shown.entries[1].build = Some("v1".into());
+        shown.entries[1].target = Some("debit wallets/ada".into());
+        ship.build = Some("v2".into());
         shown.run.pending = vec![ship];
         shown
     }
@@ -240,13 +258,16 @@ mod tests {
         let drawn = "\
 orders/17  retrying
 started   1970-01-01 00:00:00 UTC, 1m 40s ago
+build     v1, lenient rules
 input     450
 
   operation          start   took  tries  ├───── 1m 40s ─────┤
 ✓ reserve    step      0ms   12ms      1  ▏
 ✓ pay        step     12ms  24.9s      3  █████
+    → debit wallets/ada
     last error: status 503
 ✓ packed     signal  50.0s                          ◆
+─ build v2
 ! ship       step    50.0s  50.0s      5            ░░░░░░░░░░
     last error: no courier
     next attempt in 30s
@@ -264,7 +285,7 @@ input     450
             shown.now_ms = now_ms;
             assert!(!text(&shown, true, 80).contains("\x1b[2J"));
             let drawn = plain(&shown, 80);
-            assert!(drawn.lines().count() < 30 && drawn.lines().all(|line| line.width() <= 80), "{drawn}");
+            assert!(drawn.lines().count() < 34 && drawn.lines().all(|line| line.width() <= 80), "{drawn}");
         }
         shown.now_ms = u64::MAX;
         plain(&shown, 0);

@@ -1,7 +1,7 @@
 //! The tutorial's programs, and its commands as the page shows them. The tests of the guide and of the shop run their simulations.
 
 use clusterluck::workflow::{Failure, Workflow};
-use shop::ledger::{Cart, Status};
+use shop::ledger::Cart;
 use shop::outside::Outside;
 
 use crate::guide::read;
@@ -104,7 +104,7 @@ $ status "$shop/waiting?after=nonsense"
 400
 "#;
 
-async fn notifying_order(wf: Workflow, cart: Cart) -> Result<Status, Failure> {
+async fn notifying_order(wf: Workflow, cart: Cart) -> Result<(), Failure> {
     let _ = wf.resource::<Outside>().step(&wf, "notify", [wf.key()]).uncancellable().await;
     shop::order::order(wf, cart).await
 }

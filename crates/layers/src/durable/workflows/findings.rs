@@ -7,10 +7,10 @@ use std::time::Duration;
 use control::metrics::{Kind, Metric, Sample, metric, number};
 use control::{CheckWorkflows, Failure, Finding, NodeStatus, OperationInfo, RunInfo, Severity};
 use durable::{Error, KindInfo, Problem};
-use workflow::{KIND_PREFIX, PAUSED_REMINDER, Status};
+use workflow::{KIND_PREFIX, PAUSED_REMINDER, Status, WARNING_INDEX, Warning};
 
 use super::list::{Rows, Section, is_finished, rows};
-use super::now_ms;
+use super::{now_ms, since_1970_ms};
 use crate::durable::DurableLayer;
 
 /// The paused runs that the store reports: by kind, their keys and reasons.
@@ -92,8 +92,28 @@ impl DurableLayer {
                 if kind.is_spawned { self.retrying(kind).await } else { self.abandoned(kind).await };
             // The store reports a failing index or a missing leader itself, and the other kinds can still be checked.
             findings.extend(checked.unwrap_or_default());
+            // A query would wait for the index.
+            if kind.is_spawned
+                && kind.indexes.iter().any(|index| index.name == WARNING_INDEX && index.is_complete)
+            {
+                findings.extend(self.warned(&kind.name).await);
+            }
         }
         Ok(findings)
+    }
+
+    async fn warned(&self, kind: &str) -> Option<Finding> {
+        let latest = self.runs(kind).warnings().rev().take(CHECKED_MAX).await.ok()?;
+        let is_recent =
+            |time| Duration::from_millis(now_ms().saturating_sub(since_1970_ms(time))) < Warning::LIFE;
+        let mut recent = latest.into_iter().filter(|((time, _), _)| is_recent(*time));
+        let ((_, text), key) = recent.next()?;
+        let problem = format!("has a warning for its run {key:?}{}: {text:?}", others(recent.count()));
+        let advice = format!(
+            "if that run has started, see {}; a warning is reported for a day",
+            command("show", &[kind, &key])
+        );
+        Some(Finding::new("workflow-warning", Severity::Warning, &subject(kind), problem, &advice))
     }
 
     async fn retrying(&self, kind: &KindInfo) -> Result<Option<Finding>, Failure> {
@@ -101,10 +121,7 @@ impl DurableLayer {
         let runs = self.described(Section { status: Some(Status::Retrying), kind }, oldest).await;
         let mut stuck = runs.iter().filter_map(|run| Some((run, retried_for_long(run, now_ms())?)));
         let Some((RunInfo { kind, key, .. }, operation)) = stuck.next() else { return Ok(None) };
-        let others = match stuck.count() {
-            0 => String::new(),
-            more => format!(" and at least {more} more"),
-        };
+        let others = others(stuck.count());
         let OperationInfo { name, failures, last_error, .. } = operation;
         let problem = format!(
             "keeps retrying its run {key:?}{others}: {name:?} has failed {failures} times, last with {:?}",
@@ -146,6 +163,10 @@ fn retried_for_long(run: &RunInfo, now_ms: u64) -> Option<&OperationInfo> {
     })
 }
 
+fn others(count: usize) -> String {
+    if count == 0 { String::new() } else { format!(" and at least {count} more") }
+}
+
 fn subject(kind: &str) -> String {
     format!("the workflow `{kind}`")
 }
@@ -164,7 +185,7 @@ fn command(action: &str, arguments: &[&str]) -> String {
     )
 }
 
-/// The oldest retrying runs of a kind that are checked. The dashboard asks every few seconds.
+/// The oldest retrying runs and the latest warnings of a kind that are checked. The dashboard asks every few seconds.
 const CHECKED_MAX: usize = 16;
 const MANY_FAILURES: u32 = 10;
 const LONG: Duration = Duration::from_secs(600);
