@@ -43,7 +43,8 @@ async fn place(State(node): State<Node>, Path(id): Path<String>, Json(cart): Jso
 /// The warehouse learns from the answer whether the order was refunded first.
 async fn ship(State(node): State<Node>, Path(id): Path<String>) -> Reply<Order> {
     match node.get(ORDERS).key(&id).send(SHIPPED, &()).await {
-        Ok(()) | Err(workflow::Error::Ended(workflow::Status::Completed)) => {}
+        Ok(()) => {}
+        Err(workflow::Error::Ended(status)) if status != workflow::Status::Terminated => {}
         Err(error) => return Err(error.into()),
     }
     wait_for(&node, &id, |status| !matches!(status, Status::Paying | Status::Waiting)).await

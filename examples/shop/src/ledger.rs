@@ -68,7 +68,7 @@ pub struct Cart {
     pub lines: BTreeMap<String, u64>,
 }
 
-#[derive(Serialize, Deserialize, Wire)]
+#[derive(Clone, Serialize, Deserialize, Wire)]
 pub struct Order {
     pub status: Status,
     pub cents: u64,

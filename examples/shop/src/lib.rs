@@ -11,7 +11,7 @@ pub mod shop;
 use clusterluck::workflow::{Failure, Workflow};
 use tokio::net::TcpListener;
 
-use crate::ledger::{Cart, Status};
+use crate::ledger::Cart;
 use crate::outside::Outside;
 use crate::provider::Provider;
 
@@ -21,7 +21,7 @@ pub type Error = Box<dyn std::error::Error + Send + Sync>;
 #[tokio::main]
 pub async fn run<F>(arguments: &[String], order: fn(Workflow, Cart) -> F) -> Result<(), Error>
 where
-    F: Future<Output = Result<Status, Failure>> + Send + 'static,
+    F: Future<Output = Result<(), Failure>> + Send + 'static,
 {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     match arguments {

@@ -6,44 +6,76 @@ use crate::ledger::{Cart, CustomerMethods, Order, ProductMethods, Status};
 use crate::outside::Outside;
 use crate::shop::{CUSTOMERS, PRODUCTS, SHIPPED};
 
-pub async fn order(wf: Workflow, cart: Cart) -> Result<Status, Failure> {
-    let id = wf.key();
-    let outside = wf.resource::<Outside>();
-    let customer = wf.get(CUSTOMERS).key(&cart.customer);
-    let lines = || cart.lines.iter().map(|(name, &count)| (wf.get(PRODUCTS).key(name), count));
-    let shows = Vec::from_iter(lines().map(|(item, _)| item.show()));
-    let prices = wf.atomically("prices", shows).uncancellable().await??;
-    let cents = prices.iter().zip(cart.lines.values()).map(|(price, count)| price.cents * count).sum();
-    let book = |status| customer.book(id.to_owned(), Order { status, cents, cart: cart.clone() });
+/// Completes when the order is shipped. An order that is declined or refunded fails, with the reason.
+pub async fn order(wf: Workflow, cart: Cart) -> Result<(), Failure> {
+    // Every order gets a status, even if it is cancelled at once.
+    let order = wf.uncancellable(check_out(&wf, cart)).await?;
 
-    let takes = Vec::from_iter(lines().zip(prices).map(|((item, n), price)| item.take(n, price.cents)));
-    if let Err(refused) = wf.atomically("checkout", (takes, book(Status::Paying))).uncancellable().await? {
-        let status = refused.reply.0.and_then(Result::err).unwrap_or(Status::NoFunds);
-        return wf.call("decline", book(status)).uncancellable().await.map(|_| status);
+    let saga = wf.saga();
+    saga.undo(refund(&wf, &order));
+    saga.run(fulfil(&wf, &order)).await?;
+
+    // The parcel has left, so it is too late to cancel.
+    wf.uncancellable(close(&wf, &order, Status::Shipped)).await
+}
+
+/// Takes all items and debits the wallet, or does neither.
+async fn check_out(wf: &Workflow, cart: Cart) -> Result<Order, Failure> {
+    let products = wf.get(PRODUCTS);
+    let shows = Vec::from_iter(cart.lines.keys().map(|name| products.key(name).show()));
+    let prices = wf.atomically("prices", shows).await??;
+
+    let mut takes = Vec::new();
+    let mut cents = 0;
+    for ((name, &count), price) in cart.lines.iter().zip(prices) {
+        takes.push(products.key(name).take(count, price.cents));
+        cents += count * price.cents;
     }
-    let fulfil = async {
-        clusterluck::host::select! {
-            charged = outside.step(&wf, "charge", (id, &cart.customer, cents)) => charged?,
-            expired = wf.sleep("payment deadline", HOUR) => return expired.map(|()| Status::Refunding),
-        }
-        wf.call("paid", book(Status::Waiting)).await.map(|_| wf.set_label("waiting"))?;
-        clusterluck::host::select! {
-            shipped = wf.receive(SHIPPED) => shipped.map(|()| Status::Shipped),
-            expired = wf.sleep("warehouse deadline", 24 * HOUR) => expired.map(|()| Status::Refunding),
-        }
+    let order = Order { status: Status::Paying, cents, cart };
+    let debit = wf.get(CUSTOMERS).key(&order.cart.customer).book(wf.key().to_owned(), order.clone());
+    let Err(refused) = wf.atomically("checkout", (takes, debit)).await? else { return Ok(order) };
+
+    let status = match refused.reply {
+        (Some(Err(status)), _) => status, // of a product
+        _ => Status::NoFunds,
     };
-    // A declined card and a cancellation end in a refund too.
-    let mut status = fulfil.await.unwrap_or(Status::Refunding);
+    book(wf, "decline", &order, status).await?;
+    Err(format!("the order was declined: {status:?}").into())
+}
+
+async fn fulfil(wf: &Workflow, order: &Order) -> Result<(), Failure> {
+    let charge = wf.resource::<Outside>().step(wf, "charge", (wf.key(), &order.cart.customer, order.cents));
+    wf.timeout("payment deadline", HOUR, charge).await?;
+    book(wf, "paid", order, Status::Waiting).await?;
+
+    wf.set_label("waiting");
+    let shipped = wf.timeout("warehouse deadline", 24 * HOUR, wf.receive(SHIPPED)).await;
     wf.set_label("");
-    let returns = lines().filter(|_| status == Status::Refunding).map(|(item, n)| item.restock(n, None));
-    let _ = wf.atomically("close", (Vec::from_iter(returns), book(status))).uncancellable().await??;
-    if status == Status::Refunding {
-        outside.step(&wf, "refund", (id, cents)).uncancellable().await?;
-        status = Status::Refunded;
-        let _ = wf.call("refunded", book(status)).uncancellable().await?;
-    }
-    outside.step(&wf, "email", (id, &cart.customer, status)).uncancellable().await?;
-    Ok(status)
+    shipped
+}
+
+/// It follows a declined card, a missed deadline and a cancellation.
+async fn refund(wf: &Workflow, order: &Order) -> Result<(), Failure> {
+    let products = wf.get(PRODUCTS);
+    let returns =
+        Vec::from_iter(order.cart.lines.iter().map(|(name, &count)| products.key(name).restock(count, None)));
+    let refunding = Order { status: Status::Refunding, ..order.clone() };
+    let credit = wf.get(CUSTOMERS).key(&order.cart.customer).book(wf.key().to_owned(), refunding);
+    let _committed = wf.atomically("return", (returns, credit)).await??;
+
+    wf.resource::<Outside>().step(wf, "refund", (wf.key(), order.cents)).await?;
+    close(wf, order, Status::Refunded).await
+}
+
+async fn close(wf: &Workflow, order: &Order, status: Status) -> Result<(), Failure> {
+    book(wf, "close", order, status).await?;
+    wf.resource::<Outside>().step(wf, "email", (wf.key(), &order.cart.customer, status)).await
+}
+
+async fn book(wf: &Workflow, name: &str, order: &Order, status: Status) -> Result<(), Failure> {
+    let customer = wf.get(CUSTOMERS).key(&order.cart.customer);
+    let booked = wf.call(name, customer.book(wf.key().to_owned(), Order { status, ..order.clone() })).await?;
+    booked.map_err(|refusal| format!("the customer has refused `{name}`: {refusal:?}").into())
 }
 
 const HOUR: Duration = Duration::from_secs(3_600);

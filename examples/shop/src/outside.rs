@@ -48,10 +48,12 @@ impl Outside {
         body: impl Serialize,
     ) -> Operation<'a, ()> {
         let body = json!(body);
-        wf.step(path, move |step| {
+        let input = body.clone();
+        let step = wf.step(path, move |step| {
             tracing::info!(order = wf.key(), path, attempt = step.attempt(), "calling the provider");
             self.post(Post { path, idempotency_key: step.idempotency_key().to_owned(), body: body.clone() })
-        })
+        });
+        step.input(&input) // `workflow show` displays it
     }
 
     async fn post(&self, post: Post) -> Result<(), Failure> {

@@ -85,14 +85,14 @@ async fn race(node: Arc<Node>, delay_ms: u32) -> sim::Result<Order> {
 }
 
 /// The second build. Its new step comes before those that the orders in flight have recorded.
-async fn notifying_order(wf: Workflow, cart: Cart) -> Result<Status, Failure> {
+async fn notifying_order(wf: Workflow, cart: Cart) -> Result<(), Failure> {
     let _ = wf.resource::<Outside>().step(&wf, "notify", [wf.key()]).uncancellable().await;
     order(wf, cart).await
 }
 
 async fn start<F>(node: Builder, provider: Provider, order: fn(Workflow, Cart) -> F) -> sim::Result<Node>
 where
-    F: Future<Output = Result<Status, Failure>> + Send + 'static,
+    F: Future<Output = Result<(), Failure>> + Send + 'static,
 {
     let outside = Outside(Arc::new(move |Post { path, idempotency_key, body }| {
         let status = provider.handle(path, &idempotency_key, body);
@@ -134,7 +134,7 @@ async fn cancel(node: &Node) -> sim::Result {
     let waiting = node.get(ORDERS).labelled("waiting").take(1).await?;
     let run = node.get(ORDERS).key(&waiting.first().ok_or("no order waits")?.1);
     assert!(run.cancel().await?);
-    assert_eq!(run.result().await?, Status::Refunded);
+    assert!(matches!(run.result().await, Err(workflow::Error::Failed(failure)) if failure.is_cancelled()));
     Ok(())
 }
 
@@ -143,6 +143,7 @@ async fn audit(node: Arc<Node>, provider: Provider, world: World, is_over: bool)
     let mut left: BTreeMap<String, u64> =
         STOCK.iter().chain(&WALLETS).map(|(name, amount)| ((*name).to_owned(), *amount)).collect();
     let (mut waiting, mut accepted) = (Vec::new(), Vec::new());
+    let failed = node.get(ORDERS).list(workflow::Status::Failed).take(99).await?;
     for id in ids().map(|id| id.to_string()) {
         let read = node.get(BOOKED).get(&id).await?;
         let Order { status, cents, cart } = read.into_value().ok_or("an order is missing")?;
@@ -158,6 +159,11 @@ async fn audit(node: Arc<Node>, provider: Provider, world: World, is_over: bool)
         for claim in [Status::SoldOut, Status::NoFunds, Status::Waiting, Status::Shipped, Status::Refunded] {
             world.sometimes(status == claim, &format!("an order is {claim:?}"));
         }
+        let is_declined = id == "13" || matches!(status, Status::SoldOut | Status::NoFunds);
+        assert!(
+            !is_declined || failed.iter().any(|(_, key)| *key == id),
+            "order {id} is not listed as failed"
+        );
         waiting.extend((status == Status::Waiting).then(|| id.clone()));
         accepted.extend((changes[0] == Status::Paying).then_some(id));
         if matches!(status, Status::Paying | Status::Waiting | Status::Shipped) {
