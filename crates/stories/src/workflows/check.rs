@@ -70,6 +70,7 @@ pub struct Report {
     /// How long each was to last, and has lasted in true time.
     pub sleeps: Vec<(Duration, Duration)>,
     pub is_cancelled: bool,
+    pub is_strict: bool,
 }
 
 /// The result of one operation.
@@ -79,7 +80,7 @@ pub enum Fact {
     /// Also a refusal.
     Failed,
     Cancelled,
-    /// It has lost a `select!`, and may have taken effect.
+    /// It has lost a `select!`, and may have taken effect if it is a step.
     Dropped,
 }
 
@@ -206,7 +207,7 @@ impl<'a> Run<'a> {
             let rule = match (count, fact) {
                 (2.., _) => "call doubled",
                 (0, Some(Fact::Value(_))) => "call lost",
-                (1, None | Some(Fact::Failed | Fact::Cancelled)) => "call without its result",
+                (1, None | Some(Fact::Failed | Fact::Cancelled | Fact::Dropped)) => "call without its result",
                 _ => continue,
             };
             let message = format!("`{name}` took effect {count} times, and the function got {fact:?}");
@@ -221,6 +222,16 @@ impl<'a> Run<'a> {
         require(failed.is_none_or(is_cancelled), "child fails", self.result, || {
             format!("it was not cancelled: {failed:?}")
         })?;
+        // A child cannot end before the first attempt of its last step.
+        let mut receipts = BTreeSet::new();
+        for (index, Attempt { name, .. }) in
+            self.attempts.iter().filter(|(_, attempt)| attempt.name.ends_with("receipt"))
+        {
+            let is_late = self.report.is_strict && receipts.insert(name) && *index > self.result;
+            require(!is_late, "child outlives its parent", *index, || {
+                "a caller had the parent's result before".into()
+            })?;
+        }
         let mut packs = self.attempts.iter().filter(|(_, attempt)| attempt.name.ends_with("pack"));
         packs.try_for_each(|(index, Attempt { name, .. })| {
             let holds = failed.is_some_and(|(pack, _)| pack == name) || self.report.facts.contains_key(name);

@@ -12,7 +12,7 @@ use clusterluck::workflow::{Error, KIND_PREFIX, Run, Sort, Status, Workflows};
 
 use super::account::{ACCOUNT_COUNT, ACCOUNTS, Effect, Post, account};
 use super::check::{Ask, Piece, Report, Runs, Seen};
-use super::order::{ORDERS, Order, PARCELS, TICK, Tick, orders};
+use super::order::{ADDED, ORDERS, Order, PARCELS, TICK, Tick, orders};
 
 /// What the machines of one simulated run share.
 #[derive(Clone)]
@@ -128,7 +128,7 @@ impl Load {
         let deadline = tokio::time::Instant::now() + PATIENCE;
         for key in &keys {
             let run = orders(&caller).key(key);
-            let seen = match tokio::time::timeout_at(deadline, run.result()).await {
+            let seen = match tokio::time::timeout_at(deadline, Self::result_after_the_rollback(&run)).await {
                 Ok(result) => ending(result),
                 Err(_) => Seen::NoResult(format!("{:?}", run.describe().await)),
             };
@@ -153,6 +153,21 @@ impl Load {
             self.history.begin(key, Ask::Audit).done(stored);
         }
         Ok(())
+    }
+
+    /// The rollback has removed the added step. If that was the last one recorded, a later failure pauses the run, as the guide says.
+    /// An operator accepts that, and no other pause.
+    async fn result_after_the_rollback(run: &Run<Order, Report>) -> Result<Report, Error> {
+        loop {
+            if let Ok(result) = tokio::time::timeout(5 * SECOND, run.result()).await {
+                return result;
+            }
+            let reason = run.describe().await?.reason.unwrap_or_default();
+            if reason.contains(&format!("has failed before the recorded `{ADDED}`")) {
+                host::reached("an operator accepts that a step is rolled back");
+                run.accept().await?;
+            }
+        }
     }
 
     /// Returns the reply, if the request was accepted.

@@ -24,11 +24,14 @@ pub const STORY: Story = Story {
     run: |world, plan| Box::pin(run(world, plan)),
 };
 
-/// Two of four seeds deploy a new build before the storm, start either build during it, and roll back after it.
+/// Two of four seeds deploy a new build before the storm, start either build during it, and roll back after it. Two of three have
+/// strict runs.
 async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
     let load = Load::new(&world);
     let deploys = world.seed() % 4 >= 2;
-    let stage = Stage::start(&world, |builder| member(builder, Build::Old)).await?;
+    let is_strict = !world.seed().is_multiple_of(3);
+    let member = move |builder, build| member(builder, build, is_strict);
+    let stage = Stage::start(&world, move |builder| member(builder, Build::Old)).await?;
     stage.everywhere(&load, Load::drive);
     if deploys {
         let (world, start) = (world.clone(), load.clone());
@@ -41,17 +44,23 @@ async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
     load.begin_storm();
     world.nemesis(plan.faults_for_measuring(&world), plan.storm).await;
     if deploys {
-        stage.nodes.deploy(|builder| member(builder, Build::Old)).await?;
+        stage.nodes.deploy(move |builder| member(builder, Build::Old)).await?;
     }
     load.end();
     world.settle(plan.recovery).await?;
     stage.audit(|caller| load.audit(caller)).await
 }
 
-async fn member(builder: Builder, build: Build) -> sim::Result<Store> {
-    let store = open(app(2).settings(|store| store.journal_bytes(64 << 10)), builder).await?;
+async fn member(builder: Builder, build: Build, is_strict: bool) -> sim::Result<Store> {
+    let mut app = app(2).settings(|store| store.journal_bytes(64 << 10));
+    if is_strict {
+        app = order::declare(app, build);
+    }
+    let store = open(app, builder).await?;
     let accounts = Kind::<Account>::default().turn_timeout(TURN_TIMEOUT);
     store.spawn(ACCOUNTS, accounts.resource(order::orders(&store)))?;
-    order::spawn(&store, build)?;
+    if !is_strict {
+        order::spawn(&store, build)?;
+    }
     Ok(store)
 }

@@ -2,20 +2,23 @@
 
 use std::time::Duration;
 
+use clusterluck::app::App;
+use clusterluck::durable::names::Server;
 use clusterluck::durable::{Caller, DurableCall, SpawnError, Store};
 use clusterluck::host;
 use clusterluck::sim::history::History;
 use clusterluck::sim::{Random, SECOND, World};
+use clusterluck::workflow::names::Flow;
 use clusterluck::workflow::{Failure, Kind, Retry, Step, Workflow, Workflows};
 use serde::{Deserialize, Serialize};
 
-use super::account::{Effect, Post, account};
+use super::account::{ACCOUNT_COUNT, ACCOUNTS, Account, Effect, Post};
 use super::check::{Ask, Attempt, Fact, PIECES, Report, Runs, STREAM, Seen};
 use crate::harness::has_true_clocks;
 
 pub(super) type Orders = Workflows<Order, Report>;
 
-/// The new build adds a step, removes one, and swaps two.
+/// The new build adds a step, removes one, and swaps two. In a strict run the failure of the added step ends the work.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Build {
     Old,
@@ -50,7 +53,6 @@ struct Parcel {
 /// One execution of a function.
 struct Execution {
     wf: Workflow,
-    caller: Caller,
     world: World,
     history: History<Runs>,
     /// The key of the order, also in its child.
@@ -71,24 +73,34 @@ pub(super) fn orders(caller: &Caller) -> Orders {
 }
 
 pub(super) fn spawn(store: &Store, build: Build) -> Result<(), SpawnError> {
-    let [of_orders, of_parcels] = [Caller::clone(store), Caller::clone(store)];
-    let orders = Kind::new(move |wf: Workflow, order| {
+    let (orders, parcels) = kinds(build, false);
+    Workflows::spawn(store, ORDERS, orders)?;
+    Workflows::spawn(store, PARCELS, parcels).map(drop)
+}
+
+pub(super) fn declare(app: App, build: Build) -> App {
+    let (orders, parcels) = kinds(build, true);
+    app.workflow_with(Flow::named(ORDERS), orders).workflow_with(Flow::named(PARCELS), parcels)
+}
+
+fn kinds(build: Build, is_strict: bool) -> (Kind<Order, Report>, Kind<Parcel, u64>) {
+    let orders = Kind::new(move |wf: Workflow, mut order: Order| {
         let key = wf.key().to_owned();
-        Execution::new(wf, &of_orders, key, order).order(build)
+        order.report.is_strict = is_strict;
+        Execution::new(wf, key, order).order(build)
     });
-    let parcels = Kind::new(move |wf, parcel: Parcel| {
-        Execution::new(wf, &of_parcels, parcel.order.clone(), Order::default()).parcel(parcel)
+    let parcels = Kind::new(|wf, parcel: Parcel| {
+        Execution::new(wf, parcel.order.clone(), Order::default()).parcel(parcel)
     });
     let orders = orders.retry(retry()).retention(RETENTION).step_timeout(SECOND).concurrent_steps(3);
-    Workflows::spawn(store, ORDERS, orders.signal::<Tick>(TICK))?;
-    Workflows::spawn(store, PARCELS, parcels.retry(retry()).retention(RETENTION)).map(drop)
+    (orders.signal::<Tick>(TICK), parcels.retry(retry()).retention(RETENTION))
 }
 
 impl Execution {
-    fn new(wf: Workflow, caller: &Caller, key: String, order: Order) -> Self {
+    fn new(wf: Workflow, key: String, order: Order) -> Self {
         let world = World::current().expect("it runs in a simulation");
         let history = world.history();
-        Self { wf, caller: caller.clone(), key, number: history.unique(), world, history, order }
+        Self { wf, key, number: history.unique(), world, history, order }
     }
 
     async fn order(mut self, build: Build) -> Result<Report, Failure> {
@@ -105,17 +117,32 @@ impl Execution {
             return self.wf.restart(&self.order).await;
         }
         while !(self.order.is_closed && self.order.expected.is_empty()) {
-            let tick = self.wf.signal(TICK).await;
+            let tick = self.after_any_cancellation(self.wf.signal(TICK)).await;
             let _only_noted = self.read(tick);
         }
-        let _only_noted = self.step("last").await;
+        let last = self.after_any_cancellation(self.attempts("last")).await;
+        let _only_noted = self.learn("last", last);
         Ok(self.order.report)
     }
 
-    /// It fails only if the run is cancelled.
+    /// The cancellation of a strict run would fail every further operation.
+    async fn after_any_cancellation<T>(&self, operation: impl Future<Output = T>) -> T {
+        let Report { is_strict, is_cancelled, .. } = self.order.report;
+        if is_strict && is_cancelled { self.wf.uncancellable(operation).await } else { operation.await }
+    }
+
+    /// It fails only if the run is cancelled, or with the added step.
     async fn work(&mut self, build: Build, payer: u64, random: &mut Random) -> Result<(), Failure> {
-        if build == Build::New {
-            self.step("added").await?;
+        if build == Build::New && self.order.report.is_strict {
+            let added = self
+                .wf
+                .step(ADDED, |step| self.attempt(step, self.name(ADDED)))
+                .retry(retry().fail_after(1))
+                .await;
+            self.learn(ADDED, added.as_ref().map_or_else(fact_of, |token| Fact::Value(*token)))?;
+            added?;
+        } else if build == Build::New {
+            self.step(ADDED).await?;
         }
         let pay = self.wf.call("pay", self.post(payer, &self.name("pay"), random.one_in(8)));
         let fact = fact_of_call(pay.timeout(delay(random)).retry(retry().fail_after(2)).await);
@@ -170,7 +197,7 @@ impl Execution {
     async fn child(&mut self) -> Result<(), Failure> {
         let tick = u64::MAX - self.order.restarts;
         let parcel = Parcel { order: self.key.clone(), name: self.name(""), tick };
-        match self.wf.child("child", &Workflows::<_, u64>::new(&self.caller, PARCELS), &parcel).await {
+        match self.wf.child("child", &self.wf.get(Flow::<_, u64>::named(PARCELS)), &parcel).await {
             Ok(token) => {
                 self.expect([tick]);
                 self.learn("pack", Fact::Value(token))
@@ -191,7 +218,9 @@ impl Execution {
         self.order.report.facts.insert(postage, fact_of_call(paid.clone()));
         self.wf.step("receipt", |step| self.attempt(step, format!("{name}receipt"))).uncancellable().await?;
         paid?.map_err(|()| "it was refused")?;
-        self.wf.send(TICK, &orders(&self.caller).key(order), &Tick::Number(tick)).await?;
+        self.wf
+            .send(TICK, &self.wf.get(Flow::<Order, Report>::named(ORDERS)).key(order), &Tick::Number(tick))
+            .await?;
         Ok(token)
     }
 
@@ -249,7 +278,7 @@ impl Execution {
 
     fn post(&self, number: u64, name: &str, refuses: bool) -> DurableCall<Result<u64, ()>> {
         let post = Post { run: self.key.clone(), effect: Effect::Call(name.to_owned()), refuses };
-        account(&self.caller, number).call(post)
+        self.wf.get(Server::<Account>::named(ACCOUNTS)).key((number % ACCOUNT_COUNT).to_string()).call(post)
     }
 
     fn read(&mut self, tick: Result<Tick, Failure>) -> Result<(), Failure> {
@@ -305,6 +334,7 @@ fn retry() -> Retry {
 }
 
 pub(super) const ORDERS: &str = "orders";
+pub(super) const ADDED: &str = "added";
 pub(super) const TICK: &str = "tick";
 pub(super) const PARCELS: &str = "parcels";
 /// Clocks leap by up to a year, in both directions.

@@ -11,6 +11,8 @@ struct History {
     requests: Vec<(Ask, Outcome<Seen>)>,
     /// Attempt 12 is recorded. Attempt 13 is that of a deposed leader.
     attempts: Vec<Attempt>,
+    /// After the result.
+    late_attempt: Option<Attempt>,
     report: Report,
     followed: Vec<Piece>,
     /// What a second caller gets, unless that is the report.
@@ -52,10 +54,12 @@ impl History {
                 signals: vec![1, 5, 2],
                 sleeps: vec![(SECOND, SECOND)],
                 is_cancelled: false,
+                is_strict: true,
             },
+            late_attempt: None,
             followed: vec![piece(11, 0)],
             second: None,
-            calls: vec!["0/pay", "0/bid"],
+            calls: vec!["0/pay"],
             relayed: vec![5],
             failed_child: None,
             is_audited: true,
@@ -83,7 +87,8 @@ impl History {
             (Ask::Follow, Seen::Progress(self.followed)),
         ];
         let end = end.into_iter().filter(|(ask, _)| self.is_audited || !matches!(ask, Ask::Audit));
-        let rest = attempts.chain(end).map(|(ask, seen)| (ask, Outcome::Done(seen)));
+        let late = self.late_attempt.map(|attempt| (Ask::Attempt(attempt), Seen::Accepted));
+        let rest = attempts.chain(end).chain(late).map(|(ask, seen)| (ask, Outcome::Done(seen)));
         let operation = |(position, (ask, outcome)): (u64, _)| {
             let mut operation = Operation::begun(ask, 2 * position);
             if outcome != Outcome::Unknown {
@@ -128,7 +133,7 @@ const CASES: &[Case] = &[
     (AGAIN, "twice on a deposed leader", |run| run.attempts.push(attempt("0/stream", 1, 14))),
     (AGAIN, "after its failure was recorded", |run| run.attempts.push(attempt("0/first", 3, 14))),
     ("call doubled", "it was recorded", |run| run.calls.push("0/pay")),
-    ("call doubled", "it has lost a select", |run| run.calls.push("0/bid")),
+    ("call without its result", "it has lost a select", |run| run.calls.push("0/bid")),
     ("call lost", "it was recorded", |run| run.calls.clear()),
     ("call without its result", "it has failed", |run| run.calls.push("0/debit")),
     ("call without its result", "it was cancelled", |run| run.calls.push("0/credit")),
@@ -139,6 +144,9 @@ const CASES: &[Case] = &[
         run.attempts.push(attempt("0/pack", 3, 14));
         run.failed_child = Some(("1/pack".into(), Status::Cancelled));
         run.report.is_cancelled = true;
+    }),
+    ("child outlives its parent", "that is strict", |run| {
+        run.late_attempt = Some(attempt("0/receipt", 3, 14))
     }),
     ("child fails", "of its own accord", |run| run.failed_child = Some(("0/pack".into(), Status::Failed))),
     ("run not audited", "the audit has missed it", |run| run.is_audited = false),
