@@ -2,9 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use clusterluck::durable::{SpawnError, Store};
+use clusterluck::app::App;
 use clusterluck::host;
-use clusterluck::workflow::{Failure, Kind, Workflow, Workflows};
+use clusterluck::workflow::names::Flow;
+use clusterluck::workflow::{Failure, Workflow};
 use serde::{Deserialize, Serialize};
 
 /// Takes as many empty steps as its input says.
@@ -24,11 +25,13 @@ pub struct Tick {
     pub time: SystemTime,
 }
 
-pub fn spawn(store: &Store) -> Result<(), SpawnError> {
-    Workflows::spawn(store, STEPS, Kind::new(async |wf: Workflow, count| steps(&wf, count).await))?;
-    Workflows::spawn(store, WAITERS, Kind::new(waiter))?;
-    Workflows::spawn(store, SLEEPERS, Kind::new(sleeper))?;
-    Workflows::spawn(store, TICKERS, Kind::new(ticker)).map(drop)
+/// Their runs are strict, so all guards apply.
+pub fn app() -> App {
+    App::new()
+        .workflow(Flow::named(STEPS), async |wf: Workflow, count| steps(&wf, count).await)
+        .workflow(Flow::named(WAITERS), waiter)
+        .workflow(Flow::named(SLEEPERS), sleeper)
+        .workflow(Flow::named(TICKERS), ticker)
 }
 
 async fn steps(wf: &Workflow, count: u32) -> Result<(), Failure> {

@@ -143,7 +143,13 @@ pub async fn serve_if_node() -> Result<(), Failure> {
     if role != "node" {
         return Ok(());
     }
-    let cluster = seed.iter().fold(builder(id, Path::new(folder)), Builder::meet).start().await?;
+    let builder = seed.iter().fold(builder(id, Path::new(folder)), Builder::meet);
+    let cluster = match layer.strip_prefix("workflows ") {
+        Some(shards) => {
+            Cluster::clone(&*flows::app().founder(VOTERS[0]).shards(shards.parse()?).start(builder).await?)
+        }
+        None => builder.start().await?,
+    };
     println!("{}", cluster.address());
     let mut kept = (None, None);
     match layer.as_str() {
@@ -166,7 +172,6 @@ pub async fn serve_if_node() -> Result<(), Failure> {
             let shards = layer.trim_start_matches("workflows ").parse()?;
             let store = cluster.durable().founder(VOTERS[0]).shards(shards).open().await?;
             store.spawn(KIND, |_: &str| Counter::default())?;
-            flows::spawn(&store)?;
             store.ready(PATIENCE).await?;
         }
         shards => {

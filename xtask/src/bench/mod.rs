@@ -2,7 +2,7 @@
 //! The builds themselves are measured by [`build`], and traces by an example of their own crate.
 
 mod build;
-mod released_durable;
+mod released;
 
 use std::path::Path;
 
@@ -44,8 +44,8 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
             command.args(["run", "--release", "--manifest-path", manifest, "--bin", &arguments.name, "--"]);
             for argument in &arguments.arguments {
                 match (arguments.name.as_str(), argument.as_str()) {
-                    ("durable", "--released") => {
-                        command.arg("--released-program").arg(released_durable::build(root)?)
+                    (name @ ("durable" | "workflows"), "--released") => {
+                        command.arg("--released-program").arg(released::build(root, name)?)
                     }
                     _ => command.arg(argument),
                 };

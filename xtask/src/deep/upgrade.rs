@@ -13,6 +13,7 @@ mod clients;
 mod deposits;
 mod durable;
 mod nodes;
+mod orders;
 mod voters;
 
 use std::path::Path;
@@ -34,7 +35,7 @@ pub(super) fn run(root: &Path, limit: Duration, prebuilt: &Prebuilt, only: &str)
     ensure!(["", "traffic", "durable"].contains(&only), "--only takes `traffic` or `durable`");
     let builds = (only != "durable").then(|| prebuilt.builds(root)).transpose()?;
     let binaries = (only != "traffic").then(|| prebuilt.command_lines(root)).transpose()?;
-    let (mut total, mut deposits) = (Work::default(), 0);
+    let (mut total, mut deposits, mut runs) = (Work::default(), 0, 0);
     Ok(repeat(root, prebuilt.from, limit, |folder| {
         let mut figures = Vec::new();
         if let Some(builds) = &builds {
@@ -46,8 +47,12 @@ pub(super) fn run(root: &Path, limit: Duration, prebuilt: &Prebuilt, only: &str)
         }
         if let Some([released, new]) = &binaries {
             let version = prebuilt.from.store_version.context("that release has no durable store")?;
-            deposits += durable::upgrade(released, version, new, folder)?;
-            figures.push(format!("{deposits} durable deposits, none lost or doubled"));
+            let (more_deposits, more_runs) = durable::upgrade(released, version, new, folder)?;
+            deposits += more_deposits;
+            runs += more_runs;
+            figures.push(format!(
+                "{deposits} durable deposits and {runs} runs of a workflow, none lost or doubled"
+            ));
         }
         Ok(figures.join("; "))
     }))

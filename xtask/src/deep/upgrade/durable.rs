@@ -1,6 +1,7 @@
-//! A rolling upgrade of the durable store under load, with rollbacks. If the release has an older store, its version must rise.
+//! A rolling upgrade of the durable store under load, with rollbacks. The release has an older store, whose version must rise.
 //!
 //! Only the two `clusterluck` binaries take part. Their nodes run the demo's accounts, and their command lines make the deposits.
+//! From version 2 on they also run its workflow.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,57 +14,49 @@ use testkit::{PATIENCE, Site, until};
 
 use super::deposits::{self, Deposits};
 use super::nodes::IDS;
+use super::orders::Orders;
 use crate::stopwatch::Stopwatch;
 
-/// One upgrade. Returns the number of acknowledged deposits.
-pub(super) fn upgrade(released: &Path, version: u64, new: &Path, folder: &Path) -> Result<u64> {
+/// One upgrade from a version of the store. Returns the numbers of acknowledged deposits and of workflow runs.
+pub(super) fn upgrade(released: &Path, version: u64, new: &Path, folder: &Path) -> Result<(u64, u64)> {
     let [ash, birch, cedar] = IDS;
     let mut site = Site::new(folder, released, &[ash, birch, cedar, LATE])?;
+    let flags = if version > 1 { [STORE, &["--demo-orders"]].concat() } else { STORE.to_vec() };
     for id in IDS {
-        site.start(released, id, STORE)?;
+        site.start(released, id, &flags)?;
     }
     let deposits = Deposits::start(&site, [released, new], &IDS);
-    let mut store = Store { site, deposits, released, new, stopwatch: Stopwatch::start() };
+    let mut store =
+        Store { site, deposits, orders: None, released, new, flags, version, stopwatch: Stopwatch::start() };
     store.settle(ash, "three released nodes serve deposits")?;
+    if version > 1 {
+        store.orders = Some(Orders::new(&store.site, released, ash)?);
+        store.settle(ash, "they have begun runs")?;
+    }
 
-    let late = if version == VERSION { keep_version(&mut store)? } else { raise_version(&mut store)? };
-    let Store { site, deposits, .. } = store;
+    let late = raise_version(&mut store)?;
+    let Store { site, deposits, orders, .. } = store;
+    let runs = orders.map_or(Ok(0), |orders| orders.audit(&site, new, ash))?;
     let mut receipts = deposits.stop()?;
     receipts.extend(late.stop()?);
     let audited = deposits::audit(receipts, |key| {
         until(PATIENCE, || site.ask(new, ash, &["call", "accounts", "balance", "--key", key]))
     })?;
-    println!("{audited} deposits were acknowledged, and each was applied once");
-    Ok(audited)
+    println!(
+        "{audited} deposits were acknowledged, and each was applied once; {runs} runs have each paid once"
+    );
+    Ok((audited, runs))
 }
 
-/// Every node is upgraded, rolled back and upgraded again. Returns the deposits through a released node that joins last.
-fn keep_version(store: &mut Store<'_>) -> Result<Deposits> {
-    until(RISES_WITHIN, || has_version(&store.status(IDS[0])?, VERSION))?;
-    for (stop, run) in [(Stop::Graceful, Run::New), (Stop::Kill, Run::Released), (Stop::Kill, Run::New)] {
-        for id in IDS {
-            store.replace(id, stop, run)?;
-            for number in 0..HOMES_TRIED {
-                store.transact(id, number).with_context(|| format!("a transaction via `{id}` as {run:?}"))?;
-            }
-        }
-    }
-    store.observe(IDS[0], |status| has_version(status, VERSION))?;
-    store.start(LATE, Run::Released)?;
-    let mut late = Deposits::start(&store.site, [store.released; 2], &[LATE]);
-    late.progress().context("through a released node")?;
-    until(PATIENCE, || has_replica(&store.status(IDS[0])?, LATE))?;
-    store.settle(LATE, &format!("the released {LATE} has joined, and has replicas"))?;
-    Ok(late)
-}
-
-/// From version 1. Returns the deposits through a released node that joins last.
+/// Returns the deposits through a released node that joins last.
 fn raise_version(store: &mut Store<'_>) -> Result<Deposits> {
     let [ash, birch, cedar] = IDS;
     store.replace(ash, Stop::Graceful, Run::New)?;
     store.replace(birch, Stop::Graceful, Run::New)?;
     store.keeps_its_version(ash, "cedar runs the release")?;
-    store.rejects_transactions(ash, cedar)?;
+    if store.version == 1 {
+        store.rejects_transactions(ash, cedar)?;
+    }
     store.replace(birch, Stop::Kill, Run::Released)?;
     store.replace(birch, Stop::Graceful, Run::Holding)?;
     store.replace(cedar, Stop::Graceful, Run::New)?;
@@ -73,9 +66,9 @@ fn raise_version(store: &mut Store<'_>) -> Result<Deposits> {
     store.replace(ash, Stop::Graceful, Run::New)?;
     store.replace(cedar, Stop::Kill, Run::New)?;
     store.replace(birch, Stop::Graceful, Run::New)?;
-    until(RISES_WITHIN, || has_version(&store.status(ash)?, 2)).context("the version has not risen")?;
-    store.settle(ash, "the version has risen to 2")?;
-    until(PATIENCE, || store.transact(ash, 0)).context("a transaction fails at version 2")?;
+    until(RISES_WITHIN, || has_version(&store.status(ash)?, VERSION)).context("the version has not risen")?;
+    store.settle(ash, &format!("the version has risen to {VERSION}"))?;
+    until(PATIENCE, || store.transact(ash, 0)).context("a transaction fails at the new version")?;
 
     store.release_refuses(ash, Stop::Graceful)?;
     store.release_refuses(cedar, Stop::Kill)?;
@@ -99,8 +92,13 @@ enum Run {
 struct Store<'a> {
     site: Site,
     deposits: Deposits,
+    orders: Option<Orders>,
     released: &'a Path,
     new: &'a Path,
+    /// Of each node with the store.
+    flags: Vec<&'static str>,
+    /// The release's.
+    version: u64,
     stopwatch: Stopwatch,
 }
 
@@ -122,9 +120,11 @@ impl Store<'_> {
 
     fn start(&mut self, id: &str, run: Run) -> Result<()> {
         match run {
-            Run::Released => self.site.start(self.released, id, STORE),
-            Run::New => self.site.start(self.new, id, STORE),
-            Run::Holding => self.site.start(self.new, id, &[STORE, &["--hold-store-version"]].concat()),
+            Run::Released => self.site.start(self.released, id, &self.flags),
+            Run::New => self.site.start(self.new, id, &self.flags),
+            Run::Holding => {
+                self.site.start(self.new, id, &[&self.flags[..], &["--hold-store-version"]].concat())
+            }
         }
     }
 
@@ -136,14 +136,19 @@ impl Store<'_> {
         });
         let acknowledged = settled.and_then(|()| self.deposits.progress()).map(|()| self.deposits.count());
         let acknowledged = acknowledged.with_context(|| step.to_owned())?;
+        if let Some(orders) = &mut self.orders {
+            orders
+                .advance(&self.site, self.new, id)
+                .with_context(|| format!("starting runs after: {step}"))?;
+        }
         println!("{:>4} s, {acknowledged:>6} deposits: {step}", self.stopwatch.passed().as_secs());
         Ok(())
     }
 
     fn keeps_its_version(&mut self, via: &str, because: &str) -> Result<()> {
-        self.observe(via, |status| has_version(status, 1))
+        self.observe(via, |status| has_version(status, self.version))
             .with_context(|| format!("the version must stay while {because}"))?;
-        self.settle(via, &format!("the version stays 1 while {because}"))
+        self.settle(via, &format!("the version stays {} while {because}", self.version))
     }
 
     /// A transaction fails and names the released member, whichever build leads its home.
@@ -190,7 +195,7 @@ impl Store<'_> {
         self.start(LATE, Run::Released)?;
         let mut late = Deposits::start(&self.site, [self.released; 2], &[LATE]);
         late.progress().context("through a released node")?;
-        self.observe(IDS[0], |status| has_version(status, 2).and_then(|()| has_no_role(status, LATE)))?;
+        self.observe(IDS[0], |status| has_version(status, VERSION).and_then(|()| has_no_role(status, LATE)))?;
         self.settle(
             IDS[0],
             &format!("the released {LATE} has no replica, and made {} deposits", late.count()),
@@ -227,15 +232,6 @@ fn is_replicated(status: &Value) -> Result<()> {
         ensure!(shard["serving"] == true && current == IDS.len(), "a shard is not replicated: {shard}");
     }
     Ok(())
-}
-
-fn has_replica(status: &Value, id: &str) -> Result<()> {
-    for shard in items(&status["shards"])? {
-        if items(&shard["replicas"])?.iter().any(|replica| replica["id"] == id) {
-            return Ok(());
-        }
-    }
-    bail!("`{id}` has no replica")
 }
 
 fn has_no_role(status: &Value, id: &str) -> Result<()> {
@@ -282,7 +278,7 @@ fn is_intact(before: &Files, after: &Files) -> Result<()> {
 }
 
 /// The store's version in today's build.
-const VERSION: u64 = 2;
+const VERSION: u64 = 3;
 const STORE: &[&str] = &["--durable", IDS[0], "--demo-accounts"];
 const REFUSAL: &str = "which a newer release wrote";
 /// The released node that joins after the version has risen.
@@ -316,7 +312,6 @@ mod tests {
         let status = json!({"version": 2, "shards": [{"leader": "leader", "replicas": replicas}]});
         assert!(has_version(&status, 2).is_ok() && has_version(&status, 1).is_err());
         assert!(has_version(&json!({}), 1).is_err());
-        assert!(has_replica(&status, "voter").is_ok() && has_replica(&status, "caller").is_err());
         assert!(has_no_role(&status, "caller").is_ok());
         assert!(["leader", "voter", "learner"].iter().all(|id| has_no_role(&status, id).is_err()));
     }

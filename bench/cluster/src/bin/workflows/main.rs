@@ -1,4 +1,4 @@
-//! Measures workflows: `cargo xtask bench workflows [ROW]... [--rounds N] [--seconds S] [--sleepers N] [--shards N]`.
+//! Measures workflows: `cargo xtask bench workflows [ROW]... [--rounds N] [--seconds S] [--sleepers N] [--shards N] [--released]`.
 //!
 //! Three nodes run in processes of their own, and a client in this process calls them. A figure is that of the median round. There are
 //! 3 rounds of 3 s by default.
@@ -12,7 +12,7 @@
 //! | `kill` | the time until the runs of a killed leader go on, while nobody calls them |
 //! | `sleeping` | the memory and idle CPU time with 1,000,000 sleeping runs (`--sleepers`), beside 1,000 |
 //!
-//! The default is all rows.
+//! The default is all rows. `--released` compares runs of 3 and of 100 steps with those of the latest release, in place of the default.
 
 mod dbos;
 mod rates;
@@ -37,14 +37,19 @@ struct Options {
     round: Duration,
     sleepers: usize,
     shards: u16,
+    /// This benchmark as the latest release has it. xtask builds it for `--released`.
+    released: Option<PathBuf>,
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
     nodes::serve_if_node().await?;
     let options = Options::parse(std::env::args().skip(1))?;
-    if ["runs", "restate", "dbos", "step"].iter().any(|row| options.has(row)) {
+    if options.released.is_some() || ["runs", "restate", "dbos", "step"].iter().any(|row| options.has(row)) {
         load::print_header();
+    }
+    if let Some(program) = options.released.clone() {
+        rates::beside_release(program, &options).await?;
     }
     if ["runs", "restate", "dbos"].iter().any(|row| options.has(row)) {
         beside_peers(&options).await?;
@@ -63,8 +68,14 @@ async fn main() -> Result<(), Failure> {
 
 impl Options {
     fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Self, Failure> {
-        let mut options =
-            Self { rows: Vec::new(), rounds: load::ROUNDS, round: ROUND, sleepers: 1_000_000, shards: 16 };
+        let mut options = Self {
+            rows: Vec::new(),
+            rounds: load::ROUNDS,
+            round: ROUND,
+            sleepers: 1_000_000,
+            shards: 16,
+            released: None,
+        };
         while let Some(argument) = arguments.next() {
             let mut value = || arguments.next().ok_or(format!("`{argument}` needs a value"));
             match argument.as_str() {
@@ -72,6 +83,7 @@ impl Options {
                 "--seconds" => options.round = Duration::try_from_secs_f64(value()?.parse()?)?,
                 "--sleepers" => options.sleepers = value()?.parse()?,
                 "--shards" => options.shards = value()?.parse()?,
+                "--released-program" => options.released = Some(value()?.into()),
                 row if ROWS.contains(&row) => options.rows.push(argument),
                 _ => {
                     return Err(
@@ -86,7 +98,7 @@ impl Options {
         if options.sleepers <= FEW_SLEEPERS {
             return Err(format!("`--sleepers` must be more than {FEW_SLEEPERS}").into());
         }
-        if options.rows.is_empty() {
+        if options.rows.is_empty() && options.released.is_none() {
             options.rows = ROWS.map(str::to_owned).to_vec();
         }
         Ok(options)

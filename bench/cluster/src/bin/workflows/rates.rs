@@ -1,5 +1,7 @@
 //! Runs and steps, beside plain writes to the same store.
 
+use std::path::PathBuf;
+
 use clusterluck_bench_cluster::load::{self, Figures};
 use clusterluck_bench_cluster::{CALLERS, Failure};
 
@@ -36,6 +38,35 @@ pub async fn step(options: &Options) -> Result<(), Failure> {
             (long.cpu / STEPS).div_duration_f64(writes.cpu),
             writes.per_second / short.per_second,
         );
+    }
+    Ok(())
+}
+
+/// The ratios are the medians of those of paired rounds, because both stores grow and the machine's speed drifts.
+pub async fn beside_release(program: PathBuf, options: &Options) -> Result<(), Failure> {
+    let stores = [Store::start(options.shards).await?, Store::start_program(program, options.shards).await?];
+    for steps in [3, STEPS] {
+        println!("64 callers, runs of {steps} empty steps");
+        let mut rounds = [Vec::new(), Vec::new()];
+        for store in &stores {
+            store.round(Work::Run(steps), CALLERS, WARM_UP).await?;
+        }
+        for round in 0..options.rounds {
+            for at in [round % 2, 1 - round % 2] {
+                rounds[at].push(stores[at].round(Work::Run(steps), CALLERS, options.round).await?);
+            }
+        }
+        let [ours, theirs] = rounds;
+        let ratios = |of: fn(&Figures) -> f64| {
+            let mut ratios =
+                Vec::from_iter(ours.iter().zip(&theirs).map(|(ours, theirs)| of(ours) / of(theirs)));
+            ratios.sort_by(f64::total_cmp);
+            format!("{:.2} ({:.2} to {:.2})", ratios[ratios.len() / 2], ratios[0], ratios[ratios.len() - 1])
+        };
+        let (cpu, rate) = (ratios(|round| round.cpu.as_secs_f64()), ratios(|round| round.per_second));
+        load::print_median("  Clusterluck", ours);
+        load::print_median("  the release", theirs);
+        println!("  beside the release: {cpu} × its CPU time, {rate} × its rate");
     }
     Ok(())
 }

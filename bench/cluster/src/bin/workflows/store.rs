@@ -1,5 +1,6 @@
 //! Three nodes with the workflows, and their client.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clusterluck::workflow::Workflows;
@@ -26,7 +27,12 @@ pub enum Work {
 
 impl Store {
     pub async fn start(shards: u16) -> Result<Self, Failure> {
-        let nodes = Nodes::start(3, Layer::Workflows { shards })?;
+        Self::start_program(std::env::current_exe()?, shards).await
+    }
+
+    /// With the nodes of another build of this benchmark.
+    pub async fn start_program(program: PathBuf, shards: u16) -> Result<Self, Failure> {
+        let nodes = Nodes::start_program(program, 3, Layer::Workflows { shards })?;
         let client = nodes.client().await?;
         // Replicas and leaders move to their places.
         sleep(Duration::from_secs(3)).await;
