@@ -129,9 +129,13 @@ impl World {
         let found = histories.iter().flat_map(|records| records.violations()).min_by_key(|(entry, _)| *entry);
         let Some((entry, Violation { rule, message, .. })) = found else { return Ok(()) };
         let mut state = self.state();
-        // A broken promise comes before any other failure, which may be its consequence.
-        state.failure = None;
+        // A broken promise comes before any other failure, which may be its consequence. It may also be the cause.
+        let other = state.failure.take().filter(|other| other.operation.is_none());
         state.fail_operation(entry, rule, &message);
+        if let (Some(failure), Some(other)) = (&mut state.failure, other) {
+            failure.message =
+                format!("{}. The run ended with {}: {}", failure.message, other.rule, other.message);
+        }
         Err(format!("{rule}: {message}").into())
     }
 }
