@@ -1,6 +1,6 @@
 //! What another release would misread.
 
-use super::shape::{Message, Part};
+use super::shape::{Message, OPTIONAL, Part};
 
 /// How the messages break what the lock says, one line for each that does. New messages break nothing.
 pub(super) fn breaches(locked: &[Message], now: &[Message]) -> Vec<String> {
@@ -24,7 +24,9 @@ pub(super) fn breaches(locked: &[Message], now: &[Message]) -> Vec<String> {
 
 /// The first difference that matters.
 fn differ(before: &[Part], after: &[Part], appendable: bool) -> Option<String> {
-    for (before, after) in before.iter().zip(after) {
+    let is_added = |part: &&Part| part.kind == OPTIONAL && before.iter().all(|old| old.name != part.name);
+    let after = Vec::from_iter(after.iter().filter(|part| !is_added(part)));
+    for (before, after) in before.iter().zip(&after) {
         if before.label() != after.label() {
             return Some(format!("`{}` is now `{}`", before.label(), after.label()));
         }
@@ -92,6 +94,14 @@ mod tests {
         let longer = format!("{LOCKED}  more: bool\n");
         assert!(check(LOCKED, &longer)[0].contains("`more: bool` is new"));
         assert!(check(LOCKED, "x get 2\n  key: string\n")[0].starts_with("`x get 1` is gone"));
+    }
+
+    #[test]
+    fn an_optional_field_may_be_added_and_then_stays_as_it_is() {
+        let with =
+            |kind| LOCKED.replace("  kind: enum", &format!("  mark: optional\n    : {kind}\n  kind: enum"));
+        assert_eq!(check(LOCKED, &with("u64")), [""; 0]);
+        assert_eq!([check(&with("u64"), &with("u8")).len(), check(&with("u64"), LOCKED).len()], [1, 1]);
     }
 
     #[test]

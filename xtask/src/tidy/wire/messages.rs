@@ -20,6 +20,8 @@ pub(super) fn of(repo: &Repo) -> Result<Vec<Message>> {
         found.messages(&mut messages).with_context(|| format!("in {}", file.path))?;
     }
     messages.sort();
+    // Two types may read one layout.
+    messages.dedup();
     if let Some(pair) = messages.windows(2).find(|pair| pair[0].name == pair[1].name) {
         bail!("two messages are named `{}`", pair[0].name);
     }

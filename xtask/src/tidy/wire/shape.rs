@@ -5,6 +5,9 @@
 
 use anyhow::{Context, Result, bail};
 
+/// The kind of a field that may be absent from a value with field names. An earlier release ignores it.
+pub(super) const OPTIONAL: &str = "optional";
+
 /// A message or answer under the name and version that identify it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Message {

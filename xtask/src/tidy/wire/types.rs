@@ -7,7 +7,7 @@ use quote::ToTokens as _;
 use syn::punctuated::Punctuated;
 use syn::{Attribute, Fields, Item, Token, Type, UseTree};
 
-use super::shape::Part;
+use super::shape::{OPTIONAL, Part};
 use crate::tidy::repo::{File, Repo};
 
 /// The types a crate declares, by name.
@@ -208,6 +208,12 @@ impl<'a> Types<'a> {
         for (position, field) in fields.iter().enumerate() {
             let own = field.ident.as_ref().map_or_else(|| position.to_string(), ToString::to_string);
             let own = if newtype { name.to_owned() } else { joined(name, &own) };
+            let is_optional =
+                serde_arguments(&field.attrs).iter().any(|meta| meta.path().is_ident("skip_serializing_if"));
+            if is_optional && STORES_NAMES.contains(&at.package) {
+                parts.push(Part::new(&own, OPTIONAL, self.expand(at, "", &field.ty, within)?));
+                continue;
+            }
             match serde(&field.attrs, "with")? {
                 _ if has(&field.attrs, "skip") => {}
                 Some(module) => parts.push(Part::new(&own, &format!("by {module}"), vec![])),
@@ -304,3 +310,6 @@ fn serde_arguments(attributes: &[Attribute]) -> Vec<syn::Meta> {
     };
     own.flat_map(arguments).collect()
 }
+
+/// The crates whose optional fields are only in values that are stored with their field names.
+const STORES_NAMES: [&str; 1] = ["workflow"];
