@@ -1,19 +1,15 @@
 //! Finds a function that depends on something which its journal does not have. Each check replays a copy, in which no operation runs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::task::Poll;
 
 use netkernel::host;
 
 use crate::execution::{Execution, Shared};
-use crate::polling::{Function, locked};
+use crate::polling::Function;
 use crate::replay::{End, Replay, Rest};
-
-/// The sets of waits at which the functions of a kind were found to have no timer, by their hashes.
-#[derive(Default)]
-pub(crate) struct Timerless(Mutex<BTreeSet<u64>>);
 
 /// Runs the function from the top, as a new leader would.
 ///
@@ -26,16 +22,22 @@ pub(crate) fn assert_replays(
     begun: &BTreeMap<String, u64>,
     end: Option<&End>,
 ) {
-    // A simulation polls the branches of a `select!` in written order, and production does not.
-    for _ in 0..if end.is_some() { LAST_SAMPLES } else { SAMPLES } {
-        let (difference, has_selected) =
-            host::with_random_select(|| difference(&copy(original, journal), begun, end));
+    let assert_same = |difference: Option<String>| {
         if let Some(difference) = difference {
             panic!(
                 "the workflow `{}/{}` is not deterministic: {difference}",
                 original.definition.name, original.key
             );
         }
+    };
+    let replayed = || difference(&copy(original, journal), begun, end);
+    // A simulation polls the branches of a `select!` in written order, and production does not.
+    if end.is_none() && !journal.history().entries().len().is_power_of_two() {
+        return assert_same(replayed());
+    }
+    for _ in 0..SAMPLES {
+        let (difference, has_selected) = host::with_random_select(replayed);
+        assert_same(difference);
         if !has_selected {
             return;
         }
@@ -64,25 +66,14 @@ fn difference(copy: &Arc<Execution>, begun: &BTreeMap<String, u64>, end: Option<
 }
 
 /// The function is about to leave memory. Objects if a timer of tokio would leave with it.
-///
-/// A process examines each set of waits once, unless it checks replays.
 pub(crate) fn search_for_timer(original: &Execution, shared: MutexGuard<'_, Shared>) {
-    let (definition, journal) = (&original.definition, &shared.replay);
-    let waits =
-        journal.waiting().fold(0, |hash, id| xxhash_rust::xxh3::xxh3_64_with_seed(id.name.as_bytes(), hash));
-    let is_new = {
-        let known = locked(&definition.timerless.0);
-        known.len() < TIMERLESS_MAX && !known.contains(&waits)
-    };
-    if !is_new && !(definition.checks_replay && journal.history().entries().len() <= ENTRIES_MAX) {
+    if shared.replay.history().entries().len() > SEARCHED_ENTRIES_MAX {
         return;
     }
-    let copy = copy(original, journal);
+    let copy = copy(original, &shared.replay);
     drop(shared);
     if catch_unwind(AssertUnwindSafe(|| has_timer(&copy))).unwrap_or(false) {
         original.lock().replay.object(TIMER.to_owned());
-    } else if is_new {
-        locked(&definition.timerless.0).insert(waits);
     }
 }
 
@@ -138,10 +129,9 @@ fn is_same(one: Option<&End>, other: Option<&End>) -> bool {
 pub(crate) const TIMER: &str = "it waits for a timer of tokio, which would leave memory with it and never fire: use `wf.timeout` or `wf.sleep`";
 /// Each check replays the whole journal, so a longer one would make a test slow.
 pub(crate) const ENTRIES_MAX: usize = 200;
-/// How often a function with a `select!` is replayed after each operation, and at its end, which no later check repeats.
-const SAMPLES: usize = 2;
-const LAST_SAMPLES: usize = 20;
-/// Names may contain a run's data, so there can be any number of sets.
-const TIMERLESS_MAX: usize = 10_000;
+/// The random order does not follow the seed. With this many replays, each run of a seed finds a difference at the same point.
+const SAMPLES: usize = 24;
+/// A search keeps its thread, for some milliseconds with this many.
+const SEARCHED_ENTRIES_MAX: usize = 1_000;
 /// A copy cannot yield its thread.
 const WAKES_MAX: usize = 1 << 20;

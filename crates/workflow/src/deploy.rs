@@ -162,8 +162,9 @@ impl<I: Serialize + DeserializeOwned + 'static, O: Serialize + 'static> Workflow
 }
 
 fn impact(definition: &Arc<Definition>, key: &str, summary: Summary, entries: Vec<Entry>) -> Option<Impact> {
+    let is_wait = |(_, pending): &(String, Pending)| pending.sort == Sort::Wait;
     let (waits, pending) =
-        summary.pending.clone().into_iter().partition(|(_, pending)| pending.sort == Sort::Wait);
+        summary.earlier_waits.clone().into_iter().chain(summary.pending.clone()).partition(is_wait);
     let build = definition.build.clone();
     let setup = Setup {
         mode: summary.mode,
@@ -198,7 +199,11 @@ fn impact(definition: &Arc<Definition>, key: &str, summary: Summary, entries: Ve
     if end.is_some() {
         return is_all_known.then_some(Impact::Ends);
     }
-    let is_known = |name: &str, nth| summary.pending.get(name).is_some_and(|pending| pending.nth == nth);
+    let is_known = |name: &str, nth| {
+        [&summary.pending, &summary.earlier_waits]
+            .iter()
+            .any(|known| known.get(name).is_some_and(|known| known.nth == nth))
+    };
     let added =
         Vec::from_iter(replay.waiting().filter(|id| !is_known(&id.name, id.nth)).map(|id| id.name.clone()));
     let unreached = Vec::from_iter(replay.unreached_after(0).take(UNREACHED_MAX).map(str::to_owned));

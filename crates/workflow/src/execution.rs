@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Poll, Waker};
 
@@ -30,6 +30,8 @@ pub(crate) struct Execution {
     pub(crate) is_in_step: AtomicBool,
     /// Of the part of the function that is being polled.
     pub(crate) scope: Mutex<Scope>,
+    /// How many sagas the function has created.
+    pub(crate) sagas: AtomicU64,
     /// The first type that the function has read whose order is new in each replay.
     pub(crate) unordered: OnceLock<&'static str>,
     pub(crate) polls: Arc<Polls>,
@@ -130,6 +132,7 @@ impl Execution {
             nonce,
             is_in_step: false.into(),
             scope: Mutex::default(),
+            sagas: 0.into(),
             unordered: OnceLock::new(),
             polls: Arc::default(),
             tasks: Tasks::on_current_runtime(),

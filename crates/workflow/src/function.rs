@@ -22,6 +22,7 @@ use crate::mark::Target;
 use crate::names::Signal;
 use crate::operation::{Operation, Options, Step, Work, attempt, perform};
 use crate::payload::{Payload, Recorded};
+use crate::polling::locked;
 use crate::replay::{Begin, End, Fit};
 use crate::report::Report;
 use crate::wire::{Parent, Start};
@@ -261,9 +262,18 @@ impl Workflow {
     /// Runs the function again with a new input and an empty journal. The run keeps its key and its unread signals.
     ///
     /// A loop without end calls it now and then, because a [journal is limited](crate::Kind::journal_limit). It never returns.
+    /// Inside a saga it pauses the run, because the undo actions would be lost.
     pub async fn restart<I: Serialize + Sync, T>(&self, input: &I) -> T {
         let input = Payload::of(input).and_then(|input| (self.execution.definition.canonical)(&input));
         let input = self.or_pause(input, || "it cannot restart with that input".to_owned()).await;
+        if locked(&self.execution.scope).is_in_saga() {
+            return self
+                .pause(
+                    "it restarts inside a saga, whose undo actions would be lost: restart after it"
+                        .to_owned(),
+                )
+                .await;
+        }
         self.execution.stop(End::Restarted(input)).await
     }
 
@@ -333,10 +343,7 @@ impl Workflow {
                 self.read(&name, recorded).await.map(convert)
             })
         };
-        Operation::new(
-            Options { retry: self.execution.definition.retry, timeout, is_cancellable: true },
-            Box::new(start),
-        )
+        Operation::new(Options { retry: None, timeout, is_cancellable: true }, Box::new(start))
     }
 
     fn transaction<C, U: 'static>(

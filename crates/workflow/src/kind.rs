@@ -13,7 +13,6 @@ use netkernel::{BoxFuture, host};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::check::Timerless;
 use crate::error::Error;
 use crate::failure::{Failure, shortened};
 use crate::function::Workflow;
@@ -85,7 +84,6 @@ pub(crate) struct Definition {
     pub(crate) build: String,
     pub(crate) is_strict: bool,
     pub(crate) early_signals: Duration,
-    pub(crate) timerless: Timerless,
     /// The hashes of the warnings that are in the log.
     logged: Mutex<BTreeSet<u64>>,
 }
@@ -217,7 +215,6 @@ where
             build: self.build.unwrap_or_else(|| build_id::default(process)),
             is_strict: self.is_strict,
             early_signals: self.early_signals,
-            timerless: Timerless::default(),
             logged: Mutex::default(),
         }
     }

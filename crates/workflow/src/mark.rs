@@ -1,5 +1,6 @@
 //! What a journal keeps about an operation, so that a replay can tell whether it begins the same one.
 
+use std::any::type_name;
 use std::collections::BTreeMap;
 use std::ops::Not;
 
@@ -60,6 +61,8 @@ pub(crate) struct Target {
     /// For people.
     pub(crate) text: String,
     whole: u64,
+    /// Of the paths of all its fields, or of its kinds.
+    shape: u64,
     /// The hashes of some fields or kinds, each with that of its value. A deploy may add and remove those.
     parts: Vec<(u32, u32)>,
     /// Of a transaction's keys in their order.
@@ -110,10 +113,17 @@ impl Target {
     pub(crate) fn input<T: Serialize + ?Sized>(kind: Option<&str>, input: &T) -> Result<Self, Error> {
         let (mut parts, text) = (Parts::default(), Payload::unlimited(input)?.to_string());
         let value = serde_json::from_str(&text).unwrap_or_else(|_| Value::String(text.clone()));
-        parts.add_leaves(0, &value);
-        let Some(kind) = kind else { return Ok(parts.into_target(&text)) };
-        parts.add(1, kind);
-        Ok(parts.into_target(&format!("{kind} {text}")))
+        let root = xxh3_64(kind.unwrap_or_default().as_bytes());
+        match &value {
+            // Only its type tells a tuple from a set.
+            Value::Array(fields) if type_name::<T>().trim_start_matches('&').starts_with('(') => {
+                (1..)
+                    .zip(fields)
+                    .for_each(|(position, field)| parts.add_leaves(root.wrapping_add(position), field));
+            }
+            _ => parts.add_leaves(root, &value),
+        }
+        Ok(parts.into_target(&kind.map(|kind| format!("{kind} {text}")).unwrap_or(text)))
     }
 
     /// Whether an operation with the target `new` must not get the `result` of this one.
@@ -123,10 +133,14 @@ impl Target {
         is_same_build: bool,
         result: Option<&Payload>,
     ) -> Option<Mismatch> {
-        let has_changed = |old: &(u32, u32)| new.parts.iter().any(|new| old.0 == new.0 && old.1 != new.1);
+        let is_extended = || {
+            let value = |path| new.parts.iter().find(|new| new.0 == path).map(|new| new.1);
+            let mut common = self.parts.iter().filter_map(|old| Some(value(old.0)? == old.1)).peekable();
+            self.shape != new.shape && common.peek().is_some() && common.all(|is_equal| is_equal)
+        };
         let differs = match self.whole == new.whole {
             true => self.order != new.order && result.is_some_and(|replies| has_order(&json(replies))),
-            false => is_same_build || self.parts.iter().any(has_changed),
+            false => is_same_build || !is_extended(),
         };
         match differs {
             true => Some(Mismatch::Target),
@@ -166,6 +180,7 @@ impl Parts {
         Target {
             text: shortened(text, TEXT_BYTES_MAX) + cut,
             whole: self.0.values().fold(0, |sum, part| sum.wrapping_add(*part)),
+            shape: self.0.keys().fold(0, |sum, path| sum.wrapping_add(*path)),
             parts: self.0.iter().take(PARTS_MAX).map(|(path, sum)| (*path as u32, *sum as u32)).collect(),
             order: 0,
             arguments: 0,
@@ -213,10 +228,21 @@ mod tests {
             (json!({"tags": [2, 1], "to": "ada"}), false, false),
             (json!({"to": "ada", "tags": [1, 2], "urgent": true}), true, false),
             (json!({"to": "bob", "tags": [1, 2]}), true, true),
+            (json!({"to": "bob", "tags": [1, 2], "urgent": true}), true, true),
+            (json!({"Bank": "ada"}), true, true),
         ] {
             let differs = |is_same_build| recorded.mismatch(&input(&new), is_same_build, None).is_some();
             assert_eq!((differs(true), differs(false)), (within_a_build, across_builds), "{new}");
         }
+    }
+
+    #[test]
+    fn any_field_of_a_wide_input_and_the_positions_of_a_tuple_count() {
+        let wide =
+            |changed| input(&Value::from_iter((0..20).map(|field| (field.to_string(), field == changed))));
+        assert!((0..20).all(|changed| wide(99).mismatch(&wide(changed), false, None).is_some()));
+        let pair = |pair: (&str, &str)| Target::input(None, &pair).unwrap();
+        assert!(pair(("ada", "bob")).mismatch(&pair(("bob", "ada")), true, None).is_some());
     }
 
     #[test]

@@ -45,7 +45,8 @@ type Start<'a, T> =
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Options {
-    pub(crate) retry: Retry,
+    /// `None` stands for that of its kind.
+    pub(crate) retry: Option<Retry>,
     pub(crate) timeout: Duration,
     pub(crate) is_cancellable: bool,
 }
@@ -58,7 +59,7 @@ impl<'a, T> Operation<'a, T> {
     /// Records what it acts on, so that `show` displays that, and a replay with another input pauses the run.
     ///
     /// Give one to each step in a loop: `wf.step("pay", …).input(&person)`. It costs a step one more commit. A deploy may add and remove
-    /// fields, and the order of elements does not count. For a call it takes the place of the keys.
+    /// fields, and the order of the elements of a list does not count. For a call it takes the place of the keys.
     pub fn input<I: Serialize + ?Sized>(mut self, input: &I) -> Self {
         self.input = Some(Target::input(None, input));
         self
@@ -66,7 +67,7 @@ impl<'a, T> Operation<'a, T> {
 
     /// Its retry policy, in place of its [kind's](crate::Kind::retry).
     pub fn retry(mut self, retry: Retry) -> Self {
-        self.options.retry = retry;
+        self.options.retry = Some(retry);
         self
     }
 
@@ -237,6 +238,11 @@ pub(crate) async fn attempt(
     options: Options,
     work: Work<'_>,
 ) -> Recorded {
+    let retry = options.retry.unwrap_or_else(|| match locked(&execution.scope).is_undoing() {
+        // A recorded failure could never be retried.
+        true => execution.definition.retry.pausing(),
+        false => execution.definition.retry,
+    });
     // The future of an attempt calls it, and only one exists at a time.
     let work = &tokio::sync::Mutex::new(work);
     let act = |id: &Id, pending: Pending| {
@@ -261,7 +267,7 @@ pub(crate) async fn attempt(
             }
             match run(execution, options.timeout, &mut *work.lock().await, step).await {
                 Ok(value) => Report::Done(Ok(value)),
-                Err(failure) => judge(execution, &id, (options.retry, attempt), failure).await,
+                Err(failure) => judge(execution, &id, (retry, attempt), failure).await,
             }
         }
     };

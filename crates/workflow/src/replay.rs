@@ -59,6 +59,8 @@ pub(crate) struct Replay {
     cancellation: usize,
     /// The children that the function has dropped, and that the server has yet to cancel.
     dropped_children: usize,
+    /// By the number of a saga, as [`take_unseen_call`](Self::take_unseen_call) describes.
+    unseen_calls: BTreeMap<u64, String>,
     /// For the server to record, each with the place that it refers to.
     notes: VecDeque<(Entry, usize)>,
     guard: Guard,
@@ -76,7 +78,7 @@ pub(crate) struct Setup {
     pub(crate) unseen: usize,
     /// A build that had reached all recorded failures has got to this place. So what was inserted before it has bypassed none.
     pub(crate) reconciled: Option<usize>,
-    /// The signals that the previous execution was waiting for.
+    /// The signals that earlier executions were waiting for. The journal has no trace of those waits.
     pub(crate) waits: BTreeMap<String, Pending>,
 }
 

@@ -57,6 +57,11 @@ impl Retry {
         Self { attempts: attempts.max(1), pauses: true, ..self }
     }
 
+    /// It pauses the run in place of failing.
+    pub(crate) fn pausing(self) -> Self {
+        self.pause_after(self.attempts)
+    }
+
     /// `failures` includes this one.
     pub(crate) fn judge(self, failure: &Failure, failures: u32) -> Verdict {
         match failure.again {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
@@ -14,13 +15,15 @@ use crate::failure::Failure;
 use crate::function::Workflow;
 use crate::journal::Sort;
 use crate::polling::locked;
-use crate::replay::Begin;
+use crate::replay::{Begin, End, Withdrawal};
+use crate::report::Report;
 
 #[derive(Clone, Default)]
 pub(crate) struct Scope {
     prefix: String,
     is_uncancellable: bool,
-    is_in_saga: bool,
+    is_undoing: bool,
+    sagas: Vec<u64>,
 }
 
 impl Scope {
@@ -30,7 +33,15 @@ impl Scope {
             begin.name.insert_str(0, &self.prefix);
         }
         begin.is_cancellable &= !self.is_uncancellable;
-        begin.is_in_saga = self.is_in_saga;
+        begin.sagas.clone_from(&self.sagas);
+    }
+
+    pub(crate) fn is_undoing(&self) -> bool {
+        self.is_undoing
+    }
+
+    pub(crate) fn is_in_saga(&self) -> bool {
+        !self.sagas.is_empty()
     }
 }
 
@@ -92,7 +103,8 @@ impl Workflow {
 
     /// Begins a list of undo actions, for [`Saga::run`].
     pub fn saga(&self) -> Saga<'_> {
-        Saga { execution: &self.execution, actions: Mutex::default() }
+        let number = self.execution.sagas.fetch_add(1, Ordering::Relaxed);
+        Saga { execution: &self.execution, number, is_running: false.into(), actions: Mutex::default() }
     }
 }
 
@@ -114,6 +126,8 @@ impl Workflow {
 #[must_use = "nothing is undone unless it is run"]
 pub struct Saga<'a> {
     execution: &'a Execution,
+    number: u64,
+    is_running: AtomicBool,
     /// Each with the prefix of its names.
     actions: Mutex<Vec<(String, Action<'a>)>>,
 }
@@ -124,7 +138,7 @@ impl<'a> Saga<'a> {
     /// Registers an operation, or an `async` block of them, that runs only if the saga fails.
     ///
     /// Register it **before a step or child**, which may take effect and still fail. Register it **after a call or transaction**,
-    /// which has no effect unless the function gets its reply.
+    /// which has no effect if it fails or loses a `select!`.
     pub fn undo(&self, action: impl Future<Output = Result<(), Failure>> + Send + 'a) {
         let prefix = locked(&self.execution.scope).prefix.clone();
         locked(&self.actions).push((prefix, Box::pin(action)));
@@ -133,41 +147,88 @@ impl<'a> Saga<'a> {
     /// Runs `body`. If that fails, or ignores a cancellation, the undo actions run in reverse order, and cannot be cancelled.
     ///
     /// After a cancellation every operation of `body` fails. Its children end before anything is undone. If it succeeds, its actions
-    /// are dropped: pass one `&Saga` to functions that must be undone together.
+    /// are dropped. A function that must be undone with it takes the `&Saga`, and calls only [`undo`](Self::undo).
     ///
     /// # Errors
     ///
-    /// The failure of `body`, or the cancellation. All is undone by then. If an undo action fails, the others still run, and the
-    /// run pauses until an operator [accepts](crate::Run::accept) that.
+    /// The failure of `body`, or the cancellation. All is undone by then, or else the run pauses until an operator has made up for it
+    /// and [accepts](crate::Run::accept) that. It does so if an undo action fails, after the others have run, and if a call has
+    /// committed while `body` was not polling it, as in a `buffered` stream.
     ///
     /// # Cancel safety
     ///
     /// A saga that is dropped cannot undo anything, so that pauses the run too. Put a timeout inside it.
     pub async fn run<T>(&self, body: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        if self.is_running.swap(true, Ordering::Relaxed) {
+            let reason = "a saga is run while it is running: call only `undo` inside it, or create another";
+            return self.execution.stop(End::Paused(reason.to_owned())).await;
+        }
+        let mut running = Running { saga: self, is_undoing: false };
         let cancellation = || self.execution.lock().replay.seen_cancellation();
         let (before, is_cancellable) = (cancellation(), !locked(&self.execution.scope).is_uncancellable);
-        let mut unfinished = Unfinished { saga: self, is_undoing: false };
-        let mut result = within(self.execution, |scope| scope.is_in_saga = true, body).await;
+        let mut result = within(self.execution, |scope| scope.sagas.push(self.number), body).await;
         if result.is_ok() && is_cancellable && cancellation() > before {
             result = Err(Failure::cancelled());
         }
         let actions = std::mem::take(&mut *locked(&self.actions));
+        let unseen = self.execution.lock().replay.take_unseen_call(self.number);
         let Err(failure) = result else { return result };
-        unfinished.is_undoing = true;
+
+        running.is_undoing = true;
+        let problem = self.unwind(actions).await.map(|next| format!("an undo action has failed: {next}"));
+        running.is_undoing = false;
+        let unseen = unseen.map(|name| {
+            format!(
+                "the call `{name}` has committed while the saga did not poll it, so nothing has undone it"
+            )
+        });
+        if let Some(problem) = problem.or(unseen)
+            && self
+                .execution
+                .lock()
+                .replay
+                .pause_unless_accepted(format!("{problem}; the saga had failed with: {failure}"))
+        {
+            return std::future::pending().await;
+        }
+        Err(failure)
+    }
+
+    /// Returns the first failure of an action.
+    async fn unwind(&self, actions: Vec<(String, Action<'a>)>) -> Option<Failure> {
+        {
+            let shared = &mut *self.execution.lock();
+            shared.replay.note_failed_saga();
+            for child in shared.replay.abandon_children(self.number) {
+                shared.reports.push_back((child, Report::Withdrawn(Withdrawal::CancelChild)));
+                self.execution.flush(shared);
+            }
+        }
         let mut first_failure = None;
         for (prefix, action) in actions.into_iter().rev() {
             let undoing =
-                |scope: &mut Scope| *scope = Scope { prefix, is_uncancellable: true, is_in_saga: true };
-            first_failure = first_failure.or(within(self.execution, undoing, action).await.err());
+                Scope { prefix, is_uncancellable: true, is_undoing: true, sagas: vec![self.number] };
+            first_failure =
+                first_failure.or(within(self.execution, |scope| *scope = undoing, action).await.err());
         }
-        unfinished.is_undoing = false;
-        if let Some(next) = first_failure {
-            let reason = format!("an undo action has failed: {next}; the saga had failed with: {failure}");
-            if self.execution.lock().replay.pause_unless_accepted(reason) {
-                return std::future::pending().await;
-            }
+        first_failure
+    }
+
+    /// At the end of an execution this changes nothing.
+    fn pause_on_drop(&self, reason: &str) {
+        if !std::thread::panicking() {
+            self.execution.lock().replay.pause_unless_accepted(reason.to_owned());
         }
-        Err(failure)
+    }
+}
+
+impl Drop for Saga<'_> {
+    fn drop(&mut self) {
+        if !locked(&self.actions).is_empty() {
+            self.pause_on_drop(
+                "a saga has undo actions that no `run` has covered: register them before or inside it",
+            );
+        }
     }
 }
 
@@ -177,17 +238,18 @@ impl fmt::Debug for Saga<'_> {
     }
 }
 
-/// Pauses the run if the function drops a saga that has something to undo. At the end of an execution that changes nothing.
-struct Unfinished<'s, 'a> {
+/// Pauses the run if the function drops a saga's `run` that has something to undo.
+struct Running<'s, 'a> {
     saga: &'s Saga<'a>,
     is_undoing: bool,
 }
 
-impl Drop for Unfinished<'_, '_> {
+impl Drop for Running<'_, '_> {
     fn drop(&mut self) {
-        if (self.is_undoing || !locked(&self.saga.actions).is_empty()) && !std::thread::panicking() {
-            let reason = "a saga was dropped before it could undo its work: put the timeout, `select!` or `try_join!` inside it";
-            self.saga.execution.lock().replay.pause_unless_accepted(reason.to_owned());
+        self.saga.is_running.store(false, Ordering::Relaxed);
+        let actions = std::mem::take(&mut *locked(&self.saga.actions));
+        if self.is_undoing || !actions.is_empty() {
+            self.saga.pause_on_drop("a saga was dropped before it could undo its work: put the timeout, `select!` or `try_join!` inside it");
         }
     }
 }

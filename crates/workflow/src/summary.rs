@@ -72,6 +72,8 @@ pub struct Summary {
     pub(crate) mode: Mode,
     #[serde(default)]
     pub(crate) reconciled: Option<usize>,
+    #[serde(default)]
+    pub(crate) earlier_waits: BTreeMap<String, Pending>,
 }
 
 /// A problem that has not stopped its run, such as a signal that was set aside. `doctor` reports it for a day.

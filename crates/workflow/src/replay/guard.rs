@@ -27,8 +27,8 @@ pub(super) struct Guard {
     pub(super) patches: BTreeMap<String, bool>,
     /// By name, a difference that matters only if the name is used again.
     doubts: BTreeMap<String, String>,
-    /// The latest failure since the last review: its place, and how far the function had got before it.
-    failure: Option<(usize, usize)>,
+    /// The latest one since the last review.
+    failure: Option<Setback>,
     /// The places of the latest result, signal and sleep that the function has taken.
     latest: usize,
     signal: usize,
@@ -37,6 +37,17 @@ pub(super) struct Guard {
     has_caught_up: bool,
     /// It has begun all operations that earlier executions have stored, so no check can fail any more.
     has_reached_all: bool,
+}
+
+/// An operation or a saga has failed, so the function may take another path than the journal.
+struct Setback {
+    /// Of the operation's entry, or of the last result before the saga's failure.
+    place: usize,
+    /// How far the function had got in the journal before.
+    frontier: usize,
+    is_of_saga: bool,
+    /// An earlier execution has gone on from it, so that was reviewed.
+    is_passed: bool,
 }
 
 /// Why an execution should not go on.
@@ -67,14 +78,30 @@ impl Guard {
         Self { diverged, ..Self::default() }
     }
 
-    /// The function takes a result. `frontier` is how far it had got before.
-    pub(super) fn note_result(&mut self, sort: Sort, has_failed: bool, place: usize, frontier: usize) {
+    /// The place of the latest result that the function has taken.
+    pub(super) fn latest(&self) -> usize {
+        self.latest
+    }
+
+    /// The function takes the entry at `place`, for an operation that it began after the one at `begun_after`. `frontier` is how far
+    /// it had got before.
+    pub(super) fn note_result(&mut self, entry: &Entry, place: usize, begun_after: usize, frontier: usize) {
         self.latest = self.latest.max(place);
-        match sort {
-            _ if has_failed => self.failure = self.failure.max(Some((place, frontier))),
+        if let Some(failure) = &mut self.failure {
+            let is_recorded_later = entry.sort != Sort::Signal && !entry.is_inserted && place > failure.place;
+            failure.is_passed |= is_recorded_later && begun_after >= failure.place;
+        }
+        match entry.sort {
+            _ if entry.result.is_err() => self.note_setback(place, frontier, false),
             Sort::Signal => self.signal = self.signal.max(place),
             Sort::Sleep => self.sleep = self.sleep.max(place),
             _ => {}
+        }
+    }
+
+    fn note_setback(&mut self, place: usize, frontier: usize, is_of_saga: bool) {
+        if self.failure.as_ref().is_none_or(|failure| failure.place < place) {
+            self.failure = Some(Setback { place, frontier, is_of_saga, is_passed: false });
         }
     }
 }
@@ -96,6 +123,14 @@ impl Replay {
 
     pub(super) fn pause_acceptably(&mut self, reason: String) {
         self.uphold(Objection { reason, pauses: true, blames_build: false });
+    }
+
+    /// A saga is about to undo its work. It may have failed for a value, of which the journal knows nothing.
+    pub(crate) fn note_failed_saga(&mut self) {
+        let place = self.guard.latest.max(self.history.input());
+        if self.history.entries()[place].result.is_ok() {
+            self.guard.note_setback(place, self.place, true);
+        }
     }
 
     /// Pauses a strict run, and reports any other.
@@ -248,23 +283,35 @@ impl Replay {
         })
     }
 
-    /// An operation has failed, and the function has not gone on to the effects of other builds. It could not compensate for them.
+    /// After a failure the function has not gone on to the effects of other builds. It could not compensate for them.
     fn inserted_failure(&self) -> Option<String> {
-        let (place, frontier) = self.guard.failure.filter(|_| self.rules.keep(Rule::NoInsertedFailure))?;
-        let failure = Some(&self.history.entries()[place]).filter(|_| place > self.history.accepted())?;
-        let build = failure.mark.build.as_deref()?;
-        // A build that lacks the failed operation goes on without it, and all that it does then counts as inserted.
-        let others = |after| self.of_others(build, after, place.max(self.setup.reconciled.unwrap_or(0)));
-        // The path of a failure may read the same signals as the other one.
-        let skips_all = || {
-            let effects = || others(frontier).filter(Stored::is_effect);
-            effects().next().filter(|_| effects().all(|effect| !effect.is_reached))
+        let failure = self.guard.failure.as_ref().filter(|_| self.rules.keep(Rule::NoInsertedFailure))?;
+        let entry = Some(&self.history.entries()[failure.place])
+            .filter(|_| failure.place >= self.history.accepted())?;
+        let build = if failure.is_of_saga && !entry.is_inserted {
+            &self.setup.build
+        } else {
+            entry.mark.build.as_ref()?
         };
-        let skipped = left_behind(others(self.guard.signal)).find(Stored::is_effect).or_else(skips_all)?;
+        // A build that lacks the failed operation goes on without it, and all that it does then counts as inserted.
+        let others =
+            |after| self.of_others(build, after, failure.place.max(self.setup.reconciled.unwrap_or(0)));
+        let effects = || others(failure.frontier).filter(Stored::is_effect);
+        let skipped = if entry.is_inserted {
+            // Both paths may use one name, so a later entry that is reached proves nothing.
+            effects().find(|effect| !effect.is_reached)
+        } else if failure.is_passed {
+            effects().find(|effect| !effect.is_reached && effect.is_inserted)
+        } else {
+            // Both paths may read the same signals.
+            let skips_all = || effects().next().filter(|_| effects().all(|effect| !effect.is_reached));
+            left_behind(others(self.guard.signal)).find(Stored::is_effect).or_else(skips_all)
+        }?;
         host::reached("a failure has kept a workflow from the effects of another build");
+        let failed = if failure.is_of_saga { "a saga".to_owned() } else { format!("`{}`", entry.name) };
         Some(format!(
-            "`{}` has failed before the recorded `{}` was reached, which would not be compensated: {ROLL_BACK}",
-            failure.name, skipped.name
+            "{failed} has failed before the recorded `{}` was reached, which would not be compensated: {ROLL_BACK}",
+            skipped.name
         ))
     }
 
@@ -279,8 +326,8 @@ impl Replay {
                 usize::MAX,
             ))
         };
-        let was_waiting = behind().any(|stored| matches!(stored.sort, Sort::Sleep | Sort::Child))
-            || self.setup.waits.iter().any(|(name, wait)| !self.history.is_reached(name, wait.nth));
+        let was_waiting =
+            behind().any(|stored| stored.place.is_none() || matches!(stored.sort, Sort::Sleep | Sort::Child));
         let skipped = behind().find(Stored::is_effect)?;
         ((has_failed || was_waiting) && self.rules.keep(Rule::NoEarlyEnd)).then(|| {
             format!("it has ended before the recorded `{}` was reached, which would not be compensated: {ROLL_BACK}", skipped.name)
@@ -324,7 +371,7 @@ impl Replay {
         unreached.map(|stored| stored.name)
     }
 
-    /// The operations that are recorded after a place, and then the pending ones. Those that an operator has accepted are omitted.
+    /// The operations that are recorded after a place, and then the pending ones and the waits. Those that an operator has accepted are omitted.
     fn stored_after(&self, place: usize) -> impl DoubleEndedIterator<Item = Stored<'_>> {
         let entries = self.history.entries().iter().enumerate().skip(place.max(self.history.accepted()) + 1);
         let operations = entries.filter(|(_, entry)| entry.sort != Sort::Signal && entry.mark.note.is_none());
@@ -337,7 +384,7 @@ impl Replay {
             is_inserted: entry.is_inserted,
             has_failed: entry.result.is_err() && !entry.is_cancellation(),
         });
-        let pending = self.pending.iter().map(|(name, pending)| Stored {
+        let pending = self.pending.iter().chain(&self.setup.waits).map(|(name, pending)| Stored {
             name,
             sort: pending.sort,
             mark: &pending.mark,

@@ -156,7 +156,7 @@ impl History {
         self.names.get(name)?.unread.front().copied()
     }
 
-    pub(super) fn is_reached(&self, name: &str, nth: u64) -> bool {
+    pub(crate) fn is_reached(&self, name: &str, nth: u64) -> bool {
         self.names.get(name).is_some_and(|name| name.begun > nth)
     }
 

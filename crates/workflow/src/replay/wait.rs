@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::task::{Poll, Waker};
 
+use serde::de::IgnoredAny;
+
 use super::rules::Rule;
 use super::{End, Replay};
 use crate::journal::{Entry, Id, Pending, Sort, check_name};
@@ -14,7 +16,8 @@ pub(crate) struct Begin {
     pub(crate) name: String,
     pub(crate) sort: Sort,
     pub(crate) is_cancellable: bool,
-    pub(crate) is_in_saga: bool,
+    /// The numbers of the sagas that it is in.
+    pub(crate) sagas: Vec<u64>,
     pub(crate) target: Option<Target>,
     /// For a wait.
     pub(crate) fit: Option<Fit>,
@@ -29,6 +32,9 @@ pub(super) struct Wait {
     pub(super) is_cancellable: bool,
     pub(super) waker: Option<Waker>,
     fit: Option<Fit>,
+    sagas: Vec<u64>,
+    /// The place of the latest result before it began.
+    begun_after: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +55,7 @@ pub(super) enum Stage {
     Done(usize),
     /// It has a result, but the function keeps it without polling it. If it stayed ready, a later `select!` could find two.
     Unwatched,
+    Taken,
 }
 
 /// What an operation is told.
@@ -70,19 +77,22 @@ pub(crate) enum Withdrawal {
 
 impl Begin {
     pub(crate) fn new(name: String, sort: Sort) -> Self {
-        Self { name, sort, is_cancellable: sort != Sort::Value, is_in_saga: false, target: None, fit: None }
+        Self { name, sort, is_cancellable: sort != Sort::Value, sagas: Vec::new(), target: None, fit: None }
     }
 }
 
 impl Replay {
     /// Registers an operation at its first poll. The error is why the run must pause.
     pub(crate) fn begin(&mut self, begin: Begin) -> Result<(), String> {
-        let Begin { name, sort, is_cancellable, is_in_saga, target, fit } = begin;
+        let Begin { name, sort, is_cancellable, sagas, target, fit } = begin;
         check_name(&name).map_err(|reason| format!("an operation cannot begin: {reason}"))?;
         if self.waits.contains_key(&name) {
-            return Err(format!(
-                "two operations named `{name}` wait at the same time: give each a name or a `scope` of its own"
-            ));
+            let remedy = if sort == Sort::Wait {
+                "receive a signal in one place, whatever the scope"
+            } else {
+                "give each a name or a `scope` of its own"
+            };
+            return Err(format!("two operations named `{name}` wait at the same time: {remedy}"));
         }
         if self.waits.len() >= WAITS_MAX {
             return Err(format!(
@@ -95,9 +105,11 @@ impl Replay {
             sort,
             began_ms: self.clock_ms,
             mark: Mark { build: Some(self.setup.build.clone()), target, ..Mark::default() },
-            is_strict: is_in_saga || self.setup.mode == Mode::Strict,
+            is_strict: !sagas.is_empty() || self.setup.mode == Mode::Strict,
         };
-        self.waits.insert(name.clone(), Wait { id, stage: Stage::New, is_cancellable, waker: None, fit });
+        let begun_after = self.guard.latest().max(self.history.input());
+        let wait = Wait { id, stage: Stage::New, is_cancellable, waker: None, fit, sagas, begun_after };
+        self.waits.insert(name.clone(), wait);
         self.unsettle();
         if self.setup.mode == Mode::Legacy || !self.rules.keep(Rule::NumberAtRest) {
             self.number(&name);
@@ -133,8 +145,9 @@ impl Replay {
                 return Poll::Ready(self.start(id));
             }
             Stage::Done(place) => {
-                let sort = wait.id.sort;
-                return self.take(sort, place).map(Decision::Done);
+                wait.stage = Stage::Taken;
+                let (sort, begun_after) = (wait.id.sort, wait.begun_after);
+                return self.take(sort, place, begun_after).map(Decision::Done);
             }
             _ => {}
         }
@@ -153,14 +166,14 @@ impl Replay {
         Decision::Run(Box::new((id, pending)))
     }
 
-    fn take(&mut self, sort: Sort, place: usize) -> Poll<Recorded> {
+    fn take(&mut self, sort: Sort, place: usize, begun_after: usize) -> Poll<Recorded> {
         let entry = &self.history.entries()[place];
         if entry.sort != sort && entry.sort != Sort::Signal {
             let reason = format!("`{}` was recorded as a {}, and is now a {sort}", entry.name, entry.sort);
             self.stop(End::Paused(reason));
             return Poll::Pending;
         }
-        self.guard.note_result(entry.sort, entry.result.is_err(), place, self.place);
+        self.guard.note_result(entry, place, begun_after, self.place);
         if entry.is_cancellation() {
             self.cancellation = self.cancellation.max(place);
         }
@@ -196,19 +209,50 @@ impl Replay {
 
     /// The function has dropped an operation. Returns what the server must learn.
     pub(crate) fn withdraw(&mut self, name: &str, is_unwinding: bool) -> Option<(Id, Withdrawal)> {
-        let Wait { id, stage, .. } = self.waits.remove(name)?;
-        let stored = self.stored(&id);
-        let is_known = stored.is_some() || matches!(stage, Stage::Running | Stage::Reported);
+        let wait = self.waits.remove(name)?;
         // A run that pauses keeps its timers.
-        let is_abandoned = !is_unwinding && self.end().is_none() && !self.is_recorded(&id);
-        if !is_known || !is_abandoned || stored.is_some_and(Pending::is_cancelling) {
+        if is_unwinding || self.end().is_some() {
             return None;
         }
-        if id.sort == Sort::Child && id.is_strict {
-            self.dropped_children += 1;
-            return Some((id, Withdrawal::CancelChild));
+        if wait.stage != Stage::Taken && !wait.sagas.is_empty() && self.has_committed(&wait.id) {
+            self.unseen_calls.extend(wait.sagas.iter().map(|saga| (*saga, name.to_owned())));
         }
-        Some((id, Withdrawal::Forget))
+        if !self.is_under_way(&wait) {
+            return None;
+        }
+        if wait.id.sort == Sort::Child && wait.id.is_strict {
+            self.dropped_children += 1;
+            return Some((wait.id, Withdrawal::CancelChild));
+        }
+        Some((wait.id, Withdrawal::Forget))
+    }
+
+    /// Whether the server knows of it, and expects the function to go on waiting for it.
+    fn is_under_way(&self, Wait { id, stage, .. }: &Wait) -> bool {
+        let is_known = self
+            .stored(id)
+            .map_or(matches!(stage, Stage::Running | Stage::Reported), |stored| !stored.is_cancelling());
+        is_known && !self.is_recorded(id)
+    }
+
+    fn has_committed(&self, id: &Id) -> bool {
+        let place = self.history.result(&id.name, id.nth).filter(|_| id.sort == Sort::Transaction);
+        let replies = place.and_then(|place| self.history.entries()[place].result.as_ref().ok());
+        replies.is_some_and(|replies| matches!(replies.decode(), Ok(Ok::<IgnoredAny, IgnoredAny>(_))))
+    }
+
+    /// The children of a failed saga that the function still keeps. The server must cancel them as if they were dropped.
+    pub(crate) fn abandon_children(&mut self, saga: u64) -> Vec<Id> {
+        let children =
+            self.waits.values().filter(|wait| wait.id.sort == Sort::Child && wait.sagas.contains(&saga));
+        let ids = Vec::from_iter(children.filter(|wait| self.is_under_way(wait)).map(|wait| wait.id.clone()));
+        self.dropped_children += ids.len();
+        ids
+    }
+
+    /// The name of a call that has committed while the body of this saga did not poll it, and that was then dropped.
+    pub(crate) fn take_unseen_call(&mut self, saga: u64) -> Option<String> {
+        self.unseen_calls.remove(&saga)
     }
 
     /// The server has cancelled a child that the function has dropped, or has found that it has ended.
@@ -220,7 +264,10 @@ impl Replay {
 impl Wait {
     /// Whether it has a number, and no result yet.
     pub(super) fn is_open(&self) -> bool {
-        !matches!(self.stage, Stage::New | Stage::Asked | Stage::Shelved | Stage::Done(_) | Stage::Unwatched)
+        !matches!(
+            self.stage,
+            Stage::New | Stage::Asked | Stage::Shelved | Stage::Done(_) | Stage::Unwatched | Stage::Taken
+        )
     }
 
     pub(super) fn is_parked(&self, pending: &BTreeMap<String, Pending>) -> bool {

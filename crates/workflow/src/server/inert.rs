@@ -14,7 +14,7 @@ use crate::wire::Describe;
 pub(crate) struct Inert(Server);
 
 impl Wire for Inert {
-    const TAG: &'static str = Server::TAG;
+    const TAG: &'static str = "workflow.run";
 }
 
 impl GenServer for Inert {

@@ -82,6 +82,9 @@ struct Checks {
     /// The build whose replay has diverged, until a replay fits.
     #[serde(skip_serializing_if = "Option::is_none")]
     diverged: Option<String>,
+    /// As in [`Setup`], without those of [`Phase::Waiting`]. They outlast a pause and a crash.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    waits: BTreeMap<String, Pending>,
     /// As in [`Setup`].
     #[serde(skip_serializing_if = "Option::is_none")]
     reconciled: Option<usize>,
@@ -203,6 +206,7 @@ impl Server {
             is_acceptable: self.is_acceptable(),
             mode: self.checks.mode,
             reconciled: self.checks.reconciled,
+            earlier_waits: self.checks.waits.clone(),
         };
         match &self.phase {
             Phase::Ended { at_ms, outcome } => {
@@ -245,6 +249,7 @@ impl Server {
     fn begin(&mut self, (entries, kept): (Vec<Entry>, usize), nonce: Nonce, cx: &mut Cx<Self>) {
         self.nonce = nonce;
         self.checks.reconciled = None;
+        self.checks.waits.clear();
         // An earlier release would number the operations of a new journal otherwise.
         self.checks.mode = match stores_checks(cx) {
             false => Mode::Legacy,
@@ -289,10 +294,13 @@ impl Server {
 
     fn execute(&mut self, entries: Vec<Entry>, unseen: usize, cx: &mut Cx<Self>) {
         let (definition, key) = (definition(cx), cx.key().to_owned());
-        let waits = match std::mem::replace(&mut self.phase, Phase::Active) {
-            Phase::Waiting(waits) => waits,
-            _ => BTreeMap::new(),
-        };
+        let mut waits = self.checks.waits.clone();
+        if let Phase::Waiting(latest) = std::mem::replace(&mut self.phase, Phase::Active) {
+            waits.extend(latest);
+        }
+        if stores_checks(cx) {
+            self.checks.waits.clone_from(&waits);
+        }
         let (mode, build) = (self.checks.mode, definition.build.clone());
         let reconciled = self.checks.reconciled;
         let setup = Setup { mode, build, stores_marks: stores_checks(cx), unseen, reconciled, waits };
@@ -332,6 +340,7 @@ impl Server {
         }
         self.leave(Phase::Ended { at_ms, outcome: outcome.clone() }, cx);
         (self.label, self.is_cancelled) = (None, false);
+        self.checks.waits.clear();
         cx.remind(TIMER, definition.retention, Alarm::Expired);
         self.parent.iter().for_each(|parent| tell(parent, &outcome, cx));
         let error = outcome.as_ref().err().map(|failure| failure.status().name());

@@ -119,6 +119,7 @@ impl Server {
             _ => return false,
         };
         self.checks.diverged = None;
+        self.checks.waits.clear();
         self.checks.is_acceptable = false;
         self.pending.values_mut().for_each(|pending| pending.mark.is_accepted = true);
         self.change(cx, |mut turn| turn.note(Note::Accepted, "accepted", &reason));

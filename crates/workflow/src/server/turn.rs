@@ -147,6 +147,7 @@ impl Turn<'_> {
         }
         let signals = replay.waiting().filter(|id| id.sort == Sort::Wait);
         let phase = Phase::Waiting(signals.map(|id| (id.name.clone(), storable(id, self.cx))).collect());
+        self.run.checks.waits.retain(|name, wait| !replay.history().is_reached(name, wait.nth));
         // A deploy has removed these steps, or put a wait before them. Their followers still need a mark, and a replay their inputs.
         let has_input = |pending: &Pending| pending.sort == Sort::Step && pending.mark.target.is_some();
         self.run

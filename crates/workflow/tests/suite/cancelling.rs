@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use sim::SECOND;
-use workflow::{Failure, Operation, Status, Workflow};
+use workflow::{Failure, Operation, Retry, Status, Workflow};
 
 use super::builds::on_build;
 use super::flows::*;
@@ -293,4 +293,82 @@ fn a_call_that_loses_a_race_has_not_taken_effect() {
         })
         .await
     });
+}
+
+async fn misuse(wf: Workflow, Outside { ran, flows, counters }: Outside, case: u64) -> Outcome {
+    let (wf, ran) = (&wf, &ran);
+    if case >= CHARGE {
+        return child(wf, ran, case).await;
+    }
+    let saga = &wf.saga();
+    saga.undo(act(wf, ran, "refund", 0));
+    let mut children = stream::FuturesUnordered::new();
+    let body = async {
+        match case {
+            1 => saga.run(async { Ok(()) }).await,
+            2 => wf.restart(&case).await,
+            3 => {
+                let holds = ["a", "b"].map(|key| wf.call(key, counters.key(key).add(1)));
+                let mut holds = stream::iter(holds).buffer_unordered(2);
+                holds.next().await;
+                wf.sleep("print", SECOND).await.and(Err("no paper".into()))
+            }
+            4 => {
+                children.extend(
+                    [("pay", &CHARGE), ("flight", &FLIGHT)].map(|(name, role)| wf.child(name, &flows, role)),
+                );
+                children.next().await.unwrap().map(drop)
+            }
+            _ => {
+                saga.undo(
+                    wf.step("void", async |_| if ran.note("void") > 2 { Ok(()) } else { Err("down".into()) }),
+                );
+                Err("sold out".into())
+            }
+        }
+    };
+    if case == 0 { Err("sold out".into()) } else { saga.run(body).await.map(|()| String::new()) }
+}
+
+#[test]
+fn a_saga_that_would_lose_an_undo_action_pauses() {
+    let reasons = [
+        "no `run` has covered",
+        "is run while it is running",
+        "restarts inside a saga",
+        "has committed while the saga did not poll it",
+    ];
+    for (case, reason) in (0..).zip(reasons) {
+        on_strict(misuse, defaults, move |site, _| async move {
+            site.begin("a", case).await;
+            assert_paused(&site.after(5, "a").await, reason);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_saga_awaits_the_children_that_the_function_keeps_outside_it() {
+    on_strict(misuse, defaults, async |site, ran| {
+        site.begin("a", 4).await;
+        assert_eq!(site.after(20, "a").await.status, Status::Failed);
+        assert_eq!(ran.all(), ["charge", "refund"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn an_undo_action_can_be_retried_although_the_policy_of_its_kind_gives_up() {
+    on_strict(
+        misuse,
+        |kind| kind.retry(Retry::default().fail_after(2)),
+        async |site, ran| {
+            site.begin("a", 5).await;
+            assert_paused(&site.after(5, "a").await, "`void` has failed 2 times");
+            site.with(async |store| run(&store, "a").retry().await).await?;
+            assert_eq!(site.after(1, "a").await.status, Status::Failed);
+            assert_eq!(ran.all(), ["void", "void", "void", "refund"]);
+            Ok(())
+        },
+    );
 }

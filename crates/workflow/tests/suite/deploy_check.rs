@@ -57,9 +57,9 @@ async fn check(store: Store) -> sim::Result {
 
     let check = flows(&store).check_deploy(new).await?;
     let expected = [
-        "flows/01 would execute `added` before it has reached `charge`, `deadline`",
+        "flows/01 would execute `added` before it has reached `charge`, `deadline`, `shipped`",
         "flows/02 would pause: it has ended before the recorded `charge` was reached",
-        "flows/04 would execute `pay` before it has reached `charge`, `deadline`",
+        "flows/04 would execute `pay` before it has reached `charge`, `deadline`, `shipped`",
         r#"flows/06 would pause: use 1 of `charge` was for "ada", and is for "bob" in this build"#,
         "flows/07 would pause: `charge` is no `u8`",
         "flows/09 would pause: it waits for a timer of tokio",

@@ -115,6 +115,25 @@ fn a_divergence_outlasts_a_deploy_until_an_operator_accepts_it() {
 }
 
 #[test]
+fn a_replay_that_skips_a_wait_pauses_before_it_pays() {
+    async fn approve(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+        if ran.all().is_empty() {
+            wf.signal::<()>("rejected").await?;
+            return Ok(String::new());
+        }
+        ran.step(&wf, "pay").await
+    }
+    on_strict(approve, unchecked, async |site, ran| {
+        site.begin("a", 0).await;
+        site.world.run_for(SECOND).await;
+        ran.note("flipped");
+        site.signal("a", "rejected").await;
+        assert_paused(&site.after(1, "a").await, "has not reached `rejected`");
+        Ok(())
+    });
+}
+
+#[test]
 fn a_step_that_is_lost_in_a_crash_has_left_its_input() {
     async fn pay(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
         let person = if ran.all().is_empty() { "ada" } else { "bob" };
@@ -327,6 +346,7 @@ fn a_step_that_is_always_ready_yields_its_thread() {
 async fn impatient(wf: Workflow, _: Outside, case: u64) -> Outcome {
     let paid = wf.signal::<()>("paid");
     let is_late = match case {
+        2 => paid.await.is_err(),
         0 => tokio::time::timeout(SECOND, paid).await.is_err(),
         _ => wf.timeout("deadline", SECOND, paid).await.is_err_and(|failure| failure.is_timeout()),
     };
@@ -336,6 +356,8 @@ async fn impatient(wf: Workflow, _: Outside, case: u64) -> Outcome {
 #[test]
 fn a_timeout_of_tokio_pauses_its_run_and_that_of_the_workflow_fires() {
     on_strict(impatient, unchecked, async |site, _| {
+        site.begin("patient", 2).await;
+        assert_eq!(site.after(1, "patient").await.status, Status::Waiting);
         site.begin("tokio", 0).await;
         assert_paused(&site.after(1, "tokio").await, "use `wf.timeout`");
         assert_eq!(site.with(async |store| run(&store, "own").execute(&1).await).await?, "true");

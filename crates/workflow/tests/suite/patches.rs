@@ -3,6 +3,7 @@
 use sim::SECOND;
 use workflow::{Failure, Status, Workflow};
 
+use super::builds::Site;
 use super::flows::*;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -42,12 +43,12 @@ async fn order(wf: Workflow, ran: Ran, code: Code) -> Outcome {
     shipped
 }
 
-async fn deploy(site: &super::builds::Site, ran: &Ran, code: Code) {
+async fn deploy(site: &Site, ran: &Ran, code: Code) {
     site.switch_to(declared(ran, move |wf, Outside { ran, .. }, _| order(wf, ran, code), defaults)).await;
 }
 
 fn on_old<T: Future<Output = sim::Result> + Send + 'static>(
-    test: impl Fn(super::builds::Site, Ran) -> T + Copy + Send + Sync + 'static,
+    test: impl Fn(Site, Ran) -> T + Copy + Send + Sync + 'static,
 ) {
     on_strict(
         |wf, Outside { ran, .. }, _| order(wf, ran, Code::Old),
@@ -56,6 +57,104 @@ fn on_old<T: Future<Output = sim::Result> + Send + 'static>(
             site.begin("a", 0).await;
             site.world.run_for(SECOND).await;
             test(site, ran).await
+        },
+    );
+}
+
+async fn assert_stays_paused(site: &Site, reason: &str) {
+    assert_paused(&site.after(5, "a").await, reason);
+    site.with(async |store| run(&store, "a").retry().await).await.unwrap();
+    assert_paused(&site.after(1, "a").await, reason);
+    site.restart().await;
+    assert_paused(&site.after(1, "a").await, reason);
+}
+
+#[test]
+fn an_added_check_pauses_a_saga_before_it_undoes_anything() {
+    /// The new code has a check, which fails as a step in case 0, and returns a verdict in the others.
+    async fn trip(wf: Workflow, ran: Ran, case: u64, is_new: bool) -> Outcome {
+        let saga = wf.saga();
+        let booked = saga.run(async {
+            if case == 1 {
+                saga.undo(async { ran.step(&wf, "release").await.map(drop) });
+            }
+            let visa =
+                wf.step("visa", async |_| if case == 0 { Err(Failure::permanent("no")) } else { Ok(false) });
+            if is_new && !visa.await? {
+                return if case == 3 { Ok(false) } else { Err("no visa".into()) };
+            }
+            saga.undo(async { ran.step(&wf, "refund").await.map(drop) });
+            ran.step(&wf, "charge").await.map(|_| true)
+        });
+        let booked = booked.await;
+        if booked == Ok(false) {
+            return Ok("rejected".to_owned());
+        }
+        ran.step(&wf, "mail").await?;
+        booked?;
+        wf.step("ticket", async |_| if ran.all().len() > 2 { Ok(String::new()) } else { Err("down".into()) })
+            .await
+    }
+    for (case, cause) in
+        (0..).zip(["`visa` has failed", "a saga has failed", "a saga has failed", "it has ended"])
+    {
+        on_strict(
+            |wf, Outside { ran, .. }, case| trip(wf, ran, case, false),
+            defaults,
+            move |site, ran| async move {
+                site.begin("a", case).await;
+                site.world.run_for(SECOND / 2).await;
+                site.switch_to(declared(
+                    &ran,
+                    |wf, Outside { ran, .. }, case| trip(wf, ran, case, true),
+                    defaults,
+                ))
+                .await;
+                assert_stays_paused(&site, &format!("{cause} before the recorded")).await;
+                ran.note("repaired");
+                site.switch_to(declared(
+                    &ran,
+                    |wf, Outside { ran, .. }, case| trip(wf, ran, case, false),
+                    defaults,
+                ))
+                .await;
+                assert_eq!(site.after(1, "a").await.status, Status::Completed);
+                assert_eq!(ran.all(), ["charge", "mail", "repaired"]);
+                Ok(())
+            },
+        );
+    }
+}
+
+#[test]
+fn a_failure_that_was_tolerated_two_deploys_ago_does_not_hold_an_added_step() {
+    async fn old(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
+        wf.step::<(), _>("mail", async |_| Err(Failure::permanent("bounced"))).await.ok();
+        ran.step(&wf, "note").await?;
+        wf.signal::<()>("go").await?;
+        if is_new {
+            ran.step(&wf, "added").await?;
+        }
+        ran.step(&wf, "charge").await?;
+        wf.signal("go").await.map(|()| String::new())
+    }
+    on_strict(
+        |wf, Outside { ran, .. }, _| old(wf, ran, false),
+        defaults,
+        async |site, ran| {
+            site.begin("a", 0).await;
+            for is_new in [false, true] {
+                site.world.run_for(SECOND).await;
+                site.switch_to(declared(
+                    &ran,
+                    move |wf, Outside { ran, .. }, _| old(wf, ran, is_new),
+                    defaults,
+                ))
+                .await;
+                site.signal("a", "go").await;
+            }
+            assert_eq!(site.after(1, "a").await.status, Status::Completed);
+            Ok(())
         },
     );
 }
@@ -70,7 +169,7 @@ fn a_deploy_that_would_skip_a_refund_pauses_the_run_until_the_rollback() {
         on_old(move |site, ran| async move {
             deploy(&site, &ran, code).await;
             site.cancel("a").await;
-            assert_paused(&site.after(1, "a").await, reason);
+            assert_stays_paused(&site, reason).await;
             deploy(&site, &ran, Code::Old).await;
             assert_eq!(site.after(1, "a").await.status, Status::Cancelled);
             assert!(

@@ -254,7 +254,10 @@ impl<'a> Execution<'a> {
             Leaf::AddedFailure if self.is_new => {
                 wf.step(name(""), async |_| Err(Failure::permanent("added"))).await
             }
-            Leaf::Added | Leaf::Removed | Leaf::RemovedSleep | Leaf::AddedFailure => Ok(()),
+            Leaf::AddedVerdict if self.is_new => optional().await.and(Err("added".into())),
+            Leaf::Added | Leaf::Removed | Leaf::RemovedSleep | Leaf::AddedFailure | Leaf::AddedVerdict => {
+                Ok(())
+            }
             Leaf::Swapped => {
                 for text in if self.is_new { ["y", "x"] } else { ["x", "y"] } {
                     self.act(name(text), vec![format!("{label}{text}")], 100).await?;

@@ -76,7 +76,7 @@ fn programs_that_are_not_deterministic_are_right_or_pause() {
 
 #[test]
 fn deploys_that_would_harm_a_run_pause_it() {
-    let specials = &[AddedFailure, AddedFailure, ChangedKey, MapOfCalls, MapOfInputs, Added];
+    let specials = &[AddedFailure, AddedVerdict, ChangedKey, MapOfCalls, MapOfInputs, Added];
     check(Class { specials, builds: "AABB", cancels: true, may_pause: true });
 }
 

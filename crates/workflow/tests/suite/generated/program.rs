@@ -61,6 +61,8 @@ pub(super) enum Leaf {
     Patched,
     Renamed,
     AddedFailure,
+    /// It fails the saga for the value of an added step.
+    AddedVerdict,
     ChangedKey,
     /// These loop over a `HashMap`.
     Sorted,
@@ -155,7 +157,7 @@ impl Node {
             Shape::Group(_, parts) => parts.iter().flat_map(|part| part.effects(path)).collect(),
             Shape::Leaf(
                 Flaky | Sleep | Signal | DroppedChild | Added | Removed | RemovedSleep | AddedFailure
-                | ChangedKey,
+                | AddedVerdict | ChangedKey,
             ) => Vec::new(),
             Shape::Leaf(
                 Step | Call | Child | Race | Select | Patched | Renamed | Unrecorded | TokioTimeout,
