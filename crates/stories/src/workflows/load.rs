@@ -155,16 +155,19 @@ impl Load {
         Ok(())
     }
 
-    /// The rollback has removed the added step. If that was the last one recorded, a later failure pauses the run, as the guide says.
-    /// An operator accepts that, and no other pause.
+    /// The rollback has removed the added step, and swapped two. A failure in front of a recorded one of those pauses the run, as the
+    /// guide says. An operator accepts that, and no other pause.
     async fn result_after_the_rollback(run: &Run<Order, Report>) -> Result<Report, Error> {
         loop {
             if let Ok(result) = tokio::time::timeout(5 * SECOND, run.result()).await {
                 return result;
             }
             let reason = run.describe().await?.reason.unwrap_or_default();
-            if reason.contains(&format!("has failed before the recorded `{ADDED}`")) {
-                host::reached("an operator accepts that a step is rolled back");
+            let removed = format!("has failed before the recorded `{ADDED}`");
+            if reason.contains(&removed)
+                || reason.starts_with("`first` has failed before the recorded `second`")
+            {
+                host::reached("an operator accepts a rollback");
                 run.accept().await?;
             }
         }

@@ -18,7 +18,12 @@ use crate::harness::{COMPARED, Plan, Stage, Story, TURN_TIMEOUT, app, open};
 
 pub const STORY: Story = Story {
     name: "workflows",
-    branches: &[COMPARED, "a workflow is lost with its server", "a new leader locks a prepared key"],
+    branches: &[
+        COMPARED,
+        "a workflow is lost with its server",
+        "a new leader locks a prepared key",
+        "a failure has kept a workflow from the effects of another build",
+    ],
     storm: Duration::from_secs(12),
     recovery: Duration::from_secs(10),
     run: |world, plan| Box::pin(run(world, plan)),
