@@ -1,7 +1,9 @@
-//! Input that people write by hand: text files and environment variables. Every layer reads them through this module.
+//! Input that people write by hand: text files and environment variables. Every layer reads them through this module, and
+//! shortens the errors that quote them.
 //!
 //! It is not a public interface.
 
+pub mod quote;
 pub mod text;
 pub mod variable;
 
