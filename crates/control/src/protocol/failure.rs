@@ -1,5 +1,6 @@
 //! Why a node did not execute a command.
 
+use netkernel::input::quote::shortened;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use thiserror::Error;
 
@@ -73,6 +74,21 @@ pub enum Failure {
         /// Its size.
         bytes: u64,
     },
+}
+
+impl Failure {
+    /// Shortens its quotations of the command. Otherwise the failure of a large command would not fit into a message.
+    pub(crate) fn shortened(mut self) -> Self {
+        match &mut self {
+            Self::UnknownCommand { command: text, .. }
+            | Self::UnknownNode { id: text }
+            | Self::Invalid { reason: text }
+            | Self::Failed { reason: text } => *text = shortened(text),
+            Self::Malformed { .. } | Self::NotInRing | Self::NewerProtocol { .. } | Self::TooLarge { .. } => {
+            }
+        }
+        self
+    }
 }
 
 /// The wire form of a failure.

@@ -156,7 +156,7 @@ impl Server {
                 response = shared.answer(request, caller) => response,
                 never = questions.answer(&shared.node.kernel, &from, &responder) => never,
             };
-            let (response, kept) = fitting(response, &shared.answers);
+            let (response, kept) = fitting(response.map_err(Failure::shortened), &shared.answers);
             let encoded = postcard::to_allocvec(&response);
             responder.reply(encoded.expect("bytes and texts always encode").into());
             drop(permit);
