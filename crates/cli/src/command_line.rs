@@ -79,7 +79,7 @@ fn ended(error: &clap::Error) -> ExitCode {
     }
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
-            match print_line(&error.render().ansi().to_string()) {
+            match print_line(Format::Text, &error.render().ansi().to_string()) {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(error) => {
                     drop(print_failure(&error, Format::Text));

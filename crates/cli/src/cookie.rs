@@ -76,8 +76,15 @@ pub(crate) async fn read(path: &Path) -> Result<Cookie> {
     let mut bytes = Zeroizing::new(Vec::with_capacity(INPUT_BYTES_MAX as usize));
     let read = tokio::io::stdin().take(INPUT_BYTES_MAX).read_to_end(&mut bytes).await;
     read.context("cannot read the cookie on standard input")?;
-    let text = text::decode(&bytes).context("standard input")?;
-    text.parse().map_err(|error| anyhow!("standard input: {}", advised(&error)))
+    let text = text::decode(&bytes).context("standard input");
+    let cookie =
+        text.and_then(|text| text.parse().map_err(|error| anyhow!("standard input: {}", advised(&error))));
+    if cookie.is_err() && bytes.len() as u64 == INPUT_BYTES_MAX {
+        bail!(
+            "standard input has no cookie within the limit of {INPUT_BYTES_MAX} bytes: give only the cookie"
+        );
+    }
+    cookie
 }
 
 /// The cookie for starting a node. `None` means the user's own, which the node creates if necessary.

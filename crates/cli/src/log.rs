@@ -20,6 +20,8 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use crate::render::text::in_order;
+
 /// Starts logging to standard error, filtered by `CLUSTERLUCK_LOG`.
 pub(crate) fn begin(unless_told: &str) -> Result<()> {
     let wanted = variable::list(LOG, &env::var_os(LOG).unwrap_or_default()).context(LOG)?.join(",");
@@ -97,9 +99,11 @@ struct Lines;
 
 impl Write for Lines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(line);
+        let text = in_order(&text);
         match QUEUE.get() {
-            Some(queue) => queue.put(line),
-            None => anstream::stderr().write_all(line)?,
+            Some(queue) => queue.put(text.as_bytes()),
+            None => anstream::stderr().write_all(text.as_bytes())?,
         }
         Ok(line.len())
     }

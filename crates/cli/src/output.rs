@@ -17,7 +17,7 @@ use tokio::{io::Interest, net::unix::pipe};
 use crate::log;
 use crate::render::json;
 use crate::render::ring::terminal_columns;
-use crate::render::text::{BAD, FAINT, NOTE, on_one_line, printable};
+use crate::render::text::{BAD, FAINT, NOTE, brief, in_order, printable};
 
 /// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -139,7 +139,7 @@ impl Progress {
 /// The output cannot be written. That is reported on standard error.
 pub(crate) fn print_failure(error: &Error, format: Format) -> Result<()> {
     let advice = error.downcast_ref::<Failure>().and_then(advice);
-    let line = on_one_line(&error_chain(error));
+    let line = brief(&error_chain(error));
     let advised = advice.map(|advice| format!(": {advice}")).unwrap_or_default();
     let pretty = format!("{BAD}error:{BAD:#} {}{advised}", line.trim_end_matches('.'));
     if format == Format::Text {
@@ -156,7 +156,7 @@ pub(crate) fn print_failure(error: &Error, format: Format) -> Result<()> {
 /// An error as a JSON document.
 pub(crate) fn failure_document(error: &Error) -> Value {
     let advice = error.downcast_ref::<Failure>().and_then(advice);
-    json::failure(on_one_line(&error_chain(error)), advice)
+    json::failure(brief(&error_chain(error)), advice)
 }
 
 /// The advice for a node's error, for text output. JSON keeps the error alone, in the node.js library's wording.
@@ -209,12 +209,12 @@ pub(crate) fn note(text: &str) {
 
 /// Prints a warning on standard error.
 pub(crate) fn warn(text: &str) {
-    log::say(&format!("{NOTE}warning:{NOTE:#} {}", printable(text)));
+    log::say(&format!("{NOTE}warning:{NOTE:#} {}", brief(text)));
 }
 
 /// Prints and flushes one line, for a reader that waits for it. The command continues if the reader is gone.
-pub(crate) fn print_line(line: &str) -> Result<()> {
-    match print_text(line).context(WRITE_FAILED) {
+pub(crate) fn print_line(format: Format, line: &str) -> Result<()> {
+    match print_as(format, line).context(WRITE_FAILED) {
         Err(error) if is_output_closed(&error) => Ok(()),
         printed => printed,
     }
@@ -226,10 +226,18 @@ pub(crate) fn print_raw(bytes: &[u8]) -> Result<()> {
     out.write_all(bytes).and_then(|()| out.flush()).context(WRITE_FAILED)
 }
 
-/// Prints text, without its styles if the output does not support them.
+/// Prints output that is already in this format.
+pub(crate) fn print_as(format: Format, output: &str) -> io::Result<()> {
+    match format {
+        Format::Json => print_json(output),
+        Format::Text => print_text(output),
+    }
+}
+
+/// Prints text for people, without its styles if the output does not support them.
 pub(crate) fn print_text(text: &str) -> io::Result<()> {
     let mut out = anstream::stdout().lock();
-    out.write_all(text.as_bytes())?;
+    out.write_all(in_order(text).as_bytes())?;
     if !text.is_empty() && !text.ends_with('\n') {
         out.write_all(b"\n")?;
     }
@@ -242,7 +250,11 @@ fn print_document(document: &Value) -> io::Result<()> {
 
 fn print_json(text: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
-    writeln!(out, "{text}")?;
+    if out.is_terminal() {
+        writeln!(out, "{}", json::for_terminal(text))?;
+    } else {
+        writeln!(out, "{text}")?;
+    }
     out.flush()
 }
 

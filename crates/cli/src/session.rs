@@ -23,8 +23,10 @@ use self::completion::Completion;
 use crate::args::Options;
 use crate::client::Session;
 use crate::commands::NodeCommand;
-use crate::output::{AlreadyReported, Format, is_output_closed, note, print_failure, print_line, print_text};
-use crate::render::text::{FAINT, STRONG};
+use crate::output::{
+    AlreadyReported, Format, is_output_closed, note, print_failure, print_line, print_text, warn,
+};
+use crate::render::text::{FAINT, STRONG, printable};
 use crate::usage::in_one_line;
 
 /// A line of a session.
@@ -68,6 +70,20 @@ impl fmt::Display for Interrupted {
 
 impl std::error::Error for Interrupted {}
 
+/// A line has reached its limit. Its rest is still unread.
+#[derive(Debug)]
+struct TooLong {
+    bytes_max: u64,
+}
+
+impl fmt::Display for TooLong {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "this line is longer than {} bytes, and was not executed", self.bytes_max)
+    }
+}
+
+impl std::error::Error for TooLong {}
+
 /// Runs the session until its input ends, or until `exit`.
 pub(crate) fn run(options: &Options, format: Format, runtime: &Runtime) -> Result<()> {
     if io::stdin().is_terminal() {
@@ -77,12 +93,12 @@ pub(crate) fn run(options: &Options, format: Format, runtime: &Runtime) -> Resul
     }
 }
 
-/// Runs every line, even after a failure, and fails if any line failed. An interrupt or a closed output stops all
-/// remaining lines.
+/// Runs every line, even after a failure, and fails if any line failed. An interrupt, a closed output or an endless
+/// line stops all remaining lines.
 fn piped(options: &Options, format: Format, runtime: &Runtime) -> Result<()> {
     let mut failed = 0_usize;
     let mut input = text::Reader::new(io::stdin().lock());
-    while let Some(line) = next_line(&mut input, LINE_BYTES_MAX).context("cannot read the commands")? {
+    while let Some(line) = next_line(&mut input, LINE_BYTES_MAX).context(READ_FAILED)? {
         let ran = line.and_then(|line| one(&line, options, format, runtime));
         match ran {
             Ok(Next::Line) => {}
@@ -95,6 +111,12 @@ fn piped(options: &Options, format: Format, runtime: &Runtime) -> Result<()> {
                 if error.is::<Interrupted>() {
                     break;
                 }
+                if error.is::<TooLong>() && !skip_line(&mut input, SKIPPED_BYTES_MAX).context(READ_FAILED)? {
+                    warn(&format!(
+                        "the line has not ended after {SKIPPED_BYTES_MAX} more bytes: no more commands are read"
+                    ));
+                    break;
+                }
             }
         }
     }
@@ -102,7 +124,7 @@ fn piped(options: &Options, format: Format, runtime: &Runtime) -> Result<()> {
     if failed > 0 { Err(AlreadyReported.into()) } else { Ok(()) }
 }
 
-/// Reads a line, or `None` at the end of the input. A line that is too long is skipped, and never held in memory.
+/// Reads a line, or `None` at the end of the input. A line that is [`TooLong`] fails at once, because it may never end.
 fn next_line(input: &mut impl BufRead, bytes_max: u64) -> io::Result<Option<Result<String>>> {
     let mut line = Vec::new();
     if input.take(bytes_max + 1).read_until(b'\n', &mut line)? == 0 {
@@ -110,10 +132,14 @@ fn next_line(input: &mut impl BufRead, bytes_max: u64) -> io::Result<Option<Resu
     }
     line.pop_if(|last| *last == b'\n');
     if line.len() as u64 > bytes_max {
-        input.skip_until(b'\n')?;
-        return Ok(Some(Err(anyhow!("this line is longer than {bytes_max} bytes, and was not executed"))));
+        return Ok(Some(Err(TooLong { bytes_max }.into())));
     }
     Ok(Some(String::from_utf8(line).context("this line is not UTF-8")))
+}
+
+/// Discards the rest of a line. Returns whether it has ended within `bytes_max`.
+fn skip_line(input: &mut impl BufRead, bytes_max: u64) -> io::Result<bool> {
+    Ok(input.take(bytes_max + 1).skip_until(b'\n')? as u64 <= bytes_max)
 }
 
 fn typed(mut options: Options, format: Format, runtime: &Runtime) -> Result<()> {
@@ -122,10 +148,13 @@ fn typed(mut options: Options, format: Format, runtime: &Runtime) -> Result<()> 
     let node = session.node().clone();
     options.instance = Some(node.id.clone());
     runtime.block_on(session.close());
-    print_line(&format!(
-        "{STRONG}{}{STRONG:#} at {} answers  {FAINT}`help` lists the commands, ctrl-d ends{FAINT:#}",
-        node.id, node.address
-    ))?;
+    print_line(
+        Format::Text,
+        &format!(
+            "{STRONG}{}{STRONG:#} at {} answers  {FAINT}`help` lists the commands, ctrl-d ends{FAINT:#}",
+            node.id, node.address
+        ),
+    )?;
 
     let config = Config::builder().completion_type(CompletionType::List).auto_add_history(true).build();
     let mut editor: Editor<Completion, FileHistory> = Editor::with_config(config)?;
@@ -136,7 +165,7 @@ fn typed(mut options: Options, format: Format, runtime: &Runtime) -> Result<()> 
         drop(path.parent().map(std::fs::create_dir_all));
         drop(editor.load_history(path));
     }
-    let prompt = format!("{}> ", node.id);
+    let prompt = format!("{}> ", printable(node.id.as_str()));
     loop {
         let line = match editor.readline(&prompt) {
             Ok(line) => line,
@@ -213,6 +242,9 @@ fn history_file() -> Option<PathBuf> {
 
 /// Room for the largest message, with its quotes and escapes.
 const LINE_BYTES_MAX: u64 = 16 << 20;
+/// A line that exceeds its limit by more is taken to be endless.
+const SKIPPED_BYTES_MAX: u64 = 64 << 20;
+const READ_FAILED: &str = "cannot read the commands";
 
 #[cfg(test)]
 mod tests {
@@ -221,8 +253,11 @@ mod tests {
     #[test]
     fn a_line_that_is_too_long_fails_alone() {
         let mut input = &b"ping\nnodes\nping and more\n\nhas"[..];
-        let lines = iter::from_fn(|| next_line(&mut input, 4).unwrap());
-        let lines: Vec<_> = lines.map(|line| line.unwrap_or_else(|error| error.to_string())).collect();
+        let mut lines = Vec::new();
+        while let Some(line) = next_line(&mut input, 4).unwrap() {
+            assert!(line.is_ok() || skip_line(&mut input, 9).unwrap());
+            lines.push(line.unwrap_or_else(|error| error.to_string()));
+        }
         let refused = "this line is longer than 4 bytes, and was not executed";
         assert_eq!(lines, ["ping", refused, refused, "", "has"]);
     }

@@ -10,7 +10,7 @@ use clusterluck::control::process::Signals;
 
 use crate::args::{Options, duration};
 use crate::doctor::{CONFIRM_AFTER, Finding, Found, Rounds, Severity, passed};
-use crate::output::{self, Answer, Format, WRITE_FAILED, print_failure, print_text};
+use crate::output::{self, Answer, Format, WRITE_FAILED, print_as, print_failure};
 use crate::render::json::{document, each, success};
 use crate::render::text::{BAD, FAINT, GOOD, NOTE, STRONG, counted, printable};
 use crate::survey::Survey;
@@ -100,22 +100,22 @@ async fn watch(options: &Options, format: Format, pause: Duration) -> Result<()>
 
 /// Reports that a member answers again.
 fn print_reachable_again(survey: &Survey, format: Format) -> Result<()> {
-    print_text(&match format {
+    let line = match format {
         Format::Json => success(AskedAgain { asked_again: survey.by.clone() }).to_string(),
         Format::Text => format!("{GOOD}✓{GOOD:#} {} answers again", printable(&survey.by)),
-    })
-    .context(WRITE_FAILED)
+    };
+    print_as(format, &line).context(WRITE_FAILED)
 }
 
 fn print(finding: &Finding, is_there: bool, format: Format) -> Result<()> {
-    print_text(&match format {
+    let line = match format {
         Format::Json => {
             success(Change { finding: FindingDocument::new(finding), over: !is_there }).to_string()
         }
         Format::Text if is_there => lines(finding),
         Format::Text => format!("{GOOD}✓{GOOD:#} over: {}", printable(&finding.found.says)),
-    })
-    .context(WRITE_FAILED)
+    };
+    print_as(format, &line).context(WRITE_FAILED)
 }
 
 fn answered_summary(survey: &Survey) -> String {

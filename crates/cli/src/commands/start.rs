@@ -17,7 +17,7 @@ use clusterluck::netkernel::{Address, Cookie, NodeId, Stopped};
 use clusterluck::service::Exporter;
 use clusterluck::table::Json;
 use clusterluck::{Cluster, NotJoined};
-use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
 use super::change::weight;
 use crate::account::{self, Account};
@@ -292,7 +292,7 @@ impl Start {
         // Wait briefly, so that the line names the right ring. The first node finds no peer, and continues.
         let alone = cluster.joined(READY_WITHIN).await.err();
         let metrics = exporter.as_ref().map(Exporter::address);
-        print(self.ready(cluster, secrets, metrics.as_ref(), alone.as_ref(), format)).await?;
+        print(format, self.ready(cluster, secrets, metrics.as_ref(), alone.as_ref(), format)).await?;
         match exporter {
             Some(mut exporter) => exporter.serve(cluster).await,
             None => std::future::pending().await,
@@ -374,7 +374,7 @@ impl Start {
                 (true, true) => "",
             };
             // Its terminal may be closed or blocked. The node has stopped gracefully regardless.
-            let said = print(format!("stopped {STRONG}{}{STRONG:#}{kept}", self.id));
+            let said = print(format, format!("stopped {STRONG}{}{STRONG:#}{kept}", self.id));
             let _unread = tokio::time::timeout(READ_WITHIN, said).await;
         }
     }
@@ -399,17 +399,26 @@ fn inspect_command(address: &Address, (source, tls): (&cookie::Source, Option<&P
 }
 
 /// Prints a line from a separate thread, because its reader may block.
-async fn print(line: String) -> Result<()> {
-    tokio::task::spawn_blocking(move || print_line(&line)).await.context(WRITE_FAILED)?
+async fn print(format: Format, line: String) -> Result<()> {
+    tokio::task::spawn_blocking(move || print_line(format, &line)).await.context(WRITE_FAILED)?
 }
 
 /// Waits for the end of standard input. After a line `stay`, it never returns.
 async fn end_of_input() {
-    let mut lines = BufReader::new(tokio::io::stdin()).lines();
-    while let Ok(Some(line)) = lines.next_line().await {
-        if line == STAY.trim_end() {
+    let mut input = BufReader::new(tokio::io::stdin());
+    let mut piece = Vec::new();
+    let mut is_line_start = true;
+    while let Ok(1..) = (&mut input).take(LINE_BYTES_MAX).read_until(b'\n', &mut piece).await {
+        let is_cut = piece.len() as u64 == LINE_BYTES_MAX && !piece.ends_with(b"\n");
+        if is_line_start && is_cut {
+            output::warn(&format!(
+                "a line of standard input is longer than {LINE_BYTES_MAX} bytes, and is ignored"
+            ));
+        } else if is_line_start && piece.trim_ascii_end() == STAY.trim_end().as_bytes() {
             std::future::pending::<()>().await;
         }
+        is_line_start = !is_cut;
+        piece.clear();
     }
 }
 
@@ -430,6 +439,9 @@ fn table(text: &str) -> Result<(String, usize), String> {
     let copies = copies.parse().map_err(|_| "a table is written name or name:replicas".to_owned())?;
     Ok((name.to_owned(), copies))
 }
+
+/// `--stop-on-eof` holds no more of a line in memory.
+const LINE_BYTES_MAX: u64 = 64 << 10;
 
 /// How long the ready line waits for the first other node.
 const READY_WITHIN: Duration = Duration::from_secs(1);

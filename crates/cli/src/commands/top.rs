@@ -17,7 +17,7 @@ use crate::activity::{self, Rates, RatesDocument, Round};
 use crate::args::{Options, duration};
 use crate::client::Session;
 use crate::clock::time_of_day;
-use crate::output::{self, Format, WRITE_FAILED, print_raw, print_text};
+use crate::output::{self, Format, WRITE_FAILED, print_as, print_raw, print_text};
 use crate::render::json::{document, success};
 use crate::render::text::on_one_line;
 use crate::values::Trimmed;
@@ -76,7 +76,7 @@ impl Top {
             let (rates, at) = (Rates::between(&before, &now), time_of_day(Duration::ZERO));
             before = now;
             if format == Format::Json {
-                print_text(&success(Document { rates: RatesDocument::new(&rates), at }).to_string())
+                print_as(format, &success(Document { rates: RatesDocument::new(&rates), at }).to_string())
                     .context(WRITE_FAILED)?;
                 continue;
             }

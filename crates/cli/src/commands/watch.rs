@@ -14,7 +14,7 @@ use clusterluck::netkernel::NodeId;
 use crate::args::Options;
 use crate::client::Session;
 use crate::clock::time_of_day;
-use crate::output::{self, Format, WRITE_FAILED, print_text};
+use crate::output::{self, Format, WRITE_FAILED, print_as};
 use crate::render::json::{document, success};
 use crate::render::text::{BAD, FAINT, GOOD, NOTE, STRONG, printable};
 
@@ -98,11 +98,11 @@ fn own<const DETAILS: usize>(event: &str, node: &NodeId, details: [(&str, String
 
 fn print(event: &WatchedEvent, format: Format) -> Result<()> {
     let at = time_of_day(Duration::from_millis(event.age_ms));
-    print_text(&match format {
+    let line = match format {
         Format::Json => success(Document::new(event, at)).to_string(),
         Format::Text => line(&at, event),
-    })
-    .context(WRITE_FAILED)
+    };
+    print_as(format, &line).context(WRITE_FAILED)
 }
 
 document! {

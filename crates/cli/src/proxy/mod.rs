@@ -69,7 +69,7 @@ impl Proxy {
             }
             fronts.push((id, front));
         }
-        print_line(&match format {
+        let ready = match format {
             Format::Json => {
                 let node = |(id, at): &(&NodeId, Address)| Node {
                     id: id.to_string(),
@@ -83,7 +83,8 @@ impl Proxy {
                     fronts.iter().map(|(id, front)| format!("{STRONG}{id}{STRONG:#}: --advertise {front}"));
                 lines.collect::<Vec<_>>().join("\n")
             }
-        })?;
+        };
+        print_line(format, &ready)?;
         tokio::select! {
             () = interrupts.next() => Ok(()),
             played = self.play(options, format, &network) => played,
@@ -132,7 +133,10 @@ impl<I: AsyncRead + Unpin> Script<I> {
             if let Some(end) = self.come.iter().rposition(|byte| *byte == b'\n') {
                 break self.come.drain(..=end).collect();
             }
-            ensure!(self.come.len() < SCRIPT_BYTES, "a line of the script is too long");
+            ensure!(
+                self.come.len() < SCRIPT_BYTES,
+                "a line of the script is longer than {SCRIPT_BYTES} bytes"
+            );
             let mut piece = Vec::with_capacity(SCRIPT_BYTES);
             self.input.read_buf(&mut piece).await.context("cannot read the script")?;
             self.decoder.push(&piece, &mut self.come);
@@ -170,7 +174,7 @@ fn print_done(line: &str, took: Duration, format: Format) -> Result<()> {
     match format {
         Format::Json => {
             let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
-            print_line(&success(Executed { order: line.to_owned(), took_ms }).to_string())?;
+            print_line(format, &success(Executed { order: line.to_owned(), took_ms }).to_string())?;
         }
         Format::Text => output::note(&format!("{FAINT}{}  {}{FAINT:#}", printable(line), time(took))),
     }

@@ -8,6 +8,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use unicode_width::UnicodeWidthStr;
 
+use crate::render::text::is_bidi_control;
+
 /// Declares the structs of a command's JSON output. Their fields and comments are also the source of its schema.
 ///
 /// With arguments after its name, a struct gets a constructor `new` that takes them. A field is then `= expression`, or else
@@ -92,8 +94,22 @@ pub(crate) fn success_of(data: &str) -> String {
 
 /// JSON on one line if that is no wider than this, else with a line for each element.
 pub(crate) fn pretty(json: &str, width: usize) -> String {
-    let line = laid_out(json, None);
-    if line.width() <= width { line } else { laid_out(json, Some(0)) }
+    let line = for_terminal(&laid_out(json, None));
+    if line.width() <= width { line } else { for_terminal(&laid_out(json, Some(0))) }
+}
+
+/// The same JSON value, with escapes for the characters that could control a terminal or reorder its text.
+pub(crate) fn for_terminal(json: &str) -> String {
+    let mut out = String::with_capacity(json.len());
+    for letter in json.chars() {
+        // JSON has no control characters below DEL in its strings, and outside them they are white space.
+        if is_bidi_control(letter) || matches!(letter, '\u{7f}'..='\u{9f}') {
+            write!(out, "\\u{:04x}", u32::from(letter)).expect("a String takes all");
+        } else {
+            out.push(letter);
+        }
+    }
+    out
 }
 
 /// Formats JSON on one line, or with a line for each element from this depth. It contains no terminal control characters.

@@ -1,10 +1,12 @@
 //! Styles, and the escaping of untrusted text.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
 use clusterluck::control::NodeInfo;
 use clusterluck::netkernel::Address;
+use clusterluck::netkernel::input::quote::shortened;
 use unicode_width::UnicodeWidthStr;
 
 /// The requested information.
@@ -29,12 +31,40 @@ pub(crate) fn liveness_style(liveness: &str) -> Style {
 
 /// Escapes the characters of foreign text that could control the terminal, or reorder the text around them.
 pub(crate) fn printable(text: &str) -> String {
-    let is_special = |letter: char| {
-        letter.is_control() || matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-    };
-    text.chars()
-        .flat_map(|letter| if is_special(letter) { letter.escape_default().collect() } else { vec![letter] })
-        .collect()
+    escaped(text, |letter| letter.is_control() || is_bidi_control(letter)).into_owned()
+}
+
+/// Escapes only the characters that reorder text, so the text may have styles and several lines.
+///
+/// Ids and names cannot contain control characters, and so are often printed as they are. They can contain these.
+pub(crate) fn in_order(text: &str) -> Cow<'_, str> {
+    escaped(text, is_bidi_control)
+}
+
+/// Whether it has the Unicode property `Bidi_Control`.
+pub(super) fn is_bidi_control(letter: char) -> bool {
+    matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+fn escaped(text: &str, is_special: fn(char) -> bool) -> Cow<'_, str> {
+    if !text.contains(is_special) {
+        return text.into();
+    }
+    let mut out = String::with_capacity(text.len());
+    for letter in text.chars() {
+        if is_special(letter) {
+            out.extend(letter.escape_default());
+        } else {
+            out.push(letter);
+        }
+    }
+    out.into()
+}
+
+/// An error or a warning as one line that is safe to show, and quotes only the ends of a long input.
+pub(crate) fn brief(message: &str) -> String {
+    // Escapes are longer than their characters, so they come first.
+    shortened(&on_one_line(message))
 }
 
 /// Several lines as one, safe to show.

@@ -15,6 +15,7 @@ use super::Line;
 use crate::args::Options;
 use crate::client::Session;
 use crate::output::Format;
+use crate::render::text::printable;
 
 /// Completes words of a line.
 pub(crate) struct Completion {
@@ -55,7 +56,9 @@ impl Completion {
             nodes
         };
         let nodes = self.runtime.block_on(async { tokio::time::timeout(PATIENCE, asked).await });
-        nodes.ok().and_then(Result::ok).unwrap_or_default().into_iter().map(|node| node.id).collect()
+        let ids = nodes.ok().and_then(Result::ok).unwrap_or_default().into_iter().map(|node| node.id);
+        // The editor shows a candidate as it is.
+        ids.filter(|id| printable(id) == *id).collect()
     }
 }
 

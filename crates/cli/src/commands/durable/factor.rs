@@ -1,6 +1,6 @@
 //! `durable replication-factor`.
 
-use std::io::{self, IsTerminal};
+use std::io::{self, BufRead, IsTerminal, Read};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -51,7 +51,8 @@ fn confirm(from: u32, to: u8) -> Result<()> {
     output::warn(&warning);
     output::note("type `yes` to continue:");
     let mut answer = String::new();
-    io::stdin().read_line(&mut answer).context("cannot read the answer; nothing has changed")?;
+    let mut input = io::stdin().lock().take(ANSWER_BYTES_MAX);
+    input.read_line(&mut answer).context("cannot read the answer; nothing has changed")?;
     ensure!(answer.trim().eq_ignore_ascii_case("yes"), "not confirmed; nothing has changed");
     Ok(())
 }
@@ -82,5 +83,7 @@ async fn await_replicas(session: &Session, copies: u8) -> Result<()> {
     }
 }
 
+/// The longest line of a Linux terminal.
+const ANSWER_BYTES_MAX: u64 = 4_096;
 /// A member that is down, or that has not opened the store, stalls the change until it returns.
 const STALLED_AFTER: Duration = Duration::from_secs(60);

@@ -14,7 +14,7 @@ use super::{PATIENCE, POLL_PAUSE};
 use crate::args::Options;
 use crate::client::Session;
 use crate::commands::watch::reconnect;
-use crate::output::{self, Format, WRITE_FAILED, print_text};
+use crate::output::{self, Format, WRITE_FAILED, print_as};
 use crate::render::text::{BAD, FAINT, STRONG, printable};
 
 #[derive(Debug, Args)]
@@ -151,11 +151,11 @@ async fn until_interrupted(following: impl Future<Output = Result<()>>) -> Resul
 }
 
 fn print(format: Format, document: &impl Serialize, text: String) -> Result<()> {
-    print_text(&match format {
+    let line = match format {
         Format::Json => format!(r#"{{"ok":true,"data":{}}}"#, serde_json::to_string(document)?),
         Format::Text => text,
-    })
-    .context(WRITE_FAILED)
+    };
+    print_as(format, &line).context(WRITE_FAILED)
 }
 
 const GAP: &str = "the next entry was dropped, or the log was replaced or is shorter";

@@ -1,6 +1,8 @@
 //! Applies a plan step by step. A rerun resumes a failed or interrupted run. It derives the progress from the ring, and stores
 //! nothing.
 
+use std::fs::File;
+use std::io::Read;
 use std::mem;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -85,7 +87,15 @@ fn read(path: &PathBuf) -> Result<Plan> {
         data: Plan,
     }
     let unreadable = || format!("cannot read the plan {}", path.display());
-    let text = text::decode(&std::fs::read(path).with_context(unreadable)?).with_context(unreadable)?;
+    let mut bytes = Vec::new();
+    let file = File::open(path).with_context(unreadable)?;
+    file.take(PLAN_BYTES_MAX + 1).read_to_end(&mut bytes).with_context(unreadable)?;
+    ensure!(
+        bytes.len() as u64 <= PLAN_BYTES_MAX,
+        "{} exceeds the limit of {PLAN_BYTES_MAX} bytes for a plan: `clusterluck ring plan -o` without --moves writes a small one",
+        path.display()
+    );
+    let text = text::decode(&bytes).with_context(unreadable)?;
     let document: Document = serde_json::from_str(&text).with_context(|| {
         format!("{} is not a plan: `clusterluck ring plan -o` writes one", path.display())
     })?;
@@ -219,6 +229,8 @@ fn describe(step: &Step) -> String {
     }
 }
 
+/// Room for the `--moves` of two million ranges.
+const PLAN_BYTES_MAX: u64 = 256 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufReader, BufWriter, Seek, Write};
+use std::io::{self, BufReader, BufWriter, IsTerminal, Read, Seek, Write};
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -17,7 +17,7 @@ use super::lines::{Encoding, Reader, Writer};
 use crate::client::Session;
 use crate::output::{Answer, Progress};
 use crate::output_file::OutputFile;
-use crate::render::text::{count, printable};
+use crate::render::text::{brief, count, printable};
 
 pub(super) fn is_dash(path: &Path) -> bool {
     path.as_os_str() == "-"
@@ -28,7 +28,7 @@ pub(super) async fn save(session: &Session, table: &str, path: &Path, encoding: 
     ensure!(!is_dash(path), "a backup is read back to verify it, so it needs a file");
     let saved = async {
         let output = OutputFile::replacing(path)?;
-        let keys = dump(session, table, encoding, output.as_file()).await?;
+        let keys = dump(session, table, encoding, output.as_file().try_clone()?).await?;
         host::blocking(move || {
             output.as_file().rewind()?;
             let mut reader = Reader::new(BufReader::new(output.as_file()), encoding)?;
@@ -49,10 +49,17 @@ pub(super) async fn print(session: &Session, table: &str) -> Result<()> {
 }
 
 /// Returns the number of keys.
-async fn dump(session: &Session, table: &str, encoding: Encoding, out: impl Write) -> Result<u64> {
+async fn dump(
+    session: &Session,
+    table: &str,
+    encoding: Encoding,
+    out: impl Write + IsTerminal,
+) -> Result<u64> {
+    let is_terminal = out.is_terminal();
     let mut asked = DumpTable::new(table, encoding == Encoding::Json);
     let mut page = ask(session, &asked).await?;
     let mut writer = Writer::new(BufWriter::new(out), encoding, table, &page.tag, now_ms())?;
+    writer.is_terminal = is_terminal;
     let (mut progress, mut keys) = (Progress::new(session.format), 0);
     loop {
         keys += page.records.len() as u64;
@@ -73,7 +80,11 @@ pub(super) async fn load(
     encoding: Encoding,
     may_overwrite: bool,
 ) -> Result<Answer> {
-    let file = open(path).await.with_context(|| format!("cannot read {}", path.display()))?;
+    let unwritten = || format!("nothing was written from {}", path.display());
+    let file = match open(path).await.with_context(|| format!("cannot read {}", path.display()))? {
+        Input::File(file) => file,
+        Input::Pipe(pipe) => host::blocking(move || spool(pipe, encoding)).await?.with_context(unwritten)?,
+    };
     let pass = |is_dry_run| Pass {
         session,
         table,
@@ -97,7 +108,7 @@ pub(super) async fn load(
         );
         pass(true).run(&file).await
     };
-    checked.await.with_context(|| format!("nothing was written from {}", path.display()))?;
+    checked.await.with_context(unwritten)?;
     let again = if may_overwrite { "repeat the command" } else { "repeat the command with --overwrite" };
     let loaded =
         pass(false).run(&file).await.with_context(|| format!("only some keys may be written; {again}"))?;
@@ -109,26 +120,59 @@ pub(super) async fn load(
     }
     text.extend(incomplete.iter().map(|Incomplete { line, row, field, reason }| {
         let field = field.as_ref().map(|field| format!(", field `{field}`,")).unwrap_or_default();
-        format!("\n{}", printable(&format!("line {line}: the key `{row}`{field} lacks values: {reason}")))
+        format!("\n{}", brief(&format!("line {line}: the key `{row}`{field} lacks values: {reason}")))
     }));
     Ok(Answer::new(&loaded, text).failing(claimed > 0 || !incomplete.is_empty()))
 }
 
-/// Opens an input so that it can be read twice: a pipe is copied to a temporary file.
-async fn open(path: &Path) -> Result<File> {
+enum Input {
+    File(File),
+    /// It cannot be read twice, and may never end.
+    Pipe(Box<dyn Read + Send>),
+}
+
+async fn open(path: &Path) -> Result<Input> {
+    if is_dash(path) {
+        return Ok(Input::Pipe(Box::new(io::stdin())));
+    }
     let path = path.to_owned();
     let open = move || {
-        let mut pipe: Box<dyn io::Read> = match (!is_dash(&path)).then(|| File::open(&path)).transpose()? {
-            Some(file) if file.metadata()?.is_file() => return Ok(file),
-            Some(pipe) => Box::new(pipe),
-            None => Box::new(io::stdin()),
-        };
-        let mut file = tempfile::tempfile()?;
-        io::copy(&mut pipe, &mut file)?;
-        file.rewind()?;
-        Ok(file)
+        let file = File::open(path)?;
+        Ok(if file.metadata()?.is_file() { Input::File(file) } else { Input::Pipe(Box::new(file)) })
     };
     host::blocking(open).await?
+}
+
+/// Copies a pipe to a temporary file. It stops at the first malformed line, so that endless garbage does not fill the disk.
+fn spool(pipe: impl Read, encoding: Encoding) -> Result<File> {
+    let mut file = tempfile::tempfile().context("cannot create a temporary file")?;
+    let tee = Tee { pipe, copy: &file, has_ended: false };
+    let mut reader = Reader::new(BufReader::new(tee), encoding)?;
+    while reader.next(0)?.is_some() {}
+    file.rewind()?;
+    Ok(file)
+}
+
+/// Copies all that is read. It fills each buffer as a file does, because [`Reader`] recognises a backup by its first read.
+struct Tee<'a, R> {
+    pipe: R,
+    copy: &'a File,
+    /// A terminal would wait for more input after its end.
+    has_ended: bool,
+}
+
+impl<R: Read> Read for Tee<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.has_ended {
+            return Ok(0);
+        }
+        let mut piece = Vec::with_capacity(buffer.len());
+        let len = self.pipe.by_ref().take(buffer.len() as u64).read_to_end(&mut piece)?;
+        self.has_ended = len < buffer.len();
+        self.copy.write_all(&piece)?;
+        buffer[..len].copy_from_slice(&piece);
+        Ok(len)
+    }
 }
 
 /// One pass over a file.
@@ -290,3 +334,16 @@ const BATCH_BYTES: usize = 1 << 20;
 /// The node reports within this time that a partition has no quorum.
 const NODE_TIME: Duration = Duration::from_secs(30);
 const PERCENT_STEP: u8 = 5;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_that_arrives_in_small_pieces_is_copied_whole() {
+        let mut backup = Vec::new();
+        Writer::new(&mut backup, Encoding::Stored, "people", "json", 0).unwrap().finish().unwrap();
+        let copy = spool(backup[..3].chain(&backup[3..]), Encoding::Stored).unwrap();
+        assert_eq!(io::read_to_string(copy).unwrap().as_bytes(), backup);
+    }
+}

@@ -22,6 +22,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::render::json::for_terminal;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Encoding {
     /// An export.
@@ -76,11 +78,13 @@ pub(super) struct Writer<W> {
     out: W,
     encoding: Encoding,
     checksum: u64,
+    /// Whether an export is shown on a terminal.
+    pub(super) is_terminal: bool,
 }
 
 impl<W: Write> Writer<W> {
     pub(super) fn new(out: W, encoding: Encoding, table: &str, tag: &str, now_ms: u64) -> Result<Self> {
-        let mut writer = Self { out, encoding, checksum: 0 };
+        let mut writer = Self { out, encoding, checksum: 0, is_terminal: false };
         if encoding == Encoding::Stored {
             let header = Header {
                 clusterluck_backup: FORMAT,
@@ -122,6 +126,7 @@ impl<W: Write> Writer<W> {
 
     fn line(&mut self, json: &str) -> Result<()> {
         if self.encoding == Encoding::Json {
+            let json = if self.is_terminal { &for_terminal(json) } else { json };
             return Ok(writeln!(self.out, "{json}")?);
         }
         self.checksum = xxh3_64_with_seed(json.as_bytes(), self.checksum);

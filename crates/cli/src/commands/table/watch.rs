@@ -11,7 +11,7 @@ use super::{document, name_of, values};
 use crate::args::Options;
 use crate::client::Session;
 use crate::commands::watch::reconnect;
-use crate::output::{self, Format, WRITE_FAILED, print_text};
+use crate::output::{self, Format, WRITE_FAILED, print_as};
 use crate::render::json::success;
 use crate::render::text::{BAD, STRONG, printable};
 
@@ -68,14 +68,14 @@ fn print(entries: &[TableEntry], has_missed: bool, format: Format) -> Result<()>
             Format::Json => success(Missed { missed: true }).to_string(),
             Format::Text => format!("{BAD}some changes were missed{BAD:#}: scan the table again"),
         };
-        print_text(&line).context(WRITE_FAILED)?;
+        print_as(format, &line).context(WRITE_FAILED)?;
     }
     for entry in entries {
         let line = match format {
             Format::Json => format!(r#"{{"ok":true,"data":{}}}"#, serde_json::to_string(&document(entry)?)?),
             Format::Text => format!("{STRONG}{}{STRONG:#}  {}", name_of(&entry.key), values(entry)),
         };
-        print_text(&line).context(WRITE_FAILED)?;
+        print_as(format, &line).context(WRITE_FAILED)?;
     }
     Ok(())
 }

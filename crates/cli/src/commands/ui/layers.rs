@@ -17,7 +17,7 @@ use crate::commands::groups::Group;
 use crate::commands::locks::Voter;
 use crate::output::Format;
 use crate::render::json::each;
-use crate::render::text::on_one_line;
+use crate::render::text::brief;
 use crate::survey::{Survey, all};
 
 /// The state that is kept between polls.
@@ -252,7 +252,7 @@ impl Found {
         self.0.push(match outcome {
             Ok(None) => return,
             Ok(Some((on, state))) => json!({"layer": layer, "name": name, "on": on, "state": state}),
-            Err(error) => json!({"layer": layer, "name": name, "error": on_one_line(&error.to_string())}),
+            Err(error) => json!({"layer": layer, "name": name, "error": brief(&error.to_string())}),
         });
     }
 

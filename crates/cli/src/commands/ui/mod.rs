@@ -124,10 +124,10 @@ impl Ui {
         let url = format!("http://127.0.0.1:{port}/?token={}", &*token);
         match format {
             Format::Json => {
-                print_line(&success(Served { url, token: token.to_string() }).to_string())?;
+                print_line(format, &success(Served { url, token: token.to_string() }).to_string())?;
             }
             Format::Text => {
-                print_line(&format!("{STRONG}{url}{STRONG:#}"))?;
+                print_line(format, &format!("{STRONG}{url}{STRONG:#}"))?;
                 output::note("open it in a browser on this machine; ctrl-c ends");
             }
         }

@@ -4,19 +4,21 @@ const colour = at => COLOURS[at % COLOURS.length];
 const $ = id => document.getElementById(id);
 // Whatever the cluster says goes into text nodes and properties. None of it is ever read as HTML.
 // Control characters, and those that reorder the text around them, are shown as escapes.
-const visible = part => typeof part !== "string" ? part : part.replace(/[\0-\x09\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]/g,
+const visible = part => typeof part !== "string" ? part : part.replace(/[\0-\x09\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]/g,
   letter => `\\u{${letter.charCodeAt(0).toString(16)}}`);
 const make = (tag, properties, ...inside) => {
   const made = Object.assign(document.createElement(tag), properties);
+  if (made.title) made.title = visible(made.title);
   made.append(...inside.map(visible));
   return made;
 };
 const draw = (tag, attributes, ...inside) => {
   const made = document.createElementNS("http://www.w3.org/2000/svg", tag);
   for (const name in attributes) made.setAttribute(name, attributes[name]);
-  made.append(...inside);
+  made.append(...inside.map(visible));
   return made;
 };
+const write = (id, text) => $(id).textContent = visible(text);
 const cell = (inside, className = "") => make("td", { className }, inside);
 const head = (...names) => make("tr", {}, ...names.map(name =>
   make("th", { className: name[0] === ">" ? "n" : "" }, name.replace(">", ""))));
@@ -210,7 +212,7 @@ function showParts() {
   fill("shards", [">shard", "leader", ">keys", "replicas, and entries behind"], shards.map(({ shard, leader, serving, keys, replicas }) =>
     make("tr", {}, cell(shard, "n"), cell(leader ? `${leader}${serving ? "" : ", not serving"}` : "none", serving ? "" : "bad"),
       cell(whole(keys), "n"), cell(replicas.map(lag).join(", ")))), "");
-  $("voters").textContent = locks ? `Locks: led by ${locks.leader}, voters ${locks.voters.map(lag).join(", ")}` : "";
+  write("voters", locks ? `Locks: led by ${locks.leader}, voters ${locks.voters.map(lag).join(", ")}` : "");
   fill("locks", ["name", "state"], locks ? [...locks.names.map(({ name, state }) => make("tr", {}, nameCell(name), cell(state))),
     ...more(locks.names, locks.names_total)] : [], "no lock is held");
   fill("groups", ["name", "members"], [...groups.map(({ name, members }) => make("tr", {}, nameCell(name),
@@ -230,10 +232,10 @@ function show(next) {
   // The rates of a cluster that was out of sight would be those of the time between.
   const is_new = !now || next.at_ms > now.at_ms;
   [before, now] = [is_new ? now : before, next];
-  $("title").textContent = `ring ${now.ring}, ${now.members.length} member${now.members.length === 1 ? "" : "s"}`;
+  write("title", `ring ${now.ring}, ${now.members.length} member${now.members.length === 1 ? "" : "s"}`);
   $("alike").className = now.alike ? "good" : "bad";
   $("alike").textContent = now.alike ? `✓ all members agree on the ring: ${now.fingerprint}` : "members disagree on the ring";
-  $("live").textContent = is_new ? `live, via ${now.asked}` : "some members are slow to answer";
+  write("live", is_new ? `live, via ${now.asked}` : "some members are slow to answer");
   document.body.className = "";
   $("lost").hidden = true;
   [showFindings, showRates, showParts, showRing, showMembers, showLinks, showData, showServers, showEvents].forEach(part => part());
@@ -245,7 +247,7 @@ async function look() {
   } catch ({ message, status }) {
     document.body.className = status === 403 ? "locked" : "lost";
     $("live").textContent = "not live";
-    $("why").textContent = visible(message);
+    write("why", message);
     [$("lost").hidden, $("unlock").hidden] = [false, status !== 403];
   }
 }
@@ -321,6 +323,6 @@ $("key").oninput = async () => {
   }
   if (key !== $("key").value) return;
   marked = found;
-  $("holders").textContent = says;
+  write("holders", says);
   if (now) showRing();
 };
