@@ -19,6 +19,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::mpsc;
 
+use crate::ordering::Form;
 use crate::peer::seconds;
 use crate::rows::Failure;
 use crate::serving::{Answer, BEGINS_WITHIN, Queue, Work};
@@ -41,8 +42,8 @@ pub(crate) struct Settings {
     turn_timeout: f64,
     /// The first and the longest delay, and after how many failures an item is set aside.
     retry: Option<(f64, f64, Option<u32>)>,
-    /// The name of each index and its fields, each with whether it is a float.
-    indexes: Vec<(String, Vec<(String, bool)>)>,
+    /// The name of each index and its fields.
+    indexes: Vec<(String, Vec<(String, Form)>)>,
 }
 
 pub(crate) fn kind(

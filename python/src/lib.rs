@@ -9,6 +9,7 @@
 //! | `keyed` | the same, one for each key |
 //! | `durable` | the same, with a state that is committed with each turn |
 //! | `state` | how such a state is stored and indexed |
+//! | `ordering` | decimals and times as keys of maps and indexes |
 //! | `rows` | its collections, in a turn |
 //! | `store` | calls to durable servers; registers, collections, indexes and streams from outside |
 //! | `transactions` | transactions over them |
@@ -28,6 +29,7 @@ mod environment;
 mod host;
 mod keyed;
 mod logs;
+mod ordering;
 mod peer;
 mod rows;
 mod serving;
@@ -87,5 +89,6 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<watching::Watcher>()?;
     module.add_class::<workflows::Runs>()?;
     module.add_function(wrap_pyfunction!(environment::variable, module)?)?;
+    module.add_function(wrap_pyfunction!(ordering::sortable, module)?)?;
     module.add_function(wrap_pyfunction!(host::forked, module)?)
 }

@@ -13,6 +13,7 @@ use serde::ser::{self, SerializeMap};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
+use crate::ordering::{Form, sortable};
 use crate::rows::{Collection, Failure, Shape, Slots};
 
 /// The state of one key. `None` until a turn changes it.
@@ -54,14 +55,13 @@ impl Hosted {
         Ok(())
     }
 
-    /// Its value in an index of these fields, each with whether it is a float. `None` if one is missing or null.
-    pub(crate) fn indexed(&self, fields: &[(String, bool)]) -> Option<Indexed> {
+    /// Its value in an index of these fields. `None` if one is missing or null.
+    pub(crate) fn indexed(&self, fields: &[(String, Form)]) -> Option<Indexed> {
         let stored = &self.0.as_ref()?.fields.0;
-        let text = |(name, is_float): &(String, bool)| {
+        let text = |(name, form): &(String, Form)| {
             let text = stored.iter().find(|(field, _)| field == name)?.1.get();
-            // Python writes the 1 of a `float` as an integer, which would sort before all floats.
-            let float = text.parse::<f64>().ok().filter(|_| *is_float);
-            (text != "null").then(|| float.map_or_else(|| text.to_owned(), |float| format!("{float:?}")))
+            // A state of an earlier class may have another type there.
+            (text != "null").then(|| sortable(*form, text).unwrap_or_else(|| text.to_owned()))
         };
         let texts = fields.iter().map(text).collect::<Option<Vec<_>>>()?;
         Some(Indexed(if let [text] = &texts[..] { text.clone() } else { format!("[{}]", texts.join(",")) }))

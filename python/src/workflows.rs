@@ -103,7 +103,8 @@ impl Runs {
 
     /// The runs with a status, each as its cursor, its key and its time.
     fn list(&self, py: Python<'_>, status: &str, paging: Paging) -> PyResult<Cursor> {
-        let status = serde_json::from_value(status.into());
+        // The error quotes it, and no status is nearly that long.
+        let status = serde_json::from_value(status.chars().take(100).collect::<String>().into());
         let status = status.map_err(|error| PyValueError::new_err(format!("that is no status: {error}")))?;
         Ok(self.cursor(py, Source::ByStatus(paged(self.workflows()?.list(status), paging)?)))
     }

@@ -5,7 +5,6 @@ import enum
 import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from datetime import date
 from pathlib import Path
 from typing import NamedTuple, NewType, TypedDict
 
@@ -41,8 +40,8 @@ class Typed:
     def label(self, label: Label) -> str:
         return repr(label)
 
-    def day(self, day: date) -> str:
-        return repr(day)
+    def file(self, file: Path) -> str:
+        return repr(file)
 
     def scale(self, by: float, *, twice: bool = False) -> str:
         return f"{by} {twice}"
@@ -68,7 +67,7 @@ class Awkward(Greeter):
 
     def nested(self) -> object:
         nested: object = []
-        for _ in range(20_000):
+        for _ in range(500_000):  # Python 3.14 nests as deeply as the stack allows
             nested = [nested]
         return nested
 
@@ -100,7 +99,7 @@ def test_a_handler_is_given_the_types_of_its_parameters(snake: Node, message: st
         ("sizes", {"tea": {}}, 'expected int, got "tea"'),
         ("sizes", {7: {1: ["a"]}}, "expected bytes"),
         ("label", {}, "at missing"),
-        ("day", "2030-01-01", "a date cannot be read from JSON"),
+        ("file", "notes.txt", "a Path cannot be read from JSON"),
         ("scale", {"by": 10**400}, "too large"),
     ],
 )

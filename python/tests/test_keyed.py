@@ -3,7 +3,6 @@
 import threading
 from collections import Counter
 from dataclasses import dataclass, field, make_dataclass
-from datetime import date
 from pathlib import Path
 
 import pytest
@@ -58,7 +57,7 @@ def test_only_a_dataclass_can_move(node_of: NodeOf) -> None:
         node_of("one").serve_keyed("words", str)
 
 
-@pytest.mark.parametrize("kind", [date, list[date | None], Counter[str], dict[tuple[int, int], str]])
+@pytest.mark.parametrize("kind", [Path, list[Path | None], Counter[str], dict[tuple[int, int], str]])
 def test_a_state_that_would_not_come_back_is_refused(snake: Node, kind: object) -> None:
     with pytest.raises(TypeError, match="Diary.days"):
         snake.serve_keyed("diaries", make_dataclass("Diary", [("days", kind)]))

@@ -5,10 +5,14 @@ import subprocess
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import datetime, timezone
+from decimal import Decimal
 from itertools import islice
 from pathlib import Path
+from uuid import UUID
 
 import pytest
+from pydantic import BaseModel
 
 from clusterluck import (
     Backlog,
@@ -107,7 +111,8 @@ def test_a_node_finds_a_paused_run_and_retries_it(ash: str, node_of: NodeOf) -> 
     assert "it broke" in str(paused.reason)
     assert (paused.pending["pack"].failures, paused.pending["pack"].last_error) == (1, "it broke")
     (stuck,) = orders.list("paused")
-    assert not orders[stuck.key].describe().is_acceptable and not orders[stuck.key].accept()
+    assert not orders[stuck.key].describe().is_acceptable
+    assert not orders[stuck.key].accept()
     assert all(entry.build for entry in orders[stuck.key].journal() if entry.sort == "input")
     assert orders[stuck.key].retry()
     assert [item.event for item in islice(orders["glass"].follow(), 4)] == ["value", "restarted", "value", "ended"]
@@ -127,6 +132,19 @@ def test_a_run_without_a_result_says_how_it_has_ended(orders: Workflows[Shipped]
             orders[key].result()
         assert (failed.value.status, failed.value.error, failed.value.executed) == (key, error, "yes")
         assert (orders[key].describe().status, orders[key].describe().error) == (key, error)
+
+
+def test_models_ids_and_times_are_inputs_signals_and_results(client: Client) -> None:
+    class Typed(BaseModel):
+        sku: UUID
+        count: int
+
+    order = Typed(sku=UUID(int=7), count=1)
+    for value in (Decimal("19.90"), datetime(2030, 1, 2, tzinfo=timezone.utc)):
+        run = client.workflows("orders", tuple[Typed, type(value)])[type(value).__name__]  # type: ignore[misc]
+        run.start(order)
+        run.signal("shipped", value)
+        assert run.result(timeout=60) == (order, value)
 
 
 def test_a_list_resumes_after_its_cursor(orders: Workflows[Shipped]) -> None:

@@ -173,7 +173,11 @@ class Registers(Generic[T]):
     ) -> int:
         """Sets a key, and returns its new version. Raises `Conflict` if a condition does not hold."""
         condition, options = expected(if_version, if_absent), (idempotency_key, timeout)
-        return int(await self._wait(self._store.put((self._name, key), _values.dump(value), condition, options).begin))
+        return int(
+            await self._wait(
+                self._store.put((self._name, key), _values.dump_as(value, self._of), condition, options).begin
+            )
+        )
 
     async def remove(
         self, key: str, *, if_version: int | None = None, idempotency_key: str | None = None, timeout: float = TIMEOUT

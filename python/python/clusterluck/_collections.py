@@ -6,7 +6,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, ClassVar, Generic, TypeVar, get_args, overload
 
-from clusterluck import _native, _state, _values
+from clusterluck import _native, _ordering, _state, _values
+from clusterluck._quoting import shorten
 from clusterluck._unknown import Unknown
 
 K = TypeVar("K")
@@ -36,7 +37,7 @@ class Rows:
         for (_, key), reads in self.watched.items():
             if any(_values.dump(read.value) != read.text for read in reads):
                 raise TypeError(
-                    f"the value of the row {key} was changed, but it is a copy and would not be stored: "
+                    f"the value of the row {shorten(key)} was changed, but it is a copy and would not be stored: "
                     "assign it to its key in a `Map`, or change a copy of your own"
                 )
 
@@ -96,7 +97,7 @@ class Collection(_values.InRows):
         return result
 
     def _key(self, key: object) -> str:
-        return _state.dump_row(key, self._types()[0], "the key")
+        return _ordering.dump(_state.reload_row(key, self._types()[0], "the key"))
 
     def _get(self, key: str) -> _Read | None:
         text = self._execute({"get": key})
@@ -121,8 +122,8 @@ class Collection(_values.InRows):
                 plain = _values.load(after)
                 if _elements(plain)[: len(prefix)] != prefix:
                     return
-                key = read_key(plain, self._types()[0])
-                yield key, self._read(_values.dump(key), text).value
+                key = _ordering.read(plain, self._types()[0])
+                yield key, self._read(_ordering.dump(key), text).value
                 if self._writes != writes:
                     limit = 1
                     break
@@ -246,17 +247,6 @@ class Map(Collection, Generic[K, V]):
         return None if old is None else old.unknown
 
 
-def read_key(plain: Any, of: Any) -> Any:
-    """The store does not tell a tuple or bytes of one element from that element."""
-    try:
-        return _values.read(plain, of, "the key")
-    except ValueError as error:
-        try:
-            return _values.read([plain], of)
-        except ValueError:
-            raise error from None
-
-
 def _elements(key: Any) -> list[Any]:
     return key if isinstance(key, list) else [key]
 
@@ -267,7 +257,9 @@ def bounds(start: object, stop: object, prefix: object, reverse: bool, of: Any) 
         raise ValueError("give `prefix`, or `start` and `stop`, not both")
 
     def dump(key: object) -> str | None:
-        return None if key is None else _values.dump(_values.load(_values.dump(key), of))
+        if key is None:
+            return None
+        return _ordering.dump(key if of is Any else _values.load(_values.dump(key), of))
 
-    first = None if prefix is None else _values.dump(prefix)
+    first = None if prefix is None else _ordering.dump(prefix)
     return {"start": dump(start), "stop": dump(stop), "prefix": first, "is_reversed": reverse}

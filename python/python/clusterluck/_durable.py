@@ -191,7 +191,7 @@ class Registers(Generic[T]):
     ) -> int:
         """Sets a key, and returns its new version. Raises `Conflict` if a condition does not hold."""
         condition, options = expected(if_version, if_absent), (idempotency_key, timeout)
-        return int(run(self._store.put((self._name, key), _values.dump(value), condition, options)))
+        return int(run(self._store.put((self._name, key), _values.dump_as(value, self._of), condition, options)))
 
     def remove(
         self, key: str, *, if_version: int | None = None, idempotency_key: str | None = None, timeout: float = TIMEOUT

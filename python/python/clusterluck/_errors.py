@@ -2,9 +2,17 @@
 
 from typing import Any, Literal
 
+from clusterluck._quoting import shorten
+
+MESSAGE_BYTES_MAX = 800
+"""A message may quote a name or a key of any length. The longest diagnoses fit."""
+
 
 class Error(Exception):
     """An operation failed. The message gives the cause."""
+
+    def __str__(self) -> str:
+        return shorten(super().__str__(), MESSAGE_BYTES_MAX)
 
 
 class CallFailed(Error):
@@ -18,7 +26,7 @@ class CallFailed(Error):
 
     @property
     def reason(self) -> str:
-        """The cause."""
+        """The cause. Unlike `str`, it is never shortened."""
         return str(self.args[0])
 
     @property
@@ -28,7 +36,7 @@ class CallFailed(Error):
         return executed
 
     def __str__(self) -> str:
-        return f"{self.reason} (executed: {self.executed})"
+        return f"{shorten(self.reason, MESSAGE_BYTES_MAX)} (executed: {self.executed})"
 
 
 class CallTimeout(CallFailed, TimeoutError):

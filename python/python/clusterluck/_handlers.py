@@ -1,11 +1,11 @@
 """Dispatches a message to a method, and binds its arguments."""
 
-import dataclasses
 import inspect
 from collections.abc import Callable
 from typing import Any, get_type_hints
 
-from clusterluck import _values
+from clusterluck import _models, _types, _values
+from clusterluck._quoting import VALUE_BYTES_MAX, shorten
 
 # `[1, 2]` can be one argument or two, and `{"n": 2}` a value or an argument by name. `kind[key].method(…)` knows which,
 # and says so in white space after the JSON. Rust and older releases skip it, so they need no other form of the message.
@@ -39,7 +39,7 @@ class Handlers:
     """
 
     def __init__(self, of: type, context: type | None = None, *, prefers_names: bool = False) -> None:
-        public = [name for name in dir(of) if not name.startswith("_")]
+        public = [name for name in dir(of) if not (name.startswith("_") or _models.is_of_pydantic(of, name))]
         methods = {name: getattr(of, name) for name in public if inspect.isfunction(inspect.getattr_static(of, name))}
         for name, method in methods.items():
             if inspect.iscoroutinefunction(method):
@@ -50,13 +50,14 @@ class Handlers:
 
     def read(self, tag: str, text: str) -> tuple["Method", list[Any]]:
         """The method for a message, and its arguments. A tag's spaces and hyphens are underscores here."""
+        method = self.methods.get(tag.replace("-", "_").replace(" ", "_"))
         try:
-            method = self.methods.get(tag.replace("-", "_").replace(" ", "_"))
             if method is None:
+                tag = shorten(tag, VALUE_BYTES_MAX)
                 raise ValueError(f"there is no handler `{tag}`; the server has: {', '.join(self.methods) or 'none'}")
             return method, method.read(text)
         except Exception as error:
-            raise Refused(f"`{tag}` cannot be read: {error}") from None
+            raise Refused(f"`{tag}` cannot be read: {shorten(str(error))}") from None
 
 
 class Method:
@@ -64,7 +65,8 @@ class Method:
 
     def __init__(self, method: Callable[..., Any], context: type | None, prefers_names: bool) -> None:
         self.prefers_names = prefers_names
-        hints, parameters = get_type_hints(method), list(inspect.signature(method).parameters.values())[1:]
+        hints = {name: _types.resolve(hint) for name, hint in get_type_hints(method).items() if name != "return"}
+        parameters = list(inspect.signature(method).parameters.values())[1:]
         self.method = method
         if named := [parameter.name for parameter in parameters if parameter.kind is parameter.KEYWORD_ONLY]:
             first = len(parameters) - len(named)
@@ -122,9 +124,7 @@ class Method:
         """It is the whole message if that has its type. Otherwise the message may wrap it: `{"n": 2}` or `[2]`."""
         ((name, kind),) = self.kinds.items()
         is_named = isinstance(plain, dict) and list(plain) == [name]
-        # A dataclass ignores unknown fields, so the wrapped message could pass for one with all its defaults.
-        lacks_field = dataclasses.is_dataclass(kind) and all(each.name != name for each in dataclasses.fields(kind))
-        if is_named and (self.prefers_names or lacks_field):
+        if is_named and (self.prefers_names or _ignores(_types.origin(kind), name)):
             return _values.read(plain[name], kind, name)
         try:
             return _values.read(plain, kind)
@@ -137,3 +137,9 @@ class Method:
                 return _values.read(plain[0], kind)
             except ValueError:
                 raise error from None
+
+
+def _ignores(of: Any, key: str) -> bool:
+    """A dataclass or a model ignores unknown fields, so a wrapped message could pass for one with all its defaults."""
+    fields = _types.field_names(of)
+    return fields is not None and all(key not in _models.keys(of, field) for field in fields)

@@ -13,6 +13,7 @@ from clusterluck import _values
 from clusterluck._collections import Rows, running
 from clusterluck._errors import Error
 from clusterluck._handlers import Handlers, Method, Refused
+from clusterluck._quoting import shorten
 from clusterluck._stored import Loaded, StateClass, Stored
 
 RUNS_MAX = 8
@@ -118,7 +119,7 @@ class Turn:
     def _message(self, kind: str, message: str, value: object) -> list[str]:
         """A stored message that no handler can read is retried without end, so it is checked now."""
         if kind not in self._kinds:
-            raise ValueError(f"this node runs no durable kind `{kind}`; it runs: {', '.join(self._kinds)}")
+            raise ValueError(f"this node runs no durable kind `{shorten(kind)}`; it runs: {', '.join(self._kinds)}")
         text = _values.dump(value)
         try:
             self._kinds[kind].handlers.read(message, text)
@@ -136,7 +137,7 @@ class Turn:
 
 
 class HostedKind:
-    """Durable servers of one dataclass. Each turn makes an instance from the stored fields."""
+    """Durable servers of one class. Each turn makes an instance from the stored fields."""
 
     def __init__(self, state: StateClass) -> None:
         self.state = state

@@ -154,7 +154,7 @@ class Node(Caller):
         self._native.serve(name, number, texts(groups))
 
     def serve_keyed(self, kind: str, server: type, begin: Callable[[str], object] | None = None) -> Kind[KeyedServer]:
-        """Runs a kind of keyed servers: one dataclass object for each key, on the key's owner. Its fields move with the key.
+        """Runs a kind of keyed servers: one object of a dataclass or a pydantic model for each key. It moves with the key's owner.
 
         `begin` creates the object of a new key. By default the class is called without arguments. A method `merge`
         combines two objects after a partition in which both sides ran the key. Every member that may own keys calls this once.
@@ -177,7 +177,7 @@ class Node(Caller):
         retry: Retry | None = None,
         indexes: Mapping[str, str | Sequence[str]] | None = None,
     ) -> Durable:
-        """Runs a kind of durable servers: one object of a dataclass for each key, whose fields are committed with each reply.
+        """Runs a kind of durable servers: one object of a dataclass or a pydantic model for each key, committed with each reply.
 
         Every node that opens the store calls this once. A node that was started without `durable` opens the store now, and
         founds it only if it has no seed nodes.

@@ -4,8 +4,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
-from clusterluck import _values
-from clusterluck._collections import read_key
+from clusterluck import _ordering, _values
 
 T = TypeVar("T")
 
@@ -57,7 +56,7 @@ class AsyncReader(_Position[T], AsyncIterator[T]):
 
 def row(keys: Any, values: Any) -> Callable[[Any, Any], Any]:
     """Decodes a key and its value."""
-    return lambda key, value: (read_key(key, keys), _values.read(value, values, f"the row {key!r}"))
+    return lambda key, value: (_ordering.read(key, keys), _values.read(value, values, f"the row {key!r}"))
 
 
 def event(of: Any) -> Callable[[str, str, Any], StreamEvent[Any]]:

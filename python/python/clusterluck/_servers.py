@@ -1,10 +1,9 @@
 """Python objects that handle the messages of gen_servers."""
 
-import dataclasses
 from collections.abc import Callable
 from typing import Any
 
-from clusterluck import _values
+from clusterluck import _types, _values
 from clusterluck._collections import Rows
 from clusterluck._handlers import Handlers, Refused
 from clusterluck._hosting import HostedKind, Turn
@@ -19,11 +18,11 @@ TEXT_MAX = 4_096
 
 
 class KeyedKind:
-    """Keyed servers of one class, a dataclass: its fields are the state."""
+    """Keyed servers of one class, a dataclass or a model: its fields are the state."""
 
     def __init__(self, of: type, begin: Callable[[str], object] | None) -> None:
-        if not dataclasses.is_dataclass(of):
-            raise TypeError(f"{of.__name__} must be a dataclass: its fields are the state that moves with a key")
+        if _types.field_names(of) is None:
+            raise TypeError(f"{of.__name__} must be a dataclass or a pydantic model: its fields are the state that moves with a key")
         _values.check(of, of.__name__)
         self.of = of
         self.handlers = Handlers(of)

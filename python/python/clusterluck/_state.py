@@ -5,11 +5,14 @@ import functools
 import inspect
 from typing import Any, ClassVar, get_origin, get_type_hints
 
-from clusterluck import _values
+from clusterluck import _scalars, _types, _values
+from clusterluck._quoting import shorten
 
 
 def check_class(of: type) -> None:
     """Raises `TypeError` for a public class attribute that looks like state, but is not a field."""
+    if _types.is_model(of):  # pydantic has checked that
+        return
     fields, hints = {field.name for field in dataclasses.fields(of)}, get_type_hints(of)
     for name in dir(of):
         if name.startswith("_") or name in fields:
@@ -33,36 +36,42 @@ def check(server: object, plain: Any, of: type) -> None:
 
 
 def dump_row(value: object, of: Any, at: str) -> str:
-    """A key or a value of a collection in JSON. Raises `TypeError` unless it comes back from that as it is."""
+    """A value of a collection in JSON. Raises `TypeError` unless it comes back from that as it is."""
+    return _values.dump(reload_row(value, of, at))  # the 1 of a `float` is stored as 1.0
+
+
+def reload_row(value: object, of: Any, at: str) -> object:
+    """A key or a value of a collection as it comes back from JSON. Raises `TypeError` if it would change."""
     try:
         reloaded = _values.read(_values.load(_values.dump(value)), of, at)
     except ValueError as error:
         raise TypeError(f"it does not match the types of its collection: {error}") from None
     _compare(value, reloaded, at)
-    return _values.dump(reloaded)  # the 1 of a `float` is stored as 1.0
+    return reloaded
 
 
 def _compare(live: Any, reloaded: Any, at: str) -> None:
     """A dataclass's own `==` may skip fields, or compare identities."""
-    if dataclasses.is_dataclass(type(live)) and type(live) is type(reloaded):
-        fields = [field.name for field in dataclasses.fields(live)]
+    if type(live) is type(reloaded) and (fields := _types.field_names(type(live))) is not None:
         for name in getattr(live, "__dict__", ()):
             if not (name in fields or _is_transient(type(live), name)):
                 raise TypeError(
-                    f"{at}.{name} is not a field, so it would not be stored: "
+                    f"{shorten(at)}.{name} is not a field, so it would not be stored: "
                     f"declare it, or name it `_{name}` if it lasts for one turn"
                 )
         for name in fields:
             _compare(getattr(live, name), getattr(reloaded, name), f"{at}.{name}")
+        if _types.is_model(type(live)):
+            _compare(live.model_extra, reloaded.model_extra, at)
     elif isinstance(live, dict) and isinstance(reloaded, dict) and live.keys() == reloaded.keys():
         for key, value in live.items():
             _compare(value, reloaded[key], f"{at}[{key!r}]")
     elif any(isinstance(live, of) and isinstance(reloaded, of) for of in (list, tuple)) and len(live) == len(reloaded):
         for index, item in enumerate(live):
             _compare(item, reloaded[index], f"{at}[{index}]")
-    elif live != reloaded:
+    elif not _scalars.are_equal(live, reloaded):
         raise TypeError(
-            f"{at} would change when it is stored as JSON and read back: "
+            f"{shorten(at)} would change when it is stored as JSON and read back: "
             "give the field the exact type of what it holds, such as `dict[int, int]`"
         )
 

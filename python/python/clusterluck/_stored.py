@@ -1,10 +1,9 @@
 """Converts between a durable server's stored state and its object."""
 
-import dataclasses
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, get_args, get_origin, get_type_hints
+from typing import Any, get_args, get_origin
 
-from clusterluck import _state, _values
+from clusterluck import _models, _ordering, _state, _types, _values
 from clusterluck._collections import Collection, Log, Map, Rows
 from clusterluck._handlers import Refused
 from clusterluck._unknown import Unknown
@@ -20,37 +19,53 @@ Stored = tuple[int, str, Slots]
 
 
 class StateClass:
-    """The dataclass of a kind, and how its objects begin and are upgraded."""
+    """The dataclass or model of a kind, and how its objects begin and are upgraded."""
 
     def __init__(
         self, of: type, begin: Callable[[str], object] | None, version: int, upgrades: Mapping[int, Upgrade]
     ) -> None:
-        if not (isinstance(of, type) and dataclasses.is_dataclass(of)):
-            raise TypeError(f"{of!r} must be a dataclass: its fields are the stored state")
+        fields = _types.field_names(of)
+        if fields is None:
+            raise TypeError(f"{of!r} must be a dataclass or a pydantic model: its fields are the stored state")
         if not 1 <= version < 2**32 or any(not 1 <= old < version for old in upgrades):
             raise ValueError("a version is a whole number from 1, and `upgrades` has only earlier versions")
         self.of, self.version, self.upgrades = of, version, dict(upgrades)
         self.begin = begin or (lambda key: of())
         self.collections: dict[str, Any] = {}
         """The types of the fields that are a `Log` or a `Map`."""
-        hints = get_type_hints(of)
-        for field in dataclasses.fields(of):
-            hint, at = hints[field.name], f"{of.__name__}.{field.name}"
-            is_collection = (get_origin(hint) or hint) in (Log, Map)
-            if is_collection:
-                self.collections[field.name] = hint
-            for part in get_args(hint) if is_collection else [hint]:
-                _values.check(part, at)
+        self.indexed: set[str] = set()
+        """The fields that are part of an index."""
+        hints = _types.hints(of)
+        self.fields = {name: _types.resolve(hints[name]) for name in fields}
+        """The type of each field."""
+        for name, hint in self.fields.items():
+            if _types.origin(hint) in (Log, Map):
+                self._declare_collection(name, hint)
+            elif not _types.is_model(of):  # pydantic knows further types, and has checked them
+                _values.check(hint, f"{of.__name__}.{name}")
         _state.check_class(of)
 
-    def index(self, name: str, fields: str | Sequence[str]) -> tuple[str, list[tuple[str, bool]]]:
-        """The name of an index, and its fields with whether each is a float. Raises `ValueError` for a wrong field."""
+    def index(self, name: str, fields: str | Sequence[str]) -> tuple[str, list[tuple[str, _ordering.Form]]]:
+        """Declares an index, and returns its name and its fields as they are stored.
+
+        Raises `ValueError` for a wrong field, and `TypeError` for one that would not sort.
+        """
         names = [fields] if isinstance(fields, str) else list(fields)
-        known = [field.name for field in dataclasses.fields(self.of) if field.name not in self.collections]
+        known = [field for field in self.fields if field not in self.collections]
         if not names or any(each not in known for each in names):
             raise ValueError(f"the index `{name}` has the fields {names}: expected some of {known}")
-        hints = get_type_hints(self.of)
-        return name, [(each, hints[each] in (float, float | None)) for each in names]
+        self.indexed.update(names)
+        keys = [_models.keys(self.of, each)[0] for each in names]
+        forms = [_ordering.index_form(self.fields[each], f"{self.of.__name__}.{each}") for each in names]
+        return name, list(zip(keys, forms, strict=True))
+
+    def _declare_collection(self, name: str, hint: Any) -> None:
+        at, parts = f"{self.of.__name__}.{name}", get_args(hint)
+        self.collections[name] = hint
+        for part in parts:
+            _values.check(part, at)
+        if get_origin(hint) is Map:
+            _ordering.check_key(parts[0], at)
 
 
 class Loaded:
@@ -88,10 +103,15 @@ class Loaded:
         return slots
 
     def check(self, text: str) -> None:
-        """Raises `TypeError` unless the object comes back from its text and its collections as it is."""
+        """Raises `TypeError` unless the object comes back from its text and its collections as it is.
+
+        Raises `ValueError` if an indexed value would not sort.
+        """
         collections = {name: getattr(self.server, name) for name in self._class.collections}
         plain = _values.load(text)
         _state.check(self.server, plain | collections if collections else plain, self._class.of)
+        for name in self._class.indexed:
+            _ordering.sortable(getattr(self.server, name))
 
     def to_store(self, text: str, slots: Slots) -> Stored:
         """The new state, with the fields that the class lacks."""
@@ -125,10 +145,9 @@ class Loaded:
 
     def _without_unknown_collections(self, fields: dict[str, Any], *, is_upgraded: bool) -> dict[str, Any]:
         """Sets aside the collections that the class lacks. An upgrade drops them."""
-        names = {field.name for field in dataclasses.fields(self._class.of)}
         for name, value in list(fields.items()):
             if isinstance(value, Collection) and name not in self._class.collections:
-                if name in names:
+                if name in self._class.fields:
                     raise ValueError(f"`{name}` is stored as a {type(value).__name__}")
                 if not is_upgraded:
                     self._unknown_slots[name] = (value._slot, value._shape)

@@ -34,7 +34,7 @@ class Table(Generic[T]):
 
     def set(self, key: Key, value: T, *, expires: float | None = None, timeout: float = TIMEOUT) -> None:
         """Sets a key to a value, with a TTL of `expires` seconds. It returns when a quorum of replicas has stored it."""
-        self._native.run(setting(key, value, expires, timeout))
+        self._native.run(setting(key, value, self._of, expires, timeout))
 
     def remove(self, key: Key, *, timeout: float = TIMEOUT) -> None:
         """Removes a row with its fields, or one field. Removed values never reappear."""
@@ -52,9 +52,9 @@ def getting(key: Key, timeout: float) -> _Wanted:
     return ("get", *_bytes(key), None, None, timeout)
 
 
-def setting(key: Key, value: object, expires: float | None, timeout: float) -> _Wanted:
-    """A request that writes a value."""
-    return ("set", *_bytes(key), _values.dump(value), expires, timeout)
+def setting(key: Key, value: object, of: Any, expires: float | None, timeout: float) -> _Wanted:
+    """A request that writes a value. `get` returns `None` for any type."""
+    return ("set", *_bytes(key), _values.dump_as(value, Any if value is None else of), expires, timeout)
 
 
 def removing(key: Key, timeout: float) -> _Wanted:

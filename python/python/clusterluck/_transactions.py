@@ -8,6 +8,7 @@ from typing import Any, Generic, Literal, TypeVar
 from clusterluck import _native, _values
 from clusterluck._errors import CallFailed, Refused
 from clusterluck._keys import Methods
+from clusterluck._quoting import shorten
 from clusterluck._registers import expected, register
 
 T = TypeVar("T")
@@ -52,7 +53,8 @@ class RegisterParts(Generic[T]):
 
     def set(self, value: T, *, if_version: int | None = None, if_absent: bool = False) -> Part:
         """A write. Its result is the new version."""
-        return Part("put", self._to, int, _text=_values.dump(value), _expected=expected(if_version, if_absent))
+        text = _values.dump_as(value, self._of)
+        return Part("put", self._to, int, _text=text, _expected=expected(if_version, if_absent))
 
     def remove(self, *, if_version: int | None = None) -> Part:
         """A removal. Its result is `None`."""
@@ -83,7 +85,8 @@ class Transaction:
             error, key = _values.load(texts[0]), "/".join(self._parts[position]._to)
             if isinstance(error, dict) and list(error) == ["Err"]:
                 error = error["Err"]
-            raise Refused(f"part {position} ({key!r}) has refused the transaction: {error!r}", "no", position, error)
+            reason = f"part {position} ({key!r}) has refused the transaction: {shorten(repr(error))}"
+            raise Refused(reason, "no", position, error)
         try:
             return [part._read(text) for part, text in zip(self._parts, texts, strict=True)]
         except Exception as error:

@@ -1,11 +1,10 @@
-"""Keeps the stored fields that a dataclass lacks, so that a rollback or a rolling deploy loses none."""
+"""Keeps the stored fields that a dataclass or a model lacks, so that a rollback or a rolling deploy loses none."""
 
-import dataclasses
 from collections import defaultdict
-from collections.abc import Container, Iterator
+from collections.abc import Collection, Iterator
 from typing import Any
 
-from clusterluck import _values
+from clusterluck import _models, _types, _values
 from clusterluck._errors import Error
 
 Path = tuple[str | int, ...]
@@ -16,7 +15,7 @@ class Unknown:
     """The unknown fields of one stored value. They stay with their object, or pass to the object that replaces it."""
 
     def __init__(self) -> None:
-        self._fields: _values.UnknownFields = {}
+        self._fields: _models.UnknownFields = {}
         self._before: dict[Path, Any] = {}
 
     def read(self, plain: Any, of: Any, at: str = "it") -> Any:
@@ -28,7 +27,7 @@ class Unknown:
     def __bool__(self) -> bool:
         return bool(self._fields)
 
-    def restore(self, value: object, without: Container[str] = ()) -> str:
+    def restore(self, value: object, without: Collection[str] = ()) -> str:
         """The changed value in JSON, with the unknown fields. Raises `Error` if their place is ambiguous."""
         fields, after = dict(self._fields), dict(_objects(value, ()))
         removed, added = _missing(self._before, after), _missing(after, self._before)
@@ -70,11 +69,11 @@ def _family(path: Path, each: object) -> object:
 
 
 def _objects(value: Any, path: Path) -> Iterator[tuple[Path, Any]]:
-    """All dataclass objects in a value."""
-    if dataclasses.is_dataclass(type(value)):
+    """All objects of dataclasses and models in a value."""
+    if (names := _types.field_names(type(value))) is not None:
         yield path, value
-        for field in dataclasses.fields(value):
-            yield from _objects(getattr(value, field.name), (*path, field.name))
+        for name in names:
+            yield from _objects(getattr(value, name), (*path, name))
     elif isinstance(value, dict):
         for key, each in value.items():
             yield from _objects(each, (*path, str(key)))

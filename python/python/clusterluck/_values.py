@@ -6,10 +6,14 @@ import functools
 import json
 import threading
 import types
-from collections.abc import Callable, Container
-from typing import Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
+from collections.abc import Callable, Collection
+from decimal import Decimal
+from typing import Any, Literal, Union, get_args, get_origin, is_typeddict
 
+from clusterluck import _models, _scalars, _types
 from clusterluck._errors import CallFailed
+from clusterluck._models import UnknownFields
+from clusterluck._quoting import quote, refuse, shorten
 
 
 class Encoded(str):
@@ -19,9 +23,10 @@ class Encoded(str):
 class InRows:
     """A `Log` or a `Map`. It is stored apart from its state, and has no JSON form."""
 
-
-UnknownFields = dict[int, tuple[object, dict[str, Any]]]
-"""Objects of dataclasses by `id`, each with the fields of its JSON that its class lacks."""
+    @classmethod
+    def __get_pydantic_core_schema__(cls, source: object, handler: object) -> dict[str, object]:
+        """Lets a model have such a field."""
+        return {"type": "is-instance", "cls": cls}
 
 
 class _Reading(threading.local):
@@ -34,21 +39,63 @@ _ONLY_A_FIELD = "can only be a field of a durable server's own class"
 
 def dump(value: object) -> str:
     """The value in JSON. Raises `TypeError` or `ValueError` if it has no JSON form."""
-    return str(value) if type(value) is Encoded else _encode(value)
+    if type(value) is Encoded:
+        return str(value)
+    try:
+        return _encode(value)
+    except TypeError:
+        pass  # the encoder knows only strings and numbers as keys
+    return _dump_by(_plain, value)
 
 
-def dump_with(value: object, unknown: UnknownFields, without: Container[str]) -> str:
+def dump_as(value: object, kind: Any) -> str:
+    """Like `dump`. It also raises `TypeError` if the JSON cannot be read as that type."""
+    text = dump(value)
+    if kind is not Any:
+        try:
+            load(text, kind)
+        except ValueError as error:
+            raise TypeError(f"the value could not be read back as its type: {error}") from None
+    return text
+
+
+def dump_with(value: object, unknown: UnknownFields, without: Collection[str]) -> str:
     """Like `dump`, with the unknown fields of its objects, and without some fields of the outermost."""
     if not (unknown or without):
         return dump(value)
 
     def plain(each: object) -> object:
+        if _types.is_model(type(each)):
+            return _models.write(each, unknown, without if each is value else ())
         fields = _plain(each)
         if isinstance(fields, dict) and each is value:
             fields = {name: field for name, field in fields.items() if name not in without}
         return fields | unknown[id(each)][1] if isinstance(fields, dict) and id(each) in unknown else fields
 
-    return json.dumps(value, default=plain, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
+    try:
+        return _encoder(plain)(value)
+    except TypeError:
+        pass  # as in `dump`
+    return _dump_by(plain, value)
+
+
+def _dump_by(plain: Callable[[object], object], value: object) -> str:
+    return _encoder(lambda each: _with_plain_keys(plain(each)))(_with_plain_keys(value))
+
+
+def _with_plain_keys(value: object) -> object:
+    if isinstance(value, list | tuple):
+        return [_with_plain_keys(each) for each in value]
+    if not isinstance(value, dict):
+        return value
+    converted = {_plain_key(key): _with_plain_keys(each) for key, each in value.items()}
+    if len(converted) < len(value):
+        raise ValueError("two keys of a dictionary are the same in JSON")
+    return converted
+
+
+def _plain_key(key: object) -> object:
+    return _plain_key(key.value) if isinstance(key, enum.Enum) else _scalars.write(key) or key
 
 
 def _plain(value: object) -> object:
@@ -60,13 +107,21 @@ def _plain(value: object) -> object:
         return value.value
     if isinstance(value, set | frozenset):
         return list(value)
+    if (text := _scalars.write(value)) is not None:
+        return text
+    if _types.is_model(type(value)):
+        return _models.write(value, {})
     if isinstance(value, InRows):
         raise TypeError(f"a {type(value).__name__} {_ONLY_A_FIELD}: send or store its rows instead")
     raise TypeError(f"a {type(value).__name__} cannot be written in JSON: make it a dataclass, or plain data")
 
 
+def _encoder(plain: Callable[[object], object]) -> Callable[[object], str]:
+    return json.JSONEncoder(default=plain, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode
+
+
 # `json.dumps` makes an encoder each time, and `json.loads` looks for white space. Both take longer than a short message.
-_encode = json.JSONEncoder(default=_plain, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode
+_encode = _encoder(_plain)
 _decode = json.JSONDecoder().raw_decode
 
 
@@ -91,11 +146,16 @@ def answer(text: str, kind: Any) -> Any:
 
 def read(plain: Any, kind: Any, at: str = "it") -> Any:
     """Converts plain JSON data into a value of that type."""
-    return _reader(kind)(plain, at)
+    try:
+        return _reader(kind)(plain, at)
+    except ValueError as error:
+        if (short := shorten(str(error))) == str(error):
+            raise
+    raise ValueError(short)
 
 
 def read_partly(plain: Any, kind: Any, at: str) -> tuple[Any, UnknownFields]:
-    """Like `read`. It also returns the fields that the value's dataclasses lack."""
+    """Like `read`. It also returns the fields that the value's dataclasses and models lack."""
     outer, found = _reading.unknown, UnknownFields()
     _reading.unknown = found
     try:
@@ -106,24 +166,44 @@ def read_partly(plain: Any, kind: Any, at: str) -> tuple[Any, UnknownFields]:
 
 def check(kind: Any, at: str, within: tuple[Any, ...] = ()) -> None:
     """Raises `TypeError` unless values of that type come back from JSON as they were."""
-    origin, of = get_origin(kind) or kind, get_args(kind)
-    if kind in within or origin is Literal:
+    if kind in within:
         return
-    if isinstance(origin, type) and issubclass(origin, InRows):
+    within, kind = (*within, kind), _types.resolve(kind)
+    origin, of = _types.origin(kind), get_args(kind)
+    if origin is Literal:
+        return
+    if _is_in_rows(kind):
         raise TypeError(f"{at}: a {origin.__name__} {_ONLY_A_FIELD}")
     try:
         _make(kind)
     except TypeError as error:
         raise TypeError(f"{at}: {error}") from None
-    if origin is dict and of and (get_origin(of[0]) or of[0]) in (tuple, frozenset, bytes):
+    if origin is dict and of and _is_compound(_types.origin(_types.resolve(of[0]))):
         raise TypeError(f"{at}: the keys of a dictionary must be strings or numbers in JSON")
     parts = [(at, part) for part in of]
     if dataclasses.is_dataclass(origin):
-        parts += [(f"{at}.{field.name}", get_type_hints(origin)[field.name]) for field in dataclasses.fields(origin)]
-    elif is_typeddict(origin) or _is_named_tuple(origin):
-        parts += [(f"{at}.{name}", part) for name, part in _hints(origin).items()]
+        hints = _types.hints(kind)
+        parts += [(f"{at}.{field.name}", hints[field.name]) for field in dataclasses.fields(origin)]
+    elif is_typeddict(origin) or is_named_tuple(origin):
+        parts += [(f"{at}.{name}", part) for name, part in _types.hints(kind).items()]
+    elif _types.is_model(origin):  # pydantic knows further types, and has checked them
+        parts += [(f"{at}.{name}", part) for name, part in _types.hints(kind).items() if _is_in_rows(part)]
     for name, part in parts:
-        check(part, name, (*within, kind))
+        check(part, name, within)
+
+
+def is_named_tuple(kind: Any) -> bool:
+    """Whether the class is a `NamedTuple`."""
+    return isinstance(kind, type) and hasattr(kind, "_fields") and issubclass(kind, tuple)
+
+
+def _is_in_rows(kind: Any) -> bool:
+    origin = _types.origin(_types.resolve(kind))
+    return isinstance(origin, type) and issubclass(origin, InRows)
+
+
+def _is_compound(kind: Any) -> bool:
+    return kind in (tuple, frozenset, bytes) or _types.is_model(kind)
 
 
 _Reader = Callable[[Any, str], Any]
@@ -131,40 +211,44 @@ _Reader = Callable[[Any, str], Any]
 
 def _reader(kind: Any) -> _Reader:
     try:
-        return _made(kind)
+        # `UUID | str` equals `str | UUID`, but is read differently.
+        return _made(kind, "" if type(kind) is type else repr(kind))
     except TypeError:  # a type that has no hash
         return _make(kind)
 
 
 @functools.cache
-def _made(kind: Any) -> _Reader:
+def _made(kind: Any, spelling: str) -> _Reader:
     return _make(kind)
 
 
 def _make(kind: Any) -> _Reader:
     """Raises `TypeError` for a class that JSON has no form for."""
+    kind = _types.resolve(kind)
     origin, of = get_origin(kind), get_args(kind)
     container = origin or kind
     if origin is Union or origin is types.UnionType:
-        return _union(of)
+        return _union(_types.members(kind))
     if origin is Literal:
-        return lambda plain, at: plain if plain in of else _refuse(plain, " or ".join(map(repr, of)), at)
-    if hasattr(kind, "__supertype__"):  # a `NewType`
-        return _reader(kind.__supertype__)
+        return _literal(of)
     if kind is None or kind is type(None):
         return lambda plain, at: _of(type(None), plain, at, "null")
     if kind is Any or kind is object or not isinstance(container, type):
         return lambda plain, at: plain
     if dataclasses.is_dataclass(container):
-        return _dataclass(container)
+        return _dataclass(kind)
+    if _types.is_model(container):
+        return _model(container)
+    if scalar := _scalars.reader(container):
+        return scalar
     if issubclass(container, InRows):
         return lambda plain, at: _of(container, plain, at)
     if is_typeddict(container):
-        return _typed_dict(container)
-    if _is_named_tuple(container):
-        return _named_tuple(container)
+        return _typed_dict(kind)
+    if is_named_tuple(container):
+        return _named_tuple(kind)
     if issubclass(container, enum.Enum):
-        return lambda plain, at: kind(plain)
+        return _enum(container)
     if kind in (bytes, bytearray):
         return lambda plain, at: _bytes(kind, _of(list, plain, at), at)
     if kind is float:
@@ -189,7 +273,7 @@ def _bytes(kind: Any, numbers: list[Any], at: str) -> Any:
     try:
         return kind(numbers)
     except TypeError:
-        return _refuse(numbers, "bytes", at)
+        refuse(numbers, "bytes", at)
 
 
 def _key(reader: _Reader, text: str, at: str) -> Any:
@@ -205,16 +289,30 @@ def _key(reader: _Reader, text: str, at: str) -> Any:
 
 def _lazily(kind: Any) -> _Reader:
     """A type may be recursive."""
-    return lambda plain, at: _reader(kind)(plain, at)
+    reader: _Reader | None = None
+
+    def read_lazily(plain: Any, at: str) -> Any:
+        nonlocal reader
+        reader = reader or _reader(kind)
+        return reader(plain, at)
+
+    return read_lazily
 
 
-def _dataclass(kind: Any) -> _Reader:
+def _attributes(kind: Any) -> Callable[[], dict[str, _Reader]]:
+    """The readers of a class's attributes. Their annotations are evaluated at the first use."""
+    return functools.cache(lambda: {name: _lazily(hint) for name, hint in _types.hints(kind).items()})
+
+
+def _dataclass(annotation: Any) -> _Reader:
+    kind, attributes = _types.origin(annotation), _attributes(annotation)
+
     def whole(plain: Any, at: str) -> Any:
         given, known, later = _of(dict, plain, at, kind.__name__), {}, []
-        hints = _hints(kind)
+        readers = attributes()
         for field in dataclasses.fields(kind):
             if field.name in given:
-                value = read(given[field.name], hints[field.name], f"{at}.{field.name}")
+                value = readers[field.name](given[field.name], f"{at}.{field.name}")
                 if field.init:
                     known[field.name] = value
                 else:
@@ -233,50 +331,97 @@ def _dataclass(kind: Any) -> _Reader:
     return whole
 
 
-def _typed_dict(kind: Any) -> _Reader:
+def _model(kind: Any) -> _Reader:
     def whole(plain: Any, at: str) -> Any:
-        given, hints = _of(dict, plain, at, kind.__name__), _hints(kind)
-        if missing := kind.__required_keys__ - given.keys():
-            raise ValueError(f"{at}: {', '.join(sorted(missing))} missing")
-        return {name: read(value, hints.get(name, Any), f"{at}.{name}") for name, value in given.items()}
+        rows = {}
+        if isinstance(plain, dict):
+            rows = {name: value for name, value in plain.items() if isinstance(value, InRows)}
+            plain = {name: value for name, value in plain.items() if name not in rows}
+        made = _models.read(kind, dump(plain), at, is_stored=_reading.unknown is not None)
+        vars(made).update(rows)  # it may be frozen
+        if _reading.unknown is not None:
+            _reading.unknown.update(_models.unknown_fields(made, plain))
+        return made
 
     return whole
 
 
-def _is_named_tuple(kind: Any) -> bool:
-    return isinstance(kind, type) and hasattr(kind, "_fields") and issubclass(kind, tuple)
+def _typed_dict(annotation: Any) -> _Reader:
+    kind, attributes, untyped = _types.origin(annotation), _attributes(annotation), _reader(Any)
+
+    def whole(plain: Any, at: str) -> Any:
+        given, readers = _of(dict, plain, at, kind.__name__), attributes()
+        if missing := kind.__required_keys__ - given.keys():
+            raise ValueError(f"{at}: {', '.join(sorted(missing))} missing")
+        return {name: readers.get(name, untyped)(value, f"{at}.{name}") for name, value in given.items()}
+
+    return whole
 
 
-def _named_tuple(kind: Any) -> _Reader:
-    items = _tuple(tuple(_hints(kind).get(name, Any) for name in kind._fields))
+def _named_tuple(annotation: Any) -> _Reader:
+    kind, hints = _types.origin(annotation), _types.hints(annotation)
+    items = _tuple(tuple(hints.get(name, Any) for name in kind._fields))
     return lambda plain, at: kind(*items(plain, at))
 
 
-@functools.cache
-def _hints(kind: Any) -> dict[str, Any]:
-    return get_type_hints(kind)
+def _enum(kind: type[enum.Enum]) -> _Reader:
+    def member(plain: Any, at: str) -> Any:
+        try:
+            return kind(plain)
+        except ValueError:
+            pass  # the values may differ from their JSON, as decimals and tuples do
+        for each in kind:
+            if _stands_for(plain, each.value):
+                return each
+        raise ValueError(f"{at}: {quote(plain)} is not a valid {kind.__qualname__}")
+
+    return member
 
 
-def _union(of: tuple[Any, ...]) -> _Reader:
+def _literal(choices: tuple[Any, ...]) -> _Reader:
+    def choice(plain: Any, at: str) -> Any:
+        for each in choices:
+            if plain == each or (isinstance(each, enum.Enum | bytes) and _stands_for(plain, each)):
+                return each
+        refuse(plain, " or ".join(map(repr, choices)), at)
+
+    return choice
+
+
+def _stands_for(plain: Any, value: object) -> bool:
+    try:
+        return bool(read(plain, type(value)) == value)
+    except (TypeError, ValueError):
+        return False
+
+
+def _union(members: list[Any]) -> _Reader:
+    for_texts = [_lazily(member) for member in members]
+    # A decimal is written as a string, so a number belongs to any other member that takes it.
+    for_others = [_lazily(member) for member in sorted(members, key=lambda member: member is Decimal)]
+
     def any_of(plain: Any, at: str) -> Any:
         refused = []
-        for kind in of:
+        for reader in for_texts if isinstance(plain, str) else for_others:
             try:
-                return read(plain, kind, at)
+                return reader(plain, at)
             except ValueError as error:
                 refused.append(str(error))
-        raise ValueError("; or ".join(refused))
+        raise ValueError(shorten("; or ".join(refused)))
 
     return any_of
 
 
 def _tuple(of: tuple[Any, ...]) -> _Reader:
+    has_any_length = not of or of[1:] == (...,)
+    declared = [_lazily(kind) for kind in of or (Any,)]
+
     def each(plain: Any, at: str) -> Any:
         items = _of(list, plain, at)
-        kinds = [of[0]] * len(items) if of[1:] == (...,) else of or [Any] * len(items)
-        if len(kinds) != len(items):
-            raise ValueError(f"{at}: expected {len(kinds)} items, got {len(items)}")
-        return tuple(read(item, kind, f"{at}[{n}]") for n, (item, kind) in enumerate(zip(items, kinds)))
+        readers = declared[:1] * len(items) if has_any_length else declared
+        if len(readers) != len(items):
+            raise ValueError(f"{at}: expected {len(readers)} items, got {len(items)}")
+        return tuple(reader(item, f"{at}[{n}]") for n, (item, reader) in enumerate(zip(items, readers)))
 
     return each
 
@@ -284,8 +429,4 @@ def _tuple(of: tuple[Any, ...]) -> _Reader:
 def _of(kind: Any, plain: Any, at: str, name: str | None = None) -> Any:
     if isinstance(plain, kind) and not (isinstance(plain, bool) and kind is not bool):
         return plain
-    return _refuse(plain, name or kind.__name__, at)
-
-
-def _refuse(plain: object, wanted: str, at: str) -> Any:
-    raise ValueError(f"{at}: expected {wanted}, got {json.dumps(plain, default=lambda each: type(each).__name__)[:100]}")
+    refuse(plain, name or kind.__name__, at)

@@ -329,7 +329,7 @@ class Table(Generic[T]):
 
     async def set(self, key: Key, value: T, *, expires: float | None = None, timeout: float = TIMEOUT) -> None:
         """Sets a key to a value, with a TTL of `expires` seconds."""
-        wanted = _tables.setting(key, value, expires, timeout)
+        wanted = _tables.setting(key, value, self._of, expires, timeout)
         await self._node._wait(lambda number: self._native.begin(number, wanted))
 
     async def remove(self, key: Key, *, timeout: float = TIMEOUT) -> None:

@@ -1,0 +1,114 @@
+"""pydantic's models as JSON. pydantic writes and validates them, so their aliases and validators apply."""
+
+import inspect
+import json
+from collections.abc import Collection, Iterator
+from typing import Any
+
+from clusterluck import _scalars, _types
+from clusterluck._quoting import shorten
+
+UnknownFields = dict[int, tuple[object, dict[str, Any]]]
+"""Objects of dataclasses and models by `id`, each with the fields of its JSON that its class lacks."""
+
+
+def read(of: Any, text: str, at: str, *, is_stored: bool) -> Any:
+    """Raises `ValueError`. A stored value may have unknown fields, even if its model forbids them."""
+    from pydantic import ValidationError
+
+    try:
+        try:
+            return of.model_validate_json(text)
+        except ValidationError as error:
+            if is_stored and any(each["type"] == "extra_forbidden" for each in error.errors()):
+                return of.model_validate_json(text, extra="ignore")
+            raise
+    except ValidationError as error:
+        first = error.errors()[0]
+        raise ValueError(shorten(f"{'.'.join([at, *map(str, first['loc'])])}: {first['msg']}")) from None
+
+
+def write(model: Any, unknown: UnknownFields, without: Collection[str] = ()) -> Any:
+    """A model as JSON data, with the unknown fields of its objects. Raises `TypeError` unless it comes back."""
+    name, options = type(model).__name__, {"exclude": set(without) or None, "round_trip": True, "warnings": False}
+    try:
+        plain = model.model_dump(mode="json", by_alias=True, **options)
+        for each, fields in _objects(model, plain) if unknown else ():
+            if id(each) in unknown:
+                fields |= {key: value for key, value in unknown[id(each)][1].items() if key not in fields}
+        reloaded = read(type(model), json.dumps(plain), name, is_stored=bool(unknown))
+    except ValueError as error:
+        raise TypeError(f"a {name} cannot be written in JSON and read back: {shorten(str(error))}") from None
+    if at := _difference(model.model_dump(**options), reloaded.model_dump(**options), name):
+        raise TypeError(
+            f"{shorten(at)} would change when it is written as JSON and read back: "
+            "check its aliases, validators and serializers"
+        )
+    return plain
+
+
+def unknown_fields(model: Any, plain: Any) -> UnknownFields:
+    """The fields that were ignored when the model was read from that data."""
+    found = UnknownFields()
+    for each, fields in _objects(model, plain):
+        known = {key for name in _types.field_names(type(each)) or () for key in keys(type(each), name)}
+        known.update(getattr(each, "model_extra", None) or ())
+        if ignored := {key: value for key, value in fields.items() if key not in known}:
+            found[id(each)] = (each, ignored)
+    return found
+
+
+def keys(of: Any, name: str) -> list[str]:
+    """The keys that a field of a model or a dataclass may have in JSON. It is written with the first."""
+    if not _types.is_model(of):
+        return [name]
+    field = of.model_fields[name]
+    aliases = getattr(field.validation_alias, "choices", [field.validation_alias])
+    read_from = [getattr(alias, "path", [alias])[0] for alias in aliases if alias is not None]
+    return [field.serialization_alias or name, *read_from, name]
+
+
+def is_of_pydantic(of: Any, method: str) -> bool:
+    """Whether a method of a class is inherited from pydantic, or is one that pydantic calls."""
+    if not _types.is_model(of):
+        return False
+    from pydantic import BaseModel
+
+    decorators = of.__pydantic_decorators__
+    hooks = {*decorators.model_validators, *decorators.model_serializers, *decorators.field_serializers}
+    inherited = inspect.getattr_static(BaseModel, method, None)
+    is_override = inherited is not None and method.startswith("model_")
+    return method in hooks or is_override or inherited is inspect.getattr_static(of, method)
+
+
+def _objects(value: Any, plain: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
+    """The models and dataclass objects in a value, each with its part of the value's JSON data."""
+    names = _types.field_names(type(value))
+    if getattr(value, "__pydantic_root_model__", False):
+        yield from _objects(value.root, plain)
+    elif names is not None and isinstance(plain, dict):
+        for name in names:
+            key = next((key for key in keys(type(value), name) if key in plain), None)
+            if key is not None:
+                yield from _objects(getattr(value, name), plain[key])
+        yield value, plain
+    elif isinstance(value, dict) and isinstance(plain, dict) and len(value) == len(plain):
+        yield from _objects(list(value.values()), list(plain.values()))
+    elif isinstance(value, list | tuple) and isinstance(plain, list) and len(value) == len(plain):
+        for each, part in zip(value, plain, strict=True):
+            yield from _objects(each, part)
+
+
+def _difference(live: Any, reloaded: Any, at: str) -> str | None:
+    """The path of a part that has changed. A part without a type may have become its JSON data, as in a dataclass."""
+    from pydantic_core import to_jsonable_python
+
+    if _scalars.are_equal(live, reloaded):
+        return None
+    if isinstance(live, dict) and isinstance(reloaded, dict) and live.keys() == reloaded.keys():
+        parts = (_difference(each, reloaded[key], f"{at}.{key}") for key, each in live.items())
+    elif isinstance(live, list | tuple) and isinstance(reloaded, list | tuple) and len(live) == len(reloaded):
+        parts = (_difference(each, reloaded[index], f"{at}[{index}]") for index, each in enumerate(live))
+    else:
+        return None if to_jsonable_python(live, serialize_unknown=True) == reloaded else at
+    return next(filter(None, parts), None)

@@ -1,0 +1,112 @@
+"""The keys of maps and indexes, which must sort as their values do. `src/ordering.rs` has their stored forms."""
+
+import enum
+from collections.abc import Iterator
+from datetime import datetime, time, timedelta
+from decimal import Decimal
+from typing import Any, Literal, get_args, is_typeddict
+
+from clusterluck import _native, _types, _values
+from clusterluck._quoting import quote
+
+Form = Literal["plain", "float", "decimal", "datetime"]
+
+
+def check_key(of: Any, at: str) -> None:
+    """Raises `TypeError` unless a map can sort keys of that type."""
+    for members in _unions(of):
+        if timedelta in members:
+            raise TypeError(f"{at}: a timedelta does not sort as a key: use a number of seconds")
+        if Decimal in members and len(members) > 1:
+            raise TypeError(f"{at}: a union of Decimal with other types does not sort as a key: use one type")
+        for member in members:
+            if _is_record(_types.origin(member)) and _has_sorted_form(member):
+                raise TypeError(f"{at}: a Decimal or a datetime in a {member.__name__} does not sort: use it directly")
+
+
+def index_form(of: Any, at: str) -> Form:
+    """How an index converts a field of that type. Raises `TypeError` if it would not sort."""
+    check_key(of, at)
+    members = next(_unions(of))
+    forms: dict[Form, type] = {"float": float, "decimal": Decimal, "datetime": datetime}
+    for form, kind in forms.items():
+        if members == [kind]:
+            return form
+    if _has_sorted_form(of):
+        raise TypeError(
+            f"{at}: an index sorts a Decimal or a datetime only as a field of its own: index several fields"
+        )
+    return "plain"
+
+
+def dump(key: object) -> str:
+    """A key in JSON. Raises `ValueError` if it would not sort."""
+    return _values.dump(sortable(key))
+
+
+def sortable(key: object) -> object:
+    """The key with its decimals and times in their stored forms. Raises `ValueError` if it would not sort."""
+    if isinstance(key, tuple | list):
+        return [sortable(element) for element in key]
+    if isinstance(key, enum.Enum):
+        return sortable(key.value)
+    if isinstance(key, timedelta) or (isinstance(key, time) and key.utcoffset() is not None):
+        raise ValueError(f"{quote(key)} does not sort as a key: use a number of seconds, or a time without an offset")
+    if not isinstance(key, Decimal | datetime):
+        return key
+    text = _native.sortable("decimal" if isinstance(key, Decimal) else "datetime", _values.dump(key))
+    if text is None:
+        raise ValueError(f"{quote(key)} is out of range for a key")
+    return _values.load(text)
+
+
+def read(stored: Any, of: Any) -> Any:
+    """A stored key as that type. The store does not tell a tuple or bytes of one element from that element."""
+    plain = _plain(stored)
+    try:
+        return _values.read(plain, of, "the key")
+    except ValueError as error:
+        try:
+            return _values.read([plain], of)
+        except ValueError:
+            raise error from None
+
+
+def _plain(stored: Any) -> Any:
+    match stored:
+        case list():
+            return [_plain(element) for element in stored]
+        case {"$decimal": [str(), str(number)]}:
+            return number
+    return stored
+
+
+def _has_sorted_form(of: Any) -> bool:
+    return any(Decimal in members or datetime in members for members in _unions(of))
+
+
+def _is_record(of: Any) -> bool:
+    """Whether `sortable` leaves the parts of its values as they are."""
+    return of in (dict, set, frozenset) or is_typeddict(of) or _types.field_names(of) is not None
+
+
+def _unions(of: Any, within: tuple[Any, ...] = ()) -> Iterator[list[Any]]:
+    """The types besides `None` that a key may have, and then those of each of its elements."""
+    if of in within:
+        return
+    members = [_standard(member) for member in _types.members(of) if member is not type(None)]
+    yield members
+    for member in members:
+        parts, origin = [*get_args(member)], _types.origin(member)
+        if isinstance(member, enum.EnumMeta):
+            parts += {type(each.value) for each in member.__members__.values()}  # type: ignore[var-annotated]
+        elif _values.is_named_tuple(origin) or _is_record(origin):
+            parts += _types.hints(member).values()
+        for part in parts:
+            yield from _unions(part, (*within, of))
+
+
+def _standard(of: Any) -> Any:
+    """pydantic's `AwareDatetime` and its relatives are markers for a `datetime`."""
+    is_marker = isinstance(of, type) and of.__module__ == "pydantic.types" and of.__name__.endswith("Datetime")
+    return datetime if is_marker else of
