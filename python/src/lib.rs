@@ -76,6 +76,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
         py.get_type::<errors::RunEnded>(),
         py.get_type::<errors::RunFailed>(),
     ];
+    serving::import_context(py)?;
     module.add_class::<peer::Peer>()?;
     module.add_class::<peer::UnderWay>()?;
     module.add_class::<rows::Memory>()?;

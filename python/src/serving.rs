@@ -3,7 +3,6 @@
 //! A server forwards its messages to the inbox of its Python object. A Python thread takes the whole inbox, and handles and
 //! answers each message in turn. Many waiting callers therefore need no wake-up each.
 
-use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,7 +12,9 @@ use clusterluck::genserver::{
     Callers, Cx, Exit, GenServer, HandleCall, HandleCast, JsonFailure, JsonRequest, Outcome, ReplyTo, Routes,
 };
 use clusterluck::netkernel::trace::Trace;
+use pyo3::intern;
 use pyo3::prelude::*;
+use pyo3::sync::PyOnceLock;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -50,21 +51,31 @@ pub(crate) struct Work {
     begins: Option<Arc<Notify>>,
 }
 
-thread_local! {
-    /// The trace of the work that this thread does.
-    static TRACE: RefCell<Trace> = const { RefCell::new(Trace::NONE) };
-    /// The servers that wait for that work.
-    static CALLERS: RefCell<Callers> = RefCell::default();
+/// The context variable of `_context.py`.
+static CURRENT: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+
+/// Prepares [`trace_here`] and [`callers_here`].
+pub(crate) fn import_context(py: Python<'_>) -> PyResult<()> {
+    CURRENT.import(py, "clusterluck._context", "work").map(drop)
 }
 
-/// The trace of the messages that this Python thread sends.
+/// The trace of the messages that this thread or task of Python sends.
 pub(crate) fn trace_here() -> Trace {
-    TRACE.with_borrow(Trace::clone)
+    read_current(|work| work.trace.clone()).unwrap_or(Trace::NONE)
 }
 
-/// The servers that wait for the calls that this Python thread makes.
+/// The servers that wait for the calls that this thread or task of Python makes.
 pub(crate) fn callers_here() -> Callers {
-    CALLERS.with_borrow(Callers::clone)
+    // A task may outlive the handler that has started it.
+    read_current(|work| work.is_awaited().then(|| work.callers.clone())).flatten().unwrap_or_default()
+}
+
+/// Reads the work of the running handler. Only a thread that holds the interpreter's lock may call it.
+fn read_current<T>(read: impl FnOnce(&Work) -> T) -> Option<T> {
+    Python::attach(|py| {
+        let current = CURRENT.get(py)?.bind(py).call_method0(intern!(py, "get")).ok()?;
+        current.cast::<Work>().ok().map(|work| read(work.get()))
+    })
 }
 
 /// The caller that waits for the answer.
@@ -75,10 +86,8 @@ enum Asker {
 
 #[pymethods]
 impl Work {
-    /// This thread does it from now on, until it begins something else.
+    /// Starts its time limit.
     fn begun(&self) {
-        TRACE.set(self.trace.clone());
-        CALLERS.set(self.callers.clone());
         if let Some(begins) = &self.begins {
             begins.notify_one();
         }
@@ -126,6 +135,12 @@ impl Work {
             rows: None,
             begins: None,
         }
+    }
+
+    /// Whether a server still waits for its answer.
+    fn is_awaited(&self) -> bool {
+        let asker = self.asker.lock().unwrap_or_else(PoisonError::into_inner);
+        matches!(&*asker, Some(Asker::Server(server)) if !server.is_closed())
     }
 
     fn asked_by(self, asker: Asker) -> Self {

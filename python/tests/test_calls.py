@@ -219,11 +219,6 @@ def test_a_handlers_defaults_are_for_what_a_message_lacks(node_of: NodeOf) -> No
     assert failed.value.executed == "no"
 
 
-def test_a_coroutine_is_no_handler(snake: Node) -> None:
-    class Async:
-        async def hello(self) -> None: ...
-
-    with pytest.raises(TypeError, match="Async.hello is a coroutine"):
-        snake.serve("async", Async())
+def test_a_name_has_one_server(snake: Node) -> None:
     with pytest.raises(Error, match="already registered as `greeter`"):
         snake.serve("greeter", Shop())

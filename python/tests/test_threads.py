@@ -21,7 +21,7 @@ def test_a_thread_that_cannot_start_is_reported_and_tried_again(
 
     monkeypatch.setattr(threading.Thread, "start", fail)
     # Only a running thread uses the peer.
-    threads = Threads(cast(Peer, None), size, print, print)
+    threads = Threads(cast(Peer, None), size, print, print, print)
     for _ in range(3):
         threads.grow()
     assert [isinstance(thread, threading.Timer) for thread in attempts] == [size == 0] * 3

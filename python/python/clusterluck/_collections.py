@@ -1,8 +1,8 @@
 """`Log` and `Map`: fields of a durable server that are stored as rows. The extension holds the rows."""
 
 import itertools
-import threading
 from collections.abc import Callable, Iterator
+from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, ClassVar, Generic, TypeVar, get_args, overload
 
@@ -49,12 +49,8 @@ class _Read:
     unknown: Unknown
 
 
-class _Running(threading.local):
-    rows: Rows | None = None
-
-
-running = _Running()
-"""The rows of the turn that this thread runs."""
+running: ContextVar[Rows | None] = ContextVar("running", default=None)
+"""The rows of the turn that this thread or task runs."""
 
 
 class Collection(_values.InRows):
@@ -64,7 +60,7 @@ class Collection(_values.InRows):
     __hash__: ClassVar[None] = None  # type: ignore[assignment]  # `dataclass` then rejects one as a shared default
 
     def __init__(self) -> None:
-        self._rows = running.rows or Rows(_native.Memory().execute)
+        self._rows = running.get() or Rows(_native.Memory().execute)
         self._slot = next(self._rows.slots)
         self._declared: tuple[Any, ...] | None = None
         self._writes = 0

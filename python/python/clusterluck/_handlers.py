@@ -41,11 +41,6 @@ class Handlers:
     def __init__(self, of: type, context: type | None = None, *, prefers_names: bool = False) -> None:
         public = [name for name in dir(of) if not (name.startswith("_") or _models.is_of_pydantic(of, name))]
         methods = {name: getattr(of, name) for name in public if inspect.isfunction(inspect.getattr_static(of, name))}
-        for name, method in methods.items():
-            if inspect.iscoroutinefunction(method):
-                raise TypeError(
-                    f"{of.__name__}.{name} is a coroutine: handlers must be plain methods, which run in threads"
-                )
         self.methods = {name: Method(method, context, prefers_names) for name, method in methods.items()}
 
     def read(self, tag: str, text: str) -> tuple["Method", list[Any]]:

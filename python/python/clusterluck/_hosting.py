@@ -11,6 +11,7 @@ from typing import Any
 
 from clusterluck import _values
 from clusterluck._collections import Rows, running
+from clusterluck._coroutines import Coroutines
 from clusterluck._errors import Error
 from clusterluck._handlers import Handlers, Method, Refused
 from clusterluck._quoting import shorten
@@ -139,8 +140,9 @@ class Turn:
 class HostedKind:
     """Durable servers of one class. Each turn makes an instance from the stored fields."""
 
-    def __init__(self, state: StateClass) -> None:
+    def __init__(self, state: StateClass, coroutines: Coroutines) -> None:
         self.state = state
+        self._coroutines = coroutines
         self.handlers = Handlers(state.of, Turn, prefers_names=True)
         self._runs: Counter[tuple[str, Method]] = Counter()
         self._lock = threading.Lock()
@@ -149,11 +151,12 @@ class HostedKind:
         """Runs a handler, and returns all that is to be committed."""
         method, arguments = self.handlers.read(tag, text)
         with self._counted((turn.key, method), tag):
-            running.rows = rows
+            running.set(rows)
             try:
                 return self._run(turn, stored, rows, method, arguments)
             finally:
-                running.rows, rows.adopt_fields = None, lambda: None
+                running.set(None)
+                rows.adopt_fields = lambda: None
 
     @contextlib.contextmanager
     def _counted(self, run: tuple[str, Method], tag: str) -> Iterator[None]:
@@ -177,7 +180,8 @@ class HostedKind:
         loaded = Loaded(self.state, turn.key, stored, rows)
         before, rows.adopt_fields = (loaded.text(), loaded.slots()), loaded.adopt_fields
         try:
-            reply = method.method(loaded.server, *([turn] if method.takes_context else []), *arguments)
+            returned = method.method(loaded.server, *([turn] if method.takes_context else []), *arguments)
+            reply = self._coroutines.finish(returned)
         finally:
             turn._has_returned = True
         slots, text = loaded.slots(), loaded.text()

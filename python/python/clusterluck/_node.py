@@ -145,6 +145,7 @@ class Node(Caller):
 
         A method with one parameter receives the whole message, and a method with several receives its fields. Types are
         checked. An exception is returned to the caller, and the server continues. It also receives casts to its `groups`.
+        A method may be `async def`.
         """
         if isinstance(server, type):
             raise TypeError(f"a server is an object, not a class: write {server.__name__}()")
@@ -194,7 +195,7 @@ class Node(Caller):
         """
         require_positive(turn_timeout=turn_timeout)
         policy = None if retry is None else dataclasses.astuple(retry)
-        hosted = HostedKind(StateClass(server, begin, version, upgrades or {}))
+        hosted = HostedKind(StateClass(server, begin, version, upgrades or {}), self._servers.coroutines)
         indexed = [hosted.state.index(name, fields) for name, fields in (indexes or {}).items()]
         how = {"delete_after": delete_after, "turn_timeout": turn_timeout, "retry": policy, "indexes": indexed}
         # Messages may come as soon as it is spawned. A second kind of this name is rejected below, and the first keeps running.

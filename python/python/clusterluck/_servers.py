@@ -5,6 +5,7 @@ from typing import Any
 
 from clusterluck import _types, _values
 from clusterluck._collections import Rows
+from clusterluck._coroutines import Coroutines
 from clusterluck._handlers import Handlers, Refused
 from clusterluck._hosting import HostedKind, Turn
 from clusterluck._logging import log as _log
@@ -38,7 +39,10 @@ class Servers:
         self.objects: dict[int, tuple[Any, Handlers]] = {}
         self.kinds: dict[str, KeyedKind] = {}
         self.durable_kinds: dict[str, HostedKind] = {}
-        self.threads = Threads(peer, THREADS_MAX, self.handle, lambda number: self.objects.pop(number, None))
+        self.coroutines = Coroutines()
+        self.threads = Threads(
+            peer, THREADS_MAX, self.handle, lambda number: self.objects.pop(number, None), self.coroutines.close
+        )
 
     def handle(self, work: Work) -> None:
         """Executes one job. An exception from the application's code becomes the reply."""
@@ -61,7 +65,7 @@ class Servers:
         """A message for an object."""
         server, handlers = self.objects[work.server]
         method, arguments = handlers.read(work.name, work.text or "null")
-        return method.method(server, *arguments)
+        return self.coroutines.finish(method.method(server, *arguments))
 
     def cast(self, work: Work) -> None:
         """A cast."""
@@ -87,7 +91,7 @@ class Servers:
         """Two states of one key, after a partition."""
         of = self.kinds[work.name].of
         one, other = (_values.read(state, of) for state in _values.load(work.text or ""))
-        merged = one.merge(other)
+        merged = self.coroutines.finish(one.merge(other))
         if not isinstance(merged, of):
             raise TypeError(f"`merge` must return the merged {of.__name__}")
         return merged

@@ -4,10 +4,14 @@ import math
 import threading
 import time
 from collections.abc import Callable
+from typing import TypeVar
 
+from clusterluck import _context
 from clusterluck._errors import CallFailed, Error
 from clusterluck._logging import log
 from clusterluck._native import Peer, Work
+
+T = TypeVar("T")
 
 ALL_THREADS_MAX = 1_024
 """The limit on all handler threads, including those that are blocked."""
@@ -20,8 +24,6 @@ SATURATED_DELAY = 0.1
 class _Thread(threading.local):
     threads: "Threads | None" = None
     """The pool that this thread belongs to."""
-    work: Work | None = None
-    """The job that it runs."""
 
 
 this_thread = _Thread()
@@ -30,8 +32,17 @@ this_thread = _Thread()
 class Threads:
     """A pool that grows on demand. Python cannot stop a thread, so blocked handlers do not count towards `size`."""
 
-    def __init__(self, peer: Peer, size: int, handle: Callable[[Work], None], forget: Callable[[int], object]) -> None:
+    def __init__(
+        self,
+        peer: Peer,
+        size: int,
+        handle: Callable[[Work], None],
+        forget: Callable[[int], object],
+        on_close: Callable[[], None],
+    ) -> None:
         self.peer, self.size, self.handle, self.forget = peer, size, handle, forget
+        self.on_close = on_close
+        """Each thread calls it when it finds the node closed."""
         self.count = self.waiting = self.blocked = 0
         self.began: dict[int, float] = {}
         """When each busy thread began its job. Infinite while it waits for a call."""
@@ -69,8 +80,13 @@ class Threads:
 
     def wait_for(self, call: Callable[..., str], *arguments: object) -> str:
         """Makes a handler's own call. Its server may be of this node, and then needs a thread as well."""
-        if this_thread.work is not None and this_thread.work.is_abandoned:
+        work = _context.work.get()
+        if work is not None and work.is_abandoned:
             raise CallFailed("this handler's turn has ended, and was rolled back", "no")
+        return self.wait(call, *arguments)
+
+    def wait(self, call: Callable[..., T], *arguments: object) -> T:
+        """Runs a function that waits. Meanwhile this thread does not count towards `size`."""
         me = threading.get_ident()
         with self.lock:
             self.waiting += 1
@@ -101,8 +117,9 @@ class Threads:
             try:
                 found = self.peer.work()
             except Error:
-                return
+                found = None
             if found is None:
+                self.on_close()
                 return
             turn, idle = found
             this_thread.threads, self.began[me] = self, time.monotonic()
@@ -110,9 +127,11 @@ class Threads:
                 self.grow()
             while works := turn.take():
                 for work in works:
-                    this_thread.work, self.began[me] = work, time.monotonic()
+                    _context.work.set(work)
+                    self.began[me] = time.monotonic()
                     self.handle(work)
             for number in self.peer.ended():
                 self.forget(number)
-            this_thread.threads = this_thread.work = None
+            this_thread.threads = None
+            _context.work.set(None)
             del self.began[me]

@@ -287,6 +287,11 @@ class Node(Caller):
         Caller.__init__(node, lambda: _node.Node.from_env(within=within))
         return node
 
+    async def __aenter__(self: AnyNode) -> AnyNode:
+        await super().__aenter__()
+        self.node._servers.coroutines.loop = self._loop
+        return self
+
     @property
     def node(self) -> _node.Node:
         """The underlying node, for `serve`, `meet` and `leave`. Its methods block the event loop."""
