@@ -168,7 +168,10 @@ impl Drop for Waiting<'_> {
 }
 
 pub(crate) fn of_parent() -> PyErr {
-    failed("it belongs to the parent process: create a new one after a fork", "no")
+    failed(
+        "it belongs to the parent process: after a fork, use a `Client`, and create its iterators again",
+        "no",
+    )
 }
 
 /// Raised as a failed call, because most operations of a client are calls.

@@ -181,10 +181,6 @@ node = Node("parent", cookie_file=os.environ["COOKIE"])
 child = os.fork()
 if child == 0:
     signal.alarm(25)
-    try:
-        luck.call("greeter", "count", node="snake")
-    except Error as error:
-        print(error, flush=True)
     luck.close()
     with Client(os.environ["NODE"], cookie_file=os.environ["COOKIE"]) as own:
         print(own.call("greeter", "hello", "Bob", node="snake"), flush=True)
@@ -196,5 +192,5 @@ print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 print(luck.call("greeter", "hello", "Ada", node="snake"))
 """
     )
-    said = "it belongs to the parent process: create a new one after a fork (executed: no)\nbonjour Bob\n7\nbonjour Ada\n"
+    said = "bonjour Bob\n7\nbonjour Ada\n"
     assert (ended.stdout, ended.returncode) == (said, 0), ended.stderr

@@ -1,5 +1,6 @@
 """The blocking client."""
 
+import functools
 import os
 from collections.abc import Iterable, Iterator
 from types import TracebackType
@@ -131,12 +132,12 @@ class Caller(Base):
         `Err`, or if a register has another version. Nothing is committed then. After any other `CallFailed`,
         `executed` says whether it may have committed. `idempotency_key` is as for a call, and also keeps a refusal.
         """
-        transaction = Transaction(_native.Store(self._native), parts, idempotency_key, timeout)
+        transaction = Transaction(self._store, parts, idempotency_key, timeout)
         return transaction.results(run(transaction.job))
 
     def wait_for_store(self, within: float) -> None:
         """Waits until every shard of the durable store accepts calls. Raises `CallTimeout` with the reason."""
-        run(_native.Store(self._native).ready(within))
+        run(self._store.ready(within))
 
     def events(self) -> Iterator[Event]:
         """Yields the cluster's events from now on. A node reports its own events, and a client those of one member."""
@@ -145,7 +146,7 @@ class Caller(Base):
     def close(self, within: float = TIMEOUT) -> None:
         """Closes it gracefully, in at most `within` seconds. Calls in progress raise `CallFailed`."""
         if self._ends.detach():
-            self._native.close(within)
+            self._connection.close(within)
 
     def __enter__(self: Self) -> Self:
         return self
@@ -190,6 +191,8 @@ class Client(Caller):
     Without a `cookie_file`, the user's own cookie is used. `keys_file` is the file `keys` in a node's data directory:
     it gives the client all of the node's cookies during a rotation. For clusters that use TLS, `tls` is a directory
     with `tls.crt`, `tls.key` and `ca.crt`.
+
+    In a forked child it connects again at its first use, with the same settings and a new id.
     """
 
     def __init__(
@@ -205,7 +208,8 @@ class Client(Caller):
         if cookie_file is None and keys_file is None:
             _environment.warn_of_ignored_cookie("Client")
         given = settings(cookie_file=cookie_file, keys_file=keys_file, tls=tls, ring=ring)
-        super().__init__(_native.Peer.connect(texts(seeds), given, within))
+        connect = functools.partial(_native.Peer.connect, texts(seeds), given, within)
+        super().__init__(connect(), connect)
 
     @classmethod
     def from_env(cls: type[AnyClient], seeds: str | Iterable[str] | None = None, *, within: float = TIMEOUT) -> AnyClient:
@@ -214,5 +218,6 @@ class Client(Caller):
         Without `seeds`, it connects to `CLUSTERLUCK_HOSTNAME` and `_NODE_PORT`, by default 127.0.0.1:7022.
         """
         client = cls.__new__(cls)
-        Base.__init__(client, _native.Peer.connect(*_environment.client(seeds), within))
+        connect = functools.partial(_native.Peer.connect, *_environment.client(seeds), within)
+        Base.__init__(client, connect(), connect)
         return client

@@ -25,7 +25,7 @@ class DurableServer(Methods):
     """The durable server of one key. `server.add(2)` is short for `server.call("add", 2)`."""
 
     def __init__(self, caller: Base, kind: str, key: str) -> None:
-        self._kept_open, self._store, self._to = caller, _native.Store(caller._native), (kind, key)
+        self._caller, self._to = caller, (kind, key)
 
     @overload
     def call(
@@ -61,14 +61,14 @@ class DurableServer(Methods):
         The call is retried until `timeout`, and takes effect at most once. All calls with one `idempotency_key` take
         effect once together for at least a day, and get the first reply. Raises `CallFailed`.
         """
-        job = self._store.call(self._to, (message, _values.dump(value)), False, (idempotency_key, timeout))
+        job = self._caller._store.call(self._to, (message, _values.dump(value)), False, (idempotency_key, timeout))
         return _values.answer(run(job), reply)
 
     def cast(
         self, message: str, value: object = None, *, idempotency_key: str | None = None, timeout: float = TIMEOUT
     ) -> None:
         """Sends a message that takes effect exactly once. It returns when the message is stored, before its turn."""
-        run(self._store.call(self._to, (message, _values.dump(value)), True, (idempotency_key, timeout)))
+        run(self._caller._store.call(self._to, (message, _values.dump(value)), True, (idempotency_key, timeout)))
 
 
 class Durable(Kind[DurableServer]):
@@ -76,7 +76,7 @@ class Durable(Kind[DurableServer]):
 
     def __init__(self, caller: Base, kind: str) -> None:
         super().__init__(lambda key: DurableServer(caller, kind, key))
-        self._caller, self._store, self._kind = caller, _native.Store(caller._native), kind
+        self._caller, self._kind = caller, kind
 
     def part(self, key: str) -> ServerParts:
         """Makes the key's part of a transaction, such as `accounts.part("ada").withdraw(300)`. Nothing is sent."""
@@ -87,11 +87,11 @@ class Durable(Kind[DurableServer]):
 
         It is `name` with a suffix such as `@3f`, which depends only on the two keys, and is the same in Rust.
         """
-        return self._store.key_beside((self._kind, name), other._to)
+        return self._caller._store.key_beside((self._kind, name), other._to)
 
     def keys(self, prefix: str = "", *, after: str | None = None) -> Iterator[str]:
         """The stored keys that begin with `prefix`, in order. They are read in pages, and are not one snapshot."""
-        return _Items(self._caller, self._store.keys(self._kind, prefix, after), _values.load)
+        return _Items(self._caller, self._caller._store.keys(self._kind, prefix, after), _values.load)
 
     def rows(
         self,
@@ -113,7 +113,7 @@ class Durable(Kind[DurableServer]):
         snapshot. `timeout` applies to each page.
         """
         query = _values.dump(bounds(start, stop, prefix, reverse, keys))
-        cursor = self._store.rows((self._kind, key), field, query, after, timeout)
+        cursor = self._caller._store.rows((self._kind, key), field, query, after, timeout)
         return Reader(_Items(self._caller, cursor, str), _reading.row(keys, of), after)
 
     def index(
@@ -134,7 +134,7 @@ class Durable(Kind[DurableServer]):
         raises `IndexIncomplete` while the index is being built, or if no node declares it.
         """
         query = _values.dump(bounds(start, stop, prefix, reverse, of))
-        cursor = self._store.index(self._kind, name, query, after, timeout)
+        cursor = self._caller._store.index(self._kind, name, query, after, timeout)
         return Reader(_Items(self._caller, cursor, str), _reading.row(of, str), after)
 
     @overload
@@ -153,31 +153,31 @@ class Durable(Kind[DurableServer]):
         Iterating raises `Gap` if entries were dropped, and `CallTimeout` while the key has no leader. The same iterator
         continues after both. To resume in another process, pass its `cursor` as `after`, which overrides `start`.
         """
-        cursor = self._store.follow((self._kind, key), field, start, after)
+        cursor = self._caller._store.follow((self._kind, key), field, start, after)
         return Reader(_Items(self._caller, cursor, str), _reading.row(int, of), after)
 
     def end_turn(self, key: str) -> bool:
         """Rolls back the running turn of a key, as its time limit would. Returns whether there was one."""
-        return bool(_values.load(run(self._store.end_turn(self._kind, key))))
+        return bool(_values.load(run(self._caller._store.end_turn(self._kind, key))))
 
     def retry_failing(self, key: str | None = None) -> int:
         """Retries the failing reminders and messages of a key, or of all keys, now. Returns their number."""
-        return int(run(self._store.retry_failing(self._kind, key)))
+        return int(run(self._caller._store.retry_failing(self._kind, key)))
 
     def discard_failing(self, key: str) -> int:
         """Deletes the failing reminders and messages of a key. Returns their number."""
-        return int(run(self._store.discard_failing(self._kind, key)))
+        return int(run(self._caller._store.discard_failing(self._kind, key)))
 
 
 class Registers(Generic[T]):
     """Linearizable keys with values of one type. A write is on a quorum of disks when it returns."""
 
     def __init__(self, caller: Base, name: str, of: Any) -> None:
-        self._caller, self._store, self._name, self._of = caller, _native.Store(caller._native), name, of
+        self._caller, self._name, self._of = caller, name, of
 
     def get(self, key: str) -> Register[T]:
         """Reads a key. It sees every write that has returned before. Raises `CallFailed`, as all methods do."""
-        return register(run(self._store.get(self._name, key)), self._of)
+        return register(run(self._caller._store.get(self._name, key)), self._of)
 
     def set(
         self,
@@ -191,13 +191,15 @@ class Registers(Generic[T]):
     ) -> int:
         """Sets a key, and returns its new version. Raises `Conflict` if a condition does not hold."""
         condition, options = expected(if_version, if_absent), (idempotency_key, timeout)
-        return int(run(self._store.put((self._name, key), _values.dump_as(value, self._of), condition, options)))
+        return int(
+            run(self._caller._store.put((self._name, key), _values.dump_as(value, self._of), condition, options))
+        )
 
     def remove(
         self, key: str, *, if_version: int | None = None, idempotency_key: str | None = None, timeout: float = TIMEOUT
     ) -> None:
         """Removes a key. Raises `Conflict` if it does not have the version `if_version`."""
-        run(self._store.put((self._name, key), None, if_version, (idempotency_key, timeout)))
+        run(self._caller._store.put((self._name, key), None, if_version, (idempotency_key, timeout)))
 
     def part(self, key: str) -> RegisterParts[T]:
         """Makes the key's part of a transaction, such as `flags.part("mode").set("lax")`. Nothing is sent."""
@@ -205,11 +207,13 @@ class Registers(Generic[T]):
 
     def scan(self, prefix: str = "", *, after: str | None = None) -> Iterator[Register[T]]:
         """The registers whose keys begin with `prefix`, in order. They are read in pages, and are not one snapshot."""
-        return _Items(self._caller, self._store.scan(self._name, prefix, after), lambda text: register(text, self._of))
+        return _Items(
+            self._caller, self._caller._store.scan(self._name, prefix, after), lambda text: register(text, self._of)
+        )
 
     def watch(self, prefix: str = "") -> Iterator[Register[T] | Missed]:
         """Every later change of the keys that begin with `prefix`. The watch ends when it is garbage-collected."""
-        start, cursor = self._store.watch(self._name, prefix)
+        start, cursor = self._caller._store.watch(self._name, prefix)
         run(start)
         return _Items(self._caller, cursor, lambda text: change(text, self._of))
 
@@ -230,7 +234,7 @@ class _Items(Iterator[T]):
 
 def stream(caller: Base, name: str, of: Any, after: str | None, wait: bool) -> Reader[StreamEvent[Any]]:
     """The events of a stream."""
-    cursor = _native.Store(caller._native).events(name, after, wait)
+    cursor = caller._store.events(name, after, wait)
     return Reader(_Items(caller, cursor, str), _reading.event(of), after)
 
 

@@ -1,9 +1,10 @@
 """Members of the ring."""
 
+import contextlib
 import dataclasses
 import os
 import threading
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar, overload
 
 from clusterluck import _environment, _native
@@ -72,7 +73,8 @@ class Node(Caller):
         )
         given |= settings(hold_store_version="true" if hold_store_version else None)
         store = None if durable is None else (durable, shards, copies)
-        self._adopt(_native.Peer.start(id, texts(meet), weight, given, store, within))
+        with _advising_workers():
+            self._adopt(_native.Peer.start(id, texts(meet), weight, given, store, within))
 
     @classmethod
     def from_env(cls: type[AnyNode], *, within: float | None = None) -> AnyNode:
@@ -81,7 +83,8 @@ class Node(Caller):
         `run` applies `CLUSTERLUCK_GRACE`, `_LEAVE_ON_EXIT` and `_METRICS_LISTEN`. An `Error` names a wrong variable.
         """
         node = cls.__new__(cls)
-        node._adopt(_native.Peer.start_from(list(os.environ.items()), within))
+        with _advising_workers():
+            node._adopt(_native.Peer.start_from(list(os.environ.items()), within))
         return node
 
     def _adopt(self, peer: _native.Peer) -> None:
@@ -226,3 +229,17 @@ class Node(Caller):
         its replicas only in memory.
         """
         return Table(self, self._native.table(name, copies), of)
+
+
+@contextlib.contextmanager
+def _advising_workers() -> Iterator[None]:
+    """Each worker of a web server runs the same code, so all but the first find the node's folder or port taken."""
+    try:
+        yield
+    except Error as error:
+        if not any(text in str(error) for text in ("is in use by another process", "Address already in use")):
+            raise
+        raise Error(
+            f"{error}. If this is one of several workers, as under gunicorn or uvicorn, "
+            "run the node in a process of its own, and give each worker a `Client`"
+        ) from None

@@ -20,8 +20,12 @@ class Run(Generic[T]):
     `RunEnded` after its end. Requests are retried until their `timeout`, and take effect at most once.
     """
 
-    def __init__(self, caller: Base, runs: _native.Runs, key: str, of: Any) -> None:
-        self._caller, self._runs, self._key, self._of = caller, runs, key, of
+    def __init__(self, caller: Base, kind: str, key: str, of: Any) -> None:
+        self._caller, self._kind, self._key, self._of = caller, kind, key, of
+
+    @property
+    def _runs(self) -> _native.Runs:
+        return _native.Runs(self._caller._native, self._kind)
 
     def start(self, input: object = None, *, timeout: float = TIMEOUT) -> bool:
         """Starts the run, and returns when that is committed.
@@ -100,9 +104,12 @@ class Workflows(Kind[Run[T]]):
     """A kind of workflows that Rust nodes execute. `orders["17"]` is the run of a key."""
 
     def __init__(self, caller: Base, kind: str, of: Any) -> None:
-        runs = _native.Runs(caller._native, kind)
-        super().__init__(lambda key: Run(caller, runs, key, of))
-        self._caller, self._runs = caller, runs
+        super().__init__(lambda key: Run(caller, kind, key, of))
+        self._caller, self._kind = caller, kind
+
+    @property
+    def _runs(self) -> _native.Runs:
+        return _native.Runs(self._caller._native, self._kind)
 
     def list(
         self, status: RunStatus, *, reverse: bool = False, after: str | None = None, timeout: float = TIMEOUT
