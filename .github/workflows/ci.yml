@@ -39,3 +39,28 @@ jobs:
             cargo update --manifest-path "${lock%.lock}.toml"
           done
       - run: bash .ci/run
+
+  # The gate tests the Python package on one interpreter. These are the oldest and the newest that it supports.
+  python:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.10", "3.14"]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - name: Install Rust
+        run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      - name: Build the Rust programs that the tests call
+        run: cargo build --locked --workspace --bin clusterluck --example beside-python
+      - run: python -m pip install ./python 'pytest==9.*' 'pydantic==2.*'
+        env:
+          MATURIN_PEP517_ARGS: --profile dev
+      - run: python -m pytest
+        working-directory: python
