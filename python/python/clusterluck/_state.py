@@ -52,6 +52,8 @@ def reload_row(value: object, of: Any, at: str) -> object:
 
 def _compare(live: Any, reloaded: Any, at: str) -> None:
     """A dataclass's own `==` may skip fields, or compare identities."""
+    if type(live) in (int, str, float, bool) and live == reloaded:  # most values, so this saves the checks below
+        return
     if type(live) is type(reloaded) and (fields := _types.field_names(type(live))) is not None:
         for name in getattr(live, "__dict__", ()):
             if not (name in fields or _is_transient(type(live), name)):
