@@ -3,6 +3,7 @@
 import asyncio
 import sys
 import threading
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -147,7 +148,9 @@ def test_a_turn_spans_the_tasks_of_its_handler(cookie_file: Path, tmp_path: Path
     asyncio.run(main())
 
 
-def test_a_handler_is_cancelled_when_its_turn_ends_or_its_node_closes(node_of: NodeOf, tmp_path: Path) -> None:
+def test_a_handler_is_cancelled_when_its_turn_ends_or_its_node_closes(
+    node_of: NodeOf, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     began, cancelled = threading.Semaphore(0), threading.Semaphore(0)
     threads: list[threading.Thread] = []
 
@@ -177,6 +180,11 @@ def test_a_handler_is_cancelled_when_its_turn_ends_or_its_node_closes(node_of: N
     assert cancelled.acquire(timeout=PATIENCE)
     threads[0].join(PATIENCE)
     assert not threads[0].is_alive()
+    deadline = time.monotonic() + PATIENCE
+    while node._servers.threads.began:
+        assert time.monotonic() < deadline
+        time.sleep(0.01)
+    assert "a handler of `hang` failed" not in caplog.text
 
 
 def test_a_program_may_end_while_a_handler_waits(run: Run) -> None:

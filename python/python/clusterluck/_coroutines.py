@@ -15,6 +15,10 @@ POLL = 0.1
 """The seconds between two checks whether a waiting handler has to be cancelled."""
 
 
+class NodeClosed(BaseException):
+    """A handler was cancelled because its node has closed. That is no failure of the handler."""
+
+
 class Coroutines:
     """The one event loop of a node's handlers, so that they can share connections and locks.
 
@@ -53,19 +57,19 @@ class Coroutines:
         with self._lock:
             if self._is_closed:
                 coroutine.close()
-                raise Error("the node was closed")
+                raise NodeClosed
             loop = self.loop = self.loop or self._start_loop()
             loop.call_soon_threadsafe(start)  # the task inherits this thread's context
         is_cancelled = False
         while not has_ended.wait(POLL):
             if loop.is_closed():
-                raise Error("the handler's event loop was closed")
+                raise NodeClosed if self._is_closed else Error("the handler's event loop was closed")
             is_unwanted = (self._is_closed and loop is not self._own_loop) or (work is not None and work.is_abandoned)
             if is_unwanted and not is_cancelled:
                 is_cancelled = True
                 loop.call_soon_threadsafe(lambda: tasks[0].cancel())
         if tasks[0].cancelled():
-            raise Error("the handler was cancelled")
+            raise NodeClosed if self._is_closed else Error("the handler was cancelled")
         return tasks[0].result()
 
     def _start_loop(self) -> asyncio.AbstractEventLoop:

@@ -5,7 +5,7 @@ from typing import Any
 
 from clusterluck import _types, _values
 from clusterluck._collections import Rows
-from clusterluck._coroutines import Coroutines
+from clusterluck._coroutines import Coroutines, NodeClosed
 from clusterluck._handlers import Handlers, Refused
 from clusterluck._hosting import HostedKind, Turn
 from clusterluck._logging import log as _log
@@ -53,6 +53,8 @@ class Servers:
             answer = getattr(self, work.verb)(work)
         except Refused as refused:
             return work.refused(_text(refused))
+        except NodeClosed:
+            return work.failed("its node was closed")
         except BaseException as error:
             _log.exception("a handler of `%s` failed", work.name)
             return work.failed(f"{type(error).__name__}: {_text(error)}")
