@@ -13,15 +13,16 @@ use crate::tidy::repo::Repo;
 /// All messages of the crates, by name.
 pub(super) fn of(repo: &Repo) -> Result<Vec<Message>> {
     let types = Types::of(repo);
-    let mut messages = Vec::new();
+    let (mut messages, mut wrappers) = (Vec::new(), Vec::new());
     for file in repo.sources() {
         let Some(at) = Place::of(file) else { continue };
         let found = Found { types: &types, at, items: &file.items };
-        found.messages(&mut messages).with_context(|| format!("in {}", file.path))?;
+        found.messages(&mut messages, &mut wrappers).with_context(|| format!("in {}", file.path))?;
     }
+    // A transparent wrapper may have the tag of its contents, to read the same values.
+    wrappers.retain(|wrapper| !messages.contains(wrapper));
+    messages.extend(wrappers);
     messages.sort();
-    // Two types may read one layout.
-    messages.dedup();
     if let Some(pair) = messages.windows(2).find(|pair| pair[0].name == pair[1].name) {
         bail!("two messages are named `{}`", pair[0].name);
     }
@@ -36,7 +37,7 @@ struct Found<'a> {
 }
 
 impl Found<'_> {
-    fn messages(&self, messages: &mut Vec<Message>) -> Result<()> {
+    fn messages(&self, messages: &mut Vec<Message>, wrappers: &mut Vec<Message>) -> Result<()> {
         for item in self.items {
             match item {
                 // What wraps any message is written by its own code: its own tests hold its bytes.
@@ -45,7 +46,9 @@ impl Found<'_> {
                     let tag = constant(item, "TAG")?.context("a `Wire` without a TAG")?;
                     let version = constant(item, "VERSION")?.unwrap_or_else(|| "1".into());
                     let name = format!("{} {tag} {version}", self.at.package);
-                    self.add(messages, name.clone(), &item.self_ty)?;
+                    let list =
+                        if self.is_transparent(&item.self_ty) { &mut *wrappers } else { &mut *messages };
+                    self.add(list, name.clone(), &item.self_ty)?;
                     if let Some(reply) = self.reply_to(&item.self_ty) {
                         self.add(messages, format!("{name} reply"), reply)?;
                     }
@@ -77,6 +80,16 @@ impl Found<'_> {
             self.types.expand(self.at, "", of, &mut Vec::new()).with_context(|| format!("in `{name}`"))?;
         messages.push(Message { name, fields });
         Ok(())
+    }
+
+    fn is_transparent(&self, of: &Type) -> bool {
+        self.items.iter().any(|item| match item {
+            Item::Struct(item) if item.ident == of.to_token_stream().to_string() => item
+                .attrs
+                .iter()
+                .any(|attribute| attribute.meta.to_token_stream().to_string() == "serde (transparent)"),
+            _ => false,
+        })
     }
 
     /// The reply that `impl Request` declares.
