@@ -6,6 +6,8 @@ pub use serde;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::read_back::ReadBack;
+
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be sent to another node",
     label = "an argument or a reply needs serde",
@@ -20,3 +22,23 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Portable for T {}
 /// Naming this type checks `T`, before the compiler reports anything about function bodies.
 #[derive(Debug)]
 pub struct IsPortable<T: Portable>(PhantomData<T>);
+
+/// Its `read_back` is the method below if `R` has the traits, and otherwise that of [`Unread`].
+#[derive(Debug)]
+pub struct ReplyOf<R>(PhantomData<R>);
+
+impl<R: Portable> ReplyOf<R> {
+    #[must_use]
+    pub fn read_back() -> Option<ReadBack<R>> {
+        Some(ReadBack::default())
+    }
+}
+
+pub trait Unread<R> {
+    #[must_use]
+    fn read_back() -> Option<ReadBack<R>> {
+        None
+    }
+}
+
+impl<R> Unread<R> for ReplyOf<R> {}

@@ -50,7 +50,7 @@ impl Broadcast {
     ///
     /// [`CastFailure::Encode`]
     pub fn new<M: Wire>(message: &M) -> Result<Self, CastFailure> {
-        let encoded = body::encode(Target::Named, &[], message);
+        let encoded = body::encode(None, Target::Named, &[], message);
         encoded.map(Self).map_err(|_| CastFailure::Encode { tag: M::TAG, version: M::VERSION })
     }
 

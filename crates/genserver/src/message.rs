@@ -5,6 +5,8 @@ use std::fmt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::read_back::ReadBack;
+
 /// A message with a reply, which a caller sends with `call`.
 ///
 /// A message that is only ever cast needs no trait at all.
@@ -16,6 +18,18 @@ use serde::de::DeserializeOwned;
 pub trait Request: Send + 'static {
     /// The reply type. Use a `Result` for application errors.
     type Reply: Send + 'static;
+
+    /// Lets the server read its reply back, and give it field names if it needs them. The macros write this method.
+    ///
+    /// By hand, return `Some(ReadBack::default())`. Otherwise another node cannot read a reply that has a `Decimal`, a
+    /// `serde_json::Value`, a tagged or untagged enum, or a variant after a skipped one.
+    #[must_use]
+    fn read_back() -> Option<ReadBack<Self::Reply>>
+    where
+        Self: Sized,
+    {
+        None
+    }
 }
 
 /// A message that can cross the network, with its own tag and version.
@@ -25,9 +39,8 @@ pub trait Request: Send + 'static {
 /// gains, loses or reorders a field is a new version** of its message. An enum may append variants. See
 /// [`Routes::upgrade`](crate::Routes::upgrade) for how a server accepts both versions.
 ///
-/// Without field names, `#[serde(skip_serializing_if)]` makes the decoder read the next field in place of the missing one.
-/// Untagged, internally tagged and flattened types cannot be decoded. Debug builds reject such messages and replies, and
-/// log the reason.
+/// Any type that survives serde_json works. A value that postcard cannot carry, such as a `Decimal` or a tagged enum, is sent in
+/// CBOR with its names. Releases before 0.1.4 reject that.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be sent to another node: it has no wire identity",
     label = "not `Wire`",

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::address::{Destination, Limit, LocalAddr, Server};
+use crate::cbor;
 use crate::chain::Chain;
 use crate::error::{CallError, Stage};
 use crate::mailbox::Rejected;
@@ -18,6 +19,7 @@ use crate::message::{Request, Wire};
 use crate::process::{CAST, Encoded};
 use crate::remote::body::{self, Held, Target};
 use crate::remote::refusal;
+use crate::remote::value::Purpose;
 use crate::scope;
 use crate::server::GenServer;
 use crate::system::System;
@@ -28,10 +30,24 @@ impl System {
     ///
     /// # Errors
     ///
-    /// [`CallError::Encode`]
+    /// [`CallError::Encode`], also if its type cannot read it back. The reason is logged.
     pub fn encode<M: Wire>(&self, message: &M) -> Result<Bytes, CallError> {
-        let encoded = body::check_whole(M::TAG, message).and_then(|()| body::encode_reply(message));
-        encoded.map_err(|_| CallError::Encode { tag: M::TAG.to_owned(), version: M::VERSION })
+        self.encode_stored(message).map_err(|error| {
+            tracing::warn!(tag = M::TAG, error = error.to_string(), "a value cannot be encoded");
+            CallError::Encode { tag: M::TAG.to_owned(), version: M::VERSION }
+        })
+    }
+
+    /// Like [`encode`](Self::encode), with the reason of a failure.
+    #[doc(hidden)]
+    pub fn encode_stored<M: Wire>(&self, value: &M) -> Result<Bytes, cbor::Error> {
+        body::encode_value(value, Purpose::Store, Some(self))
+    }
+
+    /// Like `encode_stored`, for a message whose receiver decodes it before it replies. That one may have another type.
+    #[doc(hidden)]
+    pub fn encode_call<M: Wire>(&self, message: &M) -> Result<Bytes, cbor::Error> {
+        body::encode_value(message, Purpose::Commit, Some(self))
     }
 
     /// Decodes an `M` that [`encode`](Self::encode) produced on any node. Addresses in it belong to this system.
@@ -53,7 +69,7 @@ impl System {
     where
         M: Request<Reply: DeserializeOwned> + Wire,
     {
-        body::decode(self, encoded)
+        body::decode_reply(self, encoded)
             .map_err(|_| CallError::Reply { tag: M::TAG.to_owned(), version: M::VERSION })
     }
 
@@ -109,7 +125,7 @@ impl<R> Prepared<R> {
         let deadline = limit.deadline(system.config(), inherited.deadline);
         let waiting = inherited.waiting.as_deref().unwrap_or_default();
         let (tag, version) = (M::TAG, M::VERSION);
-        let body = body::encode_after(prefix, Target::Named, waiting, message)
+        let body = body::encode_after(Some(system), prefix, Target::Named, waiting, message)
             .map_err(|_| CallError::Encode { tag: tag.to_owned(), version })?;
         Ok(Self { system: system.clone(), body, deadline, tag, version, reply: PhantomData })
     }
@@ -143,7 +159,7 @@ impl<R> Prepared<R> {
         let call = trace::send(|| net.call(node, layer, self.body.clone(), remaining));
         let outcome = call.await;
         let reply = outcome.map_err(|error| self.error(node, layer, error))?;
-        body::decode(&self.system, &reply).map_err(|error| {
+        body::decode_reply(&self.system, &reply).map_err(|error| {
             let (tag, version) = (self.tag, self.version);
             tracing::warn!(tag, error = error.to_string(), "a reply cannot be decoded");
             CallError::Reply { tag: tag.to_owned(), version }
@@ -275,7 +291,8 @@ impl Undecoded {
         self.responder.refuse(refusal::exited(exit, Stage::Queued));
     }
 
-    /// Decodes the first field of a message of type `M`, for a layer that checks messages before they are delivered.
+    /// Decodes the first field of a message of type `M`, for a layer that checks messages before they are delivered. `M` must be
+    /// a type that postcard can carry.
     #[must_use]
     pub fn first_field<M: Wire, T: DeserializeOwned>(&self) -> Option<T> {
         let (header, message) = body::split(&self.body).ok()?;

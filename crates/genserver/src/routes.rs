@@ -101,7 +101,6 @@ struct CastRoutes<S: GenServer> {
     is_readable: fn(&[u8]) -> bool,
     /// Its operation in the statistics.
     name: &'static str,
-    #[cfg(feature = "cbor")]
     transcoder: crate::cbor::Transcoder,
 }
 
@@ -171,7 +170,6 @@ impl<S: GenServer> Routes<S> {
             letter: |body| seal::<S, _>(EncodedCast::<Old, New> { body, message: PhantomData }),
             is_readable: |body| body::decode_here::<Old>(body).is_ok(),
             name: type_name::<Old>(),
-            #[cfg(feature = "cbor")]
             transcoder: crate::cbor::Transcoder::of::<Old>(),
         };
         self.add::<Old>(None, Some(routes))
@@ -211,7 +209,6 @@ impl<S: GenServer> Routes<S> {
         self.routes.get(&(tag, version))?.cast.as_ref().map(|cast| (cast.letter, cast.name))
     }
 
-    #[cfg(feature = "cbor")]
     pub(crate) fn cast_transcoder(&self, tag: &str, version: u16) -> Option<crate::cbor::Transcoder> {
         Some(self.routes.get(&(tag, version))?.cast.as_ref()?.transcoder)
     }
@@ -265,10 +262,9 @@ where
     Old::Reply: From<New::Reply> + Serialize,
     New: Request,
 {
-    let bytes_max = process.system.config().reply_bytes_max;
     let writer = if JSON { Replies::<Old, New>::JSON_WRITER } else { Replies::<Old, New>::WRITER };
     let timer = process.start_call::<Old>(&body, true);
-    let remote = Remote { responder, writer, bytes_max, timer };
+    let remote = Remote { responder, writer, system: process.system.clone(), timer };
     let held = body.bytes();
     let content =
         EncodedCall::<Old, New> { body, reply: ReplyTo::there(remote, chain), message: PhantomData };
@@ -293,7 +289,7 @@ where
 {
     let writer = if is_json { Replies::<Old, New>::JSON_WRITER } else { Replies::<Old, New>::WRITER };
     let timer = process.start_call::<Old>(&body, false);
-    let remote = Remote { responder, writer, bytes_max: process.system.config().reply_bytes_max, timer };
+    let remote = Remote { responder, writer, system: process.system.clone(), timer };
     seal::<S, _>(EncodedCall::<Old, New> { body, reply: ReplyTo::there(remote, chain), message: PhantomData })
 }
 
@@ -307,10 +303,9 @@ where
     New: Request,
 {
     const WRITER: &'static ReplyWriter<New::Reply> = &ReplyWriter {
-        encode: |reply| {
-            let reply = Old::Reply::from(reply);
-            body::check_whole(Old::TAG, &reply)?;
-            body::encode_reply(&reply)
+        encode: |reply, system| match (Old::Reply::from(reply), Old::read_back()) {
+            (reply, Some(read_back)) => (read_back.encode)(&reply, system),
+            (reply, None) => body::encode_reply(&reply),
         },
         too_large: None,
         tag: Old::TAG,
@@ -318,7 +313,7 @@ where
     };
 
     const JSON_WRITER: &'static ReplyWriter<New::Reply> = &ReplyWriter {
-        encode: |reply| body::encode_reply(&json::written(&Old::Reply::from(reply))),
+        encode: |reply, _| body::encode_reply(&json::written(&Old::Reply::from(reply))),
         too_large: Some(json::too_large),
         tag: Old::TAG,
         version: Old::VERSION,

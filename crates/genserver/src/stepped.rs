@@ -240,7 +240,6 @@ impl<S: GenServer> Stepped<S> {
     }
 
     /// The transcoder of a message that the server handles as a cast.
-    #[cfg(feature = "cbor")]
     #[must_use]
     pub fn cast_transcoder(&self, tag: &str, version: u16) -> Option<crate::cbor::Transcoder> {
         self.process.routes.cast_transcoder(tag, version)

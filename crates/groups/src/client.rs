@@ -84,7 +84,7 @@ impl ClientGroups {
     ///
     /// If the future is dropped, the message may have been published.
     pub async fn abcast<M: Wire + Sync>(&self, group: &str, message: &M) -> Result<Delivery, ClientError> {
-        let message = Broadcast::new(message)?.into_bytes();
+        let message = self.system.scope(|| Broadcast::new(message))?.into_bytes();
         let reason = |(node, is_unknown): (NodeId, bool)| match is_unknown {
             true => (node, Refusal::NoReply.into()),
             false => (node.clone(), CallError::NotConnected { node }),

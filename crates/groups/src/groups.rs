@@ -150,7 +150,7 @@ impl Groups {
     ///
     /// If the future is dropped, some nodes may already have received the message.
     pub async fn abcast<M: Wire + Sync>(&self, group: &str, message: &M) -> Result<Delivery, CastFailure> {
-        let message = Broadcast::new(message)?;
+        let message = self.0.shared.system.scope(|| Broadcast::new(message))?;
         let Ok(group) = ServerName::new(group) else { return Ok(Delivery::default()) };
         Ok(self.0.shared.publish(group, message).await)
     }

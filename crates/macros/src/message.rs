@@ -13,7 +13,7 @@ use crate::server::{Server, named};
 use crate::syntax::{
     Root, at, camel_case, invocation, is_cx, is_named, reply_of, returned, ungrouped, without_self,
 };
-use crate::wire::{Identity, IdentityOptions, check_serde, set_once};
+use crate::wire::{Identity, IdentityOptions, set_once};
 
 pub(crate) struct Message {
     pub(crate) method: Ident,
@@ -164,8 +164,9 @@ impl Message {
         }
         let (handle, method, reply) = match &self.reply {
             Some(reply) => {
+                let read_back = self.identity.as_ref().map(|_| crate::wire::read_back(&genserver));
                 items.push(
-                    quote_spanned!(self.span()=> impl #genserver::Request for #name { type Reply = #reply; }),
+                    quote_spanned!(self.span()=> impl #genserver::Request for #name { type Reply = #reply; #read_back }),
                 );
                 (quote!(HandleCall), "call", quote!(reply: #genserver::ReplyTo<#reply>,))
             }
@@ -254,7 +255,6 @@ impl Field {
             return Err(Error::new_spanned(&input.pat, "give this argument a name: callers in JSON use it"));
         };
         check_owned(&input.ty)?;
-        check_serde(&input.attrs)?;
         // An unused argument keeps its name on the wire.
         let text = pattern.ident.to_string();
         let bare = text.strip_prefix('_').and_then(|bare| syn::parse_str::<Ident>(bare).ok());

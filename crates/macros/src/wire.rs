@@ -1,10 +1,10 @@
 //! `#[derive(Wire)]`, and the tags and versions that both macros share.
 
-use proc_macro2::{TokenStream, TokenTree};
+use proc_macro2::TokenStream;
 use quote::{ToTokens, quote, quote_spanned};
 use syn::meta::ParseNestedMeta;
 use syn::parse::ParseBuffer;
-use syn::{Attribute, Data, DeriveInput, Error, Ident, LitInt, LitStr, Meta, Result, Type, parse_quote};
+use syn::{Attribute, Data, DeriveInput, Error, Ident, LitInt, LitStr, Result, Type, parse_quote};
 
 use crate::syntax::{Root, at, snake_case, without_self};
 
@@ -85,9 +85,7 @@ pub(crate) fn expand(item: &DeriveInput, root: Root) -> Result<TokenStream> {
             false => Err(option.error("unknown option: `#[wire]` takes `tag`, `version` and `reply`")),
         })?;
     }
-    check_serde(&item.attrs)?;
     for attributes in inner_attributes(&item.data) {
-        check_serde(attributes)?;
         if let Some(misplaced) = attributes.iter().find(|attribute| attribute.path().is_ident("wire")) {
             return Err(Error::new_spanned(misplaced, "`#[wire]` belongs on the type, below its `derive`"));
         }
@@ -102,9 +100,11 @@ pub(crate) fn expand(item: &DeriveInput, root: Root) -> Result<TokenStream> {
     let (parameters, arguments, bounds) = generics.split_for_impl();
     let request = reply.map(|reply| {
         let reply = without_self(reply.into_token_stream(), &parse_quote!(#name #arguments));
+        let read_back = read_back(&genserver);
         quote_spanned! {span=>
             impl #parameters #genserver::Request for #name #arguments #bounds {
                 type Reply = #reply;
+                #read_back
             }
         }
     });
@@ -114,6 +114,16 @@ pub(crate) fn expand(item: &DeriveInput, root: Root) -> Result<TokenStream> {
         }
         #request
     })
+}
+
+/// The method of `Request`, for a reply that may or may not be `Deserialize`.
+pub(crate) fn read_back(genserver: &impl ToTokens) -> TokenStream {
+    quote! {
+        fn read_back() -> ::core::option::Option<#genserver::ReadBack<Self::Reply>> {
+            use #genserver::__private::Unread as _;
+            #genserver::__private::ReplyOf::<Self::Reply>::read_back()
+        }
+    }
 }
 
 /// The attributes of each variant and field.
@@ -129,23 +139,5 @@ fn inner_attributes(data: &Data) -> Vec<&[Attribute]> {
     }
 }
 
-/// Rejects the serde attributes that need a format with field names.
-pub(crate) fn check_serde(attributes: &[Attribute]) -> Result<()> {
-    let options = attributes.iter().flat_map(|attribute| match &attribute.meta {
-        Meta::List(list) if list.path.is_ident("serde") => list.tokens.clone(),
-        _ => TokenStream::new(),
-    });
-    for option in options {
-        if let TokenTree::Ident(name) = option
-            && NEED_FIELD_NAMES.iter().any(|unsupported| name == unsupported)
-        {
-            let reason = "the encoding has no field names, so the value could not be read again";
-            return Err(Error::new(name.span(), format!("serde's `{name}` does not work here: {reason}")));
-        }
-    }
-    Ok(())
-}
-
-const NEED_FIELD_NAMES: [&str; 4] = ["flatten", "skip_serializing_if", "tag", "untagged"];
 /// The limit that `genserver` checks when a server starts.
 const TAG_BYTES_MAX: usize = 64;

@@ -17,7 +17,6 @@ use crate::message::{Request, Wire};
 use crate::monitor::Place;
 use crate::pid::Pid;
 use crate::process::Process;
-use crate::remote::body;
 use crate::remote::monitors::ServerKey;
 use crate::scope;
 use crate::server::{GenServer, HandleCall, HandleCast};
@@ -87,11 +86,7 @@ impl<S: GenServer> Addr<S> {
             Whereabouts::Here(process) if process.routes.call_route(M::TAG, M::VERSION).is_none() => {
                 Call::failed(CallError::Unsupported { tag: M::TAG.to_owned(), version: M::VERSION })
             }
-            Whereabouts::Here(process) => {
-                // Sent anyway, but logged, so that a single-node test shows that other nodes could not decode it.
-                let _reported = body::check_whole(M::TAG, &message);
-                Call::here(process, message)
-            }
+            Whereabouts::Here(process) => Call::here(process, message),
             Whereabouts::Missing => Call::failed(self.0.no_proc()),
             Whereabouts::There => Call::there(Arc::clone(&self.0), message, Writer::new(), reader::<M>()),
         }
@@ -108,11 +103,7 @@ impl<S: GenServer> Addr<S> {
             Whereabouts::Here(process) if process.routes.cast_route(M::TAG, M::VERSION).is_none() => {
                 failed(CastFailure::Unsupported { tag: M::TAG, version: M::VERSION }, message)
             }
-            Whereabouts::Here(process) => {
-                // Sent anyway, but logged, so that a single-node test shows that other nodes could not decode it.
-                let _reported = body::check_whole(M::TAG, &message);
-                Cast::here(process, message)
-            }
+            Whereabouts::Here(process) => Cast::here(process, message),
             Whereabouts::Missing => {
                 let name = self.0.label().into_owned();
                 failed(CastFailure::NoProc { node: self.0.node.clone(), name }, message)

@@ -13,8 +13,9 @@ use serde::de::DeserializeOwned;
 use crate::error::{CallError, CastFailure, Stage};
 use crate::message::{Request, Wire};
 use crate::pid::Pid;
-use crate::remote::body::{self, DecodeError, Target};
+use crate::remote::body::{self, Target};
 use crate::remote::refusal;
+use crate::remote::value::DecodeError;
 use crate::system::System;
 use crate::trace;
 
@@ -40,8 +41,10 @@ pub(crate) enum Server {
 pub(crate) struct Writer<M> {
     pub(crate) tag: &'static str,
     pub(crate) version: u16,
-    encode: fn(Target, &[Pid], &M) -> Result<Bytes, postcard::Error>,
+    encode: Encode<M>,
 }
+
+type Encode<M> = fn(Option<&System>, Target, &[Pid], &M) -> Result<Bytes, crate::cbor::Error>;
 
 /// How the reply to a message is read.
 pub(crate) type Reader<M> = fn(&System, &[u8]) -> Result<<M as Request>::Reply, DecodeError>;
@@ -58,7 +61,7 @@ pub(crate) fn reader<M: Request>() -> Reader<M>
 where
     M::Reply: DeserializeOwned + Serialize,
 {
-    body::decode::<M::Reply>
+    body::decode_reply::<M::Reply>
 }
 
 /// `name@node`, or `#number@node`.
@@ -103,8 +106,8 @@ impl Destination {
         message: &M,
     ) -> Result<Outgoing<'_>, Unsendable> {
         let (net, name, target) = self.way()?;
-        let body =
-            (writer.encode)(target, waiting.unwrap_or_default(), message).map_err(|_| Unsendable::Encode)?;
+        let body = (writer.encode)(Some(&self.system), target, waiting.unwrap_or_default(), message)
+            .map_err(|_| Unsendable::Encode)?;
         Ok(Outgoing { net, name, body })
     }
 

@@ -1,14 +1,19 @@
 //! From CBOR to serde.
 
+mod compound;
+
 use std::any::type_name;
+use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use cbor4ii::core::dec::{self, Decode, Reference};
 use cbor4ii::core::types::{Array, Bytes, Map};
-use serde::de::value::BorrowedStrDeserializer;
-use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Visitor};
+use serde::de::{Deserialize, DeserializeOwned, Deserializer, IgnoredAny, Visitor};
 
-use super::{BREAK, Depth, Error, Ignored, NULL, SOME};
+use self::compound::{Entries, Variant};
+use super::grown::FirstField;
+use super::{Depth, Error, Form, Ignored, NULL, SOME, unmarked};
 
 /// Decodes a whole value, and reports what its type has ignored.
 ///
@@ -16,13 +21,32 @@ use super::{BREAK, Depth, Error, Ignored, NULL, SOME};
 ///
 /// The bytes are no `T`, or are nested too deeply.
 pub fn decode<T: DeserializeOwned>(cbor: &[u8]) -> Result<(T, Ignored), Error> {
-    let mut decoder = Decoder::new(cbor);
-    let value = T::deserialize(&mut decoder)?;
-    if !decoder.ignored.is_partial {
-        decoder.ignored.map_keys = Vec::new();
+    read(cbor, None, |decoder| T::deserialize(decoder)).map(|(value, decoder)| (value, decoder.ignored))
+}
+
+/// Like [`decode`], and also reads the value of a newtype as the first field of a struct whose other fields have defaults.
+///
+/// # Errors
+///
+/// As for [`decode`].
+pub fn decode_grown<T: DeserializeOwned>(cbor: &[u8]) -> Result<(T, Ignored), Error> {
+    let plain = decode(cbor);
+    // A struct whose fields all have defaults ignores the entries of a map.
+    let is_map = Decoder::new(unmarked(cbor)).major() == Some(MAP);
+    if plain.as_ref().is_ok_and(|(_, ignored)| ignored.fields.is_empty() || !is_map) {
+        return plain;
     }
-    decoder.end()?;
-    Ok((value, decoder.ignored))
+    let grown = read(cbor, None, |decoder| {
+        let keys = BTreeMap::<String, IgnoredAny>::deserialize(&mut Decoder::new(decoder.rest));
+        T::deserialize(FirstField {
+            keys: keys.unwrap_or_default().into_keys().collect(),
+            value: Some(decoder),
+        })
+    });
+    match grown.ok().filter(|(_, decoder)| decoder.ignored.fields.is_empty()) {
+        Some((value, decoder)) => Ok((value, Ignored { lacks_fields: true, ..decoder.ignored })),
+        None => plain,
+    }
 }
 
 /// Decodes a whole value, and reports whether it has a `HashMap` or `HashSet` of several elements. Those have another order each time
@@ -32,10 +56,29 @@ pub fn decode<T: DeserializeOwned>(cbor: &[u8]) -> Result<(T, Ignored), Error> {
 ///
 /// As for [`decode`].
 pub fn decode_noting_hash_order<T: DeserializeOwned>(cbor: &[u8]) -> Result<(T, bool), Error> {
-    let mut decoder = Decoder { has_hash_order: Some(false), ..Decoder::new(cbor) };
-    let value = T::deserialize(&mut decoder)?;
-    decoder.end()?;
+    let (value, decoder) = read(cbor, Some(false), |decoder| T::deserialize(decoder))?;
     Ok((value, decoder.has_hash_order == Some(true)))
+}
+
+/// A value from JSON has no mark. So one that does not fit the compact form is also tried in the readable one.
+fn read<'de, T>(
+    cbor: &'de [u8],
+    has_hash_order: Option<bool>,
+    deserialize: fn(&mut Decoder<'de>) -> Result<T, Error>,
+) -> Result<(T, Decoder<'de>), Error> {
+    let attempt = |form| {
+        let mut decoder = Decoder { has_hash_order, ..Decoder::new(unmarked(cbor)) };
+        decoder.ignored.form = form;
+        (deserialize(&mut decoder).and_then(|value| decoder.end().map(|()| value)), decoder)
+    };
+    let (mut result, mut decoder) = attempt(Form::of(cbor));
+    if result.is_err() && decoder.ignored.form == Form::Compact && decoder.was_asked.get() {
+        let (again, further) = attempt(Form::Readable);
+        if again.is_ok() || further.rest.len() < decoder.rest.len() {
+            (result, decoder) = (again, further);
+        }
+    }
+    result.map(|value| (value, decoder))
 }
 
 /// Reads one text after the other.
@@ -51,6 +94,10 @@ struct Decoder<'de> {
     ignored: Ignored,
     /// `None` if nobody asks.
     has_hash_order: Option<bool>,
+    /// A type has asked for the form.
+    was_asked: Cell<bool>,
+    /// The key of a map is being read, which JSON can write only as a text.
+    is_in_key: bool,
 }
 
 impl<'de> dec::Read<'de> for Decoder<'de> {
@@ -83,10 +130,15 @@ impl<'de> Decoder<'de> {
             untyped_levels: 0,
             ignored: Ignored::default(),
             has_hash_order: None,
+            was_asked: Cell::new(false),
+            is_in_key: false,
         }
     }
 
-    fn end(&self) -> Result<(), Error> {
+    fn end(&mut self) -> Result<(), Error> {
+        if !self.ignored.is_partial {
+            self.ignored.map_keys = Vec::new();
+        }
         if self.rest.is_empty() { Ok(()) } else { Err(Error::new("bytes follow the value")) }
     }
 
@@ -94,6 +146,28 @@ impl<'de> Decoder<'de> {
     #[inline]
     fn item<T: Decode<'de>>(&mut self, expected: &'static str) -> Result<T, Error> {
         T::decode(self).map_err(|_| mismatch(expected))
+    }
+
+    #[inline]
+    fn scalar<T: Decode<'de> + std::str::FromStr>(&mut self, expected: &'static str) -> Result<T, Error> {
+        if self.is_in_key && self.major() == Some(TEXT) {
+            return self.item::<&str>(expected)?.parse().map_err(|_| mismatch(expected));
+        }
+        self.item(expected)
+    }
+
+    /// serde_json's `RawValue` writes itself as a struct with its text, and a tool gives the value itself.
+    fn raw_json<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+        #[cfg(feature = "cbor")]
+        if self
+            .rest
+            .split_first()
+            .is_none_or(|(head, rest)| *head != MAP_OF_ONE || texts(rest).next() != Some(RAW_JSON))
+        {
+            let text = serde_json::Value::deserialize(self)?.to_string();
+            return visitor.visit_map(serde::de::value::MapDeserializer::new([(RAW_JSON, text)].into_iter()));
+        }
+        self.deserialize_map(visitor)
     }
 
     /// Skips a prefix, if it is there.
@@ -114,11 +188,11 @@ impl<'de> Decoder<'de> {
         value
     }
 
-    /// `fields` are those of a struct.
+    /// `of_struct` has the name and the fields of a struct.
     fn entries<'a>(
         &'a mut self,
         major: u8,
-        fields: Option<&'static [&'static str]>,
+        of_struct: Option<(&'static str, &'static [&'static str])>,
     ) -> Result<Entries<'a, 'de>, Error> {
         let left = match self.major() {
             Some(LIST) if major == LIST => Array::len(self).ok(),
@@ -126,7 +200,7 @@ impl<'de> Decoder<'de> {
             _ => None,
         };
         let left = left.ok_or_else(|| mismatch(if major == LIST { "a list" } else { "a struct or map" }))?;
-        Ok(Entries { decoder: self, left, fields, field: None })
+        Ok(Entries::new(self, left, of_struct))
     }
 
     /// A value that came as JSON may have an integer in its place.
@@ -161,7 +235,7 @@ macro_rules! items {
     ($($method:ident($type:ty) => $visit:ident;)*) => {
         $(#[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-            visitor.$visit(self.item::<$type>(concat!("`", stringify!($type), "`"))?)
+            visitor.$visit(self.scalar::<$type>(concat!("`", stringify!($type), "`"))?)
         })*
     };
 }
@@ -189,7 +263,11 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         deserialize_u32(u32) => visit_u32;
         deserialize_u64(u64) => visit_u64;
         deserialize_u128(u128) => visit_u128;
-        deserialize_str(&str) => visit_borrowed_str;
+    }
+
+    #[inline]
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_borrowed_str(self.item("`&str`")?)
     }
 
     same! {
@@ -199,7 +277,16 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         deserialize_byte_buf() => deserialize_bytes;
         deserialize_unit_struct(&'static str) => deserialize_unit;
         deserialize_tuple(usize) => deserialize_seq;
-        deserialize_tuple_struct(&'static str, usize) => deserialize_seq;
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.ignored.lacks_fields |= Array::len(&mut Decoder::new(self.rest)).ok() != Some(Some(length));
+        self.deserialize_seq(visitor)
     }
 
     /// What is built this way is later walked by recursions without a limit of their own. So its depth has a low one.
@@ -241,6 +328,10 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        // So JSON writes them.
+        if self.major() == Some(LIST) {
+            return visitor.visit_byte_buf(Vec::deserialize(self)?);
+        }
         visitor.visit_borrowed_bytes(self.item::<Bytes<&[u8]>>("bytes")?.0)
     }
 
@@ -258,9 +349,12 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
-        _: &'static str,
+        name: &'static str,
         visitor: V,
     ) -> Result<V::Value, Error> {
+        if name == RAW_JSON {
+            return self.raw_json(visitor);
+        }
         self.inner(|decoder| visitor.visit_newtype_struct(decoder))
     }
 
@@ -280,11 +374,11 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 
     fn deserialize_struct<V: Visitor<'de>>(
         self,
-        _: &'static str,
+        name: &'static str,
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let mut entries = self.entries(MAP, Some(fields))?;
+        let mut entries = self.entries(MAP, Some((name, fields)))?;
         let value = visitor.visit_map(&mut entries)?;
         entries.end().map(|()| value)
     }
@@ -305,153 +399,8 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn is_human_readable(&self) -> bool {
-        false
-    }
-}
-
-/// The elements of a list, or the entries of a map or struct.
-struct Entries<'a, 'de> {
-    decoder: &'a mut Decoder<'de>,
-    /// `None` until the break that ends them.
-    left: Option<usize>,
-    fields: Option<&'static [&'static str]>,
-    /// The field whose value comes next.
-    field: Option<&'static str>,
-}
-
-impl<'de> Entries<'_, 'de> {
-    #[inline]
-    fn has_next(&mut self) -> bool {
-        if self.left.is_none() && self.decoder.skip(&[BREAK]) {
-            self.left = Some(0);
-        }
-        let has_next = self.left != Some(0);
-        self.left = self.left.map(|left| left.saturating_sub(1));
-        has_next
-    }
-
-    /// serde says in no other way than by its name which collection it builds.
-    #[inline]
-    fn note_order(&mut self, collection: &str) {
-        if self.decoder.has_hash_order == Some(false) && self.left.is_none_or(|left| left > 1) {
-            let path = collection.split('<').next().unwrap_or_default();
-            self.decoder.has_hash_order = Some(path.ends_with("HashMap") || path.ends_with("HashSet"));
-        }
-    }
-
-    /// A type that reads fewer would take the rest for its neighbours.
-    fn end(mut self) -> Result<(), Error> {
-        if self.has_next() { Err(Error::new("the value has more elements than its type")) } else { Ok(()) }
-    }
-
-    fn name(&mut self, fields: &'static [&'static str]) -> Result<&'de str, Error> {
-        let name: &str = self.decoder.item("the name of a field")?;
-        self.field = fields.iter().copied().find(|field| *field == name);
-        let Decoder { ignored, rest, .. } = &mut *self.decoder;
-        if self.field.is_none() && !ignored.fields.contains(name) {
-            ignored.fields.insert(name.to_owned());
-        }
-        if self.field.is_none() && ignored.with_value.is_none() && rest.first() != Some(&NULL) {
-            ignored.with_value = Some(name.to_owned());
-        }
-        Ok(name)
-    }
-}
-
-impl<'de> de::SeqAccess<'de> for Entries<'_, 'de> {
-    type Error = Error;
-
-    #[inline]
-    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
-        if self.has_next() {
-            self.decoder.inner(|decoder| seed.deserialize(decoder)).map(Some)
-        } else {
-            Ok(None)
-        }
-    }
-
-    fn size_hint(&self) -> Option<usize> {
-        self.left.map(|left| left.min(self.decoder.rest.len()))
-    }
-}
-
-impl<'de> de::MapAccess<'de> for Entries<'_, 'de> {
-    type Error = Error;
-
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Error> {
-        match (self.has_next(), self.fields) {
-            (false, _) => Ok(None),
-            (true, Some(fields)) => {
-                seed.deserialize(BorrowedStrDeserializer::new(self.name(fields)?)).map(Some)
-            }
-            (true, None) => self.decoder.inner(|decoder| {
-                let (is_text, before) = (decoder.major() == Some(TEXT), decoder.rest);
-                let key = seed.deserialize(&mut *decoder)?;
-                if is_text {
-                    decoder.ignored.map_keys.extend_from_slice(&before[..before.len() - decoder.rest.len()]);
-                }
-                Ok(Some(key))
-            }),
-        }
-    }
-
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
-        let field = self.field;
-        self.decoder
-            .inner(|decoder| seed.deserialize(decoder))
-            .map_err(|error| field.into_iter().fold(error, Error::within))
-    }
-
-    fn size_hint(&self) -> Option<usize> {
-        self.left.map(|left| left.min(self.decoder.rest.len()))
-    }
-}
-
-struct Variant<'a, 'de> {
-    name: &'de str,
-    decoder: &'a mut Decoder<'de>,
-    has_contents: bool,
-}
-
-impl<'a, 'de> Variant<'a, 'de> {
-    fn contents(self, are_expected: bool) -> Result<&'a mut Decoder<'de>, Error> {
-        match self.has_contents == are_expected {
-            true => Ok(self.decoder),
-            false => Err(Error::new(format_args!("the variant `{}` has other contents", self.name))),
-        }
-    }
-}
-
-impl<'de> de::EnumAccess<'de> for Variant<'_, 'de> {
-    type Error = Error;
-    type Variant = Self;
-
-    fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), Error> {
-        Ok((seed.deserialize(BorrowedStrDeserializer::<Error>::new(self.name))?, self))
-    }
-}
-
-impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
-    type Error = Error;
-
-    fn unit_variant(self) -> Result<(), Error> {
-        self.contents(false).map(drop)
-    }
-
-    fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Error> {
-        self.contents(true)?.inner(|decoder| seed.deserialize(decoder))
-    }
-
-    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
-        self.contents(true)?.deserialize_seq(visitor)
-    }
-
-    fn struct_variant<V: Visitor<'de>>(
-        self,
-        fields: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, Error> {
-        self.contents(true)?.deserialize_struct("", fields, visitor)
+        self.was_asked.set(true);
+        self.ignored.form == Form::Readable
     }
 }
 
@@ -467,5 +416,7 @@ const BIG_UNSIGNED: u8 = 0xC2;
 const BIG_NEGATIVE: u8 = 0xC3;
 const F32: u8 = 0xFA;
 const F64: u8 = 0xFB;
+
+const RAW_JSON: &str = "$serde_json::private::RawValue";
 
 const UNTYPED_LEVELS_MAX: usize = 128;

@@ -1,27 +1,49 @@
 //! From serde to CBOR.
 
+use std::any::type_name;
+use std::cell::Cell;
 use std::convert::Infallible;
 
 use cbor4ii::core::enc::{self, Encode};
 use cbor4ii::core::types::{Array, Bytes, Map};
 use serde::ser::{self, Serialize, Serializer};
 
-use super::{BREAK, Depth, Error, NULL, SOME};
+use super::{BREAK, Depth, Error, Form, NULL, SOME, exact_length, needs_sorting, sort_items};
 
-/// Encodes a value.
+/// Encodes a value in the compact form.
 ///
 /// # Errors
 ///
 /// Its `Serialize` fails, or it is nested too deeply.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
-    let mut encoder = Encoder { bytes: Vec::with_capacity(CAPACITY), depth: Depth::new() };
-    value.serialize(&mut encoder)?;
-    Ok(encoder.bytes)
+    encode_as(value, Form::Compact)
+}
+
+/// Encodes a value in either form.
+///
+/// # Errors
+///
+/// As for [`encode`].
+pub fn encode_as<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Vec<u8>, Error> {
+    Encoder::new(form, false).whole(value)
+}
+
+/// Like [`encode_as`], with equal bytes for equal hash maps and hash sets.
+///
+/// # Errors
+///
+/// As for [`encode`].
+pub fn encode_sorted<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Vec<u8>, Error> {
+    Encoder::new(form, true).whole(value)
 }
 
 struct Encoder {
     bytes: Vec<u8>,
     depth: Depth,
+    form: Form,
+    /// A type has asked for the form.
+    was_asked: Cell<bool>,
+    sorts: bool,
 }
 
 /// A list or a map that is being written.
@@ -41,6 +63,24 @@ impl enc::Write for Encoder {
 }
 
 impl Encoder {
+    fn new(form: Form, sorts: bool) -> Self {
+        Self {
+            bytes: Vec::with_capacity(CAPACITY),
+            depth: Depth::new(),
+            form,
+            was_asked: Cell::new(false),
+            sorts,
+        }
+    }
+
+    fn whole<T: Serialize + ?Sized>(mut self, value: &T) -> Result<Vec<u8>, Error> {
+        value.serialize(&mut self)?;
+        if self.was_asked.get() {
+            self.bytes.splice(..0, self.form.mark().iter().copied());
+        }
+        Ok(self.bytes)
+    }
+
     #[inline]
     fn item(&mut self, item: &impl Encode) -> Result<(), Error> {
         item.encode(self).map_err(Error::new)
@@ -81,6 +121,26 @@ impl Encoder {
         if self.bytes[start..].starts_with(&[NULL]) || self.bytes[start..].starts_with(SOME) {
             self.bytes.splice(start..start, SOME.iter().copied());
         }
+    }
+}
+
+impl Compound<'_> {
+    /// Writes all its items, and ends it. `collection` is the name of their type.
+    fn fill<T>(
+        self,
+        collection: &str,
+        items: impl Iterator<Item = T>,
+        write: impl Fn(&mut Encoder, T) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let (sorts, mut starts) = (self.encoder.sorts && needs_sorting(collection), Vec::new());
+        for item in items {
+            if sorts {
+                starts.push(self.encoder.bytes.len());
+            }
+            write(self.encoder, item)?;
+        }
+        sort_items(&mut self.encoder.bytes, &starts);
+        ser::SerializeSeq::end(self)
     }
 }
 
@@ -209,8 +269,25 @@ impl<'a> Serializer for &'a mut Encoder {
         self.variant(variant)?.map(Some(length))
     }
 
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<(), Error> {
+        let items = items.into_iter();
+        self.list(exact_length(&items))?.fill(type_name::<I>(), items, |encoder, item| encoder.inner(&item))
+    }
+
+    fn collect_map<K: Serialize, V: Serialize, I: IntoIterator<Item = (K, V)>>(
+        self,
+        entries: I,
+    ) -> Result<(), Error> {
+        let entries = entries.into_iter();
+        self.map(exact_length(&entries))?.fill(type_name::<I>(), entries, |encoder, (key, value)| {
+            encoder.inner(&key)?;
+            encoder.inner(&value)
+        })
+    }
+
     fn is_human_readable(&self) -> bool {
-        false
+        self.was_asked.set(true);
+        self.form == Form::Readable
     }
 }
 

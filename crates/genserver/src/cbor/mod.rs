@@ -1,4 +1,4 @@
-//! Values in CBOR (RFC 8949) with their field names, for a higher layer that stores them.
+//! Values in CBOR (RFC 8949) with their field names, for messages that postcard cannot carry, and for a higher layer that stores values.
 //!
 //! Structs are maps by field name. A variant is its name, or a map from its name to its contents. `None` and `()` are null.
 //!
@@ -8,16 +8,55 @@
 
 mod decode;
 mod encode;
+mod grown;
+mod order;
+#[cfg(feature = "cbor")]
+mod unknown_field;
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Bytes;
+use netkernel::input::quote::shortened;
 
-pub use self::decode::{decode, decode_noting_hash_order};
-pub use self::encode::encode;
+pub use self::decode::{decode, decode_grown, decode_noting_hash_order};
+pub use self::encode::{encode, encode_as, encode_sorted};
+#[doc(hidden)]
+pub use self::order::fingerprint;
+pub(crate) use self::order::{exact_length, is_hashed, needs_sorting, sort_items};
+#[cfg(feature = "json")]
+pub(crate) use self::unknown_field::unknown_argument;
+#[cfg(feature = "cbor")]
+#[doc(hidden)]
+pub use self::unknown_field::unknown_field;
 use crate::message::Wire;
 use crate::remote::body;
+use crate::remote::value::Purpose;
+pub use crate::remote::value::in_body;
+
+/// What a type learns when it asks whether the format is human-readable. `Uuid` and `IpAddr` are then texts, as in JSON.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Form {
+    /// Any release reads it. serde cannot read some types in it from a flattened, tagged or untagged part.
+    #[default]
+    Compact,
+    /// It begins with tag 55799, which releases before 0.1.4 reject. A value that does not ask is the same in both forms, and has no tag.
+    Readable,
+}
+
+impl Form {
+    /// The form of an encoded value.
+    #[must_use]
+    pub fn of(cbor: &[u8]) -> Self {
+        if cbor.starts_with(READABLE) { Self::Readable } else { Self::Compact }
+    }
+
+    /// The bytes that begin a value in this form.
+    #[must_use]
+    pub fn mark(self) -> &'static [u8] {
+        if self == Self::Readable { READABLE } else { &[] }
+    }
+}
 
 /// Why a value cannot be encoded or decoded. It names the field, and never shows the value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,15 +68,25 @@ pub struct Error(Box<(Vec<&'static str>, String)>);
 pub struct Ignored {
     /// The names of the fields that their structs do not have.
     pub fields: BTreeSet<String>,
-    /// One of them that is not null.
+    /// One of them that is neither null nor the tag of its struct.
     pub with_value: Option<String>,
     /// There may be further ones, because a part was read without its type, as for `#[serde(flatten)]`.
     pub is_partial: bool,
+    /// The form in which it was read. A value from JSON has no mark, and may still need the readable one.
+    pub form: Form,
+    /// The type may have given a field its default.
+    pub lacks_fields: bool,
     /// If `is_partial`, the text keys of all maps that were not read as structs, one after the other in CBOR.
     map_keys: Vec<u8>,
 }
 
 impl Ignored {
+    /// Whether the type has certainly read all fields.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.fields.is_empty() && !self.is_partial
+    }
+
     /// The names of all fields that may have been ignored, also in the parts that were read without their types.
     #[must_use]
     pub fn candidates(&self) -> BTreeSet<&str> {
@@ -50,7 +99,7 @@ impl Ignored {
 /// Call it in a [`scope`](crate::System::scope), because messages may hold addresses.
 #[derive(Debug, Clone, Copy)]
 pub struct Transcoder {
-    to_cbor: fn(&[u8]) -> Option<Vec<u8>>,
+    to_cbor: fn(&[u8], Form) -> Option<Vec<u8>>,
     to_postcard: fn(&[u8]) -> Converted,
 }
 
@@ -61,10 +110,10 @@ impl Transcoder {
     #[must_use]
     pub fn of<M: Wire>() -> Self {
         Self {
-            to_cbor: |postcard| encode(&body::decode_here::<M>(postcard).ok()?).ok(),
+            to_cbor: |postcard, form| encode_as(&body::decode_here::<M>(postcard).ok()?, form).ok(),
             to_postcard: |cbor| {
                 let (message, ignored) = decode::<M>(cbor)?;
-                Ok((body::encode_reply(&message).map_err(Error::new)?, ignored))
+                Ok((body::encode_value(&message, Purpose::Commit, None)?, ignored))
             },
         }
     }
@@ -72,7 +121,13 @@ impl Transcoder {
     /// `None` if `postcard` is no such message.
     #[must_use]
     pub fn to_cbor(self, postcard: &[u8]) -> Option<Vec<u8>> {
-        (self.to_cbor)(postcard)
+        self.to_cbor_as(postcard, Form::Compact)
+    }
+
+    /// Like [`to_cbor`](Self::to_cbor), in either form.
+    #[must_use]
+    pub fn to_cbor_as(self, postcard: &[u8], form: Form) -> Option<Vec<u8>> {
+        (self.to_cbor)(postcard, form)
     }
 
     /// # Errors
@@ -85,8 +140,8 @@ impl Transcoder {
 
 impl Error {
     #[cold]
-    fn new(reason: impl fmt::Display) -> Self {
-        Self(Box::new((Vec::new(), reason.to_string())))
+    pub(crate) fn new(reason: impl fmt::Display) -> Self {
+        Self(Box::new((Vec::new(), shortened(&reason.to_string()))))
     }
 
     #[cold]
@@ -129,6 +184,10 @@ impl serde::de::Error for Error {
     }
 }
 
+pub(crate) fn unmarked(cbor: &[u8]) -> &[u8] {
+    cbor.strip_prefix(READABLE).unwrap_or(cbor)
+}
+
 /// Bounds a recursion by its levels, and by the stack that it has used. A debug build needs many times more for each level.
 struct Depth {
     levels: usize,
@@ -164,6 +223,8 @@ fn stack_address() -> usize {
     std::ptr::from_ref(std::hint::black_box(&local)).addr()
 }
 
+/// Tag 55799, which other decoders skip.
+const READABLE: &[u8] = b"\xD9\xD9\xF7";
 const NULL: u8 = 0xF6;
 const BREAK: u8 = 0xFF;
 /// The tag before the contents of a `Some` that would otherwise be read as a `None`. No other value has it, so it is

@@ -172,3 +172,19 @@ fn a_value_that_is_nested_10_000_deep_is_an_error() {
             && decode::<serde_json::Value>(&deep).is_err()
     );
 }
+
+#[test]
+fn the_map_of_a_newtype_becomes_the_first_field_unless_it_has_one_of_the_fields() {
+    #[derive(Default, serde::Deserialize)]
+    #[serde(default)]
+    struct Basket {
+        items: BTreeMap<String, u8>,
+        count: u8,
+    }
+    let read = |json| {
+        super::decode_grown::<Basket>(&encode(&json).unwrap())
+            .map(|(basket, _)| (basket.items.len(), basket.count))
+    };
+    assert_eq!(read(serde_json::json!({"tea": 2})), Ok((1, 0)));
+    assert_eq!(read(serde_json::json!({"tea": 2, "count": 3})), Ok((0, 3)));
+}

@@ -1,14 +1,17 @@
 //! The JSON functions of a message type.
 
 use bytes::Bytes;
+use netkernel::input::quote::shortened;
 use serde::Serialize;
 
 use super::arguments;
 pub(super) use super::canonical::canonical;
-use super::outside::JsonFailure;
+use super::outside::{JsonFailure, JsonRequest};
 use super::shape::shape_of;
+use crate::cbor;
 use crate::message::Wire;
 use crate::remote::body;
+use crate::remote::value::Purpose;
 
 /// The functions of one type.
 #[derive(Clone, Copy)]
@@ -26,13 +29,19 @@ impl Codec {
 }
 
 fn read<M: Wire>(text: &str) -> Result<Bytes, String> {
-    let message: M = match M::ARGUMENTS {
-        Some(names) => arguments::read(text, names),
+    let parse = |text: &str| match M::ARGUMENTS {
+        Some(names) => arguments::read::<M>(text, names),
         None => serde_json::from_str(text),
+    };
+    let message = parse(text).map_err(|error| shortened(&error.to_string()))?;
+    if text.ends_with(JsonRequest::STRICT)
+        && let Some(field) = cbor::unknown_argument(text, M::ARGUMENTS.unwrap_or_default(), &|text| {
+            serde_json::to_string(&parse(text).ok()?).ok()
+        })
+    {
+        return Err(format!("unknown field `{field}`"));
     }
-    .map_err(|error| error.to_string())?;
-    let sound = body::check_whole(M::TAG, &message);
-    sound.and_then(|()| body::encode_reply(&message)).map_err(|error| error.to_string())
+    body::encode_value(&message, Purpose::Commit, None).map_err(|error| error.to_string())
 }
 
 /// A reply in JSON, or why it cannot be written.

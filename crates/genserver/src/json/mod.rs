@@ -23,6 +23,7 @@ mod shape;
 use std::sync::Arc;
 use std::time::Duration;
 
+use netkernel::input::quote::shortened;
 use netkernel::{Executed, NodeId, Refusal};
 use thiserror::Error;
 
@@ -152,6 +153,11 @@ fn but(taken: &[String]) -> String {
 }
 
 impl JsonRequest {
+    /// A text that ends with this is rejected if its type ignores one of its fields. The command line appends it, to catch misspellings.
+    ///
+    /// It is whitespace, so that earlier releases and servers in other languages read the text as before.
+    pub const STRICT: &str = "\t \t";
+
     /// The text in one form for all spellings of its value: without spaces, with sorted keys, and with uniform escapes and numbers.
     ///
     /// `None` if the text is not JSON, is nested too deeply, or without the feature `json`.
@@ -285,6 +291,7 @@ fn meant(process: &dyn AnyProcess, message: JsonMessage<'_>, is_cast: bool) -> R
     if let Some(any) = others.into_iter().find(|taken| taken.tag == JsonRequest::TAG && goes(taken)) {
         return Ok(any);
     }
-    let message = version.map_or_else(|| tag.to_owned(), |version| format!("{tag}@{version}"));
+    let tag = shortened(tag);
+    let message = version.map_or_else(|| tag.clone(), |version| format!("{tag}@{version}"));
     Err(JsonError::Unsupported { server: process.label(), message, taken: all })
 }

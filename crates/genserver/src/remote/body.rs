@@ -5,15 +5,15 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 use netkernel::Incarnation;
-use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::cbor::Error;
 use crate::chain::{LINKS_MAX, Link};
 use crate::message::Wire;
 use crate::pid::Pid;
 use crate::remote::plain;
-use crate::remote::shape::{self, Fault};
+use crate::remote::value::{self, DecodeError, Purpose};
 use crate::routes::TAG_BYTES_MAX;
 use crate::system::System;
 
@@ -45,31 +45,24 @@ pub(crate) enum HeaderError {
     Malformed,
 }
 
-/// Why a message cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum DecodeError {
-    #[error(transparent)]
-    Postcard(#[from] postcard::Error),
-    #[error("{0} bytes are left over")]
-    Surplus(usize),
-}
-
 /// The whole body: header and message.
 pub(crate) fn encode<M: Wire>(
+    system: Option<&System>,
     target: Target,
     waiting: &[Pid],
     message: &M,
-) -> Result<Bytes, postcard::Error> {
-    encode_after(&[], target, waiting, message)
+) -> Result<Bytes, Error> {
+    encode_after(system, &[], target, waiting, message)
 }
 
 /// The whole body, after a higher layer's prefix.
 pub(crate) fn encode_after<M: Wire>(
+    system: Option<&System>,
     prefix: &[u8],
     target: Target,
     waiting: &[Pid],
     message: &M,
-) -> Result<Bytes, postcard::Error> {
+) -> Result<Bytes, Error> {
     written(|body| {
         body.extend_from_slice(prefix);
         body.push(LAYOUT);
@@ -85,33 +78,12 @@ pub(crate) fn encode_after<M: Wire>(
         plain::put_number(body, M::VERSION.into());
         body.push(u8::try_from(waiting.len()).expect("a chain has at most 32 links"));
         waiting.iter().for_each(|server| Link::write(server, body));
-        let start = body.len();
-        append(body, message)?;
-        if cfg!(debug_assertions) { sound(M::TAG, shape::check(message, &body[start..])) } else { Ok(()) }
+        value::append(body, message, Purpose::Send, system)
     })
-}
-
-/// Reports a message, or its reply, that the other node would not read as it is.
-fn sound(tag: &str, checked: Result<(), Fault>) -> Result<(), postcard::Error> {
-    checked.map_err(|fault| {
-        tracing::error!(
-            tag,
-            fault = fault.to_string(),
-            "a message or its reply cannot be sent to another node"
-        );
-        postcard::Error::SerdeSerCustom
-    })
-}
-
-/// Reports, in debug builds, a message or reply of which a part would not be written.
-pub(crate) fn check_whole<T: Serialize>(tag: &str, value: &T) -> Result<(), postcard::Error> {
-    if cfg!(debug_assertions) { sound(tag, shape::check_written(value)) } else { Ok(()) }
 }
 
 /// Returns the output of `write`, in one exact allocation unless it is large.
-fn written(
-    write: impl FnOnce(&mut Vec<u8>) -> Result<(), postcard::Error>,
-) -> Result<Bytes, postcard::Error> {
+fn written(write: impl FnOnce(&mut Vec<u8>) -> Result<(), Error>) -> Result<Bytes, Error> {
     thread_local! {
         static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     }
@@ -127,31 +99,6 @@ fn written(
         SCRATCH.set(scratch);
     }
     body
-}
-
-fn append<T: Serialize + ?Sized>(body: &mut Vec<u8>, value: &T) -> Result<(), postcard::Error> {
-    postcard::serialize_with_flavor(value, Appending(body))
-}
-
-/// Appends whole slices, where postcard's own flavour of a growing buffer goes byte by byte.
-struct Appending<'a>(&'a mut Vec<u8>);
-
-impl Flavor for Appending<'_> {
-    type Output = ();
-
-    fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(data);
-        Ok(())
-    }
-
-    fn try_push(&mut self, data: u8) -> postcard::Result<()> {
-        self.0.push(data);
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
-    }
 }
 
 /// Splits a body into its header and the message.
@@ -263,19 +210,35 @@ pub(crate) fn alike(bodies: &[Bytes], start: usize) -> usize {
     bodies.iter().take(PARCEL_MESSAGES_MAX).take_while(goes_along).count()
 }
 
-pub(crate) fn encode_reply<R: Serialize>(reply: &R) -> Result<Bytes, postcard::Error> {
-    written(|body| append(body, reply))
+/// A message or a reply alone.
+pub(crate) fn encode_value<T: Serialize + DeserializeOwned + 'static>(
+    value: &T,
+    purpose: Purpose,
+    system: Option<&System>,
+) -> Result<Bytes, Error> {
+    written(|body| value::append(body, value, purpose, system))
 }
 
-/// Reads a whole message or reply. Addresses in it belong to `system`.
-pub(crate) fn decode<T: DeserializeOwned>(system: &System, body: &[u8]) -> Result<T, DecodeError> {
+/// For a reply that need not or cannot be read back.
+pub(crate) fn encode_reply<R: Serialize>(reply: &R) -> Result<Bytes, Error> {
+    written(|body| value::append_unread(body, reply))
+}
+
+/// Reads a whole message. Addresses in it belong to `system`.
+pub(crate) fn decode<T: Serialize + DeserializeOwned>(
+    system: &System,
+    body: &[u8],
+) -> Result<T, DecodeError> {
     system.scope(|| decode_here(body))
 }
 
 /// Reads a whole message in its server's scope, whose system the addresses in it belong to.
-pub(crate) fn decode_here<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
-    let (value, rest) = postcard::take_from_bytes(body)?;
-    if rest.is_empty() { Ok(value) } else { Err(DecodeError::Surplus(rest.len())) }
+pub(crate) fn decode_here<T: Serialize + DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
+    value::decode_whole(body)
+}
+
+pub(crate) fn decode_reply<R: DeserializeOwned>(system: &System, body: &[u8]) -> Result<R, DecodeError> {
+    system.scope(|| value::decode(body))
 }
 
 /// A full mailbox takes a few dozen messages at a time. Without a limit, all that wait would be compared each time.
@@ -309,10 +272,10 @@ mod tests {
 
     #[test]
     fn bodies_have_these_bytes() {
-        let plain = encode(Target::Named, &[], &Add(5)).unwrap();
+        let plain = encode(None, Target::Named, &[], &Add(5)).unwrap();
         assert_eq!(&plain[..], b"\x01\x00\x03add\x02\x00\x05");
         let number = Target::Number { incarnation: Incarnation(300), number: 7 };
-        let chained = encode(number, &[pid(9)], &Add(5)).unwrap();
+        let chained = encode(None, number, &[pid(9)], &Add(5)).unwrap();
         assert_eq!(&chained[..], b"\x01\x01\xac\x02\x07\x03add\x02\x01\x01a\x01\x09\x00\x05");
         let (header, message) = split(&chained).unwrap();
         assert_eq!(header, Header { target: number, tag: "add", version: 2, chain: b"\x01a\x01\x09\x00" });
@@ -321,14 +284,15 @@ mod tests {
 
     #[test]
     fn messages_of_one_header_go_into_one_parcel() {
-        let bodies: Vec<_> = (0..5).map(|number| encode(Target::Named, &[], &Add(number)).unwrap()).collect();
+        let bodies: Vec<_> =
+            (0..5).map(|number| encode(None, Target::Named, &[], &Add(number)).unwrap()).collect();
         let start = bodies[0].len() - split(&bodies[0]).unwrap().1.len();
         assert_eq!(alike(&bodies, start), 5);
         let mut parcel = Parcel::of(&bodies, start, 5);
         let messages: Vec<_> = std::iter::from_fn(|| parcel.next().map(<[u8]>::to_vec)).collect();
         assert_eq!(messages, [[0], [1], [2], [3], [4]]);
         let large = Bytes::from([&bodies[0][..], &[0; COPY_BELOW]].concat());
-        let other = encode(Target::Named, &[pid(9)], &Add(5)).unwrap();
+        let other = encode(None, Target::Named, &[pid(9)], &Add(5)).unwrap();
         for odd in [large, other, bodies[0].slice(..start - 1)] {
             assert_eq!(alike(&[bodies[0].clone(), odd, bodies[1].clone()], start), 1);
         }
@@ -337,7 +301,7 @@ mod tests {
 
     #[test]
     fn a_cut_or_foreign_header_is_an_error() {
-        let whole = encode(Target::Named, &[pid(9), pid(10)], &Add(5)).unwrap();
+        let whole = encode(None, Target::Named, &[pid(9), pid(10)], &Add(5)).unwrap();
         for end in 0..whole.len() - 1 {
             assert_eq!(split(&whole.slice(..end)).unwrap_err(), HeaderError::Malformed, "cut at {end}");
         }

@@ -9,14 +9,15 @@
 //! tag        length varint, UTF-8                 at most 64 bytes
 //! version    varint
 //! chain      count u8, then the pids of the servers that wait for the call, oldest first   at most 32
-//! message    postcard, to the end
+//! message    a value, to the end
 //! ```
 //!
-//! A reply is the postcard of the message's reply type alone.
+//! A reply is its [`value`] alone.
 
 pub(crate) mod body;
+pub(crate) mod compact;
 pub(crate) mod inbox;
 pub(crate) mod monitors;
 pub(crate) mod plain;
 pub(crate) mod refusal;
-mod shape;
+pub(crate) mod value;

@@ -29,6 +29,7 @@ use crate::message::{Request, Wire};
 use crate::monitor::{DownReason, Place, Subject, Watcher, down};
 use crate::pid::Pid;
 use crate::process::AnyProcess;
+use crate::remote::value::DecodeError;
 use crate::system::{System, WeakSystem};
 
 /// Which server of a node is meant.
@@ -134,7 +135,7 @@ impl Monitors {
         direct: &ServerName,
         node: &NodeId,
         number: u64,
-        found: Result<Result<Option<Pid>, body::DecodeError>, netkernel::CallError>,
+        found: Result<Result<Option<Pid>, DecodeError>, netkernel::CallError>,
     ) {
         // If this cannot be sent, the peer drops the monitor when the session ends.
         let take_back = || drop(net.try_cast(node, direct, encoded(&Demonitor { monitor: number })));
@@ -332,7 +333,7 @@ pub(crate) async fn follow(system: WeakSystem, mut events: PeerEvents) {
 }
 
 fn encoded<M: Wire>(message: &M) -> Bytes {
-    body::encode(Target::Named, &[], message).expect("plain data, and a growing buffer")
+    body::encode(None, Target::Named, &[], message).expect("plain data, and a growing buffer")
 }
 
 /// How long one attempt to report an end may take.

@@ -66,11 +66,11 @@ impl Served for Gated {
     }
 
     fn cast_body(&self, number: u32) -> Bytes {
-        body::encode(Target::Named, &[], &Tell(number)).expect("a number can be written")
+        body::encode(None, Target::Named, &[], &Tell(number)).expect("a number can be written")
     }
 
     fn call_body(&self, number: u32) -> Bytes {
-        body::encode(Target::Named, &[], &Ask(number)).expect("a number can be written")
+        body::encode(None, Target::Named, &[], &Ask(number)).expect("a number can be written")
     }
 
     fn reply_body(&self, number: u32) -> Bytes {

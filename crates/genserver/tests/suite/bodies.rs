@@ -1,4 +1,4 @@
-//! Messages and replies that do not survive the way to another node.
+//! Messages and replies that are too large, or that postcard cannot carry.
 
 use genserver::{
     Addr, CallError, Config, Cx, Executed, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, Wire,
@@ -18,7 +18,7 @@ impl Wire for Fill {
 }
 
 /// Leaves out what is not there.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Sparse {
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<u8>,
@@ -64,16 +64,13 @@ fn a_reply_over_the_limit_was_carried_out_and_is_lost() {
 }
 
 #[test]
-#[cfg(debug_assertions)]
-fn a_message_that_leaves_out_fields_is_not_sent() {
+fn a_message_and_a_reply_may_leave_out_fields() {
     on_each_network(|network| async move {
         let (a, b) = network.pair().await;
         b.system.spawn("filler", Filler).await.unwrap();
         let filler: Addr<Filler> = a.system.addr(&b.id(), "filler");
-        let error = filler.call(Sparse { note: None, amount: 1 }).await.unwrap_err();
-        assert_eq!(error, CallError::Encode { tag: "sparse".into(), version: 1 });
-        // The request is whole; its reply is not.
-        let error = filler.call(Sparse { note: Some(1), amount: 1 }).await.unwrap_err();
-        assert_eq!(error, CallError::Reply { tag: "sparse".into(), version: 1 });
+        for note in [None, Some(1)] {
+            assert_eq!(filler.call(Sparse { note, amount: 1 }).await, Ok(Sparse { note: None, amount: 1 }));
+        }
     });
 }

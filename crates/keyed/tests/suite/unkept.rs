@@ -8,8 +8,8 @@ use crate::nodes::{nodes, place};
 /// serde leaves the text out while there is none, and whoever reads the state misses it.
 #[derive(Default, Serialize, Deserialize)]
 struct Note {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    text: Option<String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    text: String,
 }
 
 impl Wire for Note {
@@ -31,7 +31,7 @@ impl GenServer for Note {
 
 impl HandleCast<Write> for Note {
     async fn cast(&mut self, Write(text): Write, _cx: &mut Cx<Self>) -> Outcome {
-        self.text = Some(text);
+        self.text = text;
         Outcome::Continue
     }
 }

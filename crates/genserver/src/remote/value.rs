@@ -1,0 +1,301 @@
+//! The encoding of a message or a reply: postcard if that reads back, and otherwise a mark and CBOR with field names.
+//!
+//! postcard omits names and types. So it cannot carry `Decimal`, `serde_json::Value`, `flatten`, tagged and untagged enums, or skipped
+//! fields and variants. No trait says which types those are, so the sender reads its own bytes back. A value that an earlier release
+//! could send keeps its bytes, and an earlier release rejects the others.
+
+use std::any::TypeId;
+use std::borrow::Cow;
+use std::hash::{Hash, Hasher};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use netkernel::host;
+use netkernel::input::quote::shortened;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::compact::{self, Written, mix};
+use crate::cbor::{self, Error, Form, Ignored};
+use crate::system::System;
+
+/// Why a message cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DecodeError {
+    #[error(transparent)]
+    Postcard(#[from] postcard::Error),
+    #[error("{0} bytes are left over")]
+    Surplus(usize),
+    #[error(transparent)]
+    Named(#[from] Error),
+    #[error("it has the field `{0}`, which this build does not know")]
+    Unknown(String),
+}
+
+/// Why a value is encoded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Only the first value of each shape is read back.
+    Send,
+    /// Each value is read back, and equal values have equal bytes.
+    Commit,
+    /// Like `Commit`, but no receiver could reject it in time. So a value that its own type rejects is an error.
+    Store,
+}
+
+/// Appends a value. Addresses in it are read back in the scope of `system`, or else in the current one.
+#[inline]
+pub(crate) fn append<T: Serialize + DeserializeOwned + 'static>(
+    bytes: &mut Vec<u8>,
+    value: &T,
+    purpose: Purpose,
+    system: Option<&System>,
+) -> Result<(), Error> {
+    let start = bytes.len();
+    let mut written = compact::append(bytes, value, purpose != Purpose::Send)?;
+    written.needs_names |= bytes[start..].starts_with(MARK);
+    // The `Deserialize` of a type may draw random numbers, and a simulation must not depend on earlier ones.
+    let is_cached = purpose == Purpose::Send && !written.may_lose_data && !host::has_simulated_clock();
+    let proof = is_cached.then(|| Proof::of(TypeId::of::<T>(), written.shape));
+    if !written.needs_names && proof.is_some_and(Proof::is_known) {
+        return Ok(());
+    }
+    settle(bytes, start, &Typed(value), written, (purpose, proof), system)
+}
+
+/// Appends a value of a type that may not be `Deserialize`. It gets names only if postcard cannot write it.
+pub(crate) fn append_unread<T: Serialize>(bytes: &mut Vec<u8>, value: &T) -> Result<(), Error> {
+    let start = bytes.len();
+    if compact::append(bytes, value, false)?.needs_names || bytes[start..].starts_with(MARK) {
+        bytes.truncate(start);
+        bytes.extend(named(value)?);
+    }
+    Ok(())
+}
+
+/// Reads a whole reply.
+#[inline]
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    if bytes.starts_with(MARK) { from_named(bytes).map(|(value, _)| value) } else { from_compact(bytes) }
+}
+
+/// Reads a whole message. An unknown field is an error, as it is in postcard, because its handler would ignore it.
+#[inline]
+pub(crate) fn decode_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    if !bytes.starts_with(MARK) {
+        return from_compact(bytes);
+    }
+    let (value, ignored) = from_named::<T>(bytes)?;
+    if ignored.with_value.is_some() {
+        // The tag of a struct is written, and not read.
+        let (_, own) = from_named::<T>(&named(&value)?)?;
+        if let Some(field) = ignored.fields.difference(&own.fields).next() {
+            return Err(DecodeError::Unknown(shortened(field)));
+        }
+    }
+    Ok(value)
+}
+
+/// The CBOR of an encoded message or reply, unless it is in postcard.
+#[must_use]
+pub fn in_body(body: &[u8]) -> Option<&[u8]> {
+    body.starts_with(MARK).then(|| &body[CBOR_START..])
+}
+
+fn from_compact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    let (value, rest) = postcard::take_from_bytes(bytes)?;
+    if rest.is_empty() { Ok(value) } else { Err(DecodeError::Surplus(rest.len())) }
+}
+
+/// An earlier release may have sent an array of bytes that begins as the mark does.
+#[inline(never)]
+fn from_named<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Ignored), DecodeError> {
+    cbor::decode(&bytes[CBOR_START..]).or_else(|error| {
+        from_compact(bytes).map(|value| (value, Ignored::default())).map_err(|_| error.into())
+    })
+}
+
+fn named<T: Serialize>(value: &T) -> Result<Vec<u8>, Error> {
+    Ok([MARK, cbor::unmarked(&cbor::encode_sorted(value, Form::Readable)?)].concat())
+}
+
+/// Keeps the choice between the forms from being compiled for each type.
+trait Value {
+    fn named(&self) -> Result<Vec<u8>, Error>;
+
+    /// What a receiver would get from `bytes`. `with_names` asks for its named form too.
+    fn read_back(&self, bytes: &[u8], with_names: bool) -> Result<Likeness<'static>, DecodeError>;
+
+    /// Otherwise postcard may read the next field in place of one, which does not show while their values are equal.
+    fn reads_all_fields(&self) -> bool;
+}
+
+/// Equal for equal values, in whichever order their maps are.
+struct Likeness<'a> {
+    shape: u64,
+    compact: Cow<'a, [u8]>,
+    /// The fingerprint of the named form.
+    named: Option<u64>,
+}
+
+impl PartialEq for Likeness<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        (self.shape, self.named) == (other.shape, other.named)
+            && (self.compact == other.compact
+                || cbor::fingerprint(&self.compact) == cbor::fingerprint(&other.compact))
+    }
+}
+
+struct Typed<'a, T>(&'a T);
+
+impl<T: Serialize + DeserializeOwned> Value for Typed<'_, T> {
+    fn named(&self) -> Result<Vec<u8>, Error> {
+        named(self.0)
+    }
+
+    fn read_back(&self, bytes: &[u8], with_names: bool) -> Result<Likeness<'static>, DecodeError> {
+        let (value, mut compact) = (decode::<T>(bytes)?, Vec::with_capacity(bytes.len()));
+        let shape = compact::append(&mut compact, &value, false)?.shape;
+        let named = if with_names { Some(cbor::fingerprint(&named(&value)?)) } else { None };
+        Ok(Likeness { shape, compact: compact.into(), named })
+    }
+
+    fn reads_all_fields(&self) -> bool {
+        self.named()
+            .is_ok_and(|named| from_named::<T>(&named).is_ok_and(|(_, ignored)| ignored.fields.is_empty()))
+    }
+}
+
+/// Replaces the postcard from `start` on with the named form, if only that one reads back.
+#[inline(never)]
+fn settle(
+    bytes: &mut Vec<u8>,
+    start: usize,
+    value: &dyn Value,
+    written: Written,
+    (purpose, proof): (Purpose, Option<Proof>),
+    system: Option<&System>,
+) -> Result<(), Error> {
+    let choose = || {
+        let choice = choose(&bytes[start..], value, written);
+        if let Some(proof) = proof.filter(|_| matches!(choice, Choice::Compact) && value.reads_all_fields()) {
+            proof.remember();
+        }
+        choice
+    };
+    let choose = || catch_unwind(AssertUnwindSafe(choose));
+    let chosen = system.map_or_else(choose, |system| system.scope(choose));
+    let unreadable = |reason| Choice::Unreadable(reason, None);
+    let named = match chosen.unwrap_or_else(|_| unreadable("decoding it panicked".to_owned())) {
+        Choice::Unreadable(reason, _) if purpose == Purpose::Store => {
+            return Err(Error::new(format_args!("its type cannot read it back: {reason}")));
+        }
+        // The receiver of an unreadable value may have another type, or the scope that an address needs.
+        Choice::Named(named) | Choice::Unreadable(_, Some(named)) => named,
+        Choice::Unreadable(_, None) if written.needs_names => value.named()?,
+        Choice::Compact | Choice::Tidied | Choice::Unreadable(_, None) => return Ok(()),
+    };
+    bytes.truncate(start);
+    bytes.extend(named);
+    Ok(())
+}
+
+enum Choice {
+    Compact,
+    /// The type changes what it reads in both forms, so names would gain nothing.
+    Tidied,
+    Named(Vec<u8>),
+    /// With the named form, if no type could read the postcard.
+    Unreadable(String, Option<Vec<u8>>),
+}
+
+fn choose(compact: &[u8], value: &dyn Value, written: Written) -> Choice {
+    let needs_guard = written.depth > UNGUARDED_DEPTH_MAX;
+    let named = (written.has_readable_form || needs_guard).then(|| value.named());
+    // postcard's decoder has no limit on depth, and that of CBOR has.
+    if let Some(named) = named.as_ref().filter(|_| needs_guard) {
+        let read = named.as_ref().map_err(Error::to_string);
+        if let Err(reason) =
+            read.and_then(|named| value.read_back(named, false).map_err(|error| error.to_string()))
+        {
+            return Choice::Unreadable(reason, None);
+        }
+    }
+    let fingerprint = named.as_ref().and_then(|named| named.as_deref().ok()).map(cbor::fingerprint);
+    let (sent, with_names) = (
+        Likeness { shape: written.shape, compact: compact.into(), named: fingerprint },
+        fingerprint.is_some(),
+    );
+    let in_postcard = (!written.needs_names).then(|| value.read_back(compact, with_names));
+    if matches!(&in_postcard, Some(Ok(read)) if *read == sent) {
+        return Choice::Compact;
+    }
+    let named = match named.unwrap_or_else(|| value.named()) {
+        Ok(named) => named,
+        Err(error) => return Choice::Unreadable(error.to_string(), None),
+    };
+    match (in_postcard, value.read_back(&named, with_names)) {
+        (Some(Ok(one)), Ok(other)) if one == other => Choice::Tidied,
+        (_, Ok(_)) => Choice::Named(named),
+        (Some(Ok(read)), Err(_)) if read.shape == sent.shape => Choice::Tidied,
+        (Some(Err(DecodeError::Postcard(postcard::Error::SerdeDeCustom))), Err(error)) => {
+            Choice::Unreadable(error.to_string(), None)
+        }
+        (_, Err(error)) => Choice::Unreadable(error.to_string(), Some(named)),
+    }
+}
+
+/// That values of one type and shape read back from postcard. Two that share a slot only displace each other.
+#[derive(Clone, Copy)]
+struct Proof(u64);
+
+impl Proof {
+    #[inline]
+    fn of(type_id: TypeId, shape: u64) -> Self {
+        let mut proof = Self(shape);
+        type_id.hash(&mut proof);
+        proof
+    }
+
+    #[inline]
+    fn slot(self) -> &'static AtomicU64 {
+        static SLOTS: [AtomicU64; 1 << SLOT_BITS] = [const { AtomicU64::new(0) }; 1 << SLOT_BITS];
+        &SLOTS[(self.0 >> (u64::BITS - SLOT_BITS)) as usize]
+    }
+
+    #[inline]
+    fn is_known(self) -> bool {
+        self.slot().load(Ordering::Relaxed) == self.0
+    }
+
+    fn remember(self) {
+        self.slot().store(self.0, Ordering::Relaxed);
+    }
+}
+
+impl Hasher for Proof {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) {
+        bytes.iter().for_each(|byte| self.write_u64((*byte).into()));
+    }
+
+    #[inline]
+    fn write_u64(&mut self, number: u64) {
+        self.0 = mix(self.0, number);
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
+/// No length, variant, option or number of up to 64 bits begins so in postcard. It ends with the tag of readable CBOR.
+const MARK: &[u8] = b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xD9\xD9\xF7";
+const CBOR_START: usize = 10;
+/// Any thread has the stack to decode this many levels.
+const UNGUARDED_DEPTH_MAX: usize = 64;
+/// 32 KiB in all.
+const SLOT_BITS: u32 = 12;
+
+#[cfg(test)]
+mod tests;
