@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use genserver::cbor::Transcoder;
+use genserver::cbor::{Form, Transcoder};
 use genserver::{Cx, GenServer, HandleCast, Tagged, Wire};
 use groups::Groups;
 use keyed::Key;
@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 use crate::client::DeclaredTag;
 use crate::client::address::DurableAddr;
 use crate::error::Error;
+use crate::format::registers::Put;
 use crate::format::rows::reminders::{STANDBY_MS, Scheduled};
 use crate::format::wire::Message;
 use crate::format::{encoding, registers};
@@ -192,13 +193,15 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
     }
 
     fn set_register<T: Wire>(&mut self, registers: &str, key: &str, value: &T) {
-        let sent = encode(self, value).and_then(|value| registers::message(registers, key, Some(value)));
+        let put = Put::of(self.system(), value).map_err(Error::rolled_back);
+        let sent = put.and_then(|put| registers::message(registers, key, &put));
         Effects::of(self).push(sent.map(|sent| Effect::Send(sent, None, Some(T::TAG))));
     }
 
     fn remove_register(&mut self, registers: &str, key: &str) {
-        Effects::of(self)
-            .push(registers::message(registers, key, None).map(|sent| Effect::Send(sent, None, None)));
+        Effects::of(self).push(
+            registers::message(registers, key, &Put::default()).map(|sent| Effect::Send(sent, None, None)),
+        );
     }
 
     fn publish<M: Wire + Sync>(&mut self, group: &str, message: M) {
@@ -218,13 +221,18 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
     }
 
     fn emit<E: Serialize + ?Sized>(&mut self, stream: &str, event: &E) {
-        let event = encoding::encode(event).map_err(Error::rolled_back);
-        Effects::of(self).push(event.map(|event| Effect::Emit(stream.to_owned(), event)));
+        let newest =
+            if self.has_store_version(encoding::READABLE_VERSION) { Form::Readable } else { Form::Compact };
+        let emitted = encoding::encode_as(event, newest).map_err(Error::rolled_back).map(|encoded| {
+            let compact = (Form::of(&encoded) == Form::Readable).then(|| encoding::encode(event).ok());
+            Effect::Emit(stream.to_owned(), encoded, compact.flatten())
+        });
+        Effects::of(self).push(emitted);
     }
 }
 
 fn encode<S: GenServer, M: Wire>(cx: &Cx<S>, message: &M) -> Result<Tagged, Error> {
-    encoding::compact(cx.system(), message).map_err(Error::rolled_back)
+    encoding::body(cx.system(), message).map_err(Error::rolled_back)
 }
 
 /// The effects of the running turn.
@@ -245,8 +253,8 @@ pub(crate) enum Effect {
     Remind(String, Option<Scheduled>),
     /// The messages of registers have no transcoder, because callers of any release read their values.
     Send(Message, Option<Transcoder>, DeclaredTag),
-    /// To a stream.
-    Emit(String, Bytes),
+    /// To a stream. A readable event has its compact form too, in case only that one fits.
+    Emit(String, Bytes, Option<Bytes>),
     /// It follows the commit.
     Release(Release),
     /// The call gets no receipt under its idempotency key, unless the turn has another effect.

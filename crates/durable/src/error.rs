@@ -143,7 +143,7 @@ impl Error {
     }
 
     pub(crate) fn invalid(reason: impl fmt::Display) -> Self {
-        Self::Invalid { reason: reason.to_string() }
+        Self::Invalid { reason: netkernel::input::quote::shortened(&reason.to_string()) }
     }
 
     pub(crate) fn rolled_back(reason: impl fmt::Display) -> Self {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use genserver::cbor::Ignored;
+use genserver::cbor::{self, Form, Ignored};
 use genserver::{GenServer, JsonError, JsonFailure, JsonRequest, Resources, Stepped, System, Tagged, Wire};
 use netkernel::BoxFuture;
 use serde::Serialize;
@@ -17,7 +17,7 @@ use crate::collections::{Source, in_state};
 use crate::effects::Effects;
 use crate::error::Error;
 use crate::format::encoding::unknown::Unknown;
-use crate::format::encoding::{self, ordered};
+use crate::format::encoding::{self, forms, ordered};
 use crate::format::rows::collections::Header;
 use crate::format::rows::transactions::Values;
 use crate::indexes::VALUES_MAX;
@@ -128,8 +128,9 @@ impl<S: GenServer + Wire> Kind<S> {
     /// The function returns the values under which a key is found: an `Option`, or up to 64. They sort as the keys of a
     /// [`Map`](crate::Map) do. The index changes in the same write as the state. If the function panics, the turn is rolled back.
     ///
-    /// A new index is built in the background, and so is one that a build without it has dropped. **Give an index a new name when
-    /// its function changes.**
+    /// A new index is built in the background, and so is one that a build without it has dropped. Each new leader compares an index
+    /// with the states, about 1,000 a second, and builds it again at the first difference. So a change of the function that affects
+    /// few keys shows only after a while. Give the index a new name if no query may see the old entries.
     #[must_use]
     pub fn index<I>(mut self, name: &str, values: impl Fn(&S) -> I + Send + Sync + 'static) -> Self
     where
@@ -262,7 +263,7 @@ impl<S: GenServer + Wire> Kind<S> {
 
 fn decode<T: Wire>(system: &System, stored: &Tagged) -> Result<(T, Ignored), String> {
     if encoding::is_named(stored) {
-        return system.scope(|| encoding::decode_noting(&stored.body));
+        return system.scope(|| cbor::decode_grown(&stored.body)).map_err(|error| error.to_string());
     }
     let state =
         system.decode(&stored.body).map_err(|_| "it was stored without field names, in another layout")?;
@@ -273,8 +274,11 @@ fn decode<T: Wire>(system: &System, stored: &Tagged) -> Result<(T, Ignored), Str
 fn decode_whole<T: Wire>(system: &System, stored: &Tagged) -> Result<T, String> {
     let (state, ignored) = decode::<T>(system, stored)?;
     let unknown = if ignored.is_partial {
-        let rewritten = in_state(None, true, || encoding::encode(&state)).0?;
-        Unknown::find(&stored.body, &rewritten, &ignored)?.and_then(|unknown| unknown.field_with_value())
+        let unknown = in_state(None, true, || {
+            system.scope(|| Unknown::of(&stored.body, &ignored, &forms::rewrite::<T>))
+        })
+        .0?;
+        unknown.and_then(|unknown| unknown.field_with_value())
     } else {
         ignored.with_value
     };
@@ -334,6 +338,9 @@ pub(crate) trait AnyKind: Send + Sync {
     /// Reads a stored state, and returns its values in the indexes. So these never depend on a field that is not stored.
     fn examine(&self, system: &System, stored: &Tagged) -> Result<(Values, Ignored), Unsound>;
 
+    /// Reads a stored state, and encodes it again.
+    fn rewrite(&self, system: &System, stored: &Tagged, form: Form) -> Result<(Bytes, Ignored), String>;
+
     /// The state as its own type writes it. `None` if that would not show all that is stored.
     fn to_json(&self, system: &System, stored: &Tagged) -> Option<String>;
 }
@@ -381,8 +388,7 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
     }
 
     fn collections(&self, system: &System, stored: &Tagged) -> Option<Vec<String>> {
-        let (state, _) = self.read(system, stored, None).ok()?;
-        let encoded = contain(|| in_state(None, true, || encoding::encode(&state)).0).ok()?.ok()?;
+        let (encoded, _) = self.rewrite(system, stored, Form::Compact).ok()?;
         Some(Header::all_in(&encoding::decode(&encoded).ok()?).into_iter().map(|(path, _)| path).collect())
     }
 
@@ -396,9 +402,18 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
         Ok((self.indexes.iter().map(values).collect::<Result<_, _>>()?, ignored))
     }
 
+    fn rewrite(&self, system: &System, stored: &Tagged, form: Form) -> Result<(Bytes, Ignored), String> {
+        let (state, ignored) = self.read(system, stored, None)?;
+        let encoded = contain(|| in_state(None, true, || encoding::encode_as(&state, form)).0);
+        Ok((encoded.map_err(|error| error.to_string())??, ignored))
+    }
+
     fn to_json(&self, system: &System, stored: &Tagged) -> Option<String> {
-        let (state, _) =
-            self.read(system, stored, None).ok().filter(|(_, ignored)| ignored.fields.is_empty())?;
+        let rewrite = |body: &[u8], form| {
+            self.rewrite(system, &Tagged { body: Bytes::copy_from_slice(body), ..stored.clone() }, form)
+        };
+        let is_whole = |ignored: &Ignored| matches!(Unknown::of(&stored.body, ignored, &rewrite), Ok(None));
+        let (state, _) = self.read(system, stored, None).ok().filter(|(_, ignored)| is_whole(ignored))?;
         contain(|| in_state(None, false, || system.encode_json(&state)).0).ok()?.ok()
     }
 }

@@ -82,6 +82,11 @@ pub use collections::{Log, Map, Rows};
 pub use effects::{Committed, DurableCx};
 pub use error::{Error, SpawnError};
 pub use format::backup::Contents;
+#[doc(hidden)]
+pub use format::encoding::forms::{replace as replace_value, write as write_value};
+#[doc(hidden)]
+pub use format::encoding::sorting::stored_key;
+pub use format::encoding::sorting::{ByNumber, ByTime, Descending};
 pub use format::encoding::{Value, ValueError};
 pub use genserver;
 pub use kind::Kind;

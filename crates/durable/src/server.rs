@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use genserver::cbor::Transcoder;
+use genserver::cbor::{self, Form, Transcoder};
 use genserver::{
     Callers, Exit, GenServer, JsonError, JsonFailure, JsonRequest, Outcome, Pid, Stepped, SteppedReply,
     System, Tagged, Wire,
@@ -41,12 +41,12 @@ pub(crate) trait Server: Send {
     fn has_started_background(&self) -> bool;
     /// Converts a message that the server handles as a cast.
     fn transcoder(&self, message: &Tagged) -> Option<Transcoder>;
-    /// The state and its collections. Between two turns only.
+    /// The state, in postcard if no form is given, and its collections. Between two turns only.
     fn encode(
         &mut self,
         system: &System,
         source: &Arc<Source>,
-        has_names: bool,
+        form: Option<Form>,
     ) -> Result<(Tagged, Vec<Handle>), Error>;
     /// The size of the state without field names, if it has such a form. Between two turns only.
     fn compact_bytes(&mut self, source: &Arc<Source>) -> Result<Option<usize>, Error>;
@@ -111,20 +111,25 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
         &mut self,
         system: &System,
         source: &Arc<Source>,
-        has_names: bool,
+        form: Option<Form>,
     ) -> Result<(Tagged, Vec<Handle>), Error> {
         let (state, _) = self.parts().expect("no turn is running");
-        let encode = || match has_names {
-            true => Ok(encoding::named(S::TAG, S::VERSION, encoding::encode(state)?)),
-            false => encoding::compact(system, state),
-        };
-        let (encoded, mut handles) = contain(|| in_state(Some(source), has_names, encode))?;
-        if !has_names {
-            // It was serialized more than once.
-            handles.sort_by_key(Handle::address);
-            handles.dedup_by_key(|handle| handle.address());
+        let encode = || encoding::encode_as(state, form.unwrap_or_default());
+        let (encoded, handles) = contain(|| in_state(Some(source), form.is_some(), encode))?;
+        let named = encoded.map_err(Error::rolled_back)?;
+        if form.is_some() {
+            return Ok((encoding::named(S::TAG, S::VERSION, named), handles));
         }
-        Ok((encoded.map_err(Error::rolled_back)?, handles))
+        // The first encoding has found its collections, and has checked its depth.
+        let body =
+            contain(|| in_state(None, false, || system.encode_call(state)).0)?.map_err(Error::rolled_back)?;
+        if cbor::in_body(&body).is_some() {
+            return Err(Error::rolled_back(format_args!(
+                "the state `{}` needs field names, and so version 2 of the store",
+                S::TAG
+            )));
+        }
+        Ok((Tagged { tag: S::TAG.to_owned(), version: S::VERSION, body }, handles))
     }
 
     fn compact_bytes(&mut self, source: &Arc<Source>) -> Result<Option<usize>, Error> {

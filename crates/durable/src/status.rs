@@ -167,6 +167,13 @@ pub enum Problem {
         /// Whether a forced recovery may have lost the decision. Only [an operator](crate::Durable::resolve_prepared) can free it.
         is_orphaned: bool,
     },
+    /// This process has read the keys of a map or an index in an order that is not that of their values.
+    UnsortedKeys {
+        /// The type of the keys.
+        key_type: String,
+        /// What it has to be wrapped in, such as [`ByNumber`](crate::ByNumber).
+        wrapper: String,
+    },
 }
 
 impl Status {

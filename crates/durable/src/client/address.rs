@@ -259,6 +259,7 @@ impl<S> DurableAddr<S> {
         DurableCall {
             client,
             message,
+            older: None,
             refusals,
             idempotency_key: None,
             timeout: None,
@@ -272,10 +273,11 @@ impl<S> DurableAddr<S> {
 /// A cast is stored, so its depth is checked.
 fn encode<M: Wire>(system: &System, message: &M, is_cast: bool) -> Result<Tagged, String> {
     if is_cast {
-        encoding::compact(system, message)
-    } else {
-        Tagged::encode(system, message).map_err(|error| error.to_string())
+        encoding::encode(message)?;
     }
+    let body =
+        system.encode_call(message).map_err(|error| format!("`{}` cannot be encoded: {error}", M::TAG))?;
+    Ok(Tagged { tag: M::TAG.to_owned(), version: M::VERSION, body })
 }
 
 type Decode<R> = fn(&System, &Bytes) -> Result<R, Error>;
@@ -292,6 +294,8 @@ type Decode<R> = fn(&System, &Bytes) -> Result<R, Error>;
 pub struct DurableCall<R> {
     client: Arc<Client>,
     message: Result<(Key, Tagged), Error>,
+    /// What is sent in its place below version 3 of the store.
+    older: Option<Tagged>,
     /// `None` for a cast.
     refusals: Option<fn() -> Refusals>,
     idempotency_key: Option<String>,
@@ -322,6 +326,13 @@ impl<R> DurableCall<R> {
         self
     }
 
+    /// Sends the message of `older` while the store is below version 3, or if that has used the idempotency key.
+    #[doc(hidden)]
+    pub fn or_below_version_3(mut self, older: Self) -> Self {
+        self.older = older.message.ok().map(|(_, message)| message);
+        self
+    }
+
     /// The call as a part of a transaction.
     pub(crate) fn part(&self) -> Result<Part, Error> {
         if self.idempotency_key.is_some() || self.timeout.is_some() {
@@ -348,7 +359,8 @@ impl<R: 'static> IntoFuture for DurableCall<R> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { client, message, refusals, idempotency_key, timeout, callers, declared, decode } = self;
+        let Self { client, message, older, refusals, idempotency_key, timeout, callers, declared, decode } =
+            self;
         let deadline = client.deadline(timeout);
         Box::pin(async move {
             // Read here, because only the task that polls the call waits for it.
@@ -356,6 +368,7 @@ impl<R: 'static> IntoFuture for DurableCall<R> {
             let request = client::Request {
                 key,
                 message,
+                older,
                 is_cast: refusals.is_none(),
                 idempotency_key,
                 callers,

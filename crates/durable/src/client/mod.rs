@@ -16,8 +16,11 @@ pub(crate) mod query;
 pub(crate) mod registers;
 pub(crate) mod scan;
 pub(crate) mod transaction;
+mod version;
 pub(crate) mod watch;
 
+use std::any::type_name;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, Weak};
@@ -35,10 +38,13 @@ use shards::{Failed, Members, Router, ShardId, StoreInfo};
 use tokio::time::Instant;
 
 use self::calls::Parts;
+use self::version::KnownVersion;
 use crate::client::transaction::lock_order;
 use crate::error::Error;
 use crate::format::backup::NEWEST_FORMAT;
-use crate::format::wire::{Call, Identity, Operation, TURN_BYTES_MAX};
+use crate::format::encoding::{READABLE_VERSION, unsorted};
+use crate::format::registers::without_names;
+use crate::format::wire::{Call, Identity, Operation, Part, TURN_BYTES_MAX};
 use crate::sync::locked;
 
 /// What all callers of one process share.
@@ -48,12 +54,17 @@ pub(crate) struct Client {
     pub(crate) operations: Arc<Subject>,
     /// The slots that no call is using, each with its last number.
     slots: Mutex<Vec<((u64, u64), u64)>>,
+    version: Mutex<Option<KnownVersion>>,
+    /// The types of keys that this process has read in a wrong order, each with the wrapper that it lacks.
+    pub(crate) unsorted: Mutex<BTreeMap<&'static str, &'static str>>,
 }
 
 /// A message to a key.
 pub(crate) struct Request {
     pub(crate) key: Key,
     pub(crate) message: Tagged,
+    /// The same for a store below version 3.
+    pub(crate) older: Option<Tagged>,
     pub(crate) is_cast: bool,
     pub(crate) idempotency_key: Option<String>,
     pub(crate) callers: Callers,
@@ -84,7 +95,14 @@ impl Client {
         let net = Arc::clone(system.net().expect("durable servers need a system with a network"));
         let operations = system.statistics().subject("durable_store", "");
         let router = Arc::new(Router::new(net, AnyOwner(members)));
-        let client = Arc::new(Self { system, router, operations, slots: Mutex::default() });
+        let client = Arc::new(Self {
+            system,
+            router,
+            operations,
+            slots: Mutex::default(),
+            version: Mutex::default(),
+            unsorted: Mutex::default(),
+        });
         // With a second client on one system, addresses in messages belong to the first.
         let _second = client.system.set_host(Arc::downgrade(&client));
         client
@@ -99,6 +117,19 @@ impl Client {
         system.host::<Weak<Self>>()?.upgrade()
     }
 
+    /// Reports once that keys like this stored one do not sort as their values do.
+    pub(crate) fn check_order<K: DeserializeOwned>(&self, key: &[u8]) {
+        if let Some(wrapper) = self.system.scope(|| unsorted::missing_wrapper::<K>(key))
+            && locked(&self.unsorted).insert(type_name::<K>(), wrapper).is_none()
+        {
+            tracing::warn!(
+                key_type = type_name::<K>(),
+                wrapper,
+                "the keys of a map or an index do not sort as their values do: wrap them"
+            );
+        }
+    }
+
     /// When a request that begins now ends.
     pub(crate) fn deadline(&self, timeout: Option<Duration>) -> Instant {
         Instant::now() + self.system.time_allowed(timeout).min(RETRY_TIME_MAX.millis())
@@ -111,29 +142,46 @@ impl Client {
     }
 
     async fn call_once(&self, request: Request, deadline: Instant) -> Result<Bytes, Error> {
-        let Request { key, message, is_cast, idempotency_key, callers, declared } = request;
-        if message.body.len() > TURN_BYTES_MAX {
-            return Err(Error::TooLarge { bytes: message.body.len(), max: TURN_BYTES_MAX });
+        let Request { key, mut message, older, is_cast, idempotency_key, callers, declared } = request;
+        let mut older = older.or_else(|| without_names(&message));
+        if older.is_some() && !Box::pin(self.has_version(READABLE_VERSION, &key, deadline)).await? {
+            message = older.take().unwrap_or(message);
         }
-        let operation = |identity| {
-            Operation::Call(Call { key: key.clone(), message: message.clone(), is_cast, identity })
-        };
-        trace::capture()
-            .run(self.send_once(&key, operation, (idempotency_key, callers), &[declared], deadline))
-            .await
+        loop {
+            if message.body.len() > TURN_BYTES_MAX {
+                return Err(Error::TooLarge { bytes: message.body.len(), max: TURN_BYTES_MAX });
+            }
+            let operation = |identity| {
+                Operation::Call(Call { key: key.clone(), message: message.clone(), is_cast, identity })
+            };
+            let (identity, declared) = ((idempotency_key.as_deref(), &callers), [declared]);
+            let sent =
+                trace::capture().run(self.send_once(&key, operation, identity, &declared, deadline)).await;
+            match older.take() {
+                Some(older) if sent == Err(Error::IdempotencyKeyReused) => message = older,
+                _ => return sent,
+            }
+        }
     }
 
     /// Sends a transaction to its home, so that it takes effect at most once.
     pub(crate) async fn transact(
         &self,
-        Parts { parts, declared }: Parts,
+        Parts { mut parts, declared }: Parts,
         idempotency_key: Option<String>,
         callers: Callers,
         deadline: Instant,
     ) -> Result<Bytes, Error> {
-        let last = &parts[*lock_order(&parts)?.last().expect("it has a call")].key;
+        let last = &parts[*lock_order(&parts)?.last().expect("it has a call")].key.clone();
+        if parts.iter().any(|part| without_names(&part.message).is_some()) {
+            let fits = parts.iter().map(|part| part.message.body.len()).sum::<usize>() <= TURN_BYTES_MAX / 2;
+            if !fits || !Box::pin(self.has_version(READABLE_VERSION, last, deadline)).await? {
+                parts = parts.iter().map(Part::without_names).collect();
+            }
+        }
         let operation = |identity| Operation::Transact { parts: parts.clone(), identity };
-        let sent = self.send_once(last, operation, (idempotency_key, callers), &declared, deadline);
+        let sent =
+            self.send_once(last, operation, (idempotency_key.as_deref(), &callers), &declared, deadline);
         let sent = async { trace::capture().run(sent).await };
         let sent = pin!(trace::span(trace::capture(), "transaction", last.as_str(), sent));
         self.operations.measure("transaction", Error::name, sent).await
@@ -144,24 +192,22 @@ impl Client {
         &self,
         key: &Key,
         operation: impl Fn(Identity) -> Operation + Sync,
-        (idempotency_key, callers): (Option<String>, Callers),
+        (idempotency_key, callers): (Option<&str>, &Callers),
         declared: &[DeclaredTag],
         deadline: Instant,
     ) -> Result<Bytes, Error> {
-        if let Some(bytes) =
-            idempotency_key.as_ref().map(String::len).filter(|bytes| !(1..=255).contains(bytes))
-        {
+        if let Some(bytes) = idempotency_key.map(str::len).filter(|bytes| !(1..=255).contains(bytes)) {
             return Err(Error::invalid(format_args!(
                 "an idempotency key of {bytes} bytes: expected 1 to 255"
             )));
         }
         let slot = self.slot();
         let operation = |is_retry| {
-            let identity = match &idempotency_key {
-                Some(name) => Identity::Named(name.clone()),
+            let identity = match idempotency_key {
+                Some(name) => Identity::Named(name.to_owned()),
                 None => Identity::Slot { slot: slot.id, number: slot.number, is_retry },
             };
-            (operation(identity), &callers, declared)
+            (operation(identity), callers, declared)
         };
         let sent = loop {
             let store = self.store(deadline).await?;

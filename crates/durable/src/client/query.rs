@@ -17,6 +17,7 @@ use super::merge::Merge;
 use crate::client::Client;
 use crate::error::Error;
 use crate::format::cursor;
+use crate::format::encoding::unsorted::{NumberRange, Scanned};
 use crate::format::encoding::{self, ordered};
 use crate::format::wire::{Operation, Table};
 
@@ -28,6 +29,9 @@ pub struct Query<K, V> {
     client: Arc<Client>,
     table: Result<Table, Error>,
     range: Span,
+    /// A further range, which the stored order cannot select.
+    numbers: Option<NumberRange>,
+    is_order_checked: bool,
     /// The cursor to begin at, until the store is known.
     start: Option<String>,
     /// The last row that was returned.
@@ -48,6 +52,8 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
             client,
             table,
             range,
+            numbers: None,
+            is_order_checked: false,
             start: None,
             last: None,
             timeout: None,
@@ -59,11 +65,26 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
     }
 
     /// Leaves the rows with keys in this range.
-    pub fn range(self, keys: impl RangeBounds<K>) -> Self
+    ///
+    /// A `Decimal` that is not wrapped in [`ByNumber`](crate::ByNumber) is stored as text. Up to 10,000 such keys are sorted in memory.
+    /// With more, the query fails as [`Error::Invalid`] if their order is seen to be wrong.
+    pub fn range(mut self, keys: impl RangeBounds<K>) -> Self
     where
         K: Serialize,
     {
-        self.within(ordered::range(&keys))
+        if let Some(bound) = ordered::any_bound(&keys) {
+            self.check_order(&bound);
+        }
+        match self.client.system.scope(|| NumberRange::of(&keys)) {
+            Some(range) => {
+                self.numbers = Some(match self.numbers.take() {
+                    Some(earlier) => earlier.and(range),
+                    None => range,
+                });
+                self.restart()
+            }
+            None => self.within(ordered::range(&keys)),
+        }
     }
 
     /// Leaves the rows whose key is this value, or is a tuple that begins with this value or with the elements of this tuple.
@@ -156,11 +177,12 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
             if let Some(start) = &self.start {
                 (self.last, self.start) = (Some(cursor::parse(start, &(store.id, &table))?), None);
             }
-            if self.store.replace(store) != Some(store) {
-                self.begin(store, &table);
+            if self.store != Some(store) {
+                self.begin(store, &table).await?;
             }
             while self.taken.len() < needed && !self.shards.must_fetch() {
                 let Some(row) = self.shards.pop() else { return Ok(()) };
+                self.check_order(&row.0);
                 self.taken.push_back(row);
             }
             if self.taken.len() >= needed {
@@ -173,16 +195,60 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
         }
     }
 
-    fn begin(&mut self, store: StoreInfo, table: &Table) {
-        let mut rest = self.range.clone();
+    fn check_order(&mut self, key: &[u8]) {
+        if !std::mem::replace(&mut self.is_order_checked, true) {
+            self.client.check_order::<K>(key);
+        }
+    }
+
+    async fn begin(&mut self, store: StoreInfo, table: &Table) -> Result<(), Error> {
+        let mut range = self.range.clone();
+        if let Some(numbers) = self.numbers.clone() {
+            let scanned = Box::pin(self.scan(&numbers)).await?;
+            if let Some(rows) =
+                numbers.select(scanned, self.last.as_ref(), range.is_reverse).map_err(Error::invalid)?
+            {
+                (self.store, self.shards, self.taken) = (Some(store), Merge::default(), rows);
+                return Ok(());
+            }
+            range.narrow(numbers.by_text.from, numbers.by_text.until);
+        }
+        self.begin_in(store, table, &range);
+        Ok(())
+    }
+
+    /// The first rows in which a range of numbers may lie.
+    async fn scan(&self, numbers: &NumberRange) -> Result<Scanned, Error> {
+        let (store, table) =
+            (self.client.store(self.client.deadline(self.timeout)).await?, self.table.clone()?);
+        let mut range = numbers.scan.clone();
+        range.narrow(self.range.from.clone(), self.range.until.clone());
+        let mut all =
+            Self { timeout: self.timeout, ..Self::new(Arc::clone(&self.client), Ok(table.clone())) };
+        all.begin_in(store, &table, &range);
+        let mut scanned = Scanned::default();
+        while !scanned.is_full() {
+            if all.shards.must_fetch() {
+                all.fetch(store, &table, PAGE_ROWS).await?;
+                continue;
+            }
+            let Some(row) = all.shards.pop() else { break };
+            scanned.add([row]);
+        }
+        Ok(scanned)
+    }
+
+    fn begin_in(&mut self, store: StoreInfo, table: &Table, range: &Span) {
+        let mut rest = range.clone();
         if let Some(last) = &self.last {
             rest.advance(Some(rest.after(last)));
-            rest.narrow(self.range.from.clone(), self.range.until.clone());
+            rest.narrow(range.from.clone(), range.until.clone());
         }
         let numbers = match table {
             Table::Collection { key, .. } => vec![store.shard_of(key.as_str())],
             Table::Index { .. } => (0..store.shards).collect(),
         };
+        self.store = Some(store);
         self.shards = Merge::new(numbers, &rest);
         self.taken.clear();
     }

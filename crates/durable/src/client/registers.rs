@@ -50,9 +50,9 @@ impl<T> Read<T> {
 }
 
 impl<T: Wire> Read<T> {
-    fn of(system: &System, Register { value, version }: Register) -> Result<Self, Error> {
+    fn of(system: &System, Register { value, version, names }: Register) -> Result<Self, Error> {
         let decode = |value: Tagged| {
-            let decoded = value.is::<T>().then(|| system.decode(&value.body).ok()).flatten();
+            let decoded = value.is::<T>().then(|| names.read(system, &value)).flatten();
             decoded.ok_or(Error::UnreadableState { tag: value.tag, version: value.version })
         };
         Ok(Self { value: value.map(decode).transpose()?, version })
@@ -96,19 +96,13 @@ impl<T: Wire> Registers<T> {
         reason = "as `Table::set` takes it, so that `\"text\".into()` works"
     )]
     pub fn set(&self, key: &str, value: T) -> Write {
-        let value = Tagged::encode(&self.servers.parts().0.system, &value).map(Some).map_err(Error::invalid);
-        Write { to: self.servers.key(key), value, expected: None, idempotency_key: None, timeout: None }
+        let put = Put::of(&self.servers.parts().0.system, &value).map_err(Error::invalid);
+        Write { to: self.servers.key(key), put, idempotency_key: None, timeout: None }
     }
 
     /// Removes a key. Awaited, it returns [`Version::ABSENT`].
     pub fn remove(&self, key: &str) -> Write {
-        Write {
-            to: self.servers.key(key),
-            value: Ok(None),
-            expected: None,
-            idempotency_key: None,
-            timeout: None,
-        }
+        Write { to: self.servers.key(key), put: Ok(Put::default()), idempotency_key: None, timeout: None }
     }
 
     /// The keys that begin with `prefix` and their values, in key order. They are read in pages, and are not one snapshot.
@@ -135,8 +129,7 @@ impl<T: Wire> Registers<T> {
 #[must_use = "nothing is written unless it is awaited"]
 pub struct Write {
     to: DurableAddr<Register>,
-    value: Result<Option<Tagged>, Error>,
-    expected: Option<Version>,
+    put: Result<Put, Error>,
     idempotency_key: Option<String>,
     timeout: Option<Duration>,
 }
@@ -144,7 +137,7 @@ pub struct Write {
 impl Write {
     /// Writes only if the key still has this version. Otherwise the error is [`Error::Conflict`].
     pub fn if_version(mut self, version: Version) -> Self {
-        self.expected = Some(version);
+        self.put = self.put.map(|put| Put { expected: Some(version), ..put });
         self
     }
 
@@ -167,8 +160,7 @@ impl Write {
 
     /// Its reply is the new version, or the one that was not expected.
     pub(crate) fn call(&self) -> Result<DurableCall<Result<Version, Version>>, Error> {
-        let put = Put { value: self.value.clone()?, expected: self.expected };
-        let call = self.to.prepare(put, Some(|| Refusals::Result), |_, reply| {
+        let call = self.to.prepare(self.put.clone()?, Some(|| Refusals::Result), |_, reply| {
             postcard::from_bytes(reply).map_err(|_| Error::UnreadableReply)
         });
         let call = self.idempotency_key.iter().fold(call, DurableCall::idempotency_key);

@@ -15,7 +15,7 @@ use super::conclusion::Conclusion;
 use crate::client::Client;
 use crate::client::address::DurableAddr;
 use crate::error::Error;
-use crate::format::registers::KIND_PREFIX;
+use crate::format::registers::{KIND_PREFIX, without_names};
 use crate::format::wire::{Decided, Part, TURN_BYTES_MAX};
 
 /// Calls that take effect together, from [`Caller::atomically`](crate::Caller::atomically). Await it.
@@ -149,7 +149,10 @@ pub(crate) fn lock_order(parts: &[Part]) -> Result<Vec<usize>, Error> {
             parts.len()
         )));
     }
-    let bytes = parts.iter().map(|part| part.message.body.len()).sum();
+    let bytes = parts
+        .iter()
+        .map(|part| without_names(&part.message).as_ref().unwrap_or(&part.message).body.len())
+        .sum();
     if bytes > TURN_BYTES_MAX {
         return Err(Error::TooLarge { bytes, max: TURN_BYTES_MAX });
     }

@@ -13,9 +13,10 @@ use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use shards::rows::Span;
 
+use super::elements;
 use crate::error::Error;
 use crate::format::encoding::{self, ordered};
-use crate::format::rows::collections::{Header, elements};
+use crate::format::rows::collections::Header;
 use crate::format::rows::{self, Page};
 use crate::leader::Leader;
 use crate::sync::locked;
@@ -151,6 +152,22 @@ impl Handle {
         self.unreadable::<T, _>(&reason).await
     }
 
+    /// The value of a key, for the handler.
+    pub(super) async fn value<T: Serialize + DeserializeOwned>(&self, key: &Bytes) -> Option<T> {
+        let stored = self.get(key).await?;
+        let (value, ignored) = self.decode(&stored).await;
+        elements::settle(self, (key, &stored), &value, &ignored, elements::Read::Alone);
+        Some(value)
+    }
+
+    /// Reports it if keys like this one do not sort as their values do.
+    pub(super) fn check_order<K: DeserializeOwned>(&self, key: &[u8]) {
+        let leader = self.core().source().and_then(|source| source.leader.upgrade());
+        if let Some(leader) = leader {
+            leader.node.client.check_order::<K>(key);
+        }
+    }
+
     /// Reports a row that is no `T`, and ends the turn.
     pub(super) async fn unreadable<T, R>(&self, reason: &str) -> R {
         let source = self.core().source();
@@ -247,16 +264,10 @@ impl Source {
 
     /// `None` if the leader has ended, or its disk has failed.
     async fn read(&self, id: u64, span: &Span, limit: usize, keys: usize) -> Option<Page> {
-        let prefix = elements(&self.key, id);
+        let prefix = rows::collections::elements(&self.key, id);
         let reading = self.leader.upgrade()?.state().gate.read(ordered::under(&prefix, span), limit);
         Some(rows::without_prefix(reading.dense_page(keys).await.ok()?, &prefix))
     }
-}
-
-/// Encodes an element, and checks that it can be read again.
-pub(super) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, String> {
-    let encoded = encoding::encode(value)?;
-    encoding::check_whole(&encoding::decode_noting::<T>(&encoded)?.1).map(|()| encoded)
 }
 
 /// A state that this thread is encoding or decoding.

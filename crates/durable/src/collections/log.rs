@@ -7,7 +7,8 @@ use std::ops::{Range, RangeBounds};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::handle::{self, Handle};
+use super::elements;
+use super::handle::Handle;
 use super::range::Rows;
 use crate::format::encoding::ordered;
 use crate::format::rows::collections::Header;
@@ -79,7 +80,7 @@ impl<T: Serialize + DeserializeOwned> Log<T> {
     #[expect(clippy::needless_pass_by_value, reason = "as `Vec::push` takes it")]
     pub fn push(&mut self, entry: T) -> u64 {
         let Range { start, end } = self.numbers();
-        match handle::encode(&entry) {
+        match elements::encode(&entry) {
             Ok(encoded) => {
                 let core = &mut *self.handle.change();
                 core.header = Header::Log { id: core.header.id(), first: start, next: end + 1 };
@@ -92,8 +93,7 @@ impl<T: Serialize + DeserializeOwned> Log<T> {
 
     /// The entry with a number, unless it was dropped.
     pub async fn get(&self, number: u64) -> Option<T> {
-        let entry = self.handle.get(&ordered::number(number)).await?;
-        Some(self.handle.decode(&entry).await.0)
+        self.handle.value(&ordered::number(number)).await
     }
 
     /// The entries with numbers in a range.

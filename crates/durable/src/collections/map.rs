@@ -6,14 +6,14 @@ use std::marker::PhantomData;
 use std::ops::RangeBounds;
 
 use bytes::Bytes;
-use genserver::cbor::Ignored;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::handle::{self, Handle};
+use super::elements;
+use super::handle::Handle;
 use super::range::Rows;
-use crate::format::encoding::unknown::Unknown;
-use crate::format::encoding::{self, ordered};
+use crate::format::encoding::ordered;
+use crate::format::encoding::unsorted::NumberRange;
 use crate::format::rows::collections::Header;
 
 /// An ordered map of any size, as a field of a durable server's state. A turn reads and writes only the entries that it uses.
@@ -28,7 +28,8 @@ use crate::format::rows::collections::Header;
 /// # }
 /// ```
 ///
-/// Keys sort as their values do: integers, floats, strings, bytes, and tuples of them. Enums sort by the names of their variants.
+/// Integers, floats, strings, bytes, UUIDs and tuples of them sort as their values do. Wrap a `Decimal` in [`ByNumber`](crate::ByNumber),
+/// and a timestamp in [`ByTime`](crate::ByTime). Enums sort by the names of their variants.
 /// A key cannot be a struct, and has at most 1,024 encoded bytes.
 ///
 /// Changes commit with their turn. If an entry cannot be read or stored, the turn is rolled back and its caller gets the error.
@@ -82,8 +83,7 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     where
         K: Borrow<Q>,
     {
-        let value = self.handle.get(&ordered::encode(key).ok()?).await?;
-        Some(self.handle.decode(&value).await.0)
+        self.handle.value(&ordered::encode(key).ok()?).await
     }
 
     /// Whether a key has a value.
@@ -100,20 +100,23 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     pub async fn insert(&mut self, key: K, value: V) -> bool {
         let readable = |key: Bytes| ordered::decode::<K>(&key).map(drop).map(|()| key);
         let encoded =
-            ordered::encode(&key).and_then(readable).and_then(|key| Ok((key, handle::encode(&value)?)));
-        let Ok((key, mut value)) = encoded.inspect_err(|reason| self.handle.reject(reason)) else {
+            ordered::encode(&key).and_then(readable).and_then(|key| Ok((key, elements::encode(&value)?)));
+        let Ok((key, mut encoded)) = encoded.inspect_err(|reason| self.handle.reject(reason)) else {
             return false;
         };
         let old = self.handle.get(&key).await;
-        if let Some(old) = old.as_ref().filter(|old| **old != value) {
-            let full = with_unknown(old, self.handle.decode::<V>(old).await, value);
-            match full {
-                Ok(full) => value = full,
-                Err(reason) => return self.handle.fail(crate::Error::rolled_back(reason)).await,
+        if let Some(old) = old.as_ref().filter(|old| **old != encoded) {
+            let (_, ignored) = self.handle.decode::<V>(old).await;
+            if !ignored.is_empty() {
+                let full = elements::replace(old, &value);
+                match full {
+                    Ok(full) => encoded = full,
+                    Err(reason) => return self.handle.fail(crate::Error::rolled_back(reason)).await,
+                }
             }
         }
-        if old.as_ref() != Some(&value) {
-            self.set(key, Some(value), old.is_some());
+        if old.as_ref() != Some(&encoded) {
+            self.set(key, Some(encoded), old.is_some());
         }
         old.is_none()
     }
@@ -133,27 +136,16 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
 
     /// The entries with keys in a range.
     pub fn range(&self, keys: impl RangeBounds<K>) -> Rows<'_, K, V> {
-        Rows::new(&self.handle, ordered::range(&keys))
+        if let Some(bound) = ordered::any_bound(&keys) {
+            self.handle.check_order::<K>(&bound);
+        }
+        Rows::new(&self.handle, ordered::range(&keys)).sorting(NumberRange::of(&keys))
     }
 
     /// The entries whose key is a tuple that begins with this value, or with the elements of this tuple.
     pub fn prefix<P: Serialize + ?Sized>(&self, first: &P) -> Rows<'_, K, V> {
         Rows::new(&self.handle, ordered::prefix(first))
     }
-}
-
-/// `read` is the old value as this build has decoded it.
-fn with_unknown<V: Serialize + DeserializeOwned>(
-    old: &[u8],
-    (read, ignored): (V, Ignored),
-    new: Bytes,
-) -> Result<Bytes, String> {
-    if ignored == Ignored::default() {
-        return Ok(new);
-    }
-    let Some(unknown) = Unknown::find(old, &encoding::encode(&read)?, &ignored)? else { return Ok(new) };
-    let full = unknown.carry_into(&new)?.encode();
-    encoding::decode::<V>(&full).map(|_| full)
 }
 
 impl<K, V> Default for Map<K, V> {

@@ -3,6 +3,7 @@
 //! The state holds only a [`Header`](crate::format::rows::collections::Header) for each. A collection keeps its changes in memory until its turn ends. They
 //! are found while the state is encoded, and commit with it. One that is no longer in the state has become garbage.
 
+mod elements;
 pub(crate) mod garbage;
 mod handle;
 pub(crate) mod leader;
@@ -11,6 +12,7 @@ mod map;
 pub(crate) mod owned;
 mod range;
 
+pub(crate) use self::elements::with_form;
 pub use self::handle::is_named_form;
 pub(crate) use self::handle::{Handle, Source, in_state};
 pub use self::log::Log;

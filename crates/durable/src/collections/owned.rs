@@ -3,6 +3,8 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
+use genserver::cbor::Form;
+
 use super::handle::{Handle, Owner, Source};
 use crate::error::Error;
 use crate::format::encoding::{Tree, ordered};
@@ -22,6 +24,8 @@ pub(crate) struct Planned {
     pub(crate) writes: Vec<Write>,
     /// Whether it stores an element.
     pub(crate) adds: bool,
+    /// The size of the elements in the readable form.
+    pub(crate) readable_bytes: usize,
     ids: BTreeSet<u64>,
 }
 
@@ -47,7 +51,8 @@ impl Owned {
     /// `full` is the new state with its unknown fields, if it has any.
     pub(crate) fn plan(&self, handles: &[Handle], full: Option<&Tree>) -> Result<Planned, Error> {
         let (key, mut seen) = (&self.source.key, HashSet::new());
-        let mut planned = Planned { writes: Vec::new(), adds: false, ids: ids_in(full).collect() };
+        let mut planned =
+            Planned { writes: Vec::new(), adds: false, readable_bytes: 0, ids: ids_in(full).collect() };
         for handle in handles {
             if handles.len() > 1 && !seen.insert(handle.address()) {
                 return Err(Error::rolled_back("one collection is in the state twice"));
@@ -56,6 +61,8 @@ impl Owned {
             let id @ 1.. = core.header.id() else { continue };
             planned.ids.insert(id);
             let row = |suffix: &[u8]| ordered::joined(&elements(key, id), suffix);
+            let readable = core.changes.values().flatten().filter(|value| Form::of(value) == Form::Readable);
+            planned.readable_bytes += readable.map(bytes::Bytes::len).sum::<usize>();
             planned.adds |= core.changes.values().any(Option::is_some);
             planned.writes.extend(core.changes.iter().map(|(suffix, value)| (row(suffix), value.clone())));
             if let (Some(Header::Log { first: from, next, .. }), Header::Log { first, .. }) =

@@ -5,12 +5,15 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shards::rows::Span;
 
+use super::elements::{self, Settle};
 use super::handle::Handle;
 use crate::error::Error;
-use crate::format::encoding::ordered;
+use crate::format::encoding::unsorted::{NumberRange, Scanned};
+use crate::format::encoding::{self, ordered};
 
 /// A range of a [`Map`](crate::Map) or a [`Log`](crate::Log), in ascending order. It is read in pages.
 #[must_use = "nothing is read until `next` or `take` is awaited"]
@@ -19,16 +22,46 @@ pub struct Rows<'a, K, V> {
     /// What lies beyond `page`.
     rest: Result<Span, String>,
     page: VecDeque<(Bytes, Bytes)>,
+    order: Order,
+    settle: Settle<V>,
     entries: PhantomData<fn() -> (K, V)>,
 }
 
+enum Order {
+    /// No key has been read.
+    Unchecked,
+    Stored,
+    /// The rows have to be sorted first.
+    Wanted(Box<NumberRange>),
+    /// `page` has all of them.
+    Sorted,
+}
+
 impl<'a, K: DeserializeOwned, V: DeserializeOwned> Rows<'a, K, V> {
-    pub(super) fn new(handle: &'a Handle, span: Result<Span, String>) -> Self {
-        Self { handle, rest: span, page: VecDeque::new(), entries: PhantomData }
+    pub(super) fn new(handle: &'a Handle, span: Result<Span, String>) -> Self
+    where
+        V: Serialize,
+    {
+        Self {
+            handle,
+            rest: span,
+            page: VecDeque::new(),
+            order: Order::Unchecked,
+            settle: elements::settle,
+            entries: PhantomData,
+        }
+    }
+
+    pub(super) fn sorting(self, range: Option<NumberRange>) -> Self {
+        Self { order: range.map_or(Order::Unchecked, |range| Order::Wanted(Box::new(range))), ..self }
     }
 
     /// Reads the remaining rows from the other end.
     pub fn rev(mut self) -> Self {
+        if matches!(self.order, Order::Sorted) {
+            self.page.make_contiguous().reverse();
+            return self;
+        }
         if let Ok(rest) = &mut self.rest {
             if let Some((first, _)) = self.page.front() {
                 // The rows of the page become part of the rest again.
@@ -59,7 +92,27 @@ impl<'a, K: DeserializeOwned, V: DeserializeOwned> Rows<'a, K, V> {
         rows
     }
 
+    /// Sorts the rows of a range of numbers that are stored as text.
+    async fn sort(&mut self) {
+        let (Order::Wanted(range), Ok(rest)) = (&self.order, &mut self.rest) else { return };
+        let (mut scan, mut scanned) = (range.scan.clone(), Scanned::default());
+        while !scan.is_empty() && !scanned.is_full() {
+            let page = self.handle.page(scan.clone(), TAKEN_ROWS_MAX).await;
+            scan.advance(page.next);
+            scanned.add(page.rows);
+        }
+        match range.select(scanned, None, rest.is_reverse) {
+            Ok(Some(rows)) => {
+                rest.advance(None);
+                (self.page, self.order) = (rows, Order::Sorted);
+            }
+            Ok(None) => self.order = Order::Unchecked,
+            Err(reason) => self.rest = Err(reason),
+        }
+    }
+
     async fn read(&mut self, mut limit: usize) -> Option<(K, V)> {
+        self.sort().await;
         while self.page.is_empty() {
             let rest = match &mut self.rest {
                 Ok(rest) if rest.is_empty() => return None,
@@ -72,11 +125,17 @@ impl<'a, K: DeserializeOwned, V: DeserializeOwned> Rows<'a, K, V> {
             (self.page, limit) = (page.rows.into(), (limit * 4).min(TAKEN_ROWS_MAX));
         }
         let (key, value) = self.page.pop_front()?;
-        let reason = match ordered::decode(&key).map(|(key, _)| key) {
-            Ok(key) => match crate::format::encoding::decode(&value) {
-                Ok(value) => return Some((key, value)),
-                Err(reason) => reason,
-            },
+        if matches!(self.order, Order::Unchecked) {
+            self.handle.check_order::<K>(&key);
+            self.order = Order::Stored;
+        }
+        let reason = match ordered::decode(&key)
+            .and_then(|(typed, _)| Ok((typed, encoding::decode_noting(&value)?)))
+        {
+            Ok((typed, (read, ignored))) => {
+                (self.settle)(self.handle, (&key, &value), &read, &ignored, elements::Read::InRange);
+                return Some((typed, read));
+            }
             Err(reason) => reason,
         };
         self.handle.unreadable::<(K, V), _>(&reason).await

@@ -4,6 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use genserver::JsonFailure;
+use genserver::cbor::{self, Form};
 use serde::de::{self, DeserializeOwned, Deserializer, IgnoredAny, Visitor};
 use serde::{Deserialize, Serialize, forward_to_deserialize_any};
 
@@ -43,7 +44,10 @@ impl Refusals {
     pub(crate) fn include(self, reply: &[u8]) -> bool {
         match self {
             Self::None => false,
-            Self::Result => reply.first() == Some(&1),
+            Self::Result => match cbor::in_body(reply) {
+                Some(named) => named[Form::Readable.mark().len()..].starts_with(NAMED_ERR),
+                None => reply.first() == Some(&1),
+            },
             Self::Json => match postcard::from_bytes::<Result<&str, JsonFailure>>(reply) {
                 Ok(Ok(json)) => {
                     json.starts_with(r#"{"Err":"#)
@@ -54,6 +58,9 @@ impl Refusals {
         }
     }
 }
+
+/// A map of one entry, and its key.
+const NAMED_ERR: &[u8] = b"\xA1\x63Err";
 
 struct Probe;
 

@@ -27,7 +27,7 @@ pub(crate) enum Operation {
     /// A step of the backup with this id. All but `Read` return the leader's generation. Since 0.1.3 a trailer has the
     /// newest format that the reader writes.
     Backup(u64, BackupStep),
-    /// An `Option` of a [`FullInbox`].
+    /// An `Option` of a [`FullInbox`]. Since 0.1.4 the shard's version follows.
     Inbox(Key),
     /// [`Retried`]: makes a page of the failing items of a kind or of one key due now.
     Retry { kind: String, key: Option<Key>, from: Bytes },
@@ -76,6 +76,14 @@ pub(crate) struct Part {
     pub(crate) message: Tagged,
     pub(crate) is_cast: bool,
     pub(crate) refusals: Refusals,
+}
+
+impl Part {
+    /// As an earlier release writes it.
+    pub(crate) fn without_names(&self) -> Self {
+        let message = super::registers::without_names(&self.message).unwrap_or_else(|| self.message.clone());
+        Self { key: self.key.clone(), message, ..*self }
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -10,6 +10,7 @@ use netkernel::host::{self, Limit};
 use shards::rows::Span;
 use shards::{Broken, encode};
 
+use super::check::check_page;
 use super::{apply, dropped, plan};
 use crate::format::rows::indexes::{Registered, registration};
 use crate::format::rows::turns::{parse_state, state as state_row};
@@ -37,10 +38,18 @@ pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
 
 async fn maintain(leader: Arc<Leader>, name: String, kind: Arc<dyn AnyKind>) -> Result<(), Broken> {
     leader.await_version().await?;
+    let first = state_row(&format!("{name}/"));
+    let mut unchecked = Span::new(first.clone(), end_of(&first));
+    check_page(&leader, &name, &*kind, &mut unchecked).await?;
+    leader.state().indexes.checked.insert(name.clone());
     loop {
         let dropped = leader.index_dropped.notified();
         build(&leader, &name, &*kind).await?;
-        dropped.await;
+        if unchecked.is_empty() {
+            dropped.await;
+        } else if tokio::time::timeout(CHECK_PAUSE, dropped).await.is_err() {
+            check_page(&leader, &name, &*kind, &mut unchecked).await?;
+        }
     }
 }
 
@@ -133,3 +142,5 @@ async fn index_page(
 
 const PAGE_ROWS: Limit = Limit::new("states of a page of an index's build", 256, 1);
 const STUCK_PAUSE: Duration = Duration::from_secs(5);
+/// A check then takes about one percent of a core for each shard.
+const CHECK_PAUSE: Duration = Duration::from_millis(250);

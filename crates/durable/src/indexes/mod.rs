@@ -1,9 +1,10 @@
 //! Indexes: the keys of a kind, ordered by a function of their states. Each shard indexes its own keys, in the entries of their turns.
 //!
 //! A leader keeps every index that its shard has *registered* exact, or drops it before it writes a state of that kind.
-//! So a complete index is right whichever builds have led the shard.
+//! So a complete index is right whichever builds have led the shard, unless they have different functions for it. [`check`] finds that.
 
 pub(crate) mod build;
+mod check;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,6 +31,8 @@ pub(crate) struct Indexes {
     registered: BTreeMap<String, BTreeMap<String, Registered>>,
     /// By kind, the key at which its indexes cannot be built, and why.
     stuck: BTreeMap<String, (Key, String)>,
+    /// The kinds whose first states this leader has compared with their entries.
+    checked: BTreeSet<String>,
 }
 
 /// The part of a turn. [`apply`] must follow when it is submitted.
@@ -131,9 +134,19 @@ fn dropped(index: &Registered) -> Write {
 }
 
 /// A page of an index. The caller retries while it is being built, or while a build without it leads.
-pub(crate) fn page(state: &State, (kind, name): (&str, &str), span: &Span, limit: usize) -> Found {
+pub(crate) fn page(
+    leader: &Leader,
+    state: &State,
+    (kind, name): (&str, &str),
+    span: &Span,
+    limit: usize,
+) -> Found {
+    let is_doubted = !state.indexes.checked.contains(kind)
+        && leader.node.kind(kind).is_ok_and(|kind| kind.indexes().contains(&name));
     match state.indexes.registered.get(kind).and_then(|indexes| indexes.get(name)) {
-        Some(Registered { id, next: None, .. }) => Found::page(state, entries(*id), span, limit),
+        Some(Registered { id, next: None, .. }) if !is_doubted => {
+            Found::page(state, entries(*id), span, limit)
+        }
         _ => {
             let cause = Error::IndexIncomplete { kind: kind.to_owned(), index: name.to_owned() };
             Found::Now(Reply::Retry { leader: None, cause })

@@ -86,7 +86,9 @@ impl Leader {
                     Table::Collection { key, field } => {
                         collections::page(&leader, state, key, field, span.clone(), limit)
                     }
-                    Table::Index { kind, name } => Ok(indexes::page(state, (kind, name), &span, limit)),
+                    Table::Index { kind, name } => {
+                        Ok(indexes::page(&leader, state, (kind, name), &span, limit))
+                    }
                 };
                 return reads::answer(self, find, responder);
             }

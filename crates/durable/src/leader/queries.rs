@@ -95,7 +95,7 @@ fn shown(message: &Tagged) -> (String, Option<String>) {
         .then(|| postcard::from_bytes::<JsonRequest>(&message.body).ok())
         .flatten()
     {
-        Some(request) => (request.tag, Some(request.text)),
+        Some(request) => (request.tag, Some(request.text.trim_end().to_owned())),
         None => {
             (encoding::tag_of(message).to_owned(), encoding::tree_of(message).map(|tree| tree.to_string()))
         }

@@ -3,10 +3,12 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use genserver::cbor::Form;
 use shards::Broken;
 
 use super::Leader;
 use crate::error::Error;
+use crate::format::encoding::READABLE_VERSION;
 
 impl Leader {
     /// Whether no release that lacks this version can become a replica of this shard.
@@ -21,9 +23,18 @@ impl Leader {
         self.has_version(2)
     }
 
+    /// The newest form in which this shard may store values.
+    pub(crate) fn form(&self) -> Result<Form, Broken> {
+        Ok(if self.has_version(READABLE_VERSION)? { Form::Readable } else { Form::Compact })
+    }
+
+    pub(crate) fn is_version_imminent(&self) -> Result<bool, Broken> {
+        Ok(!self.is_upgraded()? && self.began.elapsed() < IMMINENT && self.term.outdated().is_empty())
+    }
+
     /// A new store begins at version 1, and rises within a second. Its first turns wait for that, so that they get the features.
     pub(crate) async fn await_imminent_version(&self) -> Result<(), Broken> {
-        while !self.is_upgraded()? && self.began.elapsed() < IMMINENT && self.term.outdated().is_empty() {
+        while self.is_version_imminent()? {
             tokio::time::sleep(IMMINENT_CHECK).await;
         }
         Ok(())
@@ -37,8 +48,12 @@ impl Leader {
         Ok(())
     }
 
-    /// The error of a turn that needs the version.
+    /// The error of a turn that needs version 2.
     pub(crate) fn not_upgraded(&self) -> Error {
+        self.lacks_version("collections, streams, transactions and workflows", 2)
+    }
+
+    pub(crate) fn lacks_version(&self, features: &str, version: u32) -> Error {
         let nodes: Vec<_> = self.term.outdated().iter().map(|node| format!("`{node}`")).collect();
         let obstacle = match nodes.is_empty() {
             true => "it rises when all replicas are up".to_owned(),
@@ -46,9 +61,7 @@ impl Leader {
                 format!("these members run an earlier release or hold the version: {}", nodes.join(", "))
             }
         };
-        Error::unavailable(format_args!(
-            "collections, streams, transactions and workflows need version 2 of the store, and {obstacle}"
-        ))
+        Error::unavailable(format_args!("{features} need version {version} of the store, and {obstacle}"))
     }
 }
 

@@ -124,14 +124,19 @@ pub(crate) fn receive(
     Ok(())
 }
 
-/// Answers a shard that waits for room in an inbox.
+/// Answers a shard that waits for room in an inbox, or a caller that needs the version.
 pub(crate) fn check(leader: &Leader, key: &Key, responder: Responder) -> Result<(), Broken> {
+    if leader.is_version_imminent()? {
+        Reply::retry("the version of a new store is rising").send(responder);
+        return Ok(());
+    }
+    let version = leader.term.version()?;
     let mut state = leader.state();
     let full = report(leader, &mut state, key)?;
     if state.mailboxes.activity(key).is_none() {
         state.inboxes.forget_if_short(key);
     }
-    leader.reply(&mut state, responder, Reply::done(&full));
+    leader.reply(&mut state, responder, Reply::done(&(full, version)));
     Ok(())
 }
 

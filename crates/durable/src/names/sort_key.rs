@@ -5,6 +5,8 @@ use std::time::{Duration, SystemTime};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::format::encoding::sorting::{ByNumber, ByTime, Descending};
+
 /// A type whose stored form sorts as its values do, so that a range of an [index](super::Index) has the right rows.
 ///
 /// Implement it for a newtype of such a type. An enum sorts by the *names* of its variants, so implement it for one only if you
@@ -12,7 +14,9 @@ use serde::de::DeserializeOwned;
 #[diagnostic::on_unimplemented(
     message = "an index cannot order its keys by `{Self}`",
     label = "its stored form may not sort as its values do",
-    note = "use integers, `String`, `SystemTime`, `Duration`, or a tuple of them: for example a price in cents, or an id as text"
+    note = "wrap a `Decimal` in `ByNumber`, and a timestamp in `ByTime`. `Uuid` needs the feature `uuid`",
+    note = "for a date or a float, write a newtype and `impl SortKey` for it",
+    note = "integers, `String`, `SystemTime`, `Duration`, `Descending` and tuples of these sort rightly"
 )]
 pub trait SortKey: Serialize + DeserializeOwned + 'static {}
 
@@ -28,3 +32,9 @@ sort_keys! {
     bool, char, String, Duration, SystemTime, u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize;
     (A, B) (A, B, C) (A, B, C, D) (A, B, C, D, E)
 }
+
+impl<T: Serialize + DeserializeOwned + 'static> SortKey for ByNumber<T> {}
+impl<T: Serialize + DeserializeOwned + 'static> SortKey for ByTime<T> {}
+impl<T: SortKey> SortKey for Descending<T> {}
+#[cfg(feature = "uuid")]
+impl SortKey for uuid::Uuid {}

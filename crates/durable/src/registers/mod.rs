@@ -4,16 +4,16 @@ pub(crate) mod feed;
 
 use std::sync::atomic::Ordering;
 
-use genserver::{Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Routes, Tagged};
+use genserver::{Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Routes};
 
 use crate::effects::Effects;
 use crate::format::registers::{Get, Put, Register};
 use crate::version::Version;
 
 impl Register {
-    fn put(&mut self, value: Option<Tagged>, cx: &mut Cx<Self>) -> Outcome {
+    fn put(&mut self, Put { value, names, .. }: Put, cx: &mut Cx<Self>) -> Outcome {
         let number = value.as_ref().map(|_| Effects::of(cx).numbers.fetch_add(1, Ordering::Relaxed));
-        *self = Self { value, version: number.map_or(Version::ABSENT, Version) };
+        *self = Self { value, names, version: number.map_or(Version::ABSENT, Version) };
         if self.value.is_some() { Outcome::Continue } else { Outcome::Stop }
     }
 }
@@ -40,7 +40,7 @@ impl HandleCall<Put> for Register {
         if put.expected.is_some_and(|expected| expected != self.version) {
             return reply.send(Err(self.version));
         }
-        let outcome = self.put(put.value, cx);
+        let outcome = self.put(put, cx);
         reply.send(Ok(self.version));
         outcome
     }
@@ -48,6 +48,6 @@ impl HandleCall<Put> for Register {
 
 impl HandleCast<Put> for Register {
     async fn cast(&mut self, put: Put, cx: &mut Cx<Self>) -> Outcome {
-        self.put(put.value, cx)
+        self.put(put, cx)
     }
 }

@@ -1,11 +1,13 @@
 //! What a handler has done, checked and encoded. Nothing of it is written yet.
 
 use genserver::Outcome;
+use genserver::cbor::Form;
 
 use super::key::{Active, Loaded};
-use super::stored::{After, Change, Codec};
+use super::stored::{After, Change, Codec, NAME_BYTES_MAX};
 use crate::effects::Effect;
 use crate::error::Error;
+use crate::format::encoding::forms;
 use crate::format::rows::reminders::STANDBY_MS;
 use crate::format::rows::transactions::Emitted;
 use crate::format::wire::Message;
@@ -58,23 +60,26 @@ impl Active {
             Outcome::Stop => None,
             Outcome::Fail(reason) => return Err(Error::rolled_back(reason)),
         };
-        let (mut changes, mut namer) =
-            (Changes { state, ..Changes::default() }, Namer::new(system, stored.has_names));
+        let (mut changes, mut namer) = (
+            Changes { state, ..Changes::default() },
+            Namer::new(&self.leader, stored.has_names, stored.newest),
+        );
+        let mut readable_bytes = 0;
         for effect in server.effects().take()? {
             match effect {
                 Effect::Remind(name, mut reminder) => {
                     if let Some(new) = &mut reminder {
                         server.check_cast(&new.message)?;
-                        let named = namer.name(new.message.clone(), server.transcoder(&new.message));
+                        let named = namer.name(new.message.clone(), server.transcoder(&new.message))?;
                         new.compact = Some(std::mem::replace(&mut new.message, named));
                     }
                     changes.reminders.insert(name, reminder);
                 }
                 Effect::Send(Message { to, message }, transcoder, declared) => {
                     node.check_type(&to, declared).map_err(Error::rolled_back)?;
-                    changes.messages.push(Message { to, message: namer.name(message, transcoder) });
+                    changes.messages.push(Message { to, message: namer.name(message, transcoder)? });
                 }
-                Effect::Emit(stream, value) => {
+                Effect::Emit(stream, mut value, compact) => {
                     let undeclared = || {
                         Error::rolled_back(format_args!(
                             "`{}` has not declared the stream `{stream}`",
@@ -87,15 +92,25 @@ impl Active {
                             "an event does not fit the stream `{stream}`: {reason}"
                         ))
                     };
-                    contain(|| system.scope(|| (declared.check)(&value)))?.map_err(mistyped)?;
+                    let check = |value: &[u8]| {
+                        contain(|| system.scope(|| (declared.check)(value)))?.map_err(mistyped)
+                    };
+                    let mut checked = check(&value);
+                    if let Some(compact) = compact.filter(|_| checked.is_err() || forms::is_bloated(&value))
+                        && check(&compact).is_ok()
+                    {
+                        (value, checked) = (compact, Ok(()));
+                    }
+                    checked?;
+                    readable_bytes += if Form::of(&value) == Form::Readable { value.len() } else { 0 };
                     changes.events.push(Emitted { stream, value });
                 }
                 Effect::Release(release) => changes.releases.push(release),
                 Effect::KeepKeyUnused => changes.keeps_key_unused = true,
             }
         }
-        changes.name_bytes = namer.added_bytes
-            + changes.change().map_or_else(|| stored.name_bytes(), |change| change.name_bytes);
+        let of_state = changes.change().map_or_else(|| stored.name_bytes(), |change| change.name_bytes);
+        changes.name_bytes = namer.added_bytes + NAME_BYTES_MAX.min(of_state + readable_bytes);
         let stands_by = changes.reminders.values().flatten().any(|reminder| reminder.due_ms == STANDBY_MS);
         if (changes.adds_rows() || stands_by) && !stored.has_names {
             return Err(self.leader.not_upgraded());

@@ -17,7 +17,7 @@ use super::changes::Changes;
 use super::key::{Active, Loaded, Waiter};
 use super::receipts::{Answer, RequestId, write_receipt};
 use super::stored::After;
-use crate::collections::garbage;
+use crate::collections::{garbage, with_form};
 use crate::error::{Error, unanswered};
 use crate::format::refusals::Refusals;
 use crate::format::rows::transactions::{StateFate, TurnRecord};
@@ -109,9 +109,10 @@ impl Active {
     /// Runs the staged message within its kind's time limit and `limit`.
     pub(super) async fn run_handler(&mut self, is_retry: bool, limit: Duration) -> Result<Changes, Error> {
         self.follow_version()?;
-        let Loaded { kind, server, .. } =
+        let Loaded { kind, server, stored } =
             self.loaded.as_mut().expect("a message is staged on a loaded server");
-        let handler = poll_fn(|context| server.poll_turn(context));
+        let newest = stored.newest;
+        let handler = poll_fn(|context| with_form(newest, || server.poll_turn(context)));
         let outcome = self.activity.run(kind.options().turn_timeout.min(limit), is_retry, handler).await;
         self.leader.node.turns.fetch_add(1, Ordering::Relaxed);
         self.changes(outcome?.map_err(Error::rolled_back)?)

@@ -18,7 +18,7 @@ use super::receipts::{Answer, Meaning, RequestId};
 use super::running::Activity;
 use super::stored::{Codec, Stored};
 use crate::client::TIMEOUT_MAX;
-use crate::collections::Source;
+use crate::collections::{Source, with_form};
 use crate::effects::Effects;
 use crate::error::{Error, unanswered};
 use crate::format::refusals::Refusals;
@@ -278,7 +278,7 @@ impl Active {
             self.activity.run(options.turn_timeout, false, check).await??;
         }
         let transcoder = server.transcoder(&message);
-        Ok(Namer::new(&self.leader.node.system, stored.has_names).name(message, transcoder))
+        Namer::new(&self.leader, stored.has_names, stored.newest).name(message, transcoder)
     }
 
     /// Answers a call that has no turn. The answer still waits at the gate, because it may rest on uncommitted rows.
@@ -359,18 +359,20 @@ impl Active {
                 let gate = &self.leader.state().gate;
                 (gate.get::<Expiring<Tagged>>(&state(self.key.as_str()))?, gate.numbers())
             };
-            let (system, has_names) = (&self.leader.node.system, self.has_names()?);
+            let (system, has_names, newest) =
+                (&self.leader.node.system, self.has_names()?, self.leader.form()?);
             let loaded = self.leader.node.kind(self.key.kind()).and_then(|kind| {
                 let effects = Effects::new(self.key.clone(), Arc::clone(&numbers), &self.leader);
                 let (key, leader) = (self.key.clone(), Arc::downgrade(&self.leader));
                 let source = Arc::new(Source { key, leader, activity: Arc::clone(&self.activity), numbers });
-                let (mut server, ignored) =
-                    kind.load(system, effects, &source, row.as_ref().map(|row| &row.value))?;
+                let (mut server, ignored) = with_form(newest, || {
+                    kind.load(system, effects, &source, row.as_ref().map(|row| &row.value))
+                })?;
                 let stored = Stored::new(
                     &mut Codec { system, kind: &*kind, server: &mut *server },
                     source,
                     (row, &ignored),
-                    has_names,
+                    (has_names, newest),
                 )?;
                 Ok(Loaded { kind, server, stored })
             });
@@ -385,19 +387,15 @@ impl Active {
         Ok(Ok(&mut *self.loaded.as_mut().expect("`init` has succeeded").server))
     }
 
-    /// Gives the state field names from now on, if the store's version has risen since it was loaded.
+    /// Gives the state a newer form from now on, if the store's version has risen since it was loaded.
     pub(super) fn follow_version(&mut self) -> Result<(), Error> {
-        let has_names = self.has_names().unwrap_or(false);
-        match &mut self.loaded {
-            Some(Loaded { kind, server, stored }) if has_names && !stored.has_names => {
-                stored.use_names(&mut Codec {
-                    system: &self.leader.node.system,
-                    kind: &**kind,
-                    server: &mut **server,
-                })
-            }
-            _ => Ok(()),
-        }
+        let (Ok(has_names), Ok(newest), Some(Loaded { kind, server, stored })) =
+            (self.has_names(), self.leader.form(), &mut self.loaded)
+        else {
+            return Ok(());
+        };
+        let mut codec = Codec { system: &self.leader.node.system, kind: &**kind, server: &mut **server };
+        stored.follow_version(&mut codec, has_names, newest)
     }
 
     /// Callers of any release decode the states of registers themselves.

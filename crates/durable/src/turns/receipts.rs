@@ -14,6 +14,7 @@ use shards::{Broken, encode};
 
 use crate::client::RETRY_TIME_MAX;
 use crate::error::Error;
+use crate::format::registers::without_names;
 use crate::format::rows::turns::{Receipt, meaning, named_receipt, slot_receipt};
 use crate::format::rows::{self, Expiring, Write};
 use crate::format::wire::{Call, Identity, Part};
@@ -37,7 +38,7 @@ pub(crate) struct RequestId {
 pub(super) struct Meaning {
     /// Of its canonical text. That is all that a server in another language has.
     value: u64,
-    /// Of the server's own message, which several JSON values may stand for. It varies if that has a `HashMap`.
+    /// Of the server's own message, which several JSON values may stand for.
     message: u64,
 }
 
@@ -72,7 +73,8 @@ pub(crate) struct Answer {
 
 impl RequestId {
     pub(super) fn of(call: &Call) -> Self {
-        let request = Self::new(&call.key, &call.identity, || hash(&(&call.message, call.is_cast)));
+        let hashed = || hash(&(without_names(&call.message).as_ref().unwrap_or(&call.message), call.is_cast));
+        let request = Self::new(&call.key, &call.identity, hashed);
         request.expect("the call is no part of a transaction")
     }
 
@@ -88,7 +90,7 @@ impl RequestId {
                 .and_then(|request| Some((request.canonical_text()?, request.tag, request.version)))
             {
                 Some(request) => hash(&(&part.key, request, part.is_cast)),
-                None => hash(part),
+                None => hash(&part.without_names()),
             }
         };
         Self::new(last, identity, || hash(&Vec::from_iter(parts.iter().map(canonical))))

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use genserver::cbor::Ignored;
+use bytes::Bytes;
+use genserver::cbor::{Form, Ignored, fingerprint};
 use genserver::{System, Tagged};
 use keyed::Key;
 
 use crate::collections::owned::{self, Owned};
 use crate::collections::{Handle, Source};
 use crate::error::Error;
-use crate::format::encoding;
 use crate::format::encoding::unknown::Unknown;
+use crate::format::encoding::{self, Tree, forms};
 use crate::format::rows::Expiring;
 use crate::format::rows::collections::Header;
 use crate::format::rows::transactions::Values;
@@ -27,7 +28,13 @@ pub(super) struct Stored {
     pub(super) encoded: Tagged,
     /// Whether states are stored with their field names.
     pub(super) has_names: bool,
+    /// The form that the store allows.
+    pub(super) newest: Form,
+    /// That of `encoded`. Unknown fields may keep it from being the newest.
+    form: Form,
     unknown: Option<Unknown>,
+    /// Loading the state again might give another one, so the first turn stores it.
+    is_unsettled: bool,
     pub(super) collections: Owned,
 }
 
@@ -41,7 +48,7 @@ pub(super) struct After {
 pub(super) struct Change {
     /// What is stored.
     pub(super) value: Tagged,
-    /// How much of that is field names. They do not count towards the limit of a turn, which was set without them.
+    /// How much of that and of its rows is field names and readable forms. They do not count towards the limit of a turn, which was set without them.
     pub(super) name_bytes: usize,
     pub(super) collections: owned::Planned,
     pub(super) indexed: Values,
@@ -55,32 +62,64 @@ pub(super) struct Codec<'a> {
     pub(super) server: &'a mut dyn Server,
 }
 
+impl Codec<'_> {
+    /// `None` asks for postcard.
+    fn encode(&mut self, source: &Arc<Source>, form: Option<Form>) -> Result<(Tagged, Vec<Handle>), Error> {
+        self.server.encode(self.system, source, form)
+    }
+
+    /// Reads `body` as a state with the tag and version of `like`, and writes it again.
+    fn rewrite(&self, like: &Tagged, body: &[u8], form: Form) -> Result<(Bytes, Ignored), String> {
+        self.kind.rewrite(self.system, &Tagged { body: Bytes::copy_from_slice(body), ..like.clone() }, form)
+    }
+
+    /// Whether a default or an upgrade has added a value that may be another one next time, such as a random id or the time.
+    fn is_unsettled(&self, stored: &Tagged, loaded: &Tagged, ignored: &Ignored) -> bool {
+        let rewritten = || self.kind.rewrite(self.system, stored, ignored.form).ok().map(|(bytes, _)| bytes);
+        if (encoding::tag_of(stored), stored.version) != (encoding::tag_of(loaded), loaded.version) {
+            // An earlier build cannot read the new version, so a mere read stores it only if it must.
+            return rewritten().as_deref().map(fingerprint) != rewritten().as_deref().map(fingerprint);
+        }
+        let adds =
+            || Some(encoding::decode::<Tree>(&rewritten()?).ok()?.adds_to(&encoding::tree_of(stored)?));
+        (ignored.lacks_fields || ignored.is_partial)
+            && stored.body.len() != loaded.body.len()
+            && adds() == Some(true)
+    }
+}
+
 impl Stored {
     /// `codec` has a server that was just loaded from `row`.
     pub(super) fn new(
         codec: &mut Codec<'_>,
         source: Arc<Source>,
         (row, ignored): (Option<Expiring<Tagged>>, &Ignored),
-        has_names: bool,
+        (has_names, newest): (bool, Form),
     ) -> Result<Self, Error> {
         // Release 0.1.2 may have backed it up, and a store of version 1 restored it.
         let has_names = has_names || row.as_ref().is_some_and(|row| encoding::is_named(&row.value));
-        let (mut encoded, handles) = codec.server.encode(codec.system, &source, has_names)?;
-        let (mut unknown, mut tree) = (None, None);
+        let (mut encoded, handles) = codec.encode(&source, has_names.then_some(newest))?;
+        let (mut unknown, mut tree, mut is_unsettled) = (None, None, false);
         match row.as_ref().map(|row| &row.value) {
             Some(stored) if *stored == encoded => encoded = stored.clone(),
             Some(stored) => {
                 // It may have collections in fields that this build has removed, or does not know.
                 tree = Header::may_be_in(&stored.body).then(|| encoding::tree_of(stored)).flatten();
-                unknown = Unknown::find(&stored.body, &encoded.body, ignored).map_err(Error::rolled_back)?;
+                let rewrite = |body: &[u8], form| codec.rewrite(stored, body, form);
+                unknown = Unknown::of(&stored.body, ignored, &rewrite).map_err(Error::rolled_back)?;
+                is_unsettled = codec.is_unsettled(stored, &encoded, ignored);
             }
             None => {}
+        }
+        let form = unknown.as_ref().map_or(newest, Unknown::form);
+        if form != newest {
+            (encoded, _) = codec.encode(&source, Some(form))?;
         }
         let collections = Owned::new(source, handles, tree.as_ref());
         if row.is_none() {
             collections.begin_unchanged();
         }
-        Ok(Self { row, encoded, has_names, unknown, collections })
+        Ok(Self { row, encoded, has_names, newest, form, unknown, is_unsettled, collections })
     }
 
     /// About what field names add to a large stored state. A turn that changes nothing may still renew its row.
@@ -89,18 +128,28 @@ impl Stored {
         named.map_or(0, |row| row.value.body.len().saturating_sub(TURN_BYTES_MAX / 2).min(NAME_BYTES_MAX))
     }
 
-    /// The store's version has risen while the server was in memory.
-    pub(super) fn use_names(&mut self, codec: &mut Codec<'_>) -> Result<(), Error> {
-        (self.encoded, _) = codec.server.encode(codec.system, &self.collections.source, true)?;
-        self.has_names = true;
+    /// The store's version may have risen while the server was in memory.
+    pub(super) fn follow_version(
+        &mut self,
+        codec: &mut Codec<'_>,
+        has_names: bool,
+        newest: Form,
+    ) -> Result<(), Error> {
+        if (has_names && !self.has_names) || newest != self.newest {
+            self.has_names |= has_names;
+            self.newest = newest;
+            self.form = self.unknown.as_ref().map_or(newest, Unknown::form);
+            (self.encoded, _) =
+                codec.encode(&self.collections.source, self.has_names.then_some(self.form))?;
+        }
         Ok(())
     }
 
     /// Encodes the state after a turn. If it has changed, it checks that it can be stored and read again.
     pub(super) fn after_turn(&self, codec: &mut Codec<'_>) -> Result<After, Error> {
         let (encoded, handles) =
-            codec.server.encode(codec.system, &self.collections.source, self.has_names)?;
-        let is_changed = encoded != self.encoded || owned::is_dirty(&handles);
+            codec.encode(&self.collections.source, self.has_names.then_some(self.form))?;
+        let is_changed = encoded != self.encoded || owned::is_dirty(&handles) || self.is_unsettled;
         let change = is_changed.then(|| self.change(codec, &encoded, &handles)).transpose()?;
         Ok(After { encoded, handles, change })
     }
@@ -109,28 +158,24 @@ impl Stored {
         let (source, mut value, mut name_bytes) = (&self.collections.source, encoded.clone(), 0);
         let unknown = self.unknown.as_ref().map(|old| old.carry_into(&encoded.body));
         let unknown = unknown.transpose().map_err(Error::rolled_back)?;
+        value.body = unknown.as_ref().map_or(value.body, Unknown::encode);
+        let mut indexed = self.examine(codec, &mut value, encoded);
         if self.has_names {
-            value.body = unknown.as_ref().map_or(value.body, Unknown::encode);
             let bytes = value.tag.len() + value.body.len() - encoding::tag_of(&value).len();
             name_bytes =
                 codec.server.compact_bytes(source)?.map_or(0, |compact| bytes.saturating_sub(compact));
         }
-        let examine = |codec: &Codec<'_>, value: &Tagged| {
-            let (indexed, ignored) = codec.kind.examine(codec.system, value)?;
-            let whole = if unknown.is_some() { Ok(()) } else { encoding::check_whole(&ignored) };
-            whole.map(|()| indexed).map_err(Unsound::Unreadable)
-        };
-        let mut indexed = examine(codec, &value);
         // Release 0.1.2 could store such a state, so this one does too.
         let is_unfit = name_bytes > NAME_BYTES_MAX || matches!(indexed, Err(Unsound::Unreadable(_)));
-        if is_unfit && self.has_names && unknown.is_none() && !owned::is_used(handles) {
-            let compact = codec.server.encode(codec.system, source, false).ok();
-            if let Some((compact, Ok(values))) =
-                compact.map(|(compact, _)| (compact.clone(), examine(codec, &compact)))
-            {
-                self.warn_of_no_names();
-                (value, indexed, name_bytes) = (compact, Ok(values), 0);
-            }
+        if is_unfit
+            && self.has_names
+            && unknown.is_none()
+            && !owned::is_used(handles)
+            && let Ok((compact, _)) = codec.encode(source, None)
+            && let Ok((values, _)) = codec.kind.examine(codec.system, &compact)
+        {
+            self.warn_of_no_names();
+            (value, indexed, name_bytes) = (compact, Ok(values), 0);
         }
         let indexed = indexed.map_err(|unsound| match unsound {
             Unsound::Unreadable(reason) => Error::rolled_back(format_args!(
@@ -140,7 +185,37 @@ impl Stored {
             unsound @ Unsound::Index { .. } => Error::rolled_back(unsound),
         })?;
         let collections = self.collections.plan(handles, unknown.as_ref().map(Unknown::full))?;
-        Ok(Change { value, name_bytes: name_bytes.min(NAME_BYTES_MAX), collections, indexed, unknown })
+        if collections.readable_bytes > 0 && self.newest == Form::Compact {
+            return Err(Error::rolled_back(
+                "a collection that was filled outside a turn needs version 3 of the store",
+            ));
+        }
+        let name_bytes = NAME_BYTES_MAX.min(name_bytes + collections.readable_bytes);
+        Ok(Change { value, name_bytes, collections, indexed, unknown })
+    }
+
+    /// Reads a state back, and gives it the other form if it needs that. `known` is the same without unknown fields.
+    fn examine(&self, codec: &mut Codec<'_>, value: &mut Tagged, known: &Tagged) -> Result<Values, Unsound> {
+        let examined = codec.kind.examine(codec.system, value);
+        let is_final = !self.has_names || (self.unknown.is_some() && self.form == Form::Readable);
+        if is_final
+            || examined.as_ref().is_ok_and(|(_, ignored)| forms::is_certain(&value.body, self.form, ignored))
+        {
+            return examined.map(|(values, _)| values);
+        }
+        let source = &self.collections.source;
+        let mut encode = |form| {
+            codec.encode(source, Some(form)).map(|(state, _)| state.body).map_err(|error| error.to_string())
+        };
+        let encoded = forms::Encoded { readable: encode(Form::Readable), compact: encode(Form::Compact) };
+        let chosen = encoded
+            .choose(self.form, &|body, form| codec.rewrite(known, body, form))
+            .map_err(Unsound::Unreadable)?;
+        if self.unknown.is_some() || chosen == value.body {
+            return examined.map(|(values, _)| values);
+        }
+        value.body = chosen;
+        codec.kind.examine(codec.system, value).map(|(values, _)| values)
     }
 
     fn warn_of_no_names(&self) {
@@ -162,6 +237,7 @@ impl Stored {
         self.row = row.or(self.row.take());
         let planned = change.map(|change| {
             (self.encoded, self.unknown) = (encoded, change.unknown);
+            self.is_unsettled = false;
             change.collections
         });
         self.collections.committed(handles, planned);
@@ -201,4 +277,4 @@ impl Unreadable {
 }
 
 /// With the names of messages, an entry still fits into a message of the mesh.
-const NAME_BYTES_MAX: usize = TURN_BYTES_MAX;
+pub(super) const NAME_BYTES_MAX: usize = TURN_BYTES_MAX;

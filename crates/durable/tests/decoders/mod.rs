@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use durable::{Caller, Error, Parts, Service, Value};
+use durable::{ByNumber, ByTime, Caller, Descending, Error, Parts, Service, Value};
 use genserver::{System, cbor};
 use netkernel::{Call, Kernel, Net, Node, NodeId, Peer, Role};
 use shards::{Reply, StoreInfo, encode};
@@ -102,9 +102,23 @@ pub(crate) fn value(cbor: &[u8]) -> bool {
         cents: i128,
         tags: Vec<Tag>,
     }
-    drop(cbor::decode::<Typed>(cbor));
+    #[derive(serde::Serialize, serde::Deserialize)]
+    #[serde(tag = "type")]
+    enum Tagged {
+        One {
+            #[serde(alias = "old")]
+            of: Option<Box<Tagged>>,
+            ip: Option<std::net::IpAddr>,
+        },
+    }
+    type FromJson = (std::collections::BTreeMap<i8, Bytes>, Box<serde_json::value::RawValue>);
+    drop(cbor::decode_grown::<Typed>(cbor));
+    drop(cbor::decode::<FromJson>(cbor));
+    drop(cbor::decode::<(ByNumber<f64>, ByTime<String>, Descending<Value>)>(cbor));
+    drop(durable::replace_value(cbor, &Tagged::One { of: None, ip: None }, cbor::Form::Readable));
     let Ok((value, _)) = cbor::decode::<Value>(cbor) else { return false };
     assert_eq!(cbor::decode::<Value>(&cbor::encode(&value).unwrap()).unwrap().0, value);
+    drop(Value::parse_key(&value.key_text(), Some(&value)));
     !value.to_string().is_empty()
 }
 

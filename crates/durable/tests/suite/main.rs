@@ -21,6 +21,8 @@ mod reminders;
 mod rules;
 mod shelf;
 mod snapshots;
+mod sorting;
 mod streams;
 mod transactions;
+mod values;
 mod versions;

@@ -3,12 +3,17 @@
 //! States and messages are [`Tagged`]. Release 0.1.2 stored their bodies in postcard, and so does this one below version 2 of the
 //! store, and for a value that does not work with names. A suffix of the tag marks a body in CBOR. Rows and events are always in CBOR.
 
+mod aliases;
+pub(crate) mod forms;
 pub(crate) mod ordered;
+pub(crate) mod sorting;
+mod tool_keys;
 pub(crate) mod unknown;
+pub(crate) mod unsorted;
 mod value;
 
 use bytes::Bytes;
-use genserver::cbor::{self, Ignored};
+use genserver::cbor::{self, Form, Ignored};
 use genserver::{System, Tagged, Wire};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -33,17 +38,24 @@ pub(crate) fn tag_of(stored: &Tagged) -> &str {
 
 /// A stored state or message without its type. `None` if it is in postcard.
 pub(crate) fn tree_of(stored: &Tagged) -> Option<Tree> {
-    is_named(stored).then(|| decode(&stored.body).ok())?
+    decode(if is_named(stored) { &stored.body } else { cbor::in_body(&stored.body)? }).ok()
 }
 
-/// A state or message in postcard, whose encoder has no limit on depth of its own.
-pub(crate) fn compact<T: Wire>(system: &System, value: &T) -> Result<Tagged, String> {
+/// A message or a register's value as it travels, checked to read back.
+pub(crate) fn body<T: Wire>(system: &System, value: &T) -> Result<Tagged, String> {
+    // postcard has no limit on depth of its own.
     encode(value)?;
-    Tagged::encode(system, value).map_err(|error| error.to_string())
+    let body =
+        system.encode_stored(value).map_err(|error| format!("`{}` cannot be stored: {error}", T::TAG))?;
+    Ok(Tagged { tag: T::TAG.to_owned(), version: T::VERSION, body })
 }
 
 pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, String> {
-    cbor::encode(value).map(Bytes::from).map_err(|error| error.to_string())
+    encode_as(value, Form::Compact)
+}
+
+pub(crate) fn encode_as<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Bytes, String> {
+    cbor::encode_as(value, form).map(Bytes::from).map_err(|error| error.to_string())
 }
 
 /// Call it in the scope of a system, because values may hold addresses.
@@ -56,14 +68,6 @@ pub(crate) fn decode_noting<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Ign
     cbor::decode(bytes).map_err(|error| error.to_string())
 }
 
-/// Checks that a type reads all fields that it has just written.
-pub(crate) fn check_whole(ignored: &Ignored) -> Result<(), String> {
-    ignored
-        .fields
-        .first()
-        .map_or(Ok(()), |name| Err(format!("its type writes the field `{name}`, and does not read it")))
-}
-
 /// The error for a row or event that is no `T`.
 pub(crate) fn unreadable<T>() -> Error {
     Error::UnreadableState { tag: std::any::type_name::<T>().to_owned(), version: 1 }
@@ -71,3 +75,5 @@ pub(crate) fn unreadable<T>() -> Error {
 
 /// No tag of a program has it.
 const NAMED: &str = "\0cbor";
+/// The version of the store that has the readable form, and messages that postcard cannot carry.
+pub(crate) const READABLE_VERSION: u32 = 3;

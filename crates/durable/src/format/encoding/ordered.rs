@@ -30,14 +30,23 @@ pub(crate) fn number(number: u64) -> Bytes {
 }
 
 /// A key, and the bytes that follow it. Call it in the scope of a system.
-pub(crate) fn decode<K: DeserializeOwned>(mut bytes: &[u8]) -> Result<(K, &[u8]), String> {
-    let elements = read_list(&mut bytes, 0).ok_or("a key is malformed")?;
+pub(crate) fn decode<K: DeserializeOwned>(bytes: &[u8]) -> Result<(K, &[u8]), String> {
+    let (elements, rest) = split(bytes).ok_or("a key is malformed")?;
+    Ok((typed(elements)?, rest))
+}
+
+/// The elements of a key, and the bytes that follow it.
+pub(super) fn split(mut bytes: &[u8]) -> Option<(Vec<Tree>, &[u8])> {
+    Some((read_list(&mut bytes, 0)?, bytes))
+}
+
+pub(super) fn typed<K: DeserializeOwned>(elements: Vec<Tree>) -> Result<K, String> {
     let alone = match &elements[..] {
         [Tree::List(_)] => None,
         [element] => super::decode(&element.encode()).ok(),
         _ => None,
     };
-    Ok((alone.map_or_else(|| super::decode(&Tree::List(elements).encode()), Ok)?, bytes))
+    alone.map_or_else(|| super::decode(&Tree::List(elements).encode()), Ok)
 }
 
 /// All keys.
@@ -60,6 +69,14 @@ pub(crate) fn range<K: Serialize + ?Sized>(range: &impl RangeBounds<K>) -> Resul
         Bound::Unbounded => all().until,
     };
     Ok(Span::new(from, until))
+}
+
+/// The key of one of the bounds.
+pub(crate) fn any_bound<K: Serialize>(range: &impl RangeBounds<K>) -> Option<Bytes> {
+    [range.start_bound(), range.end_bound()].into_iter().find_map(|bound| match bound {
+        Bound::Included(key) | Bound::Excluded(key) => encode(key).ok(),
+        Bound::Unbounded => None,
+    })
 }
 
 /// The keys that begin with these elements.

@@ -7,9 +7,10 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
-use genserver::cbor::Ignored;
+use genserver::cbor::{Form, Ignored};
 
-use super::{Tree, decode};
+use super::forms::Rewrite;
+use super::{Tree, aliases, decode};
 
 /// A value with unknown fields.
 #[derive(Debug)]
@@ -18,6 +19,8 @@ pub(crate) struct Unknown {
     known: Tree,
     /// The same, with the unknown fields at the end of their structs.
     full: Tree,
+    /// It stays, because the unknown fields cannot be converted without their types.
+    form: Form,
 }
 
 /// The same part of [`Unknown::known`] and of [`Unknown::full`].
@@ -26,15 +29,44 @@ type Old<'a> = (&'a Tree, &'a Tree);
 type Shape = Vec<String>;
 
 impl Unknown {
-    /// Compares a stored value with its `rewritten` form. `ignored` is what this build's type has reported when it read it.
-    pub(crate) fn find(stored: &[u8], rewritten: &[u8], ignored: &Ignored) -> Result<Option<Self>, String> {
-        if stored == rewritten || *ignored == Ignored::default() {
+    /// Compares a stored value with what its type writes for it. `ignored` is what that type has reported when it read it.
+    pub(crate) fn of(
+        stored: &[u8],
+        ignored: &Ignored,
+        rewrite: &Rewrite<'_>,
+    ) -> Result<Option<Self>, String> {
+        if ignored.is_empty() {
             return Ok(None);
         }
-        let (stored, known): (Tree, Tree) = (decode(stored)?, decode(rewritten)?);
-        let mut full = known.clone();
-        graft(&stored, &mut full, &ignored.candidates());
-        Ok((full != known).then_some(Self { known, full }))
+        let (form, (rewritten, _)) = (ignored.form, rewrite(stored, ignored.form)?);
+        if stored == rewritten {
+            return Ok(None);
+        }
+        let (stored, known): (Tree, Tree) = (decode(stored)?, decode(&rewritten)?);
+        let mut names = Names { ignored: ignored.candidates(), aliases: BTreeSet::new() };
+        let mut full = names.grafted(&stored, &known);
+        let ignores = |trial: &Tree| {
+            let again = rewrite(&[form.mark(), &trial.encode()].concat(), form).ok();
+            again
+                .and_then(|(again, _)| decode::<Tree>(&again).ok())
+                .is_some_and(|again| size(&again) == size(&known))
+        };
+        // What lies below an alias is compared only once that is known, and may have aliases itself.
+        while ignored.is_partial && full != known {
+            let found = aliases::find(&known, &full, ignores);
+            let count = names.aliases.len();
+            names.aliases.extend(found.iter().map(|(_, name)| name.clone()));
+            if names.aliases.len() == count {
+                aliases::retain(&known, &mut full, &mut |field, _| !found.contains(&field));
+                break;
+            }
+            full = names.grafted(&stored, &known);
+        }
+        Ok((full != known).then_some(Self { known, full, form }))
+    }
+
+    pub(crate) fn form(&self) -> Form {
+        self.form
     }
 
     /// Puts the unknown fields into a changed value. It fails if it cannot tell which struct a field belongs to.
@@ -56,7 +88,7 @@ impl Unknown {
             Some(name) => Err(format!(
                 "another build has stored the field `{name}`, and this one cannot keep it through this change"
             )),
-            None => Ok(Self { known, full }),
+            None => Ok(Self { known, full, form: self.form }),
         }
     }
 
@@ -73,29 +105,74 @@ impl Unknown {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        self.full.encode()
+        [self.form.mark(), &self.full.encode()].concat().into()
+    }
+}
+
+/// The stored names that the type does not write.
+struct Names<'a> {
+    ignored: BTreeSet<&'a str>,
+    /// Those of them that it is known to read somewhere.
+    aliases: BTreeSet<String>,
+}
+
+impl Names<'_> {
+    fn grafted(&self, stored: &Tree, known: &Tree) -> Tree {
+        let mut full = known.clone();
+        graft(stored, &mut full, self);
+        full
+    }
+
+    fn may_be_ignored(&self, key: &Tree) -> bool {
+        matches!(key, Tree::Text(name) if self.ignored.contains(name.as_str()))
+    }
+
+    fn may_be_renamed(&self, key: &Tree) -> bool {
+        !self.may_be_ignored(key) || self.aliases.contains(&key.name())
+    }
+}
+
+/// The number of its parts that are not null. Unlike their values, that does not change with a random default.
+fn size(tree: &Tree) -> usize {
+    match tree {
+        Tree::Null => 0,
+        Tree::List(items) => 1 + items.iter().map(size).sum::<usize>(),
+        Tree::Map(entries) => 1 + entries.iter().map(|(_, value)| size(value)).sum::<usize>(),
+        _ => 1,
     }
 }
 
 /// Appends to the structs of `known` the ignored fields that only `stored` has.
-fn graft(stored: &Tree, known: &mut Tree, ignored: &BTreeSet<&str>) {
+fn graft(stored: &Tree, known: &mut Tree, names: &Names<'_>) {
     match (stored, known) {
         (Tree::List(stored), Tree::List(known)) => {
             for (from, to) in align(&Vec::from_iter(stored), &Vec::from_iter(&*known)) {
-                graft(&stored[from], &mut known[to], ignored);
+                graft(&stored[from], &mut known[to], names);
             }
         }
         (Tree::Map(stored), Tree::Map(known)) => {
             let pairs = align(&keys(stored), &keys(known));
-            let paired: HashSet<_> = pairs.iter().map(|(from, _)| *from).collect();
+            let (paired, taken): (HashSet<_>, HashSet<_>) = pairs.iter().copied().unzip();
             for (from, to) in pairs {
-                graft(&stored[from].0, &mut known[to].0, ignored);
-                graft(&stored[from].1, &mut known[to].1, ignored);
+                graft(&stored[from].0, &mut known[to].0, names);
+                graft(&stored[from].1, &mut known[to].1, names);
             }
-            // The type may also have read a field and not written it: under an alias, or because the program has removed it.
-            let is_ignored = |key: &Tree| matches!(key, Tree::Text(name) if ignored.contains(name.as_str()));
-            let missing =
-                stored.iter().enumerate().filter(|(at, (key, _))| !paired.contains(at) && is_ignored(key));
+            // A field, a variant or a key under its old name.
+            let mut free = Vec::from_iter((0..known.len()).filter(|to| !taken.contains(to)));
+            for (_, (key, value)) in stored.iter().enumerate().filter(|(from, _)| !paired.contains(from)) {
+                let is_compound = matches!(value, Tree::List(_) | Tree::Map(_));
+                if is_compound
+                    && names.may_be_renamed(key)
+                    && let Some(at) = free.iter().position(|to| agrees(value, &known[*to].1))
+                {
+                    graft(value, &mut known[free.remove(at)].1, names);
+                }
+            }
+            // The type may also have read a field and not written it, because the program has removed it.
+            let missing = stored
+                .iter()
+                .enumerate()
+                .filter(|(at, (key, _))| !paired.contains(at) && names.may_be_ignored(key));
             known.extend(missing.map(|(_, field)| field.clone()));
         }
         _ => {}

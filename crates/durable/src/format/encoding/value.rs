@@ -1,10 +1,16 @@
 //! Stored values without their types.
 
+use std::collections::{BTreeMap, HashMap};
 use std::fmt::{self, Write as _};
+use std::hash::{Hash, Hasher};
 use std::str::FromStr;
 
+use genserver::cbor::Form;
 use serde::de::{self, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
+use serde_json::value::RawValue;
+
+use super::tool_keys;
 
 /// Any stored value, for tools that do not have its type. It is displayed as JSON, and parsed from JSON.
 ///
@@ -15,9 +21,12 @@ use serde::{Deserialize, Serialize, Serializer};
 /// assert_eq!(value.to_string(), r#"{"cents":18446744073709551615,"tags":["new"]}"#);
 /// # Ok::<(), durable::ValueError>(())
 /// ```
-#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Value(Tree);
+#[derive(Clone)]
+pub struct Value {
+    tree: Tree,
+    /// In which it was stored. A copy must keep that, because only a type can convert an id or an address.
+    form: Form,
+}
 
 /// Why a text is no [`Value`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -41,7 +50,80 @@ pub(crate) enum Tree {
     Map(Vec<(Tree, Tree)>),
 }
 
+impl Value {
+    /// Like `parse`, and integers may have 128 bits.
+    #[doc(hidden)]
+    pub fn parse_exact(json: &str) -> Result<Self, ValueError> {
+        Self::parse_key(json, None)
+    }
+
+    /// Parses the key of a map or an index, or its first elements. It gets the kinds of element that a `stored` key has.
+    #[doc(hidden)]
+    pub fn parse_key(json: &str, stored: Option<&Self>) -> Result<Self, ValueError> {
+        let invalid = |error: serde_json::Error| ValueError(error.to_string());
+        // This one limits the depth.
+        serde_json::from_str::<Tree>(json).map_err(invalid)?;
+        let json = serde_json::from_str(json).map_err(invalid)?;
+        let tree = stored.map_or_else(|| Tree::of_json(json), |stored| tool_keys::like(json, &stored.tree));
+        let tree = tree.ok_or_else(|| ValueError("an integer has more than 128 bits".to_owned()))?;
+        Ok(Self { tree, form: Form::Compact })
+    }
+
+    /// A stored key as its type would write it in JSON, which [`parse_key`](Self::parse_key) reads.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn key_text(&self) -> String {
+        tool_keys::shown(&self.tree).to_string()
+    }
+}
+
 impl Tree {
+    /// `None` if an integer has more than 128 bits.
+    pub(super) fn of_json(json: &RawValue) -> Option<Self> {
+        let text = json.get();
+        if !has_long_integer(text) {
+            return serde_json::from_str(text).ok();
+        }
+        match text.as_bytes().first()? {
+            b'[' => {
+                let items: Vec<&RawValue> = serde_json::from_str(text).ok()?;
+                items.into_iter().map(Self::of_json).collect::<Option<_>>().map(Self::List)
+            }
+            b'{' => {
+                let fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).ok()?;
+                let field = |(name, value)| Some((Self::Text(name), Self::of_json(value)?));
+                fields.into_iter().map(field).collect::<Option<_>>().map(Self::Map)
+            }
+            _ => text.parse().map(Self::Unsigned).or_else(|_| text.parse().map(Self::Negative)).ok(),
+        }
+    }
+
+    /// Whether it has a field or an element that `stored` lacks, other than a zero or an empty one. Only a default can have added that.
+    pub(crate) fn adds_to(&self, stored: &Self) -> bool {
+        let mut counts = HashMap::<&Self, isize>::new();
+        self.each_scalar(&mut |scalar| *counts.entry(scalar).or_default() += 1);
+        stored.each_scalar(&mut |scalar| *counts.entry(scalar).or_default() -= 1);
+        counts.values().any(|count| *count > 0)
+    }
+
+    fn each_scalar<'a>(&'a self, visit: &mut impl FnMut(&'a Self)) {
+        match self {
+            Self::List(items) => items.iter().for_each(|item| item.each_scalar(visit)),
+            Self::Map(entries) => entries.iter().for_each(|(_, value)| value.each_scalar(visit)),
+            Self::Null | Self::Some(_) | Self::Unsigned(0) | Self::F32(0) | Self::F64(0) => {}
+            Self::Text(text) if text.is_empty() => {}
+            Self::Bytes(bytes) if bytes.is_empty() => {}
+            scalar => visit(scalar),
+        }
+    }
+
+    /// The text of a `RawValue`, which serde_json writes as a struct.
+    fn raw_json(&self) -> Option<&RawValue> {
+        let Self::Map(entries) = self else { return None };
+        let [(Self::Text(name), Self::Text(json))] = &entries[..] else { return None };
+        (name == "$serde_json::private::RawValue").then(|| serde_json::from_str(json).ok())?
+    }
+
     pub(crate) fn encode(&self) -> bytes::Bytes {
         super::encode(self).expect("a tree is only as deep as its decoder allows")
     }
@@ -68,10 +150,10 @@ impl FromStr for Value {
     type Err = ValueError;
 
     fn from_str(json: &str) -> Result<Self, ValueError> {
-        let value = serde_json::from_str(json).map_err(|error| ValueError(error.to_string()))?;
+        let tree = serde_json::from_str(json).map_err(|error| ValueError(error.to_string()))?;
         match has_long_integer(json) {
             true => Err(ValueError("an integer has more than 64 bits".to_owned())),
-            false => Ok(value),
+            false => Ok(Self { tree, form: Form::Compact }),
         }
     }
 }
@@ -88,18 +170,52 @@ fn has_long_integer(json: &str) -> bool {
 
 impl fmt::Display for Value {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(formatter)
+        self.tree.fmt(formatter)
     }
 }
 
 impl fmt::Debug for Value {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.0, formatter)
+        fmt::Display::fmt(&self.tree, formatter)
+    }
+}
+
+impl PartialEq for Value {
+    fn eq(&self, other: &Self) -> bool {
+        self.tree == other.tree
+    }
+}
+
+impl Eq for Value {}
+
+impl Hash for Value {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.tree.hash(hasher);
+    }
+}
+
+impl Serialize for Value {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.form == Form::Readable {
+            // The question makes the encoder mark its output.
+            let _either = serializer.is_human_readable();
+        }
+        self.tree.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Value {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let form = if deserializer.is_human_readable() { Form::Readable } else { Form::Compact };
+        Ok(Self { tree: Tree::deserialize(deserializer)?, form })
     }
 }
 
 impl fmt::Display for Tree {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(json) = self.raw_json() {
+            return formatter.write_str(json.get());
+        }
         let comma = |at| if at == 0 { "" } else { "," };
         match self {
             Self::List(items) => {
@@ -205,8 +321,6 @@ fn signed(number: i128) -> Tree {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
     use crate::format::encoding::{decode, encode};
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Unknown;
 use crate::format::encoding::Value;
-use crate::format::encoding::{decode, decode_noting, encode};
+use crate::format::encoding::{decode, decode_noting, encode, forms};
 
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Item {
@@ -26,7 +26,7 @@ fn changed<T: Serialize + DeserializeOwned>(
 ) -> Result<String, String> {
     let stored = encode(&stored.replace('\'', "\"").parse::<Value>().unwrap()).unwrap();
     let (mut value, ignored) = decode_noting::<T>(&stored).unwrap();
-    let unknown = Unknown::find(&stored, &encode(&value).unwrap(), &ignored)?;
+    let unknown = Unknown::of(&stored, &ignored, &forms::rewrite::<T>)?;
     change(&mut value);
     let mut written = encode(&value).unwrap();
     if let Some(unknown) = unknown {
