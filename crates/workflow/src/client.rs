@@ -9,7 +9,8 @@ use std::time::{Duration, SystemTime};
 use durable::{
     Caller, Durable, DurableAddr, DurableCall, DurableCx, Follower, Query, Schedule, SpawnError, Store,
 };
-use genserver::{Cx, GenServer};
+use genserver::cbor::Form;
+use genserver::{Cx, GenServer, HandleCall, Request, Wire};
 use netkernel::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,7 +22,7 @@ use crate::names;
 use crate::payload::Payload;
 use crate::server::{self, Server};
 use crate::summary::{Status, Summary};
-use crate::wire::{Await, Control, Describe, Signal, Start};
+use crate::wire::{Await, CheckFields, Control, Describe, Signal, Start};
 
 /// A kind of workflows is stored as the durable kind with this before its name.
 pub const KIND_PREFIX: &str = "workflow:";
@@ -97,9 +98,9 @@ pub struct Run<I, O> {
 
 impl<I: Serialize, O> Run<I, O> {
     /// Starts the run, and returns when that is committed. A key starts once, so this is safe to repeat: the result is then
-    /// `false`, or [`Error::InputDiffers`]. The order of elements counts, so use a `BTreeSet` and no `HashSet`.
+    /// `false`, or [`Error::InputDiffers`].
     pub fn start(&self, input: &I) -> Command<bool> {
-        Command(Payload::of(input).map(|input| self.address().call(Start::new(input, None))))
+        Command(Forms::of(input).map(|input| input.call(&self.address(), |input| Start::new(input, None))))
     }
 
     /// Starts the run exactly once, if the turn of this durable server commits. If its key has another input, that is reported.
@@ -108,7 +109,7 @@ impl<I: Serialize, O> Run<I, O> {
     ///
     /// [`Error::TooLarge`] or [`Error::Invalid`]. Nothing is sent.
     pub fn start_from<S: GenServer>(&self, cx: &mut Cx<S>, input: &I) -> Result<(), Error> {
-        self.checked(input).map(|(run, input)| cx.send(&run, Start::new(input, None)))
+        self.checked(input, form(cx)).map(|(run, input)| cx.send(&run, Start::new(input, None)))
     }
 
     /// Makes this key a schedule, which starts a run with the key `<key>/<time>` each time that it is due. Those runs may overlap.
@@ -117,7 +118,8 @@ impl<I: Serialize, O> Run<I, O> {
     /// it. The result is whether it is new.
     pub fn start_on(&self, schedule: &Schedule, input: &I) -> Command<bool> {
         Command(
-            Payload::of(input).map(|input| self.address().call(Control::Schedule(schedule.clone(), input))),
+            Forms::of(input)
+                .map(|input| input.call(&self.address(), |input| Control::Schedule(schedule.clone(), input))),
         )
     }
 
@@ -130,7 +132,7 @@ impl<I: Serialize, O> Run<I, O> {
     where
         O: DeserializeOwned,
     {
-        let (run, input) = (self.clone(), Payload::of(input));
+        let (run, input) = (self.clone(), Forms::of(input));
         async move { run.wait(Some(input?)).await }
     }
 }
@@ -148,13 +150,16 @@ impl<I, O> Run<I, O> {
         self.wait(None).await
     }
 
-    async fn wait(&self, mut input: Option<Payload>) -> Result<O, Error>
+    async fn wait(&self, mut input: Option<Forms>) -> Result<O, Error>
     where
         O: DeserializeOwned,
     {
         loop {
-            let start = input.clone().map(|input| Start::new(input, None));
-            match self.address().call(Await(start)).timeout(3 * server::AWAIT_MAX).await {
+            let call = match &input {
+                Some(input) => input.call(&self.address(), |input| Await(Some(Start::new(input, None)))),
+                None => self.address().call(Await(None)),
+            };
+            match call.timeout(3 * server::AWAIT_MAX).await {
                 Ok(Ok(Some(outcome))) => {
                     return outcome.map_err(Error::Failed)?.decode_in(self.kind.store.system());
                 }
@@ -189,7 +194,10 @@ impl<I, O> Run<I, O> {
     ///
     /// It fails as [`Error::NotFound`], [`Error::Ended`], or [`Error::Backlog`] while 512 KiB of signals are unread.
     pub fn signal<T: Serialize + ?Sized>(&self, name: &str, value: &T) -> Command<()> {
-        Command(self.checked_signal(name, value).map(|(run, signal)| run.call(signal)))
+        let value = check_name(name)
+            .map_err(Error::invalid)
+            .and_then(|()| Ok((self.checked_address()?, Forms::of(value)?)));
+        Command(value.map(|(run, value)| value.call(&run, |value| Signal { name: name.to_owned(), value })))
     }
 
     /// Sends a signal exactly once, if the turn of this durable server commits.
@@ -206,7 +214,7 @@ impl<I, O> Run<I, O> {
         name: &str,
         value: &T,
     ) -> Result<(), Error> {
-        self.checked_signal(name, value).map(|(run, signal)| cx.send(&run, signal))
+        self.checked_signal(name, value, form(cx)).map(|(run, signal)| cx.send(&run, signal))
     }
 
     /// Has the run's operations fail as [cancelled](crate::Failure::is_cancelled) from now on, except undo actions and those that are
@@ -270,26 +278,76 @@ impl<I, O> Run<I, O> {
         self.kind.runs.key(&self.key)
     }
 
+    /// For a tool: a field that the function would ignore in this input, or in the declared `signal`.
+    #[doc(hidden)]
+    pub async fn unknown_field(
+        &self,
+        signal: Option<&str>,
+        value: &durable::Value,
+    ) -> Result<Option<String>, Error> {
+        let check = CheckFields { signal: signal.map(str::to_owned), value: Payload::of(value)? };
+        match self.address().call(check).await {
+            // The leader runs an earlier release.
+            Err(durable::Error::Invalid { .. }) => Ok(None),
+            answer => Ok(answer?),
+        }
+    }
+
     /// For a message of a turn, which a malformed key would roll back.
+    fn checked_address(&self) -> Result<DurableAddr<Server>, Error> {
+        let run = Some(self.address()).filter(|run| run.key().is_some());
+        run.ok_or_else(|| Error::invalid("the kind or the key of the run is malformed"))
+    }
+
     pub(crate) fn checked<T: Serialize + ?Sized>(
         &self,
         value: &T,
+        form: Form,
     ) -> Result<(DurableAddr<Server>, Payload), Error> {
-        let run = Some(self.address()).filter(|run| run.key().is_some());
-        Ok((
-            run.ok_or_else(|| Error::invalid("the kind or the key of the run is malformed"))?,
-            Payload::of(value)?,
-        ))
+        Ok((self.checked_address()?, Payload::in_form(value, form)?))
     }
 
     pub(crate) fn checked_signal<T: Serialize + ?Sized>(
         &self,
         name: &str,
         value: &T,
+        form: Form,
     ) -> Result<(DurableAddr<Server>, Signal), Error> {
         check_name(name).map_err(Error::invalid)?;
-        self.checked(value).map(|(run, value)| (run, Signal { name: name.to_owned(), value }))
+        self.checked(value, form).map(|(run, value)| (run, Signal { name: name.to_owned(), value }))
     }
+}
+
+/// A caller's value, for a store whose version is not known yet.
+struct Forms {
+    newest: Payload,
+    /// If it is another.
+    compact: Option<Payload>,
+}
+
+impl Forms {
+    fn of<T: Serialize + ?Sized>(value: &T) -> Result<Self, Error> {
+        let newest = Payload::in_form(value, Form::Readable)?;
+        let compact = (newest.form() == Form::Readable).then(|| Payload::of(value)).transpose()?;
+        Ok(Self { newest, compact })
+    }
+
+    fn call<M>(&self, run: &DurableAddr<Server>, message: impl Fn(Payload) -> M) -> DurableCall<M::Reply>
+    where
+        Server: HandleCall<M>,
+        M: Request<Reply: Serialize + DeserializeOwned> + Wire,
+    {
+        let call = run.call(message(self.newest.clone()));
+        match &self.compact {
+            Some(compact) => call.or_below_version_3(run.call(message(compact.clone()))),
+            None => call,
+        }
+    }
+}
+
+/// The newest form that a turn may store.
+pub(crate) fn form<S: GenServer>(cx: &mut Cx<S>) -> Form {
+    if cx.has_store_version(3) { Form::Readable } else { Form::Compact }
 }
 
 /// A request to a run. Await it. It is retried until its timeout, and takes effect at most once, as a [`DurableCall`] does.

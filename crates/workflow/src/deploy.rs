@@ -84,7 +84,7 @@ impl<I: Serialize + DeserializeOwned + 'static, O: Serialize + 'static> Workflow
     /// [`Error::Store`]
     pub async fn check_deploy(&self, kind: Kind<I, O>) -> Result<DeployCheck, Error> {
         let definition = Arc::new(kind.define(&self.store, self.name(), self.runs.clone()));
-        self.check_each(|key, summary, entries| impact(&definition, key, summary, entries)).await
+        self.check_each(|key, summary, entries| impact(&definition, key, &summary, entries)).await
     }
 
     /// Like [`check_deploy`](Self::check_deploy), for new code that lacks this kind.
@@ -161,7 +161,7 @@ impl<I: Serialize + DeserializeOwned + 'static, O: Serialize + 'static> Workflow
     }
 }
 
-fn impact(definition: &Arc<Definition>, key: &str, summary: Summary, entries: Vec<Entry>) -> Option<Impact> {
+fn impact(definition: &Arc<Definition>, key: &str, summary: &Summary, entries: Vec<Entry>) -> Option<Impact> {
     let is_wait = |(_, pending): &(String, Pending)| pending.sort == Sort::Wait;
     let (waits, pending) =
         summary.earlier_waits.clone().into_iter().chain(summary.pending.clone()).partition(is_wait);

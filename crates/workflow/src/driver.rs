@@ -94,7 +94,6 @@ impl Driver<'_> {
         }
         match rest {
             Rest::Stopped(end) => Next::End(end),
-            Rest::Held => Next::Work,
             Rest::Woken => {
                 self.linger = None;
                 shared.is_idle = false;
@@ -104,7 +103,7 @@ impl Driver<'_> {
                 shared.replay.lose_patience();
                 Next::Again
             }
-            Rest::Doubtful => Next::Work,
+            Rest::Held | Rest::Doubtful => Next::Work,
             Rest::Settled => self.settle(shared, context),
         }
     }

@@ -52,6 +52,6 @@ pub enum Error {
 
 impl Error {
     pub(crate) fn invalid(reason: impl std::fmt::Display) -> Self {
-        Self::Invalid { reason: reason.to_string() }
+        Self::Invalid { reason: netkernel::input::quote::shortened(&reason.to_string()) }
     }
 }

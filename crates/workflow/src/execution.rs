@@ -9,12 +9,14 @@ use std::task::{Context, Poll, Waker};
 
 use durable::{Committed, Conclusion};
 use genserver::LocalAddr;
+use genserver::cbor::Form;
 use netkernel::host::Tasks;
 
 use crate::error::Error;
 use crate::function::Workflow;
 use crate::journal::{Id, Nonce};
 use crate::kind::Definition;
+use crate::mark::Mode;
 use crate::payload::Payload;
 use crate::polling::{Function, Polls, locked};
 use crate::replay::{End, Replay};
@@ -26,6 +28,8 @@ pub(crate) struct Execution {
     pub(crate) definition: Arc<Definition>,
     pub(crate) key: String,
     pub(crate) nonce: Nonce,
+    /// Of the values that it records and sends.
+    pub(crate) form: Form,
     /// A step's own code is being polled.
     pub(crate) is_in_step: AtomicBool,
     /// Of the part of the function that is being polled.
@@ -133,6 +137,7 @@ impl Execution {
             is_in_step: false.into(),
             scope: Mutex::default(),
             sagas: 0.into(),
+            form: if replay.mode() == Mode::Legacy { Form::Compact } else { Form::Readable },
             unordered: OnceLock::new(),
             polls: Arc::default(),
             tasks: Tasks::on_current_runtime(),

@@ -93,7 +93,11 @@ impl Workflow {
         let work: Work<'a> = Box::new(move |step| {
             let (name, attempt) = (step.id().name.clone(), work(step));
             Box::pin(async move {
-                let encoded = Payload::of(&attempt.await?);
+                let encoded = Payload::read_back(
+                    &attempt.await?,
+                    self.execution.form,
+                    self.execution.definition.store.system(),
+                );
                 Ok(self.or_pause(encoded, || format!("the result of `{name}` cannot be recorded")).await)
             })
         });
@@ -203,7 +207,7 @@ impl Workflow {
                 Parent { run: self.execution.definition.runs.key(self.key()), name: id.name.clone() };
             sent(
                 child
-                    .checked(input)
+                    .checked(input, self.execution.form)
                     .map(|(child, input)| Report::Start(child, Start::new(input, Some(parent)))),
             )
         };
@@ -223,8 +227,12 @@ impl Workflow {
         run: &Run<I, O>,
         input: &I,
     ) -> Result<(), Failure> {
-        let act =
-            |_: &Id| sent(run.checked(input).map(|(run, input)| Report::Start(run, Start::new(input, None))));
+        let act = |_: &Id| {
+            sent(
+                run.checked(input, self.execution.form)
+                    .map(|(run, input)| Report::Start(run, Start::new(input, None))),
+            )
+        };
         self.simple(sending(name.into(), run), act).await
     }
 
@@ -240,8 +248,12 @@ impl Workflow {
         value: &T,
     ) -> Result<(), Failure> {
         let name = name.into();
-        let act =
-            |_: &Id| sent(run.checked_signal(&name, value).map(|(run, signal)| Report::Signal(run, signal)));
+        let act = |_: &Id| {
+            sent(
+                run.checked_signal(&name, value, self.execution.form)
+                    .map(|(run, signal)| Report::Signal(run, signal)),
+            )
+        };
         self.simple(sending(name.clone(), run), act).await
     }
 
@@ -261,10 +273,15 @@ impl Workflow {
 
     /// Runs the function again with a new input and an empty journal. The run keeps its key and its unread signals.
     ///
+    /// Fields of the old input that this build does not know are kept, as they are in a state.
+    ///
     /// A loop without end calls it now and then, because a [journal is limited](crate::Kind::journal_limit). It never returns.
     /// Inside a saga it pauses the run, because the undo actions would be lost.
     pub async fn restart<I: Serialize + Sync, T>(&self, input: &I) -> T {
-        let input = Payload::of(input).and_then(|input| (self.execution.definition.canonical)(&input));
+        let Execution { definition, form, .. } = &*self.execution;
+        let old = self.execution.lock().replay.input().expect("a function has its input");
+        let input = Payload::in_form(input, *form)
+            .and_then(|input| (definition.input.replacing)(&input, &old, *form, definition.store.system()));
         let input = self.or_pause(input, || "it cannot restart with that input".to_owned()).await;
         if locked(&self.execution.scope).is_in_saga() {
             return self
@@ -369,13 +386,18 @@ impl Workflow {
                     return Box::pin(ready(Err(failure)));
                 }
                 let (ticket, system, replied) = (host::random(), store.system().clone(), Arc::clone(&calls));
+                let form = execution.form;
                 let conclude = move |conclusion: &durable::Conclusion| {
-                    Payload::of(&Outcome::<C>::Ok(conclusion.replies(&system, &replied)?))
+                    Payload::read_back(
+                        &Outcome::<C>::Ok(conclusion.replies(&system, &replied)?),
+                        form,
+                        &system,
+                    )
                 };
                 execution.lock().expect_conclusion(step.id(), ticket, Box::new(conclude));
                 let transaction =
                     store.atomically(Arc::clone(&calls)).timeout(timeout).concluded_by(&run, ticket);
-                Box::pin(async move { Ok(Payload::of(&transaction.await?)?) })
+                Box::pin(async move { Ok(Payload::read_back(&transaction.await?, form, store.system())?) })
             })
         };
         self.operation(
@@ -435,7 +457,7 @@ impl Workflow {
     {
         let running =
             function(Self::new(Arc::clone(&self.execution)), self.read("the input", Ok(input)).await?);
-        let output = Payload::of(&running.await.map_err(Failure::recorded)?);
+        let output = Payload::in_form(&running.await.map_err(Failure::recorded)?, self.execution.form);
         Ok(self.or_pause(output, || "its result cannot be recorded".to_owned()).await)
     }
 }

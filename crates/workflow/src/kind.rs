@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::marker::PhantomData;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use durable::{Caller, Durable};
+use genserver::cbor::Form;
 use genserver::{Resources, System};
 use netkernel::statistics::Subject;
 use netkernel::{BoxFuture, host};
@@ -22,7 +24,7 @@ use crate::replay::Replay;
 use crate::retry::Retry;
 use crate::server::Server;
 use crate::slots::Slots;
-use crate::wire::Signal;
+use crate::wire::{CheckFields, Signal};
 use crate::{build_id, names};
 
 /// A workflow function with the input `I` and the result `O`, for [`Workflows::spawn`](crate::Workflows::spawn).
@@ -59,15 +61,35 @@ pub struct Kind<I, O> {
 }
 
 type Function = Box<dyn Fn(Workflow, Payload) -> BoxFuture<'static, Recorded> + Send + Sync>;
-type Check = fn(&Payload, &System) -> Result<(), Error>;
-type Canonical = Box<dyn Fn(&Payload) -> Result<Payload, Error> + Send + Sync>;
+
+/// The functions that need the type of a declared signal.
+struct Check {
+    fits: fn(&Payload, &System) -> Result<(), Error>,
+    unknown_field: fn(&Payload, &System) -> Option<String>,
+}
+
+impl Check {
+    fn of<T: DeserializeOwned>() -> Self {
+        Self {
+            fits: |value, system| value.decode_in::<T>(system).map(drop),
+            unknown_field: Payload::field_ignored_by::<T>,
+        }
+    }
+}
+
+/// The functions that need the type of the input.
+pub(crate) struct InputType {
+    /// An input as its type writes it.
+    pub(crate) canonical: fn(&Payload, &System) -> Result<Payload, Error>,
+    pub(crate) replacing: fn(&Payload, &Payload, Form, &System) -> Result<Payload, Error>,
+    unknown_field: fn(&Payload, &System) -> Option<String>,
+}
 
 /// A kind on one node, whatever its types.
 pub(crate) struct Definition {
     pub(crate) name: String,
     pub(crate) function: Function,
-    /// An input as its type writes it.
-    pub(crate) canonical: Canonical,
+    pub(crate) input: InputType,
     signals: BTreeMap<String, Check>,
     pub(crate) retry: Retry,
     pub(crate) step_timeout: Duration,
@@ -122,13 +144,15 @@ where
     /// Declares a signal. A kind that declares any rejects other names, and values of other types. Otherwise such a value is
     /// stored, and the wait that it does not fit sets it aside.
     pub fn signal<T: DeserializeOwned>(mut self, name: &str) -> Self {
-        self.signals.insert(name.to_owned(), |value, system| value.decode_in::<T>(system).map(drop));
+        self.signals.insert(name.to_owned(), Check::of::<T>());
         self
     }
 
     /// Like [`signal`](Self::signal), for a declared name.
-    pub fn accepting<T: DeserializeOwned>(self, signal: names::Signal<T>) -> Self {
-        self.signal::<T>(signal.name())
+    pub fn accepting<T: Serialize + DeserializeOwned>(mut self, signal: names::Signal<T>) -> Self {
+        let check = Check { unknown_field: Payload::field_unknown_to::<T>, ..Check::of::<T>() };
+        self.signals.insert(signal.name().to_owned(), check);
+        self
     }
 
     /// Gives the function values such as an HTTP client, which it gets from [`Workflow::resource`]. One that it already has is kept.
@@ -195,12 +219,16 @@ where
     }
 
     pub(crate) fn define(self, store: &Caller, name: &str, runs: Durable<Server>) -> Definition {
-        let (system, process) = (store.system().clone(), host::random());
+        let (system, process) = (store.system(), host::random());
         Definition {
             name: name.to_owned(),
             function: self.function,
             statistics: system.statistics().subject("workflow", name),
-            canonical: Box::new(move |input| Payload::of(&input.decode_in::<I>(&system)?)),
+            input: InputType {
+                canonical: |input, system| Payload::of(&input.decode_in::<I>(system)?),
+                replacing: Payload::replacing::<I>,
+                unknown_field: Payload::field_unknown_to::<I>,
+            },
             signals: self.signals,
             retry: self.retry,
             step_timeout: self.step_timeout,
@@ -231,7 +259,7 @@ impl Definition {
         crate::journal::check_name(name).map_err(Error::invalid)?;
         value.check()?;
         match self.signals.get(name) {
-            Some(check) => check(value, self.store.system()).map_err(|error| {
+            Some(check) => (check.fits)(value, self.store.system()).map_err(|error| {
                 Error::invalid(format_args!("the signal `{name}` has another type: {error}"))
             }),
             None if self.signals.is_empty() => Ok(()),
@@ -243,10 +271,39 @@ impl Definition {
         }
     }
 
-    /// Whether the function cannot tell two inputs apart.
-    pub(crate) fn is_same_input(&self, one: Payload, other: Payload) -> bool {
-        let digest = |input: Payload| (self.canonical)(&input).unwrap_or(input).digest();
-        one == other || digest(one) == digest(other)
+    /// A field that the function would ignore in its input, or in a declared signal.
+    pub(crate) fn unknown_field(&self, CheckFields { signal, value }: &CheckFields) -> Option<String> {
+        match signal {
+            Some(name) => (self.signals.get(name)?.unknown_field)(value, self.store.system()),
+            None => (self.input.unknown_field)(value, self.store.system()),
+        }
+    }
+
+    /// Whether the function cannot tell the input of a run from a `repeated` one.
+    pub(crate) fn is_same_input(&self, first: &Payload, repeated: &Payload) -> bool {
+        first == repeated
+            || self.digest(first) == self.digest(repeated)
+            || (self.is_unsettled(repeated) && repeated.is_part_of(first))
+    }
+
+    /// An input with its defaults, if they are random. Otherwise each replay would have other ones.
+    pub(crate) fn settled(&self, input: Payload, form: Form) -> Payload {
+        let settled = self
+            .is_unsettled(&input)
+            .then(|| (self.input.replacing)(&input, &input, form, self.store.system()).ok());
+        settled.flatten().unwrap_or(input)
+    }
+
+    fn is_unsettled(&self, input: &Payload) -> bool {
+        let read = || {
+            catch_unwind(AssertUnwindSafe(|| (self.input.canonical)(input, self.store.system()))).ok()?.ok()
+        };
+        read()
+            .is_some_and(|once| once != *input && read().is_some_and(|again| again.digest() != once.digest()))
+    }
+
+    fn digest(&self, input: &Payload) -> u64 {
+        (self.input.canonical)(input, self.store.system()).as_ref().unwrap_or(input).digest()
     }
 
     /// Counts a warning of a replay. One cause often has thousands of runs, so each text is logged once.

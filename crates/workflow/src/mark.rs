@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Not;
 
 use genserver::Tagged;
+use genserver::cbor::Form;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -111,7 +112,7 @@ impl Target {
 
     /// The order of elements does not count, because a `HashSet` is written as a list. `kind` is that of a child.
     pub(crate) fn input<T: Serialize + ?Sized>(kind: Option<&str>, input: &T) -> Result<Self, Error> {
-        let (mut parts, text) = (Parts::default(), Payload::unlimited(input)?.to_string());
+        let (mut parts, text) = (Parts::default(), Payload::unlimited(input, Form::Readable)?.to_string());
         let value = serde_json::from_str(&text).unwrap_or_else(|_| Value::String(text.clone()));
         let root = xxh3_64(kind.unwrap_or_default().as_bytes());
         match &value {

@@ -130,7 +130,8 @@ impl Step {
     ///
     /// A permanent failure if the value is over 256 KiB, or cannot be encoded.
     pub async fn emit<T: Serialize + Sync + ?Sized>(&self, value: &T) -> Result<(), Failure> {
-        let value = Payload::of(value).and_then(|value| Ok((value.decode()?, value.len())));
+        let value =
+            Payload::in_form(value, self.execution.form).and_then(|value| Ok((value.decode()?, value.len())));
         self.append(Some(value.map_err(Failure::permanent)?)).await;
         Ok(())
     }

@@ -4,7 +4,9 @@ use std::fmt;
 
 use bytes::Bytes;
 use durable::Value;
-use genserver::{System, cbor};
+use genserver::System;
+use genserver::cbor::{self, Form};
+use netkernel::input::quote::shortened;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -20,13 +22,69 @@ pub struct Payload(Bytes);
 pub(crate) type Recorded = Result<Payload, Failure>;
 
 impl Payload {
+    /// In the compact form, which any release reads.
     pub(crate) fn of<T: Serialize + ?Sized>(value: &T) -> Result<Self, Error> {
-        let payload = Self::unlimited(value)?;
+        Self::in_form(value, Form::Compact)
+    }
+
+    /// In that form, unless only the compact one is within the limit.
+    pub(crate) fn in_form<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Self, Error> {
+        let payload = Self::unlimited(value, form)?;
+        match payload.check() {
+            Err(_) if payload.form() == Form::Readable => Self::of(value),
+            checked => checked.map(|()| payload),
+        }
+    }
+
+    /// Like [`in_form`](Self::in_form), in the other form if only that one reads back.
+    pub(crate) fn read_back<T: Serialize + DeserializeOwned>(
+        value: &T,
+        form: Form,
+        system: &System,
+    ) -> Result<Self, Error> {
+        let write = |form| system.scope(|| durable::write_value(value, form));
+        // What no form gives back is recorded too. Its step has had its effect, and a deploy can repair the type.
+        match write(form).or_else(|_| write(Form::Readable)).map(Self) {
+            Ok(payload) => payload.check().map(|()| payload),
+            Err(_) => Self::in_form(value, form),
+        }
+    }
+
+    /// This value as a `T`, with the fields of `old` that a `T` does not have.
+    pub(crate) fn replacing<T: Serialize + DeserializeOwned>(
+        &self,
+        old: &Self,
+        form: Form,
+        system: &System,
+    ) -> Result<Self, Error> {
+        let value: T = self.decode_in(system)?;
+        let payload =
+            Self(system.scope(|| durable::replace_value(&old.0, &value, form)).map_err(Error::invalid)?);
         payload.check().map(|()| payload)
     }
 
-    pub(crate) fn unlimited<T: Serialize + ?Sized>(value: &T) -> Result<Self, Error> {
-        cbor::encode(value).map(|bytes| Self(bytes.into())).map_err(Error::invalid)
+    pub(crate) fn unlimited<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Self, Error> {
+        cbor::encode_sorted(value, form).map(|bytes| Self(bytes.into())).map_err(Error::invalid)
+    }
+
+    pub(crate) fn form(&self) -> Form {
+        Form::of(&self.0)
+    }
+
+    /// The path of a field that a `T` would ignore.
+    pub(crate) fn field_unknown_to<T: Serialize + DeserializeOwned>(
+        &self,
+        system: &System,
+    ) -> Option<String> {
+        cbor::unknown_field(&self.to_string(), &|json| {
+            let value: T = Self::of(&Value::parse_exact(json).ok()?).ok()?.decode_in(system).ok()?;
+            Some(Self::unlimited(&value, Form::Readable).ok()?.to_string())
+        })
+    }
+
+    /// Like [`field_unknown_to`](Self::field_unknown_to) without `Serialize`, so it misses flattened and tagged parts.
+    pub(crate) fn field_ignored_by<T: DeserializeOwned>(&self, system: &System) -> Option<String> {
+        system.scope(|| cbor::decode::<T>(&self.0)).ok()?.1.with_value.as_deref().map(shortened)
     }
 
     pub(crate) fn unit() -> Self {
@@ -66,6 +124,24 @@ impl Payload {
     ) -> Result<(T, bool), Error> {
         let decoded = system.scope(|| cbor::decode_noting_hash_order(&self.0));
         decoded.map_err(|error| Error::Unreadable { reason: error.to_string() })
+    }
+
+    /// Whether `whole` is this value with further fields.
+    pub(crate) fn is_part_of(&self, whole: &Self) -> bool {
+        use serde_json::Value::{Array, Object};
+        fn is_part(part: &serde_json::Value, whole: &serde_json::Value) -> bool {
+            match (part, whole) {
+                (Object(part), Object(whole)) => part
+                    .iter()
+                    .all(|(name, field)| whole.get(name).is_some_and(|whole| is_part(field, whole))),
+                (Array(part), Array(whole)) => {
+                    part.len() == whole.len()
+                        && part.iter().zip(whole).all(|(part, whole)| is_part(part, whole))
+                }
+                _ => part == whole,
+            }
+        }
+        matches!([self, whole].map(|payload| serde_json::from_str(&payload.to_string())), [Ok(part), Ok(whole)] if is_part(&part, &whole))
     }
 
     /// The same for equal values, whatever the order of their fields and map entries.

@@ -216,6 +216,10 @@ impl Replay {
         self.history.entries().get(self.history.input())?.result.clone().ok()
     }
 
+    pub(crate) fn mode(&self) -> Mode {
+        self.setup.mode
+    }
+
     pub(crate) fn is_recorded(&self, id: &Id) -> bool {
         self.history.result(&id.name, id.nth).is_some()
     }
@@ -317,7 +321,7 @@ impl Replay {
                 break;
             };
             match wait.misfit(&history.entries()[place]).filter(|_| self.rules.keep(Rule::SetAside)) {
-                Some(reason) => self.set_aside(place, reason),
+                Some(reason) => self.set_aside(place, &reason),
                 None => {
                     wait.wake_as(Stage::Done(place));
                     return true;
@@ -328,7 +332,7 @@ impl Replay {
     }
 
     /// A signal does not fit its wait. If another build has read it and gone on, waiting for the next would repeat history.
-    fn set_aside(&mut self, place: usize, reason: String) {
+    fn set_aside(&mut self, place: usize, reason: &str) {
         let name = self.history.entries()[place].name.clone();
         if place > self.history.accepted() && self.has_unreached_after(place) {
             return self

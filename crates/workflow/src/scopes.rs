@@ -254,15 +254,19 @@ impl Drop for Running<'_, '_> {
     }
 }
 
-async fn within<F: Future>(execution: &Execution, change: impl FnOnce(&mut Scope), body: F) -> F::Output {
+/// The body is boxed, or each scope around it would double the size of the function's future.
+fn within<F: Future>(
+    execution: &Execution,
+    change: impl FnOnce(&mut Scope),
+    body: F,
+) -> impl Future<Output = F::Output> {
     let mut scope = locked(&execution.scope).clone();
     change(&mut scope);
-    let mut body = pin!(body);
-    poll_fn(|context| {
+    let mut body = Box::pin(body);
+    poll_fn(move |context| {
         std::mem::swap(&mut *locked(&execution.scope), &mut scope);
         let polled = body.as_mut().poll(context);
         std::mem::swap(&mut *locked(&execution.scope), &mut scope);
         polled
     })
-    .await
 }

@@ -55,6 +55,13 @@ pub(crate) enum Control {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Describe;
 
+/// Its reply is a field of an input, or of the signal of that name, that the kind's type ignores.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct CheckFields {
+    pub(crate) signal: Option<String>,
+    pub(crate) value: Payload,
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ChildEnded {
     pub(crate) name: String,
@@ -119,6 +126,14 @@ impl Wire for Describe {
 
 impl Request for Describe {
     type Reply = Result<Payload, Error>;
+}
+
+impl Wire for CheckFields {
+    const TAG: &'static str = "workflow.check_fields";
+}
+
+impl Request for CheckFields {
+    type Reply = Option<String>;
 }
 
 impl Wire for ChildEnded {

@@ -146,7 +146,7 @@ const CASES: &[Case] = &[
         run.report.is_cancelled = true;
     }),
     ("child outlives its parent", "that is strict", |run| {
-        run.late_attempt = Some(attempt("0/receipt", 3, 14))
+        run.late_attempt = Some(attempt("0/receipt", 3, 14));
     }),
     ("child fails", "of its own accord", |run| run.failed_child = Some(("0/pack".into(), Status::Failed))),
     ("run not audited", "the audit has missed it", |run| run.is_audited = false),

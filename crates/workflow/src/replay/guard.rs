@@ -147,7 +147,8 @@ impl Replay {
         if let Some(answer) = self.guard.patches.get(&name) {
             return *answer;
         }
-        let answer = self.history.patches().get(&name).map(|patch| patch.answer).unwrap_or_else(|| {
+        let recorded = self.history.patches().get(&name).map(|patch| patch.answer);
+        let answer = recorded.unwrap_or_else(|| {
             let answer = self.is_on_new_ground();
             let result = Payload::of(&answer).map_err(Into::into);
             self.add_note(Note::Patch, name.clone(), result, self.place);

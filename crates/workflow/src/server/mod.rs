@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use durable::{Conclusion, DurableAddr, DurableCx, Log, Value};
+use genserver::cbor::Form;
 use genserver::{Cx, GenServer, ReplyTo, Routes, Timer, Wire, trace};
 use netkernel::host::StopGuard;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -38,7 +39,7 @@ use crate::mark::Mode;
 use crate::payload::{self, Payload, Recorded};
 use crate::replay::{Replay, Setup};
 use crate::summary::{Status, Summary, Warning};
-use crate::wire::{Alarm, Await, ChildEnded, Control, Describe, Launch, Parent, Signal, Start};
+use crate::wire::{Alarm, Await, CheckFields, ChildEnded, Control, Describe, Launch, Parent, Signal, Start};
 
 /// The reminder that fails while a run is paused, so that the store reports the run with its reason.
 pub const PAUSED_REMINDER: &str = "paused";
@@ -159,6 +160,7 @@ impl GenServer for Server {
             .call::<Signal>()
             .call::<Control>()
             .call::<Describe>()
+            .call::<CheckFields>()
             .call::<Conclusion>();
         routes.cast::<Start>().cast::<Signal>().cast::<Control>().cast::<ChildEnded>().cast::<Alarm>();
         routes.cast::<Launch>();
@@ -226,7 +228,7 @@ impl Server {
     }
 
     fn describe(&self) -> Result<Payload, Error> {
-        Payload::unlimited(&self.summary().ok_or(Error::NotFound)?)
+        Payload::unlimited(&self.summary().ok_or(Error::NotFound)?, Form::Compact)
     }
 
     fn is_acceptable(&self) -> bool {

@@ -8,13 +8,14 @@ use netkernel::host;
 
 use super::signals::Sender;
 use super::{Dismiss, Flush, LOST, Phase, Server, TIMER, Until, definition, launch, now_ms, own_key, tell};
+use crate::client::form;
 use crate::error::Error;
 use crate::failure::{Failure, shortened};
 use crate::journal::{Entry, Nonce, Sort, derived, milliseconds, since_1970_ms};
 use crate::mark::{Mode, Note};
 use crate::payload::{Payload, Recorded};
 use crate::retry::Retry;
-use crate::wire::{Alarm, Await, ChildEnded, Control, Describe, Launch, Signal, Start};
+use crate::wire::{Alarm, Await, CheckFields, ChildEnded, Control, Describe, Launch, Signal, Start};
 
 impl Server {
     /// Returns whether the run is new.
@@ -30,6 +31,7 @@ impl Server {
             if self.trace.is_empty() {
                 self.trace = trace::encode(&trace::begin("workflow start", cx.key())).into();
             }
+            let input = definition(cx).settled(input, form(cx));
             let mut entries = vec![Entry::input(input, &definition(cx).build, self.started_ms)];
             entries.extend(self.take_early_signals(cx).await);
             self.begin((entries, 0), nonce.unwrap_or_else(|| [host::random(), host::random()]), cx);
@@ -40,7 +42,7 @@ impl Server {
             tell(parent, outcome, cx);
         }
         let is_same =
-            self.first_input().await.is_some_and(|first| definition(cx).is_same_input(first, input));
+            self.first_input().await.is_some_and(|first| definition(cx).is_same_input(&first, &input));
         if is_same { Ok(false) } else { Err(Error::InputDiffers) }
     }
 
@@ -177,7 +179,7 @@ impl Server {
 
 fn check_input(input: &Payload, cx: &Cx<Server>) -> Result<(), Error> {
     input.check()?;
-    let checked = (definition(cx).canonical)(input);
+    let checked = (definition(cx).input.canonical)(input, cx.system());
     checked.map(drop).map_err(|error| Error::invalid(format_args!("the input has another type: {error}")))
 }
 
@@ -290,6 +292,17 @@ impl HandleCall<Describe> for Server {
         _: &mut Cx<Self>,
     ) -> Outcome {
         reply.send(self.describe())
+    }
+}
+
+impl HandleCall<CheckFields> for Server {
+    async fn call(
+        &mut self,
+        check: CheckFields,
+        reply: ReplyTo<Option<String>>,
+        cx: &mut Cx<Self>,
+    ) -> Outcome {
+        reply.send(definition(cx).unknown_field(&check))
     }
 }
 

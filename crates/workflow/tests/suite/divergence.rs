@@ -269,7 +269,7 @@ fn steps_under_a_semaphore_complete_in_the_same_order_whatever_the_budget() {
             let item = wf.step(format!("fetch {item}"), async |_| Ok(item.to_string())).await.unwrap();
             fetched.lock().await.push(item);
         };
-        join_all(Vec::from_iter((0..200).map(|item| fetch(item)))).await;
+        join_all(Vec::from_iter((0..200).map(&fetch))).await;
         send_pages(&wf, &ran, &fetched.into_inner(), 7).await
     }
     with_flows(batch, unchecked, async |store, ran| {
@@ -302,9 +302,9 @@ fn a_join_wakes_its_branches_in_the_same_order_however_often_it_was_polled() {
         let joined = async { _ = tokio::join!(open, enter("ada"), enter("bob"), enter("cy"), enter("dee")) };
         // The second half has a waker of its own.
         if checks < 7 {
-            joined.await
+            joined.await;
         } else {
-            _ = stream::FuturesUnordered::from_iter([joined]).count().await
+            _ = stream::FuturesUnordered::from_iter([joined]).count().await;
         }
         send_pages(&wf, &ran, &list.into_inner().unwrap(), 1).await
     }

@@ -21,3 +21,4 @@ mod restores;
 mod runs;
 mod signals;
 mod spans;
+mod values;

@@ -23,7 +23,9 @@ pub(super) const JOBS: Flow<Job, String> = Flow::named("jobs");
 
 /// An outside service. It has the labels of each run's effects in order, and ignores a repeated idempotency key.
 #[derive(Default)]
-pub(super) struct Provider(Mutex<(HashSet<String>, Vec<(u64, String)>)>);
+pub(super) struct Provider(Mutex<(HashSet<String>, Effects)>);
+
+type Effects = Vec<(u64, String)>;
 
 #[derive(Default, Serialize, Deserialize, Wire)]
 pub(super) struct Ledger(Vec<String>);
