@@ -20,7 +20,7 @@
 /// | `version = 2` | 1 | raise it when fields are added, removed or reordered |
 /// | `reply = T` | | also implements [`Request`](genserver::Request), for a handler that is written by hand |
 ///
-/// The encoding has no field names. serde's `flatten`, `skip_serializing_if`, `tag` and `untagged` are therefore compile errors.
+/// Any type that survives serde_json works, with all of serde's attributes.
 pub use ::macros::Wire;
 /// Turns the methods of an `impl` block into a gen_server, with typed methods on its addresses.
 ///

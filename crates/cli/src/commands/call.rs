@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{Arg, Args, Command};
 use clusterluck::control::{self, JsonMessage, Recipient};
+use clusterluck::genserver::JsonRequest;
 use clusterluck::netkernel::NodeId;
 use clusterluck::netkernel::input::text;
 use serde::de::IgnoredAny;
@@ -150,7 +151,7 @@ pub(crate) fn message(server: String, tag: &str, text: String) -> JsonMessage {
     // The tag itself may contain `@`.
     let versioned = tag.rsplit_once('@').and_then(|(tag, version)| Some((tag, version.parse().ok()?)));
     let (tag, version) = versioned.map_or((tag, None), |(tag, version)| (tag, Some(version)));
-    JsonMessage { server, tag: tag.to_owned(), version, text }
+    JsonMessage { server, tag: tag.to_owned(), version, text: text + JsonRequest::STRICT }
 }
 
 /// Whether a text is JSON of any kind.

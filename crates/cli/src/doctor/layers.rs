@@ -9,7 +9,7 @@ use crate::render::text::listed;
 use crate::survey::Survey;
 
 /// The codes that only nodes report. A code of a later release is shown as `other`.
-pub(super) const CODES: [&str; 38] = [
+pub(super) const CODES: [&str; 39] = [
     "cannot-open",
     "opening",
     "unresponsive",
@@ -43,6 +43,7 @@ pub(super) const CODES: [&str; 38] = [
     "locked-key",
     "orphaned-key",
     "slow-transaction",
+    "unsorted-keys",
     "workflow-paused",
     "workflow-retrying",
     "workflow-warning",

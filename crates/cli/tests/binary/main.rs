@@ -61,6 +61,7 @@ mod transcripts;
 mod tutorial;
 mod ui;
 mod ui_store;
+mod values;
 mod variables;
 mod watch;
 mod workflows;

@@ -59,7 +59,7 @@ impl App {
     where
         I: Serialize + DeserializeOwned + 'static,
         O: Serialize + 'static,
-        T: DeserializeOwned + 'static,
+        T: Serialize + DeserializeOwned + 'static,
     {
         let accept = move |kind: Kind<I, O>| kind.accepting(signal);
         self.declarations.extend(("workflow", flow.name()), ("signal", signal.name()), accept);

@@ -215,7 +215,10 @@ impl Env {
 }
 
 fn error(name: &str, reason: impl Display) -> EnvError {
-    EnvError { variable: format!("{PREFIX}{name}"), reason: reason.to_string() }
+    EnvError {
+        variable: format!("{PREFIX}{name}"),
+        reason: netkernel::input::quote::shortened(&reason.to_string()),
+    }
 }
 
 fn invalid(name: &str, text: &str, reason: &str) -> EnvError {

@@ -55,19 +55,6 @@ impl Shop {
     async fn buy_again(&mut self) {} //~ `buy` already has the tag `buy` with version 1
 }
 
-#[derive(Serialize, Deserialize, Wire)]
-#[serde(crate = "clusterluck::genserver::__private::serde")]
-pub struct Sparse {
-    #[serde(skip_serializing_if = "Option::is_none")] //~ the encoding has no field names
-    note: Option<u8>,
-}
-
-#[derive(Serialize, Deserialize, Wire)]
-#[serde(crate = "clusterluck::genserver::__private::serde", untagged)] //~ serde's `untagged` does not work here
-pub enum Untagged {
-    Number(u8),
-}
-
 #[derive(Wire)]
 #[wire(name = "cart")] //~ takes `tag`, `version` and `reply`
 pub struct Misspelt;

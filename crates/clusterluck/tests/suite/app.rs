@@ -235,10 +235,14 @@ async fn the_check_before_a_deploy_finds_the_same_runs_in_a_cluster_and_in_its_b
                 .await?;
             order(wf, cents).await
         };
-        App::new().workflow(ORDERS, audit).resource(Fee(1))
+        // One program has both functions here, so its hash does not tell them apart.
+        App::new().workflow_with(ORDERS, workflow::Kind::new(audit).build_id("next")).resource(Fee(1))
     };
     let live = audited().check_deploy(node.store()).await.unwrap();
-    assert_eq!(live.to_string(), "1 of 1 unfinished runs would be affected\norders/17 would execute `audit`");
+    assert_eq!(
+        live.to_string(),
+        "1 of 1 unfinished runs would be affected\norders/17 would execute `audit` before it has reached `tip`"
+    );
     assert_eq!(audited().check_backup(std::io::Cursor::new(file), scratch.path()).await.unwrap(), live);
     assert!(app().check_deploy(node.store()).await.unwrap().is_clean());
     assert_eq!(

@@ -12,9 +12,7 @@ use control::{
     RowPage, Selection, StoreCatalog, StreamInfo,
 };
 use durable::{Catalog, Error, Event, Follower, Query, Value};
-use serde::Deserialize;
-use serde::de::value::{self, I128Deserializer, U128Deserializer};
-use serde::de::{DeserializeOwned, Error as _};
+use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use super::DurableLayer;
@@ -52,13 +50,13 @@ impl DurableLayer {
         if self.collection(&kind, &key, &field).await?.is_none() {
             return Err(invalid(format_args!("`{kind}/{key}` has no stored state")));
         }
-        page::<Value>(self.service.caller().kind::<()>(&kind).rows(&key, &field), selection).await
+        page::<Value>(|| self.service.caller().kind::<()>(&kind).rows(&key, &field), selection).await
     }
 
     async fn query_index(self: Arc<Self>, command: QueryIndex) -> Result<RowPage, Failure> {
         let QueryIndex { kind, index, selection } = command;
         names::check_index(&self.catalog().await?, &kind, &index)?;
-        page::<String>(self.service.caller().kind::<()>(&kind).index(&index), selection).await
+        page::<String>(|| self.service.caller().kind::<()>(&kind).index(&index), selection).await
     }
 
     async fn follow_log(self: Arc<Self>, command: FollowLog) -> Result<LogPage, Failure> {
@@ -155,16 +153,23 @@ impl Room {
     }
 }
 
-async fn page<V>(mut query: Query<Value, V>, selection: Selection) -> Result<RowPage, Failure>
+async fn page<V>(all: impl Fn() -> Query<Value, V>, selection: Selection) -> Result<RowPage, Failure>
 where
     V: DeserializeOwned + Display,
 {
     let Selection { prefix, from, to, is_reversed, after, limit } = selection;
-    let bound =
-        |key: Option<String>| key.map_or(Ok(Bound::Unbounded), |key| parsed(&key).map(Bound::Included));
-    query = query.range((bound(from)?, bound(to)?));
+    let mut samples = Vec::new();
+    if prefix.is_some() || from.is_some() || to.is_some() {
+        for mut query in [all(), all().rev()] {
+            samples.extend(query.take(1).await.map_err(failure)?.into_iter().map(|(key, _)| key));
+        }
+    }
+    let bound = |key: Option<String>| {
+        key.map_or(Ok(Bound::Unbounded), |key| parsed(&key, &samples).map(Bound::Included))
+    };
+    let mut query = all().range((bound(from)?, bound(to)?));
     if let Some(prefix) = prefix {
-        query = query.prefix(&parsed(&prefix)?);
+        query = query.prefix(&parsed(&prefix, &samples)?);
     }
     if is_reversed {
         query = query.rev();
@@ -175,7 +180,7 @@ where
     let (mut page, mut room) = (RowPage::default(), Room::new(limit));
     while room.is_left() {
         let Some((key, value)) = query.next().await.map_err(failure)? else { return Ok(page) };
-        page.rows.push((key.to_string(), room.take(value.to_string())));
+        page.rows.push((key.key_text(), room.take(value.to_string())));
     }
     let cursor = query.cursor();
     // An error belongs to the next page.
@@ -183,14 +188,16 @@ where
     Ok(page)
 }
 
-fn parsed(key: &str) -> Result<Value, Failure> {
-    // The parser of JSON rejects integers beyond 64 bits, and ids often have 128.
-    let parsed = match (key.parse(), key.parse()) {
-        (Ok(number), _) => Value::deserialize(U128Deserializer::new(number)),
-        (_, Ok(number)) => Value::deserialize(I128Deserializer::new(number)),
-        _ => key.parse().map_err(value::Error::custom),
-    };
-    parsed.map_err(|error| invalid(format_args!("cannot use {key} as a key: {error}")))
+/// `samples` are the first and the last stored key. The key gets their kinds of element, unless they disagree.
+fn parsed(key: &str, samples: &[Value]) -> Result<Value, Failure> {
+    let plain = Value::parse_exact(key)
+        .map_err(|error| invalid(format_args!("cannot use {key} as a key: {error}")))?;
+    // A `None` sorts first, and has no kind.
+    let nulls = |sample: &Value| sample.to_string().matches("null").count();
+    let fewest = samples.iter().map(nulls).min();
+    let typed = samples.iter().filter(|sample| Some(nulls(sample)) == fewest);
+    let typed: Vec<_> = typed.filter_map(|sample| Value::parse_key(key, Some(sample)).ok()).collect();
+    Ok(typed.last().filter(|last| typed.iter().all(|key| key == *last)).cloned().unwrap_or(plain))
 }
 
 fn catalog_info(catalog: Catalog) -> StoreCatalog {

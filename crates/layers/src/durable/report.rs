@@ -167,6 +167,7 @@ mod tests {
                 Fault,
                 Serving,
             ),
+            (Problem::UnsortedKeys { key_type: text(), wrapper: text() }, "unsorted-keys", Warning, Serving),
             (Problem::StreamFull { stream: text() }, "stream-full", Fault, Serving),
             (locked(true, false), "locked-key", Fault, Serving),
             (locked(false, false), "slow-transaction", Warning, Serving),

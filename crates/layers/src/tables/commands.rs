@@ -62,7 +62,7 @@ impl Operator {
             }
             TableRequest::Set { key, value, expires_ms } => {
                 let (key, expires) = (key_of(&key)?, expires_ms.map(Duration::from_millis));
-                let set = table.set(&key, parsed(&table, &value)).timeout(within);
+                let set = table.set(&key, parsed(&table, &key, &value)?).timeout(within);
                 expires.into_iter().fold(set, table::Set::expires_in).await.map_err(failed)?;
                 Ok(TableAnswer::Done)
             }
@@ -187,8 +187,9 @@ pub(super) async fn alter(table: &Table<Json>, change: TableChange) -> Result<Ta
             altered.is_done = resize.is_done;
         }
         TableChange::Repair { key, value } => {
-            let value = value.map(|value| parsed(table, &value));
-            altered.token = table.repair_claim(key_of(&key)?, value).await.map_err(rejected)?;
+            let key = key_of(&key)?;
+            let value = value.map(|value| parsed(table, &key, &value)).transpose()?;
+            altered.token = table.repair_claim(key, value).await.map_err(rejected)?;
         }
         _ => return Err(Failure::Invalid { reason: "this node does not know that change".to_owned() }),
     }
@@ -196,13 +197,21 @@ pub(super) async fn alter(table: &Table<Json>, change: TableChange) -> Result<Ta
 }
 
 /// An operator's value: JSON, unless it is not valid JSON or the table's type takes only the text.
-fn parsed(table: &Table<Json>, value: &str) -> Json {
+fn parsed(table: &Table<Json>, key: &Key, value: &str) -> Result<Json, Failure> {
     let text = Json::text(value);
-    value
+    let json = value
         .parse()
         .ok()
         .filter(|json| table.encode(json).is_ok() || table.encode(&text).is_err())
-        .unwrap_or(text)
+        .unwrap_or(text);
+    let rewrite =
+        |json: &str| Some(table.decode(key, &table.encode(&json.parse().ok()?).ok()?).ok()?.to_string());
+    match genserver::cbor::unknown_field(json.as_str(), &rewrite) {
+        Some(field) => {
+            Err(Failure::Invalid { reason: format!("nothing was written: unknown field `{field}`") })
+        }
+        None => Ok(json),
+    }
 }
 
 pub(super) fn key_of(key: &TableKey) -> Result<Key, Failure> {

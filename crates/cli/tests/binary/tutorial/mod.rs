@@ -111,9 +111,16 @@ async fn notifying_order(wf: Workflow, cart: Cart) -> Result<(), Failure> {
 
 /// The command that stands for `cargo build`. Its program runs a test of this module, with some variables.
 fn build(name: &str, test: &str, variables: &str) -> String {
+    let (mut file, mut copy) = (std::env::current_exe().unwrap().display().to_string(), String::new());
+    if !variables.is_empty() {
+        // A workflow tells builds apart by the hashes of their files.
+        copy = format!("cp '{file}' target/debug/changed; echo >>target/debug/changed;");
+        file = "target/debug/changed".to_owned();
+    }
     let program = format!(
-        "#!/bin/sh\nARGUMENTS_OF_PROGRAM=\"$*\" {variables} exec \"{}\" --exact tutorial::{test} --nocapture >>nodes.out",
-        std::env::current_exe().unwrap().display()
+        "#!/bin/sh\nARGUMENTS_OF_PROGRAM=\"$*\" {variables} exec \"{file}\" --exact tutorial::{test} --nocapture >>nodes.out"
     );
-    format!("mkdir -p target/debug; echo '{program}' >target/debug/{name}; chmod +x target/debug/{name}")
+    format!(
+        "mkdir -p target/debug; {copy} echo '{program}' >target/debug/{name}; chmod +x target/debug/{name}"
+    )
 }
