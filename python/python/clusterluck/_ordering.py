@@ -76,8 +76,8 @@ def _plain(stored: Any) -> Any:
     match stored:
         case list():
             return [_plain(element) for element in stored]
-        case {"$decimal": [str(), str(number)]}:
-            return number
+        case {"$decimal": [str(), str(text)]} | {"$time": str(text)}:
+            return text
     return stored
 
 
