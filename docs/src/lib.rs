@@ -67,6 +67,10 @@ mod workflows {}
 mod stored_state {}
 
 #[cfg(doctest)]
+#[doc = include_str!("../pages/values.md")]
+mod values {}
+
+#[cfg(doctest)]
 #[doc = include_str!("../pages/groups.md")]
 mod groups {}
 
