@@ -22,7 +22,7 @@ struct New {
     origin: Option<IpAddr>,
 }
 
-/// Restarts with its input until it is told to return that.
+/// Restarts with its input until a signal makes it return that input.
 fn program<I: Serialize + DeserializeOwned + Send + Sync + 'static>() -> Build {
     let plan = async |wf: Workflow, plan: I| match wf.signal("restart").await? {
         true => wf.restart(&plan).await,
