@@ -18,10 +18,11 @@ use tokio::sync::oneshot;
 
 use crate::client::DeclaredTag;
 use crate::client::address::DurableAddr;
+use crate::client::call::PreparedCall;
 use crate::error::Error;
 use crate::format::registers::Put;
 use crate::format::rows::reminders::{STANDBY_MS, Scheduled};
-use crate::format::wire::Message;
+use crate::format::wire::{Answered, Ask, Message, tagged};
 use crate::format::{encoding, registers};
 use crate::leader::{Leader, Release};
 use crate::schedule::{self, Schedule};
@@ -85,6 +86,21 @@ pub trait DurableCx<S: GenServer>: sealed::Sealed {
     ///
     /// While that key's [inbox](crate::Kind::inbox) is full, the turn is rolled back as [`Error::Overloaded`].
     fn send<T: HandleCast<M>, M: Wire>(&mut self, to: &DurableAddr<T>, message: M);
+
+    /// Like [`send`](Self::send), even to a full inbox. The sender's stored data must limit how many such messages are on their way.
+    #[doc(hidden)]
+    fn send_unlimited<T: HandleCast<M>, M: Wire>(&mut self, to: &DurableAddr<T>, message: M);
+
+    /// Sends a call as [`send_unlimited`](Self::send_unlimited) does. Its answer is a message with this ticket. It needs version 3
+    /// of the store.
+    #[doc(hidden)]
+    fn send_call(&mut self, call: PreparedCall, ticket: u64)
+    where
+        S: HandleCast<Answered>;
+
+    /// The kinds that this node runs.
+    #[doc(hidden)]
+    fn kinds(&mut self) -> Vec<String>;
 
     /// Sets a key of the [registers](crate::Registers) of that name, by a message as [`send`](Self::send) does.
     fn set_register<T: Wire>(&mut self, registers: &str, key: &str, value: &T);
@@ -192,6 +208,23 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
         Effects::of(self).push(sent.map(|sent| Effect::Send(sent, Some(Transcoder::of::<M>()), to.declared)));
     }
 
+    fn send_unlimited<T: HandleCast<M>, M: Wire>(&mut self, to: &DurableAddr<T>, message: M) {
+        self.send(to, message);
+        Effects::of(self).push(Ok(Effect::Unlimited));
+    }
+
+    fn send_call(&mut self, PreparedCall { part, declared, trace }: PreparedCall, ticket: u64) {
+        let effects = Effects::of(self);
+        let (declared, from) = (declared.map(str::to_owned), effects.key.clone());
+        let ask = Ask { message: part.message, refusals: part.refusals, declared, trace, from, ticket };
+        effects.push(Ok(Effect::Send(Message { to: part.key, message: tagged(&ask) }, None, None)));
+        effects.push(Ok(Effect::Unlimited));
+    }
+
+    fn kinds(&mut self) -> Vec<String> {
+        Effects::of(self).leader.upgrade().map(|leader| leader.node.kinds()).unwrap_or_default()
+    }
+
     fn set_register<T: Wire>(&mut self, registers: &str, key: &str, value: &T) {
         let put = Put::of(self.system(), value).map_err(Error::rolled_back);
         let sent = put.and_then(|put| registers::message(registers, key, &put));
@@ -253,6 +286,8 @@ pub(crate) enum Effect {
     Remind(String, Option<Scheduled>),
     /// The messages of registers have no transcoder, because callers of any release read their values.
     Send(Message, Option<Transcoder>, DeclaredTag),
+    /// No limit rejects the message of the effect before.
+    Unlimited,
     /// To a stream. A readable event has its compact form too, in case only that one fits.
     Emit(String, Bytes, Option<Bytes>),
     /// It follows the commit.

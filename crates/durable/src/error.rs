@@ -225,6 +225,14 @@ pub enum SpawnError {
         /// Its version.
         version: u16,
     },
+    /// A workflow declares a schedule whose key or input is invalid.
+    #[error("the schedule `{key}` is invalid: {reason}")]
+    Schedule {
+        /// Its key.
+        key: String,
+        /// The reason.
+        reason: String,
+    },
 }
 
 impl SpawnError {

@@ -63,8 +63,11 @@ mod turns;
 mod version;
 
 pub use catalog::{Catalog, ConsumerInfo, IndexInfo, KindInfo, StreamInfo};
-pub use client::address::{Durable, DurableAddr, DurableCall};
+pub use client::address::{Durable, DurableAddr};
 pub use client::backup::Backup;
+pub use client::call::DurableCall;
+#[doc(hidden)]
+pub use client::call::PreparedCall;
 pub use client::caller::Caller;
 pub use client::calls::Calls;
 pub use client::conclusion::Conclusion;
@@ -77,6 +80,8 @@ pub use client::scan::Keys;
 pub use client::transaction::{Refused, Transaction};
 pub use client::watch::{Change, Watch};
 #[doc(hidden)]
+pub use client::work::Work;
+#[doc(hidden)]
 pub use collections::is_named_form;
 pub use collections::{Log, Map, Rows};
 pub use effects::{Committed, DurableCx};
@@ -88,6 +93,8 @@ pub use format::encoding::forms::{replace as replace_value, write as write_value
 pub use format::encoding::sorting::stored_key;
 pub use format::encoding::sorting::{ByNumber, ByTime, Descending};
 pub use format::encoding::{Value, ValueError};
+#[doc(hidden)]
+pub use format::wire::Answered;
 pub use genserver;
 pub use kind::Kind;
 pub use member::Member;

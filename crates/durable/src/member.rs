@@ -74,13 +74,16 @@ impl Member {
         &self.groups
     }
 
-    /// Hands its shards to the other members, closes the files and stops the kernel. It waits for others at most `within`.
+    /// Hands its shards to the other members, finishes its steps, closes the files and stops the kernel. It waits at most `within`.
     pub async fn shutdown(&self, within: Duration) {
+        let began = tokio::time::Instant::now();
+        let left = || within.saturating_sub(began.elapsed());
         self.service.hand_over(within / 2).await;
-        self.service.caller().system().shutdown(within / 4).await;
+        self.service.finish_work(left() / 8 * 7).await;
+        self.service.caller().system().shutdown(left() / 2).await;
         self.service.shutdown().await;
         self.groups.shutdown().await;
-        self.kernel.shutdown(within / 4).await;
+        self.kernel.shutdown(left()).await;
     }
 }
 

@@ -115,6 +115,13 @@ impl Schedule {
         }
     }
 
+    /// The first run after both the run at `last` and `now`. `None` if there is none, or this machine lacks its time zone.
+    #[must_use]
+    pub fn next_run(&self, last: SystemTime, now: SystemTime) -> Option<SystemTime> {
+        let [last_ms, now_ms] = [last, now].map(|time| milliseconds(since_1970(time)));
+        SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(self.next(last_ms, now_ms).ok()??))
+    }
+
     pub(crate) fn is_cron(&self) -> bool {
         matches!(self.0, Repeat::Cron { .. })
     }
@@ -135,6 +142,21 @@ impl Schedule {
             i64::try_from(after_ms / 1_000).ok().and_then(|second| Timestamp::from_second(second).ok());
         let next = after.and_then(|after| clock_changes::next_run(&cron, zone, after));
         Ok(next.and_then(|next| u64::try_from(next.as_millisecond()).ok()))
+    }
+}
+
+/// A line that [`Schedule::cron`] reads.
+impl fmt::Display for Schedule {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Repeat::Every { period_ms } => {
+                let units = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+                let (unit, size) =
+                    units.into_iter().find(|(_, size)| period_ms % size == 0).expect("1 divides it");
+                write!(formatter, "@every {}{unit}", period_ms / size)
+            }
+            Repeat::Cron { expression, zone } => write!(formatter, "CRON_TZ={zone} {expression}"),
+        }
     }
 }
 

@@ -145,6 +145,12 @@ impl Service {
         self.0.host.hand_over(within.saturating_sub(began.elapsed())).await
     }
 
+    /// Waits for the steps of workflows that run on this node, and lets no further ones begin. Call it after
+    /// [`hand_over`](Self::hand_over). Returns false if some still run after `within`.
+    pub async fn finish_work(&self, within: Duration) -> bool {
+        self.0.node.client.work.finish(within).await == 0
+    }
+
     /// Stops all replicas and closes the files. All acknowledged writes are already on disk.
     pub async fn shutdown(&self) {
         self.0.leaders.prepare_to_stop(Duration::MAX).await;

@@ -1,30 +1,29 @@
 //! The addresses of durable servers: kinds, and single keys.
 
 use std::fmt;
-use std::future::IntoFuture;
+use std::future::ready;
 use std::marker::PhantomData;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use genserver::{
-    Callers, GenServer, HandleCall, HandleCast, JsonCast, JsonFailure, JsonRequest, Request, System, Tagged,
-    Wire,
+    GenServer, HandleCall, HandleCast, JsonCast, JsonFailure, JsonRequest, Request, System, Tagged, Wire,
 };
 use keyed::Key;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use shards::StoreInfo;
 
+use crate::client::call::{Decode, DurableCall};
 use crate::client::follow::Follower;
 use crate::client::query::Query;
 use crate::client::scan::{Keys, Scan};
-use crate::client::{self, Client, DeclaredTag};
+use crate::client::{Client, DeclaredTag};
 use crate::error::Error;
 use crate::format::encoding;
 use crate::format::refusals::Refusals;
-use crate::format::wire::{Details, Discard, Operation, Part, Retried, Table};
+use crate::format::wire::{Delete, Details, Discard, Operation, Retried, Table};
 use crate::status::{Inspected, Pending};
 
 /// A kind of durable servers, with one server for each key. Cloning is cheap.
@@ -96,6 +95,23 @@ impl<S> Durable<S> {
             Arc::clone(&self.client),
             Ok(Table::Index { kind: self.kind.to_string(), name: name.to_owned() }),
         )
+    }
+
+    /// [Deletes](DurableAddr::delete) the keys that begin with `prefix`, one by one. Returns how many there were.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] for an empty prefix. After any other error some keys may be deleted, and it is safe to repeat.
+    pub async fn delete_prefix(&self, prefix: &str) -> Result<u64, Error> {
+        if prefix.is_empty() {
+            return Err(Error::invalid("an empty prefix would delete every key of the kind"));
+        }
+        let keys = stream::try_unfold(self.keys(prefix), |mut keys| async move {
+            Ok::<_, Error>(keys.next().await?.map(|key| (key, keys)))
+        });
+        let deleted =
+            keys.map(|key| async move { self.key(key?).delete().await }).buffer_unordered(DELETES_AT_ONCE);
+        deleted.try_fold(0, |count, had_state| ready(Ok(count + u64::from(had_state)))).await
     }
 
     /// Retries a key's failing reminders and its failing message now, including those that are held back or set aside. Returns
@@ -235,6 +251,16 @@ impl<S> DurableAddr<S> {
         })
     }
 
+    /// Deletes the key's state, collections, index entries and reminders, and the replies under its idempotency keys. No handler
+    /// runs. Returns whether it had a state.
+    ///
+    /// It waits until the key's inbox is empty. A later message begins the key again. Events that it has emitted stay in their streams.
+    pub fn delete(&self) -> DurableCall<bool> {
+        self.prepare(Delete, Some(|| Refusals::None), |_, reply| {
+            postcard::from_bytes(reply).map_err(|_| Error::UnreadableReply)
+        })
+    }
+
     /// The key. `None` if it is malformed.
     #[must_use]
     pub fn key(&self) -> Option<&Key> {
@@ -278,105 +304,6 @@ fn encode<M: Wire>(system: &System, message: &M, is_cast: bool) -> Result<Tagged
     let body =
         system.encode_call(message).map_err(|error| format!("`{}` cannot be encoded: {error}", M::TAG))?;
     Ok(Tagged { tag: M::TAG.to_owned(), version: M::VERSION, body })
-}
-
-type Decode<R> = fn(&System, &Bytes) -> Result<R, Error>;
-
-/// A message to a durable server. Await it.
-///
-/// It is retried through lost connections and changes of leader until its deadline, and takes effect at most once. It is
-/// not retried after three leaders went down during it, because its handler may be the cause.
-///
-/// # Cancel safety
-///
-/// If the future is dropped, the message may still take effect, once.
-#[must_use = "nothing is sent unless it is awaited"]
-pub struct DurableCall<R> {
-    client: Arc<Client>,
-    message: Result<(Key, Tagged), Error>,
-    /// What is sent in its place below version 3 of the store.
-    older: Option<Tagged>,
-    /// `None` for a cast.
-    refusals: Option<fn() -> Refusals>,
-    idempotency_key: Option<String>,
-    timeout: Option<Duration>,
-    callers: Option<Callers>,
-    pub(super) declared: DeclaredTag,
-    decode: Decode<R>,
-}
-
-impl<R> DurableCall<R> {
-    /// How long to retry. Default 5 s, at most 30 minutes. In a handler, the handler's deadline applies too.
-    pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = Some(timeout);
-        self
-    }
-
-    /// Makes the same message with the same idempotency key take effect once for at least a day, whichever process sends it. Every
-    /// such call gets the first reply. An idempotency key has 1 to 255 bytes, and belongs to one durable key.
-    pub fn idempotency_key(mut self, key: impl Into<String>) -> Self {
-        self.idempotency_key = Some(key.into());
-        self
-    }
-
-    /// For a call that a handler makes from another thread: names the servers that wait for it, so that a cycle is detected.
-    #[doc(hidden)]
-    pub fn waited_for_by(mut self, callers: Callers) -> Self {
-        self.callers = Some(callers);
-        self
-    }
-
-    /// Sends the message of `older` while the store is below version 3, or if that has used the idempotency key.
-    #[doc(hidden)]
-    pub fn or_below_version_3(mut self, older: Self) -> Self {
-        self.older = older.message.ok().map(|(_, message)| message);
-        self
-    }
-
-    /// The call as a part of a transaction.
-    pub(crate) fn part(&self) -> Result<Part, Error> {
-        if self.idempotency_key.is_some() || self.timeout.is_some() {
-            return Err(Error::invalid(
-                "give the idempotency key and the timeout to the transaction, not to its calls",
-            ));
-        }
-        let (key, message) = self.message.clone()?;
-        Ok(Part {
-            key,
-            message,
-            is_cast: self.refusals.is_none(),
-            refusals: self.refusals.map_or(Refusals::None, |of| of()),
-        })
-    }
-
-    pub(crate) fn decode(&self, system: &System, reply: &Bytes) -> Result<R, Error> {
-        (self.decode)(system, reply)
-    }
-}
-
-impl<R: 'static> IntoFuture for DurableCall<R> {
-    type Output = Result<R, Error>;
-    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        let Self { client, message, older, refusals, idempotency_key, timeout, callers, declared, decode } =
-            self;
-        let deadline = client.deadline(timeout);
-        Box::pin(async move {
-            // Read here, because only the task that polls the call waits for it.
-            let ((key, message), callers) = (message?, callers.unwrap_or_else(Callers::current));
-            let request = client::Request {
-                key,
-                message,
-                older,
-                is_cast: refusals.is_none(),
-                idempotency_key,
-                callers,
-                declared,
-            };
-            decode(&client.system, &client.call(request, deadline).await?)
-        })
-    }
 }
 
 impl<S> Serialize for DurableAddr<S> {
@@ -436,8 +363,5 @@ impl<S> fmt::Debug for DurableAddr<S> {
     }
 }
 
-impl<R> fmt::Debug for DurableCall<R> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("DurableCall").field("timeout", &self.timeout).finish_non_exhaustive()
-    }
-}
+/// Few, so that other calls do not wait behind them.
+const DELETES_AT_ONCE: usize = 16;

@@ -14,6 +14,7 @@ use super::calls::Calls;
 use super::events::Events;
 use super::registers::Registers;
 use super::transaction::Transaction;
+use super::work::Work;
 use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::format::rows::Page;
@@ -79,6 +80,27 @@ impl Caller {
     pub async fn remove_consumer(&self, stream: &str, consumer: &str) -> Result<bool, Error> {
         let remove = Operation::RemoveConsumer { stream: stream.to_owned(), consumer: consumer.to_owned() };
         Ok(self.0.ask_all(&remove).await?.contains(&true))
+    }
+
+    /// Lets a consumer go on without the event that it keeps rejecting. **It never gets that event.** Other consumers are not affected.
+    ///
+    /// [`Problem::ConsumerStalled`](crate::Problem::ConsumerStalled) has the event's [id](crate::Event::id). Returns false unless
+    /// that is the consumer's next event, so it is safe to repeat. The consumer continues within ten seconds.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] for a malformed id, or [`Error::Unavailable`].
+    pub async fn skip_event(&self, stream: &str, consumer: &str, event: &str) -> Result<bool, Error> {
+        let key = event.rsplit_once('#').and_then(|(key, _)| key.parse().ok());
+        let key = key.ok_or_else(|| Error::invalid("the id of an event looks like `kind/key#17`"))?;
+        let [stream, consumer, event] = [stream, consumer, event].map(str::to_owned);
+        self.0.ask_about(&key, &Operation::SkipEvent { stream, consumer, event }).await
+    }
+
+    /// Has [`Service::finish_work`](crate::Service::finish_work) wait.
+    #[doc(hidden)]
+    pub fn begin_work(&self) -> Work {
+        self.0.work.begin()
     }
 
     /// The kinds, indexes and streams of the store, with the lag of each consumer.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use genserver::System;
 
 use super::DeclaredTag;
-use crate::client::address::DurableCall;
+use crate::client::call::DurableCall;
 use crate::client::registers::Write;
 use crate::error::Error;
 use crate::format::wire::Part;

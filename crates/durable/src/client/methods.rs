@@ -5,7 +5,8 @@ use genserver::{GenServer, HandleCall, HandleCast, Request, Wire};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::address::{DurableAddr, DurableCall};
+use super::address::DurableAddr;
+use super::call::DurableCall;
 
 impl<S: GenServer> Address for DurableAddr<S> {
     type Server = S;

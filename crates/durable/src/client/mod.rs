@@ -4,6 +4,7 @@
 
 pub(crate) mod address;
 pub(crate) mod backup;
+pub(crate) mod call;
 pub(crate) mod caller;
 pub(crate) mod calls;
 pub(crate) mod conclusion;
@@ -18,6 +19,7 @@ pub(crate) mod scan;
 pub(crate) mod transaction;
 mod version;
 pub(crate) mod watch;
+pub(crate) mod work;
 
 use std::any::type_name;
 use std::collections::BTreeMap;
@@ -39,6 +41,7 @@ use tokio::time::Instant;
 
 use self::calls::Parts;
 use self::version::KnownVersion;
+use self::work::InFlight;
 use crate::client::transaction::lock_order;
 use crate::error::Error;
 use crate::format::backup::NEWEST_FORMAT;
@@ -55,6 +58,7 @@ pub(crate) struct Client {
     /// The slots that no call is using, each with its last number.
     slots: Mutex<Vec<((u64, u64), u64)>>,
     version: Mutex<Option<KnownVersion>>,
+    pub(crate) work: Arc<InFlight>,
     /// The types of keys that this process has read in a wrong order, each with the wrapper that it lacks.
     pub(crate) unsorted: Mutex<BTreeMap<&'static str, &'static str>>,
 }
@@ -101,6 +105,7 @@ impl Client {
             operations,
             slots: Mutex::default(),
             version: Mutex::default(),
+            work: Arc::default(),
             unsorted: Mutex::default(),
         });
         // With a second client on one system, addresses in messages belong to the first.

@@ -11,7 +11,8 @@ use genserver::{System, Tagged, Wire};
 
 use super::watch::Watch;
 use crate::client::Client;
-use crate::client::address::{Durable, DurableAddr, DurableCall};
+use crate::client::address::{Durable, DurableAddr};
+use crate::client::call::DurableCall;
 use crate::client::scan::Scan;
 use crate::error::Error;
 use crate::format::refusals::Refusals;

@@ -14,6 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use shards::rows::Span;
 
 use super::elements;
+use super::gaps::Gaps;
 use crate::error::Error;
 use crate::format::encoding::{self, ordered};
 use crate::format::rows::collections::Header;
@@ -32,6 +33,8 @@ pub(super) struct Core {
     pub(super) stored: Option<Header>,
     /// By ordered key. `None` deletes a stored row.
     pub(super) changes: BTreeMap<Bytes, Option<Bytes>>,
+    /// A log has none.
+    pub(super) gaps: Gaps,
     /// Whether it has changed since its server was loaded, or since the last turn.
     pub(super) is_dirty: bool,
     pub(super) owner: Owner,
@@ -64,6 +67,7 @@ impl Handle {
             header,
             stored: None,
             changes,
+            gaps: Gaps::default(),
             is_dirty: false,
             owner,
             error: None,
@@ -100,7 +104,12 @@ impl Handle {
 
     /// The first rows of a span.
     pub(super) async fn page(&self, span: Span, limit: usize) -> Page {
-        self.read(span, limit, usize::MAX).await
+        let page = self.read(span.clone(), limit, usize::MAX).await;
+        let core = &mut *self.core();
+        if matches!(core.header, Header::Map { .. }) {
+            core.gaps.learn(span, &page);
+        }
+        page
     }
 
     /// Only `keys` rows can exist in the span.
@@ -110,6 +119,7 @@ impl Handle {
             let core = self.core();
             assert!(!matches!(core.owner, Owner::Gone), "{GONE}");
             core.header.clamp(&mut span);
+            core.gaps.skip(&mut span);
             if !span.is_empty() {
                 let mut found = span.ordered(core.changes.range::<Bytes, _>(&span.from..&span.until));
                 changes.extend(found.by_ref().take(limit).map(|(key, value)| (key.clone(), value.clone())));

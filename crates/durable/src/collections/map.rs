@@ -71,6 +71,10 @@ impl<K, V> Map<K, V> {
         let Header::Map { len, .. } = &mut core.header else { unreachable!("it is a map") };
         *len = len.saturating_add(value.is_some().into()).saturating_sub(had.into());
         match value {
+            Some(_) => core.gaps.inserted(&key),
+            None => core.gaps.removed(&key),
+        }
+        match value {
             None if core.stored.is_none() => core.changes.remove(&key),
             value => core.changes.insert(key, value),
         };

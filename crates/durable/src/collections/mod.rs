@@ -4,6 +4,7 @@
 //! are found while the state is encoded, and commit with it. One that is no longer in the state has become garbage.
 
 mod elements;
+mod gaps;
 pub(crate) mod garbage;
 mod handle;
 pub(crate) mod leader;

@@ -53,6 +53,8 @@ pub(crate) enum Operation {
     Resolve(Attempt),
     /// Whether the key had an orphaned turn.
     Settle { key: Key, commits: bool },
+    /// Whether the event with this id was the consumer's next one.
+    SkipEvent { stream: String, consumer: String, event: String },
 }
 
 impl Operation {
@@ -171,6 +173,47 @@ pub(crate) struct Discard;
 
 impl Wire for Discard {
     const TAG: &'static str = "clusterluck.durable.discard";
+}
+
+/// A call that no handler gets. It deletes the key, and returns whether that had a state.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Delete;
+
+impl Wire for Delete {
+    const TAG: &'static str = "clusterluck.durable.delete";
+}
+
+/// A call in a key's inbox. Its turn commits with a message to `from`, which is an [`Answered`]. It needs version 3 of the store.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Ask {
+    pub(crate) message: Tagged,
+    pub(crate) refusals: Refusals,
+    pub(crate) declared: Option<String>,
+    pub(crate) trace: Bytes,
+    pub(crate) from: Key,
+    pub(crate) ticket: u64,
+}
+
+impl Wire for Ask {
+    const TAG: &'static str = "clusterluck.durable.ask";
+}
+
+/// The outcome of a call that a turn has sent. After an error or a refusal it has not taken effect, and never will.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Answered {
+    /// The number that the sender has chosen.
+    pub ticket: u64,
+    pub(crate) reply: Result<Bytes, Error>,
+}
+
+impl Wire for Answered {
+    const TAG: &'static str = "clusterluck.durable.answered";
+}
+
+/// A message of this crate, as it is stored.
+pub(crate) fn tagged<M: Wire>(message: &M) -> Tagged {
+    Tagged { tag: M::TAG.to_owned(), version: M::VERSION, body: shards::encode(message) }
 }
 
 /// How a leader recognises the retries of a call.

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{LEADER_CHANGED, Leader};
 use crate::error::Error;
-use crate::format::wire::{self, Call, Discard, Identity, Ran, Reply};
+use crate::format::wire::{self, Call, Delete, Discard, Identity, Ran, Reply};
 use crate::status::{Problem, REPORTED_MAX};
 use crate::turns::key;
 use crate::turns::running::Activity;
@@ -94,8 +94,8 @@ pub(crate) fn admit(leader: &Arc<Leader>, job: Job) {
     }
     let capacity = match leader.node.kind(job.call.key.kind()) {
         Ok(kind) => kind.options().mailbox,
-        // Messages to a misspelt kind fail too.
-        Err(_) if job.is_discard() => 1,
+        // Messages to a misspelt kind fail too, and a kind that no build has any more leaves its keys behind.
+        Err(_) if job.is_discard() || job.call.message.is::<Delete>() => 1,
         Err(error) => return wire::reply(Err(error)).send(job.responder),
     };
     let mut state = leader.state();

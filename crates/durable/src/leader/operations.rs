@@ -101,6 +101,9 @@ impl Leader {
             Operation::RemoveConsumer { stream, consumer } => {
                 return streams::remove_consumer(self, &stream, &consumer, responder);
             }
+            Operation::SkipEvent { stream, consumer, event } => {
+                streams::skip_event(self, (&stream, &consumer), &event, responder)
+            }
             Operation::Catalog => catalog::answer(self, responder),
             Operation::Transact { parts, identity } => {
                 return home::begin(self, (parts, &identity), trailer, responder);

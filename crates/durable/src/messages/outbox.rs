@@ -41,14 +41,17 @@ impl Outbox {
 }
 
 /// Prepares the messages of a turn of `sender`, unless the outbox or an inbox has no room. `is_draining`: the turn
-/// takes a message from its own inbox.
+/// takes a message from its own inbox. `is_limited` gets the place of a message.
 pub(crate) fn prepare(
     leader: &Leader,
     state: &State,
     (sender, is_draining): (&Key, bool),
     messages: &[Message],
+    is_limited: impl Fn(usize) -> bool,
 ) -> Result<Outgoing, Failure> {
-    for message in messages {
+    let limited =
+        || messages.iter().enumerate().filter(|(place, _)| is_limited(*place)).map(|(_, message)| message);
+    for message in limited() {
         // Keys that wait for each other's inboxes would never drain them. So the sender that closes the cycle goes on.
         let is_cycle =
             |waits_for: &[Key]| is_draining && (message.to == *sender || waits_for.contains(sender));
@@ -61,10 +64,11 @@ pub(crate) fn prepare(
     // A shard that is down can fill the outbox. Those that keep up still get their messages.
     let is_full = state.gate.counters.outbox_bytes + outgoing.bytes.values().sum::<u64>()
         > OUTBOX_BYTES_MAX.get() as u64;
-    let lags = |target: &ShardId| {
-        state.outbox.queued.get(target).is_some_and(|bytes| *bytes > RESERVED_BYTES.get() as u64)
+    let lags = |message: &Message| {
+        let target = leader.term.store.shard_of(message.to.as_str());
+        state.outbox.queued.get(&target).is_some_and(|bytes| *bytes > RESERVED_BYTES.get() as u64)
     };
-    if is_full && outgoing.bytes.keys().any(lags) {
+    if is_full && limited().any(lags) {
         host::reached("the outbox is full");
         return Err(Failure::Turn(Error::Overloaded));
     }

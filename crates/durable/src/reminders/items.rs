@@ -259,6 +259,21 @@ impl Items {
         Ok((plan, items.len() as u64))
     }
 
+    pub(crate) fn has_messages(&mut self) -> Result<bool, Broken> {
+        Ok(self.first_message()?.is_some())
+    }
+
+    /// Plans to delete all reminders, and the messages that are set aside.
+    pub(crate) fn plan_deletion(&mut self) -> Result<Plan, Broken> {
+        let mut plan = Plan::default();
+        for name in self.reminders()?.clone().into_keys() {
+            let item = self.leader.term.health.parsed(self.read(reminder(&self.key, &name))?)?;
+            plan.change(&item, None);
+            plan.clear_trouble(&item);
+        }
+        Ok(plan)
+    }
+
     /// Updates what the leader derives from the items, and returns the plan's writes. Submit them under the same lock.
     pub(crate) fn apply(&mut self, state: &mut State, plan: Plan) -> Vec<Write> {
         self.remember(&plan);

@@ -25,9 +25,10 @@ pub(super) async fn run(
     at: usize,
 ) -> Result<(), Broken> {
     let ((name, consume), mut pause) = (&declared.consumers[at], PAUSE_MIN);
+    let mut limit = BATCH_EVENTS.get();
     loop {
         let changed = leader.stream_changed.notified();
-        let Some((batch, next)) = next_batch(&leader, &stream, &declared, name).await? else {
+        let Some((batch, next)) = next_batch(&leader, (&stream, name), &declared, limit).await? else {
             changed.await;
             continue;
         };
@@ -37,6 +38,12 @@ pub(super) async fn run(
         };
         leader.room().await;
         let has_failed = outcome.is_err();
+        let outcome = outcome.map_err(|error| match &batch.events[..] {
+            [event] => format!("the event {}: {error}", event.id),
+            _ => error,
+        });
+        // Halving finds the event that the consumer rejects, and delivers those before it.
+        limit = if has_failed { batch.events.len() / 2 } else { limit * 2 }.clamp(1, BATCH_EVENTS.get());
         record(&leader, (&stream, name), outcome.map(|()| (next, batch.missed)));
         pause = if has_failed { (pause * 2).min(PAUSE_MAX) } else { PAUSE_MIN };
         if has_failed {
@@ -48,9 +55,9 @@ pub(super) async fn run(
 /// The committed events that the consumer needs next, and the place after them.
 async fn next_batch(
     leader: &Leader,
-    stream: &str,
+    (stream, name): (&str, &str),
     declared: &Declared,
-    name: &str,
+    limit: usize,
 ) -> Result<Option<(Batch<Bytes>, Place)>, Broken> {
     let (signal, committed) = oneshot::channel();
     let (reading, count, from, missed, must_wait) = {
@@ -64,10 +71,9 @@ async fn next_batch(
             return Ok(None);
         }
         let from = next.max(head.first);
-        let count = head.events_from(from).min(BATCH_EVENTS.get() as u64);
+        let count = head.events_from(from).min(limit as u64);
         let (until, missed) = (from.number + count, from.number - next.number);
-        let reading =
-            state.gate.read(Span::new(event(stream, from.number), event(stream, until)), BATCH_EVENTS.get());
+        let reading = state.gate.read(Span::new(event(stream, from.number), event(stream, until)), limit);
         let must_wait =
             state.gate.await_row(&event(stream, until.saturating_sub(1)), || Release::Signal(signal));
         (reading, usize::try_from(count).expect("it is a batch's limit at most"), from, missed, must_wait)
@@ -116,7 +122,9 @@ fn record(leader: &Leader, (stream, name): (&str, &str), outcome: Result<(Place,
             live.waiting.remove(name);
             let mut head = live.head.clone();
             let consumer = head.consumers.get_mut(name).expect("a consumer that runs cannot be removed");
-            (consumer.next, consumer.missed) = (next, consumer.missed.saturating_add(missed));
+            // An operator may have skipped an event meanwhile.
+            consumer.next = consumer.next.max(next);
+            consumer.missed = consumer.missed.saturating_add(missed);
             store(leader, state, stream, head, Vec::new());
         }
         Err(error) => {

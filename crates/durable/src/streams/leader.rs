@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::{Declared, WhenFull, consumer};
 use crate::catalog::StreamInfo;
+use crate::client::events::Event;
 use crate::error::Error;
 use crate::format::rows::streams::{Consumer, Head, Place, StoredEvent, event, parse_event, parse_head};
 use crate::format::rows::transactions::Emitted;
@@ -287,6 +288,32 @@ pub(crate) fn remove_consumer(leader: &Leader, stream: &str, name: &str, respond
         store(leader, &mut state, stream, head, Vec::new());
     }
     leader.reply(&mut state, responder, Reply::done(&was_there));
+}
+
+/// Moves a consumer past its next event, if that has this id.
+pub(crate) fn skip_event(
+    leader: &Leader,
+    (stream, name): (&str, &str),
+    id: &str,
+    responder: Responder,
+) -> Result<(), Broken> {
+    let state = &mut *leader.state();
+    let mut head = state.streams.head(stream).cloned().unwrap_or_default();
+    let mut is_next = false;
+    if let Some(consumer) = head.consumers.get_mut(name)
+        && let Some(stored) = state.gate.get::<StoredEvent>(&event(stream, consumer.next.number))?
+    {
+        consumer.next = Place { number: consumer.next.number + 1, offset: stored.end_offset };
+        consumer.missed = consumer.missed.saturating_add(1);
+        is_next = Event::of(stored).id == id;
+    }
+    if is_next {
+        tracing::warn!(stream, consumer = name, event = id, "an operator has skipped an event");
+        state.streams.0.get_mut(stream).expect("it has a head").waiting.remove(name);
+        store(leader, state, stream, head, Vec::new());
+    }
+    leader.reply(state, responder, Reply::done(&is_next));
+    Ok(())
 }
 
 pub(super) const BATCH_EVENTS: Limit = Limit::new("events of a batch", 256, 1);

@@ -111,7 +111,8 @@ impl<E: DeserializeOwned + 'static> Stream<E> {
     /// Adds a consumer, which gets every committed event at least once. A new one begins at the oldest event.
     ///
     /// It runs on the leader of each shard, with one batch of up to 256 events at a time. `Ok` stores its position. After an error
-    /// or a panic the batch is retried. After a change of leader it may get a batch again, even while the old leader still has it.
+    /// or a panic the events are retried in smaller batches, until one event is left that an operator can
+    /// [skip](crate::Caller::skip_event). After a change of leader it may get a batch again, even while the old leader still has it.
     /// Its position stays until it is [removed](crate::Caller::remove_consumer), also while a build without it runs.
     #[must_use]
     pub fn consumer<F, Failure>(

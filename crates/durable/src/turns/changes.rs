@@ -1,5 +1,7 @@
 //! What a handler has done, checked and encoded. Nothing of it is written yet.
 
+use std::collections::BTreeSet;
+
 use genserver::Outcome;
 use genserver::cbor::Form;
 
@@ -22,6 +24,8 @@ pub(super) struct Changes {
     pub(super) state: Option<After>,
     pub(super) reminders: Wanted,
     pub(super) messages: Vec<Message>,
+    /// The places of the messages that no limit rejects.
+    pub(super) unlimited: BTreeSet<usize>,
     pub(super) events: Vec<Emitted>,
     pub(super) releases: Vec<Release>,
     /// What field names add to the state and the messages.
@@ -79,6 +83,7 @@ impl Active {
                     node.check_type(&to, declared).map_err(Error::rolled_back)?;
                     changes.messages.push(Message { to, message: namer.name(message, transcoder)? });
                 }
+                Effect::Unlimited => changes.unlimited.extend(changes.messages.len().checked_sub(1)),
                 Effect::Emit(stream, mut value, compact) => {
                     let undeclared = || {
                         Error::rolled_back(format_args!(

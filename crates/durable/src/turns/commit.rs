@@ -119,7 +119,7 @@ impl Active {
     }
 
     /// A timer or a task of the turn could change the state later.
-    fn has_no_effect(&self, changes: &Changes) -> bool {
+    pub(super) fn has_no_effect(&self, changes: &Changes) -> bool {
         changes.is_empty()
             && self.loaded.as_ref().is_some_and(|loaded| !loaded.server.has_started_background())
     }
@@ -153,7 +153,7 @@ impl Active {
     }
 
     /// Submits a turn, unless it exceeds a limit. Only then does it take the answers.
-    fn commit(
+    pub(super) fn commit(
         &mut self,
         changes: Changes,
         answers: &mut Vec<Answer>,
@@ -189,6 +189,20 @@ impl Active {
         Ok(Ok(()))
     }
 
+    /// Submits a record that no handler has made.
+    pub(super) fn commit_record(&mut self, record: TurnRecord, answer: Option<Answer>) -> Result<(), Broken> {
+        let leader = Arc::clone(&self.leader);
+        let state = &mut *leader.state();
+        let (mut writes, mut releases) = (Vec::new(), Vec::new());
+        if let Some(answer) = &answer {
+            write_receipt(state, answer, &mut writes)?;
+        }
+        self.items.remember(&record.items);
+        record.plan_admitted(&leader, state, &self.key)?.apply(&leader, state, (&mut writes, &mut releases));
+        self.submit(state, writes, Vec::from_iter(answer), releases);
+        Ok(())
+    }
+
     /// The turn was submitted.
     pub(super) fn continue_after(&mut self, after: Option<After>, row: Option<Expiring<Tagged>>) {
         match (after, &mut self.loaded) {
@@ -207,8 +221,8 @@ impl Active {
         if self.lacks_room(&changes, is_init) {
             return Ok(Err(Error::disk_full()));
         }
-        let Changes { state: mut after, mut reminders, messages, events, releases, .. } = changes;
-        let mut record = TurnRecord { messages, events, ..TurnRecord::default() };
+        let Changes { state: mut after, mut reminders, messages, unlimited, events, releases, .. } = changes;
+        let mut record = TurnRecord { messages, unlimited, events, ..TurnRecord::default() };
         if is_init {
             self.items.protect_from_init(&mut reminders, &mut record.items)?;
         }
@@ -343,7 +357,7 @@ impl Active {
         Ok(())
     }
 
-    fn submit(
+    pub(super) fn submit(
         &self,
         state: &mut State,
         writes: Vec<Write>,

@@ -25,7 +25,7 @@ use crate::format::refusals::Refusals;
 use crate::format::registers::KIND_PREFIX;
 use crate::format::rows::Expiring;
 use crate::format::rows::turns::{Receipt, state};
-use crate::format::wire::{self, Call, Identity};
+use crate::format::wire::{self, Ask, Call, Delete, Identity};
 use crate::kind::AnyKind;
 use crate::leader::Leader;
 use crate::leader::mailbox::{Job, Work};
@@ -212,6 +212,9 @@ impl Active {
         if is_discard {
             return self.discard(request, responder);
         }
+        if call.message.is::<Delete>() {
+            return Box::pin(self.delete(request, responder)).await;
+        }
         let (server, timeout) = (self.load(false).await?, responder.remaining());
         request.meaning = server.as_ref().ok().and_then(|server| meaning(&**server, &call, &request));
         let error = match server {
@@ -325,6 +328,9 @@ impl Active {
             }
         }
         let item = changed.as_ref().unwrap_or(item);
+        if let Some(ask) = Ask::of(item) {
+            return Box::pin(self.run_ask(item, &ask)).await;
+        }
         let server = &mut self.loaded.as_mut().expect("it is loaded").server;
         let message = naming::readable(&self.leader.node.system, &**server, &item.scheduled.message);
         server.effects().due_ms = item.name.as_ref().map(|_| item.scheduled.due_ms);
@@ -337,10 +343,13 @@ impl Active {
         }
     }
 
-    /// Postpones an item that gets no turn.
+    /// Postpones an item that gets no turn. The sender of a call decides itself whether to retry it.
     fn fail(&mut self, item: &Item, failure: Failure) -> Result<(), Broken> {
         self.report(&failure.error());
-        self.items.postpone(item, failure)
+        match Ask::of(item) {
+            Some(ask) => self.answer_ask(item, &ask, Err(failure.error())),
+            None => self.items.postpone(item, failure),
+        }
     }
 
     pub(super) fn report(&self, error: &Error) {

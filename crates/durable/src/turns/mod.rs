@@ -1,7 +1,9 @@
 //! The turns of a key: which message is next, how long it may take, and the writes that commit it.
 
+mod ask;
 mod changes;
 mod commit;
+mod delete;
 pub(crate) mod key;
 mod naming;
 mod part;

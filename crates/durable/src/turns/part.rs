@@ -151,7 +151,7 @@ impl Active {
 }
 
 /// The reply of a handler that has ended. That of a cast is empty.
-async fn ready_reply(reply: Option<SteppedReply>) -> Result<Bytes, Error> {
+pub(super) async fn ready_reply(reply: Option<SteppedReply>) -> Result<Bytes, Error> {
     let Some(mut reply) = reply else { return Ok(Bytes::new()) };
     match poll_fn(|context| Poll::Ready(Pin::new(&mut reply).poll(context))).await {
         Poll::Ready(reply) => reply.map_err(|error| match unanswered(error) {

@@ -35,7 +35,8 @@ impl TurnRecord {
         state: &mut State,
         (key, is_draining): (&'a Key, bool),
     ) -> Result<Result<Planned<'a>, Failure>, Broken> {
-        let outgoing = match outbox::prepare(leader, state, (key, is_draining), &self.messages) {
+        let is_limited = |place| !self.unlimited.contains(&place);
+        let outgoing = match outbox::prepare(leader, state, (key, is_draining), &self.messages, is_limited) {
             Ok(outgoing) => outgoing,
             Err(failure) => return Ok(Err(failure)),
         };

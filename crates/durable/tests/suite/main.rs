@@ -7,6 +7,7 @@ mod clocks;
 mod collections;
 mod crashes;
 mod declared;
+mod deletion;
 mod evolution;
 mod failing;
 mod indexes;

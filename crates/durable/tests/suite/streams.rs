@@ -287,3 +287,40 @@ fn two_restores_of_one_backup_give_their_events_different_ids() {
         Ok(())
     });
 }
+
+#[test]
+fn the_event_that_a_consumer_rejects_is_named_and_can_be_skipped() {
+    let taken = Arc::<Mutex<Vec<u32>>>::default();
+    let export = Arc::clone(&taken);
+    let build: Build = Arc::new(move |store| {
+        let export = Arc::clone(&export);
+        let consume = move |batch: Batch<u32>| {
+            let values = Vec::from_iter(batch.events.iter().map(|event| event.value));
+            let is_good = !values.contains(&37);
+            export.lock().unwrap().extend(values.iter().filter(|_| is_good));
+            std::future::ready(if is_good { Ok(()) } else { Err("malformed") })
+        };
+        store.stream(STREAM, Stream::new().consumer("export", consume))?;
+        Ok(store.spawn(KIND, kind()).map(drop)?)
+    });
+    on_build(1, build, move |site| {
+        let taken = Arc::clone(&taken);
+        async move {
+            site.call("a", Vec::from_iter((0..100).map(emit))).await?;
+            site.world.run_for(60 * SECOND).await;
+            assert_eq!(*taken.lock().unwrap(), Vec::from_iter(0..37));
+            let problems = site.problems().await;
+            let id =
+                problems.split_once("the event ").unwrap().1.split_once(": malformed").unwrap().0.to_owned();
+            let skip = async |id: String| {
+                site.with(async move |store| store.skip_event(STREAM, "export", &id).await).await
+            };
+            assert!(matches!(skip("37".to_owned()).await, Err(Error::Invalid { .. })));
+            assert!(!skip(format!("{id}0")).await? && skip(id.clone()).await? && !skip(id).await?);
+            site.world.run_for(15 * SECOND).await;
+            assert_eq!(*taken.lock().unwrap(), Vec::from_iter((0..100).filter(|value| *value != 37)));
+            assert_eq!((consumers(&site).await[0].missed, site.problems().await), (1, String::new()));
+            Ok(())
+        }
+    });
+}

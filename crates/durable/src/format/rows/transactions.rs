@@ -31,6 +31,9 @@ pub(crate) struct TurnRecord {
     pub(crate) items: Plan,
     pub(crate) messages: Vec<Message>,
     pub(crate) events: Vec<Emitted>,
+    /// The places of the messages that no limit rejects. The limits of a stored record have been checked.
+    #[serde(skip)]
+    pub(crate) unlimited: BTreeSet<usize>,
 }
 
 #[derive(Default, Serialize, Deserialize)]

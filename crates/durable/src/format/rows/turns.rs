@@ -41,8 +41,14 @@ pub(crate) fn named_receipt(key: &Key, name: &str) -> Bytes {
 /// The row with the meaning of a receipt's JSON message. It has the form of another receipt, so every release backs it up and
 /// expires it.
 pub(crate) fn meaning(named_receipt: &[u8]) -> Bytes {
-    [named_receipt, b"\0json"].concat().into()
+    [named_receipt, MEANING].concat().into()
 }
+
+pub(crate) fn is_meaning(row: &[u8]) -> bool {
+    row.ends_with(MEANING)
+}
+
+const MEANING: &[u8] = b"\0json";
 
 /// Under which number `wire.lock` keeps the shape of these.
 const FORMAT: u32 = 2;

@@ -19,13 +19,14 @@ fn message(to: &Key, bytes: usize) -> Message {
 }
 
 fn try_prepare(leader: &Leader, sender: (&Key, bool), message: &Message) -> Result<Outgoing, Failure> {
-    prepare(leader, &leader.state(), sender, std::slice::from_ref(message))
+    prepare(leader, &leader.state(), sender, std::slice::from_ref(message), |_| true)
 }
 
 /// Commits a turn that sends these messages. Without `forwards`, its leader ends before it forwards them.
 fn turn(leader: &Leader, messages: &[Message], forwards: bool) {
     let mut state = leader.state();
-    let outgoing = prepare(leader, &state, (&key_in(leader, 0, "sender"), false), messages).ok().unwrap();
+    let outgoing =
+        prepare(leader, &state, (&key_in(leader, 0, "sender"), false), messages, |_| true).ok().unwrap();
     let (writes, releases) = send(&mut state, outgoing);
     leader.submit(&mut state, writes, releases.into_iter().filter(|_| forwards));
 }

@@ -1,0 +1,165 @@
+//! One message to a durable server, until it is sent.
+
+use std::fmt;
+use std::future::IntoFuture;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use genserver::{Callers, System, Tagged, trace};
+use keyed::Key;
+
+use crate::client::transaction::Refused;
+use crate::client::{self, Client, DeclaredTag};
+use crate::error::Error;
+use crate::format::refusals::Refusals;
+use crate::format::wire::{Answered, Part};
+
+pub(super) type Decode<R> = fn(&System, &Bytes) -> Result<R, Error>;
+
+/// A message to a durable server. Await it.
+///
+/// It is retried through lost connections and changes of leader until its deadline, and takes effect at most once. It is
+/// not retried after three leaders went down during it, because its handler may be the cause.
+///
+/// # Cancel safety
+///
+/// If the future is dropped, the message may still take effect, once.
+#[must_use = "nothing is sent unless it is awaited"]
+pub struct DurableCall<R> {
+    pub(super) client: Arc<Client>,
+    pub(super) message: Result<(Key, Tagged), Error>,
+    /// What is sent in its place below version 3 of the store.
+    pub(super) older: Option<Tagged>,
+    /// `None` for a cast.
+    pub(super) refusals: Option<fn() -> Refusals>,
+    pub(super) idempotency_key: Option<String>,
+    pub(super) timeout: Option<Duration>,
+    pub(super) callers: Option<Callers>,
+    pub(super) declared: DeclaredTag,
+    pub(super) decode: Decode<R>,
+}
+
+impl<R> DurableCall<R> {
+    /// How long to retry. Default 5 s, at most 30 minutes. In a handler, the handler's deadline applies too.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = Some(timeout);
+        self
+    }
+
+    /// Makes the same message with the same idempotency key take effect once for at least a day, whichever process sends it. Every
+    /// such call gets the first reply. An idempotency key has 1 to 255 bytes, and belongs to one durable key.
+    pub fn idempotency_key(mut self, key: impl Into<String>) -> Self {
+        self.idempotency_key = Some(key.into());
+        self
+    }
+
+    /// For a call that a handler makes from another thread: names the servers that wait for it, so that a cycle is detected.
+    #[doc(hidden)]
+    pub fn waited_for_by(mut self, callers: Callers) -> Self {
+        self.callers = Some(callers);
+        self
+    }
+
+    /// Sends the message of `older` while the store is below version 3, or if that has used the idempotency key.
+    #[doc(hidden)]
+    pub fn or_below_version_3(mut self, older: Self) -> Self {
+        self.older = older.message.ok().map(|(_, message)| message);
+        self
+    }
+
+    /// For [`send_call`](crate::DurableCx::send_call). `None` for a cast, and for a call that no transaction would take.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn prepared(&self) -> Option<PreparedCall> {
+        let part = self.part().ok().filter(|part| !part.is_cast)?;
+        Some(PreparedCall { part, declared: self.declared, trace: trace::encode(&trace::capture()).into() })
+    }
+
+    /// The reply in the answer to this call, and whether that is a refusal.
+    #[doc(hidden)]
+    pub fn reply_in(&self, answered: &Answered) -> Result<Result<R, Refused<R>>, Error> {
+        let encoded = answered.reply.clone()?;
+        let reply = self.decode(&self.client.system, &encoded)?;
+        Ok(if self.part()?.refusals.include(&encoded) {
+            Err(Refused { position: 0, reply })
+        } else {
+            Ok(reply)
+        })
+    }
+
+    /// The call as a part of a transaction.
+    pub(crate) fn part(&self) -> Result<Part, Error> {
+        if self.idempotency_key.is_some() || self.timeout.is_some() {
+            return Err(Error::invalid(
+                "give the idempotency key and the timeout to the transaction, not to its calls",
+            ));
+        }
+        let (key, message) = self.message.clone()?;
+        Ok(Part {
+            key,
+            message,
+            is_cast: self.refusals.is_none(),
+            refusals: self.refusals.map_or(Refusals::None, |of| of()),
+        })
+    }
+
+    pub(crate) fn decode(&self, system: &System, reply: &Bytes) -> Result<R, Error> {
+        (self.decode)(system, reply)
+    }
+}
+
+/// A call without its types.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct PreparedCall {
+    pub(crate) part: Part,
+    pub(crate) declared: DeclaredTag,
+    pub(crate) trace: Bytes,
+}
+
+impl PreparedCall {
+    /// With its kind.
+    #[must_use]
+    pub fn key(&self) -> &str {
+        self.part.key.as_str()
+    }
+
+    /// The size of its message.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.part.message.body.len()
+    }
+}
+
+impl<R: 'static> IntoFuture for DurableCall<R> {
+    type Output = Result<R, Error>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let Self { client, message, older, refusals, idempotency_key, timeout, callers, declared, decode } =
+            self;
+        let deadline = client.deadline(timeout);
+        Box::pin(async move {
+            // Read here, because only the task that polls the call waits for it.
+            let ((key, message), callers) = (message?, callers.unwrap_or_else(Callers::current));
+            let request = client::Request {
+                key,
+                message,
+                older,
+                is_cast: refusals.is_none(),
+                idempotency_key,
+                callers,
+                declared,
+            };
+            decode(&client.system, &client.call(request, deadline).await?)
+        })
+    }
+}
+
+impl<R> fmt::Debug for DurableCall<R> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("DurableCall").field("timeout", &self.timeout).finish_non_exhaustive()
+    }
+}

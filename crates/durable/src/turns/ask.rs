@@ -1,0 +1,90 @@
+//! The turn of a call that another key has sent as a message. It takes effect as in a transaction, but locks nothing.
+
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use genserver::trace;
+use shards::Broken;
+
+use super::key::Active;
+use super::part::ready_reply;
+use crate::error::Error;
+use crate::format::rows::transactions::TurnRecord;
+use crate::format::wire::{Answered, Ask, Message, TURN_BYTES_MAX, tagged};
+use crate::reminders::items::{Item, Wanted};
+
+impl Ask {
+    pub(super) fn of(item: &Item) -> Option<Self> {
+        let message = Some(&item.scheduled.message).filter(|message| message.is::<Self>())?;
+        postcard::from_bytes(&message.body).ok()
+    }
+
+    fn answer(&self, reply: Result<Bytes, Error>) -> Message {
+        Message { to: self.from.clone(), message: tagged(&Answered { ticket: self.ticket, reply }) }
+    }
+}
+
+impl Active {
+    /// The server is loaded. Whatever happens, the call leaves the inbox, and its sender gets an answer.
+    pub(super) async fn run_ask(&mut self, item: &Item, ask: &Ask) -> Result<(), Broken> {
+        let server = &mut self.loaded.as_mut().expect("the caller has loaded it").server;
+        let staged = self.leader.node.check_type(&self.key, ask.declared.as_deref()).and_then(|()| {
+            let stage = || server.stage_call(&genserver::Callers::default(), &ask.message, TURN_TIMEOUT);
+            Ok(trace::decode(&ask.trace).within(stage)?)
+        });
+        let reply = match staged {
+            Ok(reply) => reply,
+            Err(error) => return self.answer_ask(item, ask, Err(error)),
+        };
+        let changes = self.run_handler(false, TURN_TIMEOUT).await;
+        let mut earlier = poll_fn(|context| Poll::Ready(self.poll_deferred(context))).await;
+        let reply = ready_reply(Some(reply)).await.and_then(|reply| match reply.len() {
+            0..=REPLY_BYTES_MAX => Ok(reply),
+            bytes => Err(Error::TooLarge { bytes, max: REPLY_BYTES_MAX }),
+        });
+        let error = match (changes, reply) {
+            (changes, Ok(reply)) if ask.refusals.include(&reply) => {
+                match changes {
+                    Ok(changes) if self.has_no_effect(&changes) => {
+                        self.continue_after(changes.state, None);
+                        self.answer(earlier)?;
+                    }
+                    _ => self.unload(earlier),
+                }
+                return self.answer_ask(item, ask, Ok(reply));
+            }
+            (Ok(mut changes), Ok(reply)) => {
+                changes.unlimited.insert(changes.messages.len());
+                changes.messages.push(ask.answer(Ok(reply)));
+                match self.commit(changes, &mut earlier, false, Some(item))? {
+                    Ok(()) => return Ok(()),
+                    Err(failure) => failure.error(),
+                }
+            }
+            (Err(error), _) | (_, Err(error)) => error,
+        };
+        self.roll_back(earlier, None, &error);
+        self.answer_ask(item, ask, Err(error))
+    }
+
+    /// Answers a call that has changed nothing.
+    pub(super) fn answer_ask(
+        &mut self,
+        item: &Item,
+        ask: &Ask,
+        reply: Result<Bytes, Error>,
+    ) -> Result<(), Broken> {
+        let mut record = TurnRecord { messages: vec![ask.answer(reply)], ..TurnRecord::default() };
+        self.items
+            .plan_turn(Wanted::new(), false, Some(item), &mut record.items)?
+            .expect("it sets no reminder");
+        self.commit_record(record, None)
+    }
+}
+
+/// As long as a workflow's transaction may take.
+const TURN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The sender stores it in a turn of its own.
+const REPLY_BYTES_MAX: usize = TURN_BYTES_MAX / 4;

@@ -1,0 +1,63 @@
+//! Deleting a key from outside. No handler runs, so it also works for a state that cannot be read.
+
+use bytes::Bytes;
+use netkernel::Responder;
+use shards::{Broken, encode};
+
+use super::key::Active;
+use super::receipts::{Answer, RequestId};
+use crate::collections::garbage;
+use crate::error::Error;
+use crate::format::rows::transactions::{StateFate, TurnRecord};
+use crate::format::rows::turns::{Receipt, is_meaning, named_receipt, state};
+use crate::format::rows::{self, Expiring};
+use crate::format::wire::Reply;
+
+impl Active {
+    pub(super) async fn delete(&mut self, request: RequestId, responder: Responder) -> Result<(), Broken> {
+        // Those messages were acknowledged. Dropping them would lose their effects, and keeping them would bring the key back.
+        if self.items.has_messages()? {
+            let cause =
+                Error::unavailable("messages wait for the key: if the first one fails, retry or discard it");
+            Reply::Retry { leader: None, cause }.send(responder);
+            return Ok(());
+        }
+        self.unload(Vec::new());
+        self.erase_replies().await?;
+        let mut record = TurnRecord { items: self.items.plan_deletion()?, ..TurnRecord::default() };
+        let row = state(self.key.as_str());
+        let has_state = self.leader.state().gate.bytes(&row)?.is_some();
+        if has_state {
+            record.writes = vec![(row, None), garbage::of_key(&self.leader.state(), &self.key)];
+            record.fate = StateFate::Deleted;
+        }
+        self.commit_record(
+            record,
+            Some(Answer { request, responder: Some(responder), reply: Ok(encode(&has_state)) }),
+        )
+    }
+
+    /// The replies under idempotency keys may hold the key's data, and backups have them. The keys themselves stay used.
+    async fn erase_replies(&mut self) -> Result<(), Broken> {
+        let prefix = named_receipt(&self.key, "");
+        let (end, mut next) = (rows::end_of(&prefix), Some(prefix));
+        while let Some(from) = next {
+            self.leader.room().await;
+            let state = &mut *self.leader.state();
+            let page = state.gate.scan(&from, &end, PAGE_ROWS)?;
+            let mut writes = Vec::new();
+            for (row, value) in page.rows.into_iter().filter(|(row, _)| !is_meaning(row)) {
+                let mut receipt: Expiring<Receipt> = self.leader.term.health.decode(&value)?;
+                if !receipt.value.reply.as_ref().is_ok_and(Bytes::is_empty) {
+                    receipt.value.reply = Err(Error::NoReply);
+                    writes.push((row, Some(encode(&receipt))));
+                }
+            }
+            self.submit(state, writes, Vec::new(), Vec::new());
+            next = page.next;
+        }
+        Ok(())
+    }
+}
+
+const PAGE_ROWS: usize = 256;
