@@ -16,12 +16,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::Error;
+use crate::handover::Keeper;
 use crate::journal::{Entry, Progress, check_name};
 use crate::kind::Kind;
 use crate::names;
-use crate::payload::Payload;
+use crate::payload::{Payload, Recorded};
 use crate::server::{self, Server};
 use crate::summary::{Status, Summary};
+use crate::updates::Updates;
 use crate::wire::{Await, CheckFields, Control, Describe, Signal, Start};
 
 /// A kind of workflows is stored as the durable kind with this before its name.
@@ -51,8 +53,9 @@ impl<I, O> Workflows<I, O> {
         O: Serialize + 'static,
     {
         let workflows = Self::new(store, name);
-        let definition = Arc::new(kind.define(store, name, workflows.runs.clone()));
-        store.spawn(&[KIND_PREFIX, name].concat(), server::kind(definition))?;
+        let definition = Arc::new(kind.define(store, name, workflows.runs.clone())?);
+        store.spawn(&[KIND_PREFIX, name].concat(), server::kind(Arc::clone(&definition)))?;
+        Keeper::start(&definition);
         Ok(workflows)
     }
 
@@ -112,10 +115,10 @@ impl<I: Serialize, O> Run<I, O> {
         self.checked(input, form(cx)).map(|(run, input)| cx.send(&run, Start::new(input, None)))
     }
 
-    /// Makes this key a schedule, which starts a run with the key `<key>/<time>` each time that it is due. Those runs may overlap.
+    /// Makes this key a schedule, which starts a run with the key `<key>/<time>` each time that it is due. The result is whether it is new.
     ///
-    /// Calling it again replaces the schedule and the input, so every node may do it when it starts. [`cancel`](Self::cancel) ends
-    /// it. The result is whether it is new.
+    /// It is for schedules that a program creates while it runs. [Declare](Kind::schedule) the others. Calling it again replaces the
+    /// schedule and the input, and begins one again that was [cancelled](Self::cancel). A [pause](Self::pause) stays.
     pub fn start_on(&self, schedule: &Schedule, input: &I) -> Command<bool> {
         Command(
             Forms::of(input)
@@ -150,19 +153,22 @@ impl<I, O> Run<I, O> {
         self.wait(None).await
     }
 
-    async fn wait(&self, mut input: Option<Forms>) -> Result<O, Error>
+    async fn wait(&self, input: Option<Forms>) -> Result<O, Error>
     where
         O: DeserializeOwned,
     {
+        self.outcome(input).await?.map_err(Error::Failed)?.decode_in(self.kind.store.system())
+    }
+
+    /// With an input it starts the run first.
+    pub(crate) async fn outcome(&self, mut input: Option<Forms>) -> Result<Recorded, Error> {
         loop {
             let call = match &input {
                 Some(input) => input.call(&self.address(), |input| Await(Some(Start::new(input, None)))),
                 None => self.address().call(Await(None)),
             };
             match call.timeout(3 * server::AWAIT_MAX).await {
-                Ok(Ok(Some(outcome))) => {
-                    return outcome.map_err(Error::Failed)?.decode_in(self.kind.store.system());
-                }
+                Ok(Ok(Some(outcome))) => return Ok(outcome),
                 Ok(Err(error)) => return Err(error),
                 Ok(Ok(None)) | Err(durable::Error::NoReply) => input = None,
                 Err(durable::Error::Unknown { .. }) => {}
@@ -217,35 +223,6 @@ impl<I, O> Run<I, O> {
         self.checked_signal(name, value, form(cx)).map(|(run, signal)| cx.send(&run, signal))
     }
 
-    /// Has the run's operations fail as [cancelled](crate::Failure::is_cancelled) from now on, except undo actions and those that are
-    /// [uncancellable](crate::Operation::uncancellable). **A step that was running may have taken effect.**
-    ///
-    /// In a [lenient](crate#strict-and-lenient-runs) run only the waiting operations fail, and it can be cancelled again after that.
-    /// The result is `false` if an earlier cancellation is still in force.
-    pub fn cancel(&self) -> Command<bool> {
-        self.control(Control::Cancel)
-    }
-
-    /// Ends the run at once. Its function is dropped, and does not compensate. A strict run's children are terminated too.
-    pub fn terminate(&self) -> Command<bool> {
-        self.control(Control::Terminate)
-    }
-
-    /// Resumes a paused run, and retries its failing operations now.
-    ///
-    /// It also replays a run that waits. Do that after a deploy which has removed its wait. The result is `false` for any other run.
-    pub fn retry(&self) -> Command<bool> {
-        self.control(Control::Retry)
-    }
-
-    /// Resumes a run that is paused for a divergence, or for a saga that could not undo its work. **Read its reason and its journal first.**
-    ///
-    /// The operations so far are not checked any more, so an effect may be repeated or stay uncompensated. The journal records that.
-    /// The result is `false` unless the run is [acceptable](Summary::is_acceptable), which needs version 3 of the store.
-    pub fn accept(&self) -> Command<bool> {
-        self.control(Control::Accept)
-    }
-
     /// Its status, and what it waits for.
     ///
     /// # Errors
@@ -257,16 +234,36 @@ impl<I, O> Run<I, O> {
 
     /// Its journal, in order. It can be read even if no node has the kind any more.
     pub fn journal(&self) -> Query<u64, Entry> {
-        self.kind.runs.rows(&self.key, "journal")
+        self.rows("journal")
     }
 
-    /// What its steps [emit](crate::Step::emit), from a number on. The first is 0.
+    /// The whole result of the entry with this number. The entry itself lacks one that is over 256 KiB.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Failed`] with its failure, [`Error::NotFound`] if the run was deleted or has restarted, or [`Error::Store`].
+    pub async fn value(&self, number: u64, entry: &Entry) -> Result<Payload, Error> {
+        let Some(bytes) = entry.mark.bytes else { return entry.result.clone().map_err(Error::Failed) };
+        let parts = match self.rows(&server::parts_field(number)).take(usize::MAX).await {
+            Err(durable::Error::Invalid { .. }) => Vec::new(),
+            parts => parts?,
+        };
+        let value = Payload::of_parts(&Vec::from_iter(parts.into_iter().map(|(_, part)| part)));
+        if value.len() as u64 == bytes { Ok(value) } else { Err(Error::NotFound) }
+    }
+
+    /// What its steps [emit](crate::Step::emit), from a number on and until the run has ended. The first is 0.
+    pub fn progress<T: DeserializeOwned>(&self, from: u64) -> Updates<T> {
+        Updates::new(Workflows::new(&self.kind.store, &self.kind.name).key(&self.key), from)
+    }
+
+    /// Like [`progress`](Self::progress), without an end. The run need not exist yet.
     pub fn follow<T: DeserializeOwned>(&self, from: u64) -> Follower<Progress<T>> {
         self.kind.runs.follow(&self.key, "progress", from)
     }
 
-    fn control(&self, control: Control) -> Command<bool> {
-        Command(Ok(self.address().call(control)))
+    pub(crate) fn rows<T: DeserializeOwned>(&self, log: &str) -> Query<u64, T> {
+        self.kind.runs.rows(&self.key, log)
     }
 
     /// As `kind/key`.
@@ -274,7 +271,7 @@ impl<I, O> Run<I, O> {
         format!("{}/{}", self.kind.name, self.key)
     }
 
-    fn address(&self) -> DurableAddr<Server> {
+    pub(crate) fn address(&self) -> DurableAddr<Server> {
         self.kind.runs.key(&self.key)
     }
 
@@ -319,7 +316,7 @@ impl<I, O> Run<I, O> {
 }
 
 /// A caller's value, for a store whose version is not known yet.
-struct Forms {
+pub(crate) struct Forms {
     newest: Payload,
     /// If it is another.
     compact: Option<Payload>,
@@ -356,6 +353,10 @@ pub(crate) fn form<S: GenServer>(cx: &mut Cx<S>) -> Form {
 pub struct Command<T>(Result<DurableCall<Result<T, Error>>, Error>);
 
 impl<T> Command<T> {
+    pub(crate) fn of(call: DurableCall<Result<T, Error>>) -> Self {
+        Self(Ok(call))
+    }
+
     /// As [`DurableCall::timeout`].
     pub fn timeout(self, timeout: Duration) -> Self {
         Self(self.0.map(|call| call.timeout(timeout)))

@@ -10,10 +10,11 @@ use serde::de::DeserializeOwned;
 
 use crate::check;
 use crate::client::{KIND_PREFIX, Workflows};
+use crate::definition::Definition;
 use crate::error::Error;
 use crate::execution::Execution;
 use crate::journal::{Entry, Pending, Sort};
-use crate::kind::{Definition, Kind};
+use crate::kind::Kind;
 use crate::replay::{End, Replay, Setup};
 use crate::server::{BY_STATUS, Inert};
 use crate::summary::{Status, Summary};
@@ -83,7 +84,8 @@ impl<I: Serialize + DeserializeOwned + 'static, O: Serialize + 'static> Workflow
     ///
     /// [`Error::Store`]
     pub async fn check_deploy(&self, kind: Kind<I, O>) -> Result<DeployCheck, Error> {
-        let definition = Arc::new(kind.define(&self.store, self.name(), self.runs.clone()));
+        let definition =
+            Arc::new(kind.define(&self.store, self.name(), self.runs.clone()).map_err(Error::invalid)?);
         self.check_each(|key, summary, entries| impact(&definition, key, &summary, entries)).await
     }
 
@@ -150,7 +152,13 @@ impl<I: Serialize + DeserializeOwned + 'static, O: Serialize + 'static> Workflow
         };
         let mut summary = describe().await?;
         while let Some(before) = summary {
-            let rows = run.journal().take(usize::try_from(before.entries).unwrap_or(usize::MAX)).await?;
+            let mut rows = run.journal().take(usize::try_from(before.entries).unwrap_or(usize::MAX)).await?;
+            for (number, entry) in rows.iter_mut().filter(|(_, entry)| entry.mark.bytes.is_some()) {
+                match run.value(*number, entry).await {
+                    Err(Error::NotFound) => {}
+                    value => entry.result = Ok(value?),
+                }
+            }
             summary = describe().await?;
             // A journal only grows, unless its run restarts.
             if summary.as_ref().is_some_and(|after| after.restarts == before.restarts) {
@@ -194,8 +202,9 @@ fn impact(definition: &Arc<Definition>, key: &str, summary: &Summary, entries: V
         return Some(Impact::Warns(warning));
     }
     // Any other run may have been lost before it could store what it had begun.
-    let is_all_known =
-        summary.status == Status::Waiting && !summary.pending.values().any(Pending::is_cancelling);
+    let is_all_known = summary.status == Status::Waiting
+        && summary.queue.is_none()
+        && !summary.pending.values().any(Pending::is_cancelling);
     if end.is_some() {
         return is_all_known.then_some(Impact::Ends);
     }

@@ -12,7 +12,7 @@ use tokio::time::Sleep;
 use crate::check;
 use crate::execution::{Execution, Shared};
 use crate::polling::{Function, text_of};
-use crate::replay::{End, Rest};
+use crate::replay::{End, Replay, Rest};
 
 pub(crate) async fn run(execution: Arc<Execution>) {
     let mut driver = Driver {
@@ -124,7 +124,7 @@ impl Driver<'_> {
             self.linger = None;
         }
         let is_stalled = shared.replay.waiting().next().is_none();
-        let is_idle = is_passive && self.has_lingered(is_stalled, length, context);
+        let is_idle = is_passive && self.has_lingered(&shared.replay, context);
         if is_idle && is_stalled {
             return Next::End(End::Paused(
                 "it awaits something that is no operation: move that into a step".to_owned(),
@@ -142,11 +142,13 @@ impl Driver<'_> {
     }
 
     /// A function stays in memory for longer the more it would have to replay. So a busy run does not take quadratic time.
-    fn has_lingered(&mut self, is_stalled: bool, entries: usize, context: &mut Context<'_>) -> bool {
-        let time = match u32::try_from(entries).unwrap_or(u32::MAX) {
-            _ if is_stalled => STALL,
+    fn has_lingered(&mut self, replay: &Replay, context: &mut Context<'_>) -> bool {
+        let waiting = replay.waiting().count();
+        let time = match u32::try_from(replay.history().entries().len() + waiting).unwrap_or(u32::MAX) {
+            _ if waiting == 0 => STALL,
+            size if replay.awaits_message() => LINGER_FOR_MESSAGE.max(LINGER_PER_ENTRY * size),
             ..SHORT_JOURNAL => return true,
-            entries => LINGER_PER_ENTRY * entries,
+            size => LINGER_PER_ENTRY * size,
         };
         has_passed(&mut self.linger, time, context)
     }
@@ -175,6 +177,8 @@ const POLLS_MAX: usize = 256;
 const SHORT_JOURNAL: u32 = 16;
 /// A hundred times what replaying an entry takes.
 const LINGER_PER_ENTRY: Duration = Duration::from_millis(1);
+/// A free permit and the answer to a call come within a few commits.
+const LINGER_FOR_MESSAGE: Duration = Duration::from_millis(250);
 /// No operation begins meanwhile, so a function that needs longer is only paused in vain.
 const PATIENCE: Duration = Duration::from_millis(50);
 const STALL: Duration = Duration::from_secs(10);

@@ -51,6 +51,12 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn needs_version_3(feature: &str) -> Self {
+        Self::invalid(format_args!(
+            "{feature} need version 3 of the store: upgrade all members, and do not hold the version"
+        ))
+    }
+
     pub(crate) fn invalid(reason: impl std::fmt::Display) -> Self {
         Self::Invalid { reason: netkernel::input::quote::shortened(&reason.to_string()) }
     }

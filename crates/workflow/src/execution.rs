@@ -12,10 +12,11 @@ use genserver::LocalAddr;
 use genserver::cbor::Form;
 use netkernel::host::Tasks;
 
+use crate::definition::Definition;
 use crate::error::Error;
 use crate::function::Workflow;
+use crate::handover::{Begun, Tenure};
 use crate::journal::{Id, Nonce};
-use crate::kind::Definition;
 use crate::mark::Mode;
 use crate::payload::Payload;
 use crate::polling::{Function, Polls, locked};
@@ -36,6 +37,8 @@ pub(crate) struct Execution {
     pub(crate) scope: Mutex<Scope>,
     /// How many sagas the function has created.
     pub(crate) sagas: AtomicU64,
+    /// Likewise for each name of a `map`, with its scope.
+    pub(crate) maps: Mutex<BTreeMap<String, u64>>,
     /// The first type that the function has read whose order is new in each replay.
     pub(crate) unordered: OnceLock<&'static str>,
     pub(crate) polls: Arc<Polls>,
@@ -68,6 +71,12 @@ pub(crate) struct Shared {
     pub(crate) end: Option<End>,
     /// A [`Flush`] is on its way.
     pub(crate) is_flushing: bool,
+    /// `None` for a copy that checks a replay.
+    pub(crate) tenure: Option<Tenure>,
+    /// By name, the attempts whose outcomes are among the reports.
+    pub(crate) finished: BTreeMap<String, Begun>,
+    /// The queues whose permits the run or its ancestors hold.
+    pub(crate) permits: Vec<String>,
 }
 
 /// Encodes the replies of a transaction as its result.
@@ -81,7 +90,7 @@ impl Shared {
     }
 
     pub(crate) fn report(&mut self, id: &Id, report: Report) {
-        if !matches!(report, Report::Progress(..)) {
+        if !report.is_interim() {
             self.replay.reported(id);
         }
         self.reports.push_back((id.clone(), report));
@@ -104,6 +113,11 @@ impl Shared {
 
     pub(crate) fn expect_conclusion(&mut self, id: &Id, ticket: u64, conclude: Conclude) {
         self.conclusions.insert(id.name.clone(), (id.clone(), ticket, conclude));
+    }
+
+    /// An earlier attempt of this operation must not commit any more.
+    pub(crate) fn refuse_conclusion(&mut self, id: &Id) {
+        self.conclusions.remove(&id.name);
     }
 
     /// Wakes the turn that waits in [`Execution::conclude`], if it can go on.
@@ -137,6 +151,7 @@ impl Execution {
             is_in_step: false.into(),
             scope: Mutex::default(),
             sagas: 0.into(),
+            maps: Mutex::default(),
             form: if replay.mode() == Mode::Legacy { Form::Compact } else { Form::Readable },
             unordered: OnceLock::new(),
             polls: Arc::default(),
@@ -171,6 +186,13 @@ impl Execution {
             // Only a server that has ended rejects it, because nothing else fills its mailbox.
             let _ended = server.try_cast(Flush);
         }
+    }
+
+    /// Hands a report to the server.
+    pub(crate) fn report(&self, id: &Id, report: Report) {
+        let shared = &mut *self.lock();
+        shared.report(id, report);
+        self.flush(shared);
     }
 
     /// Ends the execution. The function is dropped at this `await`.

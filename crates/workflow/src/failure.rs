@@ -18,7 +18,7 @@ use crate::summary::Status;
 /// fn check(status: u16) -> Result<(), Failure> {
 ///     match status {
 ///         200 => Ok(()),
-///         402 => Err(Failure::permanent("the card was declined")),
+///         402 => Err(Failure::refused("the card was declined")),
 ///         429 => Err(Failure::new("rate limited").retry_after(Duration::from_secs(30))),
 ///         _ => Err(format!("status {status}").into()),
 ///     }
@@ -44,12 +44,14 @@ enum Cause {
 }
 
 /// When a step that has returned a failure runs again.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Again {
     #[default]
     ByPolicy,
     After(Duration),
     Never,
+    /// Never, and the attempt has had no effect.
+    Refused,
 }
 
 impl Failure {
@@ -68,7 +70,15 @@ impl Failure {
         Self { again: Again::Never, ..Self::new(message) }
     }
 
-    /// Retries the step after this delay, in place of its policy's.
+    /// A permanent failure of a step that has **certainly had no effect**, such as a declined card.
+    ///
+    /// If its run is [resumed](crate::Run::resume), the step gets a new idempotency key, so that the provider does not repeat its
+    /// stored answer. The step keeps its key after any other failure, and if it may have had an earlier attempt with that key.
+    pub fn refused(message: impl fmt::Display) -> Self {
+        Self { again: Again::Refused, ..Self::new(message) }
+    }
+
+    /// Retries the step after this delay, in place of its policy's. The attempt does not count towards pausing the run.
     #[must_use]
     pub fn retry_after(self, delay: Duration) -> Self {
         Self { again: Again::After(delay), ..self }
@@ -110,6 +120,11 @@ impl Failure {
         Self { is_timeout: true, ..Self::new(format_args!("`{name}` has passed, after {time:?}")) }
     }
 
+    /// Whether it is, or was, the timeout of this name.
+    pub(crate) fn is_timeout_of(&self, name: &str) -> bool {
+        self.message.contains(&format!("`{name}` has passed"))
+    }
+
     pub(crate) fn terminated() -> Self {
         Self { cause: Cause::Terminated, ..Self::new("the run was terminated") }
     }
@@ -125,6 +140,13 @@ impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for Failure {
         let error = error.into();
         let causes = std::iter::successors(error.source(), |cause| (*cause).source());
         Self::new(causes.take(CAUSES_MAX).fold(error.to_string(), |text, cause| format!("{text}: {cause}")))
+    }
+}
+
+/// It cannot be an [`Error`] itself, because every error converts into it.
+impl From<Failure> for anyhow::Error {
+    fn from(failure: Failure) -> Self {
+        Self::msg(failure)
     }
 }
 

@@ -1,30 +1,33 @@
 //! The operations of a workflow function.
 
+mod performing;
+
 use std::any::{Any, type_name};
 use std::fmt;
-use std::future::ready;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use durable::names::Name;
 use durable::{Calls, DurableCall, Refused};
-use netkernel::{BoxFuture, host};
+use netkernel::host;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::attempt::Work;
 use crate::client::{Run, Workflows};
 use crate::error::Error;
 use crate::execution::Execution;
-use crate::failure::{Failure, shortened};
-use crate::journal::{Id, Sort, check_name, fingerprint, since_1970_ms, time};
+use crate::failure::Failure;
+use crate::journal::{Id, Sort, check_name, child_key, since_1970_ms, time};
 use crate::mark::Target;
 use crate::names::Signal;
-use crate::operation::{Operation, Options, Step, Work, attempt, perform};
-use crate::payload::{Payload, Recorded};
+use crate::operation::Operation;
+use crate::payload::{BYTES_MAX, Payload, STEP_BYTES_MAX};
 use crate::polling::locked;
 use crate::replay::{Begin, End, Fit};
 use crate::report::Report;
+use crate::step::Step;
 use crate::wire::{Parent, Start};
 
 /// What a workflow function acts through.
@@ -66,10 +69,10 @@ impl Workflow {
         resource.unwrap_or_else(|| panic!("no resource of the type `{}` is declared", type_name::<T>()))
     }
 
-    /// Runs `work` until it succeeds, and records its result of at most 256 KiB. The closure may borrow from the function.
+    /// Runs `work` until it succeeds, and records its result of at most 16 MiB. The closure may borrow from the function.
     ///
     /// It runs **at least once**: again after a failure, and after a crash before its result was recorded. Give its
-    /// [idempotency key](Step::idempotency_key) to an outside service. A result over the limit pauses the run.
+    /// [idempotency key](Step::idempotency_key) to an outside service. A result over the limit is a permanent failure.
     ///
     /// ```
     /// # use workflow::{Failure, Workflow};
@@ -93,27 +96,42 @@ impl Workflow {
         let work: Work<'a> = Box::new(move |step| {
             let (name, attempt) = (step.id().name.clone(), work(step));
             Box::pin(async move {
-                let encoded = Payload::read_back(
-                    &attempt.await?,
-                    self.execution.form,
-                    self.execution.definition.store.system(),
-                );
-                Ok(self.or_pause(encoded, || format!("the result of `{name}` cannot be recorded")).await)
+                let Execution { definition, form, .. } = &*self.execution;
+                let stores_parts = self.execution.lock().replay.stores_marks();
+                let bytes_max = if stores_parts { STEP_BYTES_MAX } else { BYTES_MAX };
+                let encoded =
+                    Payload::read_back_within(&attempt.await?, (*form, bytes_max), definition.store.system());
+                match encoded {
+                    Err(Error::TooLarge { bytes, max }) if stores_parts => {
+                        Err(Failure::permanent(format_args!(
+                            "`{name}` has run, but its result of {bytes} bytes is over the limit of {max}"
+                        )))
+                    }
+                    encoded => Ok(self
+                        .or_pause(encoded, || format!("the result of `{name}` cannot be recorded"))
+                        .await),
+                }
             })
         });
         let timeout = self.execution.definition.step_timeout;
-        self.operation(Begin::new(name.into(), Sort::Step), timeout, |_| work, |value| value)
+        self.operation(Begin::new(name.into(), Sort::Step), timeout, |_| (work, None), |value| value)
     }
 
     /// Calls a durable server, and records its reply in the same commit. So it takes effect **exactly once**, however long an outage.
     ///
     /// As in any transaction, a reply that is an `Err` commits nothing. Errors of the store are retried. After a [`Failure`] the call
     /// has not taken effect, and never will. A call that can never be valid, such as one to a malformed key, fails at once.
+    ///
+    /// A key that many runs call gets the call as a message, and is not locked. A cancellation then waits for its reply. That needs
+    /// a call without a timeout or `fail_after`, which is the function's only waiting operation.
     pub fn call<R>(&self, name: impl Into<String>, call: DurableCall<R>) -> Operation<'_, R>
     where
         R: Serialize + DeserializeOwned + 'static,
     {
-        self.transaction(name.into(), call, |outcome| outcome.unwrap_or_else(|refused| refused.reply))
+        let call = Arc::new(call);
+        self.transaction(name.into(), (Arc::clone(&call), Some(call)), |outcome| {
+            outcome.unwrap_or_else(|refused| refused.reply)
+        })
     }
 
     /// Like [`call`](Self::call), for up to 255 calls that [take effect together](durable::Caller::atomically).
@@ -125,7 +143,7 @@ impl Workflow {
     where
         C: Calls<Replies: Serialize + DeserializeOwned, Refusal: Serialize + DeserializeOwned> + Sync,
     {
-        self.transaction(name.into(), calls, |outcome| outcome)
+        self.transaction(name.into(), (Arc::new(calls), None), |outcome| outcome)
     }
 
     /// Waits for a duration, which counts from when the operation first began.
@@ -200,9 +218,7 @@ impl Workflow {
         input: &I,
     ) -> Result<O, Failure> {
         let act = |id: &Id| {
-            let start = shortened(&format!("{}/{}", self.key(), id.name), 230);
-            let child = kind
-                .key(format!("{start}/{:016x}", fingerprint(self.execution.nonce, &id.name, id.nth) >> 64));
+            let child = kind.key(child_key(self.key(), &id.name, id.nonce(self.execution.nonce)));
             let parent =
                 Parent { run: self.execution.definition.runs.key(self.key()), name: id.name.clone() };
             sent(
@@ -337,129 +353,6 @@ impl Workflow {
             checked => shared.label = checked.ok().map(|()| label.to_owned()),
         }
     }
-
-    fn operation<'a, T, U: 'a>(
-        &'a self,
-        mut begin: Begin,
-        timeout: Duration,
-        work: impl FnOnce(Options) -> Work<'a> + Send + 'a,
-        convert: fn(T) -> U,
-    ) -> Operation<'a, U>
-    where
-        T: DeserializeOwned + 'a,
-    {
-        let start = move |options, input: Option<Result<Target, Error>>| -> BoxFuture<'a, _> {
-            Box::pin(async move {
-                let name = begin.name.clone();
-                if let Some(input) = input {
-                    begin.target = Some(
-                        self.or_pause(input, || format!("the input of `{name}` cannot be recorded")).await,
-                    );
-                }
-                let recorded = attempt(&self.execution, begin, options, work(options)).await;
-                self.read(&name, recorded).await.map(convert)
-            })
-        };
-        Operation::new(Options { retry: None, timeout, is_cancellable: true }, Box::new(start))
-    }
-
-    fn transaction<C, U: 'static>(
-        &self,
-        name: String,
-        calls: C,
-        convert: fn(Outcome<C>) -> U,
-    ) -> Operation<'_, U>
-    where
-        C: Calls<Replies: Serialize + DeserializeOwned, Refusal: Serialize + DeserializeOwned> + Sync,
-    {
-        let (calls, execution) = (Arc::new(calls), &*self.execution);
-        let (store, run) = (&execution.definition.store, execution.definition.runs.key(&execution.key));
-        let messages = store.atomically(Arc::clone(&calls)).concluded_by(&run, 0).messages();
-        let target = messages
-            .as_ref()
-            .ok()
-            .map(|messages| Target::calls(messages.iter().map(|(key, message)| (key.as_str(), message))));
-        let invalid = messages.err().map(Failure::permanent);
-        let work = move |Options { timeout, .. }| -> Work<'_> {
-            Box::new(move |step| {
-                if let Some(failure) = invalid.clone() {
-                    return Box::pin(ready(Err(failure)));
-                }
-                let (ticket, system, replied) = (host::random(), store.system().clone(), Arc::clone(&calls));
-                let form = execution.form;
-                let conclude = move |conclusion: &durable::Conclusion| {
-                    Payload::read_back(
-                        &Outcome::<C>::Ok(conclusion.replies(&system, &replied)?),
-                        form,
-                        &system,
-                    )
-                };
-                execution.lock().expect_conclusion(step.id(), ticket, Box::new(conclude));
-                let transaction =
-                    store.atomically(Arc::clone(&calls)).timeout(timeout).concluded_by(&run, ticket);
-                Box::pin(async move { Ok(Payload::read_back(&transaction.await?, form, store.system())?) })
-            })
-        };
-        self.operation(
-            Begin { target, ..Begin::new(name, Sort::Transaction) },
-            TRANSACTION_TIMEOUT,
-            work,
-            convert,
-        )
-    }
-
-    /// An operation that has only one thing to report.
-    async fn simple<T: DeserializeOwned>(
-        &self,
-        begin: Begin,
-        act: impl Fn(&Id) -> Report,
-    ) -> Result<T, Failure> {
-        let name = begin.name.clone();
-        let recorded = perform(&self.execution, begin, |id, _| ready(act(id))).await;
-        self.read(&name, recorded).await
-    }
-
-    async fn value(&self, name: String, act: fn() -> Report) -> u64 {
-        let value = self.simple(Begin::new(name, Sort::Value), |_| act()).await;
-        value.expect("a value is neither cancelled nor too large")
-    }
-
-    async fn read<T: DeserializeOwned>(&self, name: &str, recorded: Recorded) -> Result<T, Failure> {
-        let reason = match recorded?.decode_noting_order(self.execution.definition.store.system()) {
-            Ok((value, is_unordered)) => {
-                if is_unordered {
-                    self.execution.unordered.get_or_init(type_name::<T>);
-                }
-                return Ok(value);
-            }
-            Err(error) => format!("`{name}` is no `{}`: {error}", type_name::<T>()),
-        };
-        self.pause(reason).await
-    }
-
-    async fn or_pause<T>(&self, value: Result<T, Error>, context: impl FnOnce() -> String) -> T {
-        match value {
-            Ok(value) => value,
-            Err(error) => self.pause(format!("{}: {error}", context())).await,
-        }
-    }
-
-    pub(crate) async fn pause<T>(&self, reason: String) -> T {
-        self.execution.stop(End::Paused(reason)).await
-    }
-
-    /// Runs a typed function on encoded values.
-    pub(crate) async fn run<I, O, F>(self, input: Payload, function: impl FnOnce(Self, I) -> F) -> Recorded
-    where
-        I: DeserializeOwned,
-        O: Serialize,
-        F: Future<Output = Result<O, Failure>>,
-    {
-        let running =
-            function(Self::new(Arc::clone(&self.execution)), self.read("the input", Ok(input)).await?);
-        let output = Payload::in_form(&running.await.map_err(Failure::recorded)?, self.execution.form);
-        Ok(self.or_pause(output, || "its result cannot be recorded".to_owned()).await)
-    }
 }
 
 impl fmt::Debug for Workflow {
@@ -467,8 +360,6 @@ impl fmt::Debug for Workflow {
         formatter.debug_struct("Workflow").field("key", &self.key()).finish_non_exhaustive()
     }
 }
-
-type Outcome<C> = Result<<C as Calls>::Replies, Refused<<C as Calls>::Refusal>>;
 
 fn sending<I, O>(name: String, run: &Run<I, O>) -> Begin {
     Begin { target: Some(Target::run(&run.full_key())), ..Begin::new(name, Sort::Send) }
@@ -478,6 +369,3 @@ fn sending<I, O>(name: String, run: &Run<I, O>) -> Begin {
 fn sent(report: Result<Report, Error>) -> Report {
     report.unwrap_or_else(|error| Report::Done(Err(error.into())))
 }
-
-/// A transaction keeps its keys locked for at most this long.
-const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);

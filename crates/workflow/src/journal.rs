@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
+use durable::Answered;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use crate::failure::Failure;
-use crate::mark::{Mark, Note};
+use crate::failure::{Failure, shortened};
+use crate::mark::{Mark, Note, is_default};
 use crate::payload::{Payload, Recorded};
+use crate::ticket::Ticket;
 
 /// One entry of a run's [journal](crate::Run::journal): its input, a signal, or the result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +31,7 @@ pub struct Entry {
     pub failures: u32,
     /// Why the latest of those failed.
     pub last_error: Option<String>,
-    /// The value, or the failure that the function gets.
+    /// The value, or the failure that the function gets. A value over 256 KiB has a text here: see [`Run::value`](crate::Run::value).
     pub result: Result<Payload, Failure>,
     /// For the input of a restart: how many of the earlier signals of each name are unread.
     pub(crate) unread: BTreeMap<String, usize>,
@@ -88,6 +91,40 @@ pub struct Pending {
     /// It is stored from version 3 of the store on.
     #[serde(default, skip_serializing_if = "Mark::is_empty")]
     pub(crate) mark: Mark,
+    /// Likewise.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) attempts: Attempts,
+}
+
+/// What is known about the attempts of a pending operation, besides its failures.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Attempts {
+    /// How many were lost with their node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) lost: u32,
+    /// How many of the failures have named their own delay.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) delays: u32,
+    /// How many pieces of progress they have reported.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) emitted: u64,
+    /// Followers have been told to discard all values so far.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) is_discarded: bool,
+    /// For the permit of the next attempt, or of the running one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ticket: Option<Ticket>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) call: Option<SentCall>,
+}
+
+/// The attempt of a call that was sent as a message. It cannot be withdrawn.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum SentCall {
+    /// With the ticket that its answer will have.
+    Sent(u64),
+    Answered(Answered),
 }
 
 /// What the steps of a run have [emitted](crate::Step::emit). Each names its step.
@@ -96,9 +133,9 @@ pub struct Pending {
 pub enum Progress<T> {
     /// The next value of a step.
     Value(String, T),
-    /// The step runs again. Discard the values of its earlier attempt.
+    /// The step's attempt has failed, or was lost or abandoned. Discard its values. Another attempt may follow.
     Restarted(String),
-    /// The step has its result, or was abandoned.
+    /// The step makes no further attempt. Values that were not discarded are those of the attempt that has succeeded.
     Ended(String),
 }
 
@@ -112,6 +149,22 @@ pub(crate) struct Id {
     pub(crate) mark: Mark,
     /// It belongs to a strict run or to a saga.
     pub(crate) is_strict: bool,
+    pub(crate) past: Past,
+}
+
+/// What earlier executions have left of an operation that has no result.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Past {
+    /// The resume that has last given it a new idempotency key, counted from 1.
+    pub(crate) generation: u64,
+    /// Its child has failed before the run was resumed, and must be resumed too.
+    pub(crate) has_failed_child: bool,
+    /// The place of its latest entry, if that has the same key and may have had an effect.
+    pub(crate) voided: Option<usize>,
+    /// It may have had an attempt with the same key before the last resume. One that was dropped has left no entry.
+    pub(crate) is_used: bool,
+    /// An execution that was lost may have begun an attempt.
+    pub(crate) is_inherited: bool,
 }
 
 /// Tells one journal from all others. Idempotency keys and the keys of children derive from it.
@@ -120,7 +173,7 @@ pub(crate) struct Id {
 pub(crate) type Nonce = [u64; 2];
 
 /// Identifies a use of a name among those of all journals.
-pub(crate) fn fingerprint(nonce: Nonce, name: &str, nth: u64) -> u128 {
+fn fingerprint(nonce: Nonce, name: &str, nth: u64) -> u128 {
     let [high, low] = nonce.map(u64::to_be_bytes);
     xxhash_rust::xxh3::xxh3_128(&[&high, &low, &nth.to_be_bytes(), name.as_bytes()].concat())
 }
@@ -129,6 +182,27 @@ pub(crate) fn fingerprint(nonce: Nonce, name: &str, nth: u64) -> u128 {
 pub(crate) fn derived(nonce: Nonce, name: &str, nth: u64) -> Nonce {
     let fingerprint = fingerprint(nonce, name, nth);
     [(fingerprint >> 64) as u64, fingerprint as u64]
+}
+
+/// The key of the child that an operation with this [nonce](Id::nonce) starts.
+pub(crate) fn child_key(parent: &str, name: &str, nonce: Nonce) -> String {
+    format!("{}/{:016x}", shortened(&format!("{parent}/{name}"), 230), nonce[0])
+}
+
+impl Id {
+    /// Its idempotency key, and the nonce of a run that it starts. `nonce` is that of its journal.
+    pub(crate) fn nonce(&self, nonce: Nonce) -> Nonce {
+        // No operation has the empty name, and a restart has its number 0.
+        let nonce = if self.past.generation == 0 { nonce } else { derived(nonce, "", self.past.generation) };
+        derived(nonce, &self.name, self.nth)
+    }
+}
+
+impl Sort {
+    /// Whether it may change something outside its run.
+    pub(crate) fn is_effect(self) -> bool {
+        matches!(self, Self::Step | Self::Transaction | Self::Child | Self::Send)
+    }
 }
 
 impl Entry {
@@ -142,6 +216,30 @@ impl Entry {
     #[must_use]
     pub fn target(&self) -> Option<&str> {
         self.mark.target.as_ref().map(|target| target.text.as_str())
+    }
+
+    /// How many attempts were interrupted by the loss of their node. They may have run, and are not among the `failures`.
+    #[must_use]
+    pub fn lost_attempts(&self) -> u32 {
+        self.mark.lost
+    }
+
+    /// The child that it has started, as `kind/key` of the durable store. `None` for an entry of release 0.1.3.
+    #[must_use]
+    pub fn child(&self) -> Option<&str> {
+        self.mark.child.as_deref()
+    }
+
+    /// Whether it is a call or transaction whose handler has returned `Err`, so that nothing was committed.
+    #[must_use]
+    pub fn is_refused(&self) -> bool {
+        let replies = self.result.as_ref().ok().filter(|_| self.sort == Sort::Transaction);
+        replies.is_some_and(|replies| matches!(replies.decode(), Ok(Err::<IgnoredAny, IgnoredAny>(_))))
+    }
+
+    /// If it records a [resume](crate::Run::resume), the numbers of the entries that no longer count. `number` is its own.
+    pub fn voided(&self, number: u64) -> impl Iterator<Item = u64> {
+        self.mark.rewind.iter().flat_map(move |rewind| rewind.voided.before(number))
     }
 
     pub(crate) fn input(value: Payload, build: &str, now_ms: u64) -> Self {
@@ -180,7 +278,8 @@ impl Entry {
     /// About its stored size.
     pub(crate) fn bytes(&self) -> usize {
         let result = self.result.as_ref().map_or_else(|failure| failure.message().len(), Payload::len);
-        let texts = [self.last_error.as_deref(), self.target()].into_iter().flatten().map(str::len);
+        let texts =
+            [self.last_error.as_deref(), self.target(), self.child()].into_iter().flatten().map(str::len);
         ENTRY_BYTES + self.name.len() + texts.sum::<usize>() + result
     }
 }
@@ -204,6 +303,28 @@ impl Pending {
         self.child.is_some() && self.set_ms.is_some()
     }
 
+    /// As [`Entry::lost_attempts`].
+    #[must_use]
+    pub fn lost_attempts(&self) -> u32 {
+        self.attempts.lost
+    }
+
+    /// The queue for whose permit it waits.
+    #[must_use]
+    pub fn queue(&self) -> Option<&str> {
+        self.attempts.ticket.as_ref().filter(|ticket| !ticket.is_granted).map(|ticket| ticket.queue.as_str())
+    }
+
+    /// Whether it waits for a queue or for the answer to a call, which usually come soon.
+    pub(crate) fn awaits_message(&self) -> bool {
+        self.queue().is_some() || matches!(self.attempts.call, Some(SentCall::Sent(_)))
+    }
+
+    /// Whether it may take effect whatever its run does.
+    pub(crate) fn is_sent(&self) -> bool {
+        self.attempts.call.is_some()
+    }
+
     pub(crate) fn new(&Id { nth, sort, began_ms, ref mark, .. }: &Id) -> Self {
         Self {
             nth,
@@ -216,19 +337,30 @@ impl Pending {
             set_ms: None,
             has_progress: false,
             mark: mark.clone(),
+            attempts: Attempts::default(),
         }
     }
 
     pub(crate) fn id(&self, name: &str) -> Id {
         let Self { nth, sort, began_ms, ref mark, .. } = *self;
-        Id { name: name.to_owned(), nth, sort, began_ms, mark: mark.clone(), is_strict: false }
+        Id {
+            name: name.to_owned(),
+            nth,
+            sort,
+            began_ms,
+            mark: mark.clone(),
+            is_strict: false,
+            past: Past::default(),
+        }
     }
 
     pub(crate) fn is(&self, id: &Id) -> bool {
         (self.nth, self.sort) == (id.nth, id.sort)
     }
 
+    /// It gives up its permit meanwhile.
     pub(crate) fn delay(&mut self, delay: Duration, now_ms: u64) {
+        self.attempts.ticket = None;
         // The clock is rounded down, and a delay is never short.
         (self.set_ms, self.due_ms) = (Some(now_ms), Some(now_ms + milliseconds(delay) + 1));
     }
@@ -242,7 +374,7 @@ impl Pending {
 
     /// Whether the server continues it, so that the function need not run.
     pub(crate) fn is_parked(&self) -> bool {
-        self.due_ms.is_some() || self.child.is_some()
+        self.due_ms.is_some() || self.child.is_some() || self.awaits_message()
     }
 }
 

@@ -1,30 +1,30 @@
 //! Kinds of workflows: a function, and the settings of its runs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use durable::{Caller, Durable};
+use durable::{Caller, Durable, Schedule, SpawnError};
+use genserver::Resources;
 use genserver::cbor::Form;
-use genserver::{Resources, System};
-use netkernel::statistics::Subject;
-use netkernel::{BoxFuture, host};
+use netkernel::host;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::busy_keys::BusyKeys;
+use crate::definition::{Admission, Check, Definition, Function, InputType, OfInput};
 use crate::error::Error;
 use crate::failure::{Failure, shortened};
 use crate::function::Workflow;
-use crate::payload::{Payload, Recorded};
-use crate::polling::locked;
-use crate::replay::Replay;
+use crate::payload::Payload;
 use crate::retry::Retry;
 use crate::server::Server;
 use crate::slots::Slots;
-use crate::wire::{CheckFields, Signal};
+use crate::timetable::Overlap;
+use crate::wave::Wave;
 use crate::{build_id, names};
 
 /// A workflow function with the input `I` and the result `O`, for [`Workflows::spawn`](crate::Workflows::spawn).
@@ -54,60 +54,12 @@ pub struct Kind<I, O> {
     checks_replay: Option<bool>,
     build: Option<String>,
     early_signals: Duration,
+    admission: Admission,
+    schedules: BTreeMap<String, (Schedule, Result<Payload, Error>, Overlap)>,
     /// It is declared by a constant.
     pub(crate) is_strict: bool,
     resources: Resources,
     types: PhantomData<fn(I) -> O>,
-}
-
-type Function = Box<dyn Fn(Workflow, Payload) -> BoxFuture<'static, Recorded> + Send + Sync>;
-
-/// The functions that need the type of a declared signal.
-struct Check {
-    fits: fn(&Payload, &System) -> Result<(), Error>,
-    unknown_field: fn(&Payload, &System) -> Option<String>,
-}
-
-impl Check {
-    fn of<T: DeserializeOwned>() -> Self {
-        Self {
-            fits: |value, system| value.decode_in::<T>(system).map(drop),
-            unknown_field: Payload::field_ignored_by::<T>,
-        }
-    }
-}
-
-/// The functions that need the type of the input.
-pub(crate) struct InputType {
-    /// An input as its type writes it.
-    pub(crate) canonical: fn(&Payload, &System) -> Result<Payload, Error>,
-    pub(crate) replacing: fn(&Payload, &Payload, Form, &System) -> Result<Payload, Error>,
-    unknown_field: fn(&Payload, &System) -> Option<String>,
-}
-
-/// A kind on one node, whatever its types.
-pub(crate) struct Definition {
-    pub(crate) name: String,
-    pub(crate) function: Function,
-    pub(crate) input: InputType,
-    signals: BTreeMap<String, Check>,
-    pub(crate) retry: Retry,
-    pub(crate) step_timeout: Duration,
-    pub(crate) steps: Slots,
-    pub(crate) retention: Duration,
-    journal_limit: usize,
-    pub(crate) checks_replay: bool,
-    pub(crate) resources: Resources,
-    pub(crate) store: Caller,
-    pub(crate) runs: Durable<Server>,
-    pub(crate) statistics: Arc<Subject>,
-    /// Random. A run that another process has paused is tried again.
-    pub(crate) process: u64,
-    pub(crate) build: String,
-    pub(crate) is_strict: bool,
-    pub(crate) early_signals: Duration,
-    /// The hashes of the warnings that are in the log.
-    logged: Mutex<BTreeSet<u64>>,
 }
 
 impl<I, O> Kind<I, O>
@@ -135,6 +87,8 @@ where
             checks_replay: None,
             build: None,
             early_signals: Duration::from_secs(86_400),
+            admission: Admission::default(),
+            schedules: BTreeMap::new(),
             is_strict: false,
             resources: Resources::default(),
             types: PhantomData,
@@ -173,7 +127,8 @@ where
         self
     }
 
-    /// How many steps of this kind run at the same time **on each node**. Default 10,000.
+    /// How many steps of this kind run at the same time **on each node**. Default 10,000. A [queue](crate::Operation::queue) limits
+    /// steps in the whole cluster.
     ///
     /// The next 1,000 wait in order, before their timeout begins. Further runs leave memory, and try again after a growing delay.
     pub fn concurrent_steps(mut self, limit: usize) -> Self {
@@ -218,9 +173,51 @@ where
         self
     }
 
-    pub(crate) fn define(self, store: &Caller, name: &str, runs: Durable<Server>) -> Definition {
-        let (system, process) = (store.system(), host::random());
-        Definition {
+    /// Each run first waits for a permit of this queue, and holds that until it ends, also while it sleeps or is paused.
+    ///
+    /// Its steps and its children need no further permit of the same queue, so they cannot wait for their own run.
+    pub fn queue(mut self, queue: names::Queue) -> Self {
+        self.admission.queue = Some(queue);
+        self
+    }
+
+    /// The [tenant](crate::Operation::tenant) of a run in its [queue](Self::queue).
+    pub fn tenant(mut self, tenant: impl Fn(&I) -> String + Send + Sync + 'static) -> Self {
+        self.admission.tenant = Some(of_input(tenant));
+        self
+    }
+
+    /// The [priority](crate::Operation::priority) of a run in its [queue](Self::queue).
+    pub fn priority(mut self, priority: impl Fn(&I) -> i32 + Send + Sync + 'static) -> Self {
+        self.admission.priority = Some(of_input(priority));
+        self
+    }
+
+    /// Declares a schedule, which starts a run with the key `<key>/<time>` each time that it is due.
+    ///
+    /// Each node stores it as soon as the store has a leader, so a cold start does not fail. An operator's [pause](crate::Run::pause)
+    /// outlasts that, and so does a cancellation, which only pauses it. It starts no run under a build that does not declare it.
+    pub fn schedule(mut self, key: &str, schedule: Schedule, input: &I, overlap: Overlap) -> Self {
+        self.schedules.insert(key.to_owned(), (schedule, Payload::in_form(input, Form::Readable), overlap));
+        self
+    }
+
+    pub(crate) fn define(
+        self,
+        store: &Caller,
+        name: &str,
+        runs: Durable<Server>,
+    ) -> Result<Definition, SpawnError> {
+        let (system, process, mut schedules) = (store.system(), host::random(), BTreeMap::new());
+        for (key, (schedule, input, overlap)) in self.schedules {
+            let input =
+                runs.key(&key).key().map_or_else(|| Err(Error::invalid("its key is malformed")), |_| input);
+            let invalid =
+                |error: Error| SpawnError::Schedule { key: shortened(&key, 255), reason: error.to_string() };
+            let input = input.map_err(invalid)?;
+            schedules.insert(key, (schedule, input, overlap));
+        }
+        Ok(Definition {
             name: name.to_owned(),
             function: self.function,
             statistics: system.statistics().subject("workflow", name),
@@ -243,9 +240,21 @@ where
             build: self.build.unwrap_or_else(|| build_id::default(process)),
             is_strict: self.is_strict,
             early_signals: self.early_signals,
+            admission: self.admission,
+            schedules,
+            records: Arc::default(),
+            busy_keys: BusyKeys::new(),
+            wave: Wave::default(),
             logged: Mutex::default(),
-        }
+        })
     }
+}
+
+/// An input that does not fit gets the default, and pauses its run later.
+fn of_input<I: DeserializeOwned, T>(read: impl Fn(&I) -> T + Send + Sync + 'static) -> OfInput<T> {
+    Box::new(move |input, system| {
+        catch_unwind(AssertUnwindSafe(|| Some(read(&input.decode_in(system).ok()?)))).ok()?
+    })
 }
 
 impl<I, O> fmt::Debug for Kind<I, O> {
@@ -254,82 +263,4 @@ impl<I, O> fmt::Debug for Kind<I, O> {
     }
 }
 
-impl Definition {
-    pub(crate) fn check_signal(&self, Signal { name, value }: &Signal) -> Result<(), Error> {
-        crate::journal::check_name(name).map_err(Error::invalid)?;
-        value.check()?;
-        match self.signals.get(name) {
-            Some(check) => (check.fits)(value, self.store.system()).map_err(|error| {
-                Error::invalid(format_args!("the signal `{name}` has another type: {error}"))
-            }),
-            None if self.signals.is_empty() => Ok(()),
-            None => Err(Error::invalid(format_args!(
-                "`{}` has no signal `{name}`: expected {}",
-                self.name,
-                Vec::from_iter(self.signals.keys().map(|name| format!("`{name}`"))).join(" or ")
-            ))),
-        }
-    }
-
-    /// A field that the function would ignore in its input, or in a declared signal.
-    pub(crate) fn unknown_field(&self, CheckFields { signal, value }: &CheckFields) -> Option<String> {
-        match signal {
-            Some(name) => (self.signals.get(name)?.unknown_field)(value, self.store.system()),
-            None => (self.input.unknown_field)(value, self.store.system()),
-        }
-    }
-
-    /// Whether the function cannot tell the input of a run from a `repeated` one.
-    pub(crate) fn is_same_input(&self, first: &Payload, repeated: &Payload) -> bool {
-        first == repeated
-            || self.digest(first) == self.digest(repeated)
-            || (self.is_unsettled(repeated) && repeated.is_part_of(first))
-    }
-
-    /// An input with its defaults, if they are random. Otherwise each replay would have other ones.
-    pub(crate) fn settled(&self, input: Payload, form: Form) -> Payload {
-        let settled = self
-            .is_unsettled(&input)
-            .then(|| (self.input.replacing)(&input, &input, form, self.store.system()).ok());
-        settled.flatten().unwrap_or(input)
-    }
-
-    fn is_unsettled(&self, input: &Payload) -> bool {
-        let read = || {
-            catch_unwind(AssertUnwindSafe(|| (self.input.canonical)(input, self.store.system()))).ok()?.ok()
-        };
-        read()
-            .is_some_and(|once| once != *input && read().is_some_and(|again| again.digest() != once.digest()))
-    }
-
-    fn digest(&self, input: &Payload) -> u64 {
-        (self.input.canonical)(input, self.store.system()).as_ref().unwrap_or(input).digest()
-    }
-
-    /// Counts a warning of a replay. One cause often has thousands of runs, so each text is logged once.
-    pub(crate) fn report(&self, key: &str, warning: &str) {
-        self.statistics.series("warning").end(None, Some("warned"));
-        let logged = &mut *locked(&self.logged);
-        if logged.len() < LOGGED_MAX && logged.insert(xxhash_rust::xxh3::xxh3_64(warning.as_bytes())) {
-            tracing::warn!(kind = self.name, key, warning, "a run of a workflow has a warning");
-        }
-    }
-
-    /// The error is why the run must pause.
-    pub(crate) fn check_journal(&self, replay: &Replay) -> Result<(), String> {
-        let (entries, bytes) = replay.history().size();
-        if entries <= self.journal_limit && bytes <= self.journal_limit.saturating_mul(2 << 10).max(4 << 20) {
-            return Ok(());
-        }
-        if replay.is_cancelled() && replay.seen_cancellation().is_some_and(|place| place + 1 >= entries) {
-            return Err("its journal is over the limit, because its loop ignores the cancellation: return that failure".to_owned());
-        }
-        Err(format!(
-            "its journal is over the limit, with {entries} entries and {bytes} bytes: call `restart` in its loop, or raise `journal_limit`"
-        ))
-    }
-}
-
 const BUILD_BYTES_MAX: usize = 40;
-/// Further warnings are still counted, and stored with their runs.
-const LOGGED_MAX: usize = 1_000;

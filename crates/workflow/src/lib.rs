@@ -51,34 +51,50 @@
 //! # Module map
 //!
 //! - In the function: [`Workflow`], [`Operation`], [`Step`], [`Saga`], [`Retry`] and [`Failure`].
-//! - Outside: the [`names`], [`Kind`], [`Workflows`], [`Run`], [`Summary`] and [`DeployCheck`].
-//! - Inside: `replay` decides which operation completes next, `driver` and `polling` poll the function, and `server` commits what it
-//!   reports. [`design`] has the rules.
+//! - Outside: the [`names`], [`Kind`], [`Limits`], [`Workflows`], [`Run`] and [`Updates`].
+//! - For an operator: [`Summary`], [`Selection`], [`Resume`], [`QueueHandle`], [`Timetable`] and [`DeployCheck`].
+//! - Inside: `replay` decides which operation completes next, `driver` and `polling` poll the function, `attempt` runs its steps, and
+//!   `server` commits what it reports. `handover`, `queue` and `resume` each have one feature. [`design`] has the rules.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod attempt;
 mod build_id;
+mod busy_keys;
 mod check;
 mod client;
+mod definition;
 mod deploy;
 mod driver;
 mod error;
 mod execution;
 mod failure;
 mod function;
+mod handover;
 mod journal;
 mod kind;
 mod mark;
 pub mod names;
+mod operating;
 mod operation;
 mod payload;
 mod polling;
+mod queue;
 mod replay;
 mod report;
+mod resume;
 mod retry;
+mod rewind;
+mod saga;
 mod scopes;
+mod selection;
 mod server;
 mod slots;
+mod step;
 mod summary;
+mod ticket;
+mod timetable;
+mod updates;
+mod wave;
 mod wire;
 
 pub use client::{Command, KIND_PREFIX, Run, Workflows};
@@ -88,12 +104,18 @@ pub use failure::Failure;
 pub use function::Workflow;
 pub use journal::{Entry, Pending, Progress, Sort};
 pub use kind::Kind;
-pub use operation::{Operation, Step};
+pub use operation::Operation;
 pub use payload::Payload;
+pub use queue::{Limits, Permit, QUEUE_PREFIX, QueueHandle, QueueSummary, Rate, TenantSummary};
 pub use retry::Retry;
-pub use scopes::Saga;
+pub use rewind::{Resume, Resumed};
+pub use saga::{Saga, Undo};
+pub use selection::{Action, Filter, Selection, Tally};
 pub use server::{PAUSED_REMINDER, WARNING_INDEX};
+pub use step::Step;
 pub use summary::{Status, Summary, Warning};
+pub use timetable::{Overlap, PastRun, Timetable};
+pub use updates::Updates;
 
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}

@@ -13,6 +13,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::error::Error;
 use crate::failure::shortened;
 use crate::payload::Payload;
+use crate::rewind::Rewind;
 
 /// The rules of a journal. They are chosen when it begins.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +42,36 @@ pub(crate) struct Mark {
     /// The operation was pending when an operator accepted a divergence.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_accepted: bool,
+    /// How many attempts were lost with their node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) lost: u32,
+    /// The child that it has started, as `kind/key` of the durable store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) child: Option<String>,
+    /// The step has failed, and no attempt has had an effect.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) is_refused: bool,
+    /// For an operation of an undo action, the operations that it reverses. It is empty if the function has not named them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) undoes: Option<Vec<Uses>>,
+    /// The size of a result that is stored in parts. The entry has a text in its place.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) bytes: Option<u64>,
+    /// For the note of a resumed run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) rewind: Option<Box<Rewind>>,
+}
+
+/// The operations of a name with the numbers `from..until`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Uses {
+    pub(crate) name: String,
+    pub(crate) from: u64,
+    pub(crate) until: u64,
+}
+
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// A decision that later replays must follow.
@@ -54,6 +85,8 @@ pub(crate) enum Note {
     Accepted,
     /// A lenient run was cancelled again, after its function had seen a cancellation.
     CancelledAgain,
+    /// The run had ended, and goes on without the entries of its [`Rewind`].
+    Resumed,
 }
 
 /// What an operation acts on: the keys of a call, or the input of a step or child.

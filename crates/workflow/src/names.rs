@@ -1,17 +1,19 @@
-//! Constants that give a workflow or a signal its types, once for the whole program. [`durable::names`] has those of the store.
+//! Constants that name a workflow, a signal or a queue, once for the whole program. [`durable::names`] has those of the store.
 
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
 use durable::names::{Name, checked};
-use durable::{Caller, Service, SpawnError};
+use durable::{Caller, Service, SpawnError, Store};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::client::{KIND_PREFIX, Workflows};
+use crate::handover::Keeper;
 use crate::journal::NAME_BYTES_MAX;
 use crate::kind::Kind;
+use crate::queue::{self, Limits, QUEUE_PREFIX, QueueHandle};
 use crate::server;
 
 /// A kind of workflows with the input `I` and the result `O`. Its handle is [`Workflows`].
@@ -37,7 +39,7 @@ impl<I, O> Flow<I, O> {
     ///
     /// # Errors
     ///
-    /// [`SpawnError::AlreadySpawned`]
+    /// [`SpawnError::AlreadySpawned`], or [`SpawnError::Schedule`].
     pub fn declare(self, node: &Service, mut kind: Kind<I, O>) -> Result<(), SpawnError>
     where
         I: Serialize + DeserializeOwned + 'static,
@@ -46,8 +48,10 @@ impl<I, O> Flow<I, O> {
         kind.is_strict = true;
         let store = node.caller();
         let stored_as = [KIND_PREFIX, self.name].concat();
-        let definition = kind.define(&store, self.name, store.kind(&stored_as));
-        node.declare(&stored_as, server::kind(Arc::new(definition)))
+        let definition = Arc::new(kind.define(&store, self.name, store.kind(&stored_as))?);
+        node.declare(&stored_as, server::kind(Arc::clone(&definition)))?;
+        Keeper::start(&definition);
+        Ok(())
     }
 }
 
@@ -77,6 +81,53 @@ impl<T> Signal<T> {
     #[must_use]
     pub const fn name(self) -> &'static str {
         self.name
+    }
+}
+
+/// A queue that limits [steps](crate::Operation::queue) or [whole runs](Kind::queue) in the whole cluster. Its handle is [`QueueHandle`].
+#[derive(Debug, Clone, Copy)]
+pub struct Queue {
+    name: &'static str,
+}
+
+impl Queue {
+    /// The queue of this name, which has at most 49 bytes.
+    #[must_use]
+    pub const fn named(name: &'static str) -> Self {
+        Self { name: checked(name, 64 - QUEUE_PREFIX.len()) }
+    }
+
+    /// Its name on the command line.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        self.name
+    }
+
+    /// Lets a node run this queue. The limits of its leader's build apply, except those that an operator has changed.
+    ///
+    /// # Errors
+    ///
+    /// [`SpawnError::AlreadySpawned`]
+    pub fn declare(self, node: &Service, limits: Limits) -> Result<(), SpawnError> {
+        node.declare(&[QUEUE_PREFIX, self.name].concat(), queue::kind(limits))
+    }
+
+    /// The same, for a program that [spawns](Workflows::spawn) its workflows in an open store.
+    ///
+    /// # Errors
+    ///
+    /// [`SpawnError::AlreadySpawned`]
+    pub fn spawn(self, store: &Store, limits: Limits) -> Result<QueueHandle, SpawnError> {
+        store.spawn(&[QUEUE_PREFIX, self.name].concat(), queue::kind(limits))?;
+        Ok(self.handle(store))
+    }
+}
+
+impl Name for Queue {
+    type Handle = QueueHandle;
+
+    fn handle(self, store: &Caller) -> QueueHandle {
+        QueueHandle::new(store, self.name)
     }
 }
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::failure::Failure;
 
-/// An input, result or signal of at most 256 KiB, with its field names. It is displayed as JSON.
+/// An input, result or signal, with its field names. It is displayed as JSON.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Payload(Bytes);
@@ -42,11 +42,24 @@ impl Payload {
         form: Form,
         system: &System,
     ) -> Result<Self, Error> {
+        Self::read_back_within(value, (form, BYTES_MAX), system)
+    }
+
+    /// Like [`read_back`](Self::read_back), with another limit.
+    pub(crate) fn read_back_within<T: Serialize + DeserializeOwned>(
+        value: &T,
+        (form, bytes_max): (Form, usize),
+        system: &System,
+    ) -> Result<Self, Error> {
         let write = |form| system.scope(|| durable::write_value(value, form));
         // What no form gives back is recorded too. Its step has had its effect, and a deploy can repair the type.
-        match write(form).or_else(|_| write(Form::Readable)).map(Self) {
-            Ok(payload) => payload.check().map(|()| payload),
-            Err(_) => Self::in_form(value, form),
+        let payload = match write(form).or_else(|_| write(Form::Readable)).map(Self) {
+            Ok(payload) => payload,
+            Err(_) => Self::in_form(value, form).or_else(|_| Self::unlimited(value, form))?,
+        };
+        match payload.len() {
+            bytes if bytes > bytes_max => Err(Error::TooLarge { bytes, max: bytes_max }),
+            _ => Ok(payload),
         }
     }
 
@@ -96,6 +109,16 @@ impl Payload {
             0..=BYTES_MAX => Ok(()),
             bytes => Err(Error::TooLarge { bytes, max: BYTES_MAX }),
         }
+    }
+
+    /// From parts that [`part`](Self::part) has returned.
+    pub(crate) fn of_parts(parts: &[Bytes]) -> Self {
+        Self(parts.concat().into())
+    }
+
+    /// One of the parts in which a large value is stored or sent. `None` beyond its end.
+    pub(crate) fn part(&self, nth: usize) -> Option<Bytes> {
+        self.0.chunks(PART_BYTES).nth(nth).map(|part| self.0.slice_ref(part))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -173,3 +196,6 @@ impl fmt::Debug for Payload {
 
 /// A quarter of what a turn may write, which also holds the run's state and its unread signals.
 pub(crate) const BYTES_MAX: usize = 256 << 10;
+/// The result of a step is stored over several turns.
+pub(crate) const STEP_BYTES_MAX: usize = 16 << 20;
+const PART_BYTES: usize = BYTES_MAX;

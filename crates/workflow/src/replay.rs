@@ -13,10 +13,11 @@
 //! ```
 //!
 //! It is a state machine without I/O, clocks or tasks. The function and the server drive it.
-//! `wait` has the life of one operation, `history` the journal, and `guard` the checks for a divergence.
+//! `wait` has the life of one operation, `history` the journal, `guard` the checks for a divergence, and `resumed` those after a resume.
 
 mod guard;
 mod history;
+mod resumed;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -26,14 +27,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::task::Waker;
 
 use self::guard::Guard;
-use self::history::History;
-pub(crate) use self::history::UNREAD_BYTES_MAX;
+pub(crate) use self::history::{History, UNREAD_BYTES_MAX};
 use self::rules::{Rule, Rules};
-pub(crate) use self::wait::{Begin, Decision, Fit, Withdrawal};
+pub(crate) use self::wait::{Begin, Decision, Fit, WAITS_MAX, Withdrawal};
 use self::wait::{Stage, Wait};
 use crate::failure::Failure;
 use crate::journal::{Entry, Id, Pending, Sort};
-use crate::mark::{Mode, Note};
+use crate::mark::{Mode, Note, Uses};
 use crate::payload::{Payload, Recorded};
 
 /// One execution of a function, beside the journal of its run.
@@ -61,6 +61,8 @@ pub(crate) struct Replay {
     dropped_children: usize,
     /// By the number of a saga, as [`take_unseen_call`](Self::take_unseen_call) describes.
     unseen_calls: BTreeMap<u64, String>,
+    /// Likewise for [`take_uses`](Self::take_uses).
+    saga_uses: BTreeMap<u64, BTreeMap<String, Uses>>,
     /// For the server to record, each with the place that it refers to.
     notes: VecDeque<(Entry, usize)>,
     guard: Guard,
@@ -190,9 +192,29 @@ impl Replay {
         assert!(self.committed < self.turns, "only a turn that has begun has an outcome");
         if is_committed || !self.rules.keep(Rule::StopWhenDeposed) {
             self.committed += 1;
-        } else if self.end().is_none() {
+        } else {
+            self.depose();
+        }
+    }
+
+    /// The execution has lost its server.
+    pub(crate) fn depose(&mut self) {
+        if self.end().is_none() {
             self.phase = Phase::Deposed;
         }
+    }
+
+    pub(crate) fn is_deposed(&self) -> bool {
+        self.phase == Phase::Deposed
+    }
+
+    pub(crate) fn stores_marks(&self) -> bool {
+        self.setup.stores_marks
+    }
+
+    /// Whether a permit or an answer is on its way.
+    pub(crate) fn awaits_message(&self) -> bool {
+        self.pending.values().any(Pending::awaits_message)
     }
 
     pub(crate) fn end(&self) -> Option<&End> {
@@ -224,9 +246,9 @@ impl Replay {
         self.history.result(&id.name, id.nth).is_some()
     }
 
-    /// The build that has diverged, and whether an operator may accept the pause.
-    pub(crate) fn verdict(&self) -> (Option<&String>, bool) {
-        (self.guard.diverged.as_ref(), self.guard.is_acceptable)
+    /// The build that has diverged, whether an operator may accept the pause, and whether the choices of a resume may end it.
+    pub(crate) fn verdict(&self) -> (Option<&String>, bool, bool) {
+        (self.guard.diverged.as_ref(), self.guard.is_acceptable, self.guard.awaits_choices)
     }
 
     /// Whether the server must take a turn for a note or a warning.
@@ -357,9 +379,12 @@ impl Replay {
         let (cancelled, mut wakers) = (self.to_cancel(), Vec::new());
         let is_cancelled = |wait: &Wait| cancelled.binary_search_by(|id| id.name.cmp(&wait.id.name)).is_ok();
         for wait in self.waits.values_mut().filter(|wait| !is_cancelled(wait)) {
-            if wait.stage == Stage::Undecided && !wait.is_parked(&self.pending) {
-                wait.stage =
-                    Stage::Gated(if self.rules.keep(Rule::CommitBeforeRun) { self.turns } else { 0 });
+            let is_parked = wait.is_parked(&self.pending);
+            wait.id.past.is_inherited &= !is_parked;
+            if wait.stage == Stage::Undecided && !is_parked {
+                let waits_for_commit =
+                    self.rules.keep(Rule::CommitBeforeRun) && !wait.is_answered(&self.pending);
+                wait.stage = Stage::Gated(if waits_for_commit { self.turns } else { 0 });
             }
             if matches!(wait.stage, Stage::Gated(turn) if turn <= self.committed) {
                 wait.stage = Stage::Allowed;
@@ -411,7 +436,8 @@ impl Replay {
             (self.seen_cancellation().is_none(), self.rules.keep(Rule::CancellationStays));
         let waits = self.waits.values().filter(|wait| wait.is_open() && wait.is_cancellable);
         let ids = waits.map(|wait| &wait.id).filter(|id| is_first || (id.is_strict && stays));
-        ids.filter(|id| !self.is_inserted(id) && !self.stored(id).is_some_and(Pending::is_cancelling))
+        let must_end_itself = |stored: &Pending| stored.is_cancelling() || stored.is_sent();
+        ids.filter(|id| !self.is_inserted(id) && !self.stored(id).is_some_and(must_end_itself))
             .cloned()
             .collect()
     }

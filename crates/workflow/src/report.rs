@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use durable::{Committed, DurableAddr, Value};
+use durable::{Committed, DurableAddr, PreparedCall, Value};
 use tokio::sync::oneshot;
 
-use crate::payload::Recorded;
+use crate::payload::{BYTES_MAX, Recorded};
 use crate::replay::Withdrawal;
 use crate::server::Server;
+use crate::ticket::Place;
 use crate::wire::{Signal, Start};
 
 /// What an operation asks the server to store.
@@ -18,7 +19,19 @@ pub(crate) enum Report {
     Failed {
         error: String,
         delay: Duration,
+        /// The failure has named the delay.
+        is_named: bool,
     },
+    /// The node that may have begun its attempt is gone.
+    Lost,
+    /// Its attempt still runs on another node.
+    Continued,
+    /// It needs a permit.
+    Want(Place),
+    /// The function keeps its attempt without polling it, beyond its time. It has the permit of this ticket.
+    Overdue(u64),
+    /// The call is sent as a message.
+    Call(PreparedCall),
     /// Too many steps of its kind wait already.
     Crowded,
     SleepFor(Duration),
@@ -35,15 +48,23 @@ pub(crate) enum Report {
 }
 
 impl Report {
+    /// Whether the attempt goes on after it.
+    pub(crate) fn is_interim(&self) -> bool {
+        matches!(self, Self::Progress(..) | Self::Continued | Self::Overdue(_))
+    }
+
     /// About what it adds to a turn.
     pub(crate) fn bytes(&self) -> usize {
         REPORT_BYTES
             + match self {
+                // A larger one is stored in parts.
+                Self::Done(Ok(value)) if value.len() > BYTES_MAX => 0,
                 Self::Done(Ok(value))
                 | Self::Start(_, Start { input: value, .. })
                 | Self::Signal(_, Signal { value, .. }) => value.len(),
                 Self::Done(Err(failure)) => failure.message().len(),
                 Self::Progress(Some((_, bytes)), _) => *bytes,
+                Self::Call(call) => call.bytes(),
                 _ => 0,
             }
     }

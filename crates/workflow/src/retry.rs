@@ -62,15 +62,21 @@ impl Retry {
         self.pause_after(self.attempts)
     }
 
-    /// `failures` includes this one.
-    pub(crate) fn judge(self, failure: &Failure, failures: u32) -> Verdict {
+    /// `failures` includes this one. `delays` of the earlier ones have named their own delay.
+    pub(crate) fn judge(self, failure: &Failure, failures: u32, delays: u32) -> Verdict {
+        let counted = failures.saturating_sub(delays);
         match failure.again {
-            Again::Never => Verdict::Fail,
+            Again::Never | Again::Refused => Verdict::Fail,
             _ if !self.pauses && failures >= self.attempts => Verdict::Fail,
-            _ if self.pauses && failures.is_multiple_of(self.attempts) => Verdict::Pause,
             Again::After(delay) => Verdict::Retry(delay),
-            Again::ByPolicy => Verdict::Retry(self.delay(failures)),
+            Again::ByPolicy if self.pauses && counted.is_multiple_of(self.attempts) => Verdict::Pause,
+            Again::ByPolicy => Verdict::Retry(self.delay(counted)),
         }
+    }
+
+    /// Whether it never gives the function a failure that could be retried.
+    pub(crate) fn pauses(self) -> bool {
+        self.pauses
     }
 
     pub(crate) fn delay(self, failures: u32) -> Duration {
@@ -92,9 +98,19 @@ mod tests {
             assert!((0.8 * seconds..=seconds).contains(&retry.delay(failures).as_secs_f64()));
         }
         assert!(retry.backoff(Duration::ZERO, Duration::MAX).delay(u32::MAX) > Duration::from_secs(1));
-        let pauses = [100, 101, 200].map(|failures| retry.judge(&failure, failures) == Verdict::Pause);
+        let pauses = [100, 101, 200].map(|failures| retry.judge(&failure, failures, 0) == Verdict::Pause);
         assert_eq!(pauses, [true, false, true]);
-        let fails = [2, 3, 4].map(|failures| retry.fail_after(3).judge(&failure, failures) == Verdict::Fail);
+        let fails =
+            [2, 3, 4].map(|failures| retry.fail_after(3).judge(&failure, failures, 0) == Verdict::Fail);
         assert_eq!(fails, [false, true, true]);
+    }
+
+    #[test]
+    fn a_delay_that_the_provider_names_does_not_count_towards_a_pause() {
+        let (retry, delay) = (Retry::default().pause_after(3), Duration::from_secs(30));
+        assert_eq!(retry.judge(&Failure::new("429").retry_after(delay), 3, 0), Verdict::Retry(delay));
+        let pauses = [501, 502, 503]
+            .map(|failures| retry.judge(&Failure::new("500"), failures, 500) == Verdict::Pause);
+        assert_eq!(pauses, [false, false, true]);
     }
 }

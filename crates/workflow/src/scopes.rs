@@ -3,27 +3,27 @@
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use netkernel::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 
 use crate::execution::Execution;
 use crate::failure::Failure;
 use crate::function::Workflow;
 use crate::journal::Sort;
+use crate::mark::Uses;
 use crate::polling::locked;
-use crate::replay::{Begin, End, Withdrawal};
-use crate::report::Report;
+use crate::replay::{Begin, WAITS_MAX};
 
 #[derive(Clone, Default)]
 pub(crate) struct Scope {
-    prefix: String,
-    is_uncancellable: bool,
-    is_undoing: bool,
-    sagas: Vec<u64>,
+    pub(crate) prefix: String,
+    pub(crate) is_uncancellable: bool,
+    /// In an undo action, the operations that it reverses.
+    pub(crate) undoes: Option<Vec<Uses>>,
+    pub(crate) sagas: Vec<u64>,
 }
 
 impl Scope {
@@ -34,10 +34,11 @@ impl Scope {
         }
         begin.is_cancellable &= !self.is_uncancellable;
         begin.sagas.clone_from(&self.sagas);
+        begin.undoes.clone_from(&self.undoes);
     }
 
     pub(crate) fn is_undoing(&self) -> bool {
-        self.is_undoing
+        self.undoes.is_some()
     }
 
     pub(crate) fn is_in_saga(&self) -> bool {
@@ -62,6 +63,69 @@ impl Workflow {
     pub fn scope<F: Future>(&self, name: impl fmt::Display, body: F) -> impl Future<Output = F::Output> {
         let prefix = format!("{name}/");
         within(&self.execution, move |scope| scope.prefix.push_str(&prefix), body)
+    }
+
+    /// Runs `body` for each item, at most `at_once` at a time, and returns the results in the order of the items.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// # async fn resize(_: &str) -> Result<u64, Failure> { Ok(0) }
+    /// async fn thumbnails(wf: Workflow, photos: Vec<String>) -> Result<u64, Failure> {
+    ///     let sizes = wf.map("photos", &photos, 50, |photo| wf.step("resize", move |_| resize(photo))).await?;
+    ///     Ok(sizes.iter().sum())
+    /// }
+    /// ```
+    ///
+    /// Each item has a [scope](Self::scope) such as `photos[17]`, or `photos#2[17]` in the second `map` of that name. So the items
+    /// must come in the same order in every replay. With more than a few operations for each of 10,000 items, give each a
+    /// [child](Self::child), because the journal is limited.
+    ///
+    /// # Errors
+    ///
+    /// The first failure of `body`. No further item begins then, and those that have begun end first. To go on, return it as a value.
+    pub fn map<I, T, F>(
+        &self,
+        name: impl Into<String>,
+        items: impl IntoIterator<Item = I>,
+        at_once: usize,
+        body: impl FnMut(I) -> F,
+    ) -> impl Future<Output = Result<Vec<T>, Failure>>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        // It is counted here, because a `select!` polls a branch only by chance.
+        let (name, maps) = (name.into(), &mut *locked(&self.execution.maps));
+        let count = maps.entry([locked(&self.execution.scope).prefix.as_str(), &name].concat()).or_default();
+        *count += 1;
+        let name = if *count == 1 { name } else { format!("{name}#{count}") };
+        self.run_items(name, items.into_iter(), at_once, body)
+    }
+
+    async fn run_items<I, T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        name: String,
+        mut items: impl Iterator<Item = I>,
+        at_once: usize,
+        mut body: impl FnMut(I) -> F,
+    ) -> Result<Vec<T>, Failure> {
+        let (mut running, mut results, mut failure) = (FuturesUnordered::new(), Vec::new(), None);
+        loop {
+            while failure.is_none()
+                && running.len() < at_once.clamp(1, WAITS_MAX)
+                && let Some(item) = items.next()
+            {
+                let index = results.len();
+                results.push(None);
+                running.push(
+                    self.scope(format!("{name}[{index}]"), body(item)).map(move |result| (index, result)),
+                );
+            }
+            match running.next().await {
+                Some((index, Ok(value))) => results[index] = Some(value),
+                Some((_, Err(error))) => failure = failure.or(Some(error)),
+                None => return failure.map_or_else(|| Ok(results.into_iter().flatten().collect()), Err),
+            }
+        }
     }
 
     /// Runs `body` so that a [cancellation](crate::Run::cancel) fails none of its operations.
@@ -100,162 +164,10 @@ impl Workflow {
             Either::Right((slept, _)) => slept.and(Err(Failure::timeout(&name, duration))),
         }
     }
-
-    /// Begins a list of undo actions, for [`Saga::run`].
-    pub fn saga(&self) -> Saga<'_> {
-        let number = self.execution.sagas.fetch_add(1, Ordering::Relaxed);
-        Saga { execution: &self.execution, number, is_running: false.into(), actions: Mutex::default() }
-    }
-}
-
-/// A compensation scope: work that is undone if it fails or is cancelled. [`Workflow::saga`] creates it.
-///
-/// ```
-/// # use workflow::{Failure, Workflow};
-/// # async fn provider(_: &str) -> Result<(), Failure> { Ok(()) }
-/// async fn order(wf: Workflow, (): ()) -> Result<(), Failure> {
-///     let saga = wf.saga();
-///     saga.run(async {
-///         saga.undo(wf.step("refund", |_| provider("refund")));
-///         wf.step("charge", |_| provider("charge")).await?;
-///         wf.step("ship", |_| provider("ship")).await
-///     })
-///     .await
-/// }
-/// ```
-#[must_use = "nothing is undone unless it is run"]
-pub struct Saga<'a> {
-    execution: &'a Execution,
-    number: u64,
-    is_running: AtomicBool,
-    /// Each with the prefix of its names.
-    actions: Mutex<Vec<(String, Action<'a>)>>,
-}
-
-type Action<'a> = BoxFuture<'a, Result<(), Failure>>;
-
-impl<'a> Saga<'a> {
-    /// Registers an operation, or an `async` block of them, that runs only if the saga fails.
-    ///
-    /// Register it **before a step or child**, which may take effect and still fail. Register it **after a call or transaction**,
-    /// which has no effect if it fails or loses a `select!`.
-    pub fn undo(&self, action: impl Future<Output = Result<(), Failure>> + Send + 'a) {
-        let prefix = locked(&self.execution.scope).prefix.clone();
-        locked(&self.actions).push((prefix, Box::pin(action)));
-    }
-
-    /// Runs `body`. If that fails, or ignores a cancellation, the undo actions run in reverse order, and cannot be cancelled.
-    ///
-    /// After a cancellation every operation of `body` fails. Its children end before anything is undone. If it succeeds, its actions
-    /// are dropped. A function that must be undone with it takes the `&Saga`, and calls only [`undo`](Self::undo).
-    ///
-    /// # Errors
-    ///
-    /// The failure of `body`, or the cancellation. All is undone by then, or else the run pauses until an operator has made up for it
-    /// and [accepts](crate::Run::accept) that. It does so if an undo action fails, after the others have run, and if a call has
-    /// committed while `body` was not polling it, as in a `buffered` stream.
-    ///
-    /// # Cancel safety
-    ///
-    /// A saga that is dropped cannot undo anything, so that pauses the run too. Put a timeout inside it.
-    pub async fn run<T>(&self, body: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-        if self.is_running.swap(true, Ordering::Relaxed) {
-            let reason = "a saga is run while it is running: call only `undo` inside it, or create another";
-            return self.execution.stop(End::Paused(reason.to_owned())).await;
-        }
-        let mut running = Running { saga: self, is_undoing: false };
-        let cancellation = || self.execution.lock().replay.seen_cancellation();
-        let (before, is_cancellable) = (cancellation(), !locked(&self.execution.scope).is_uncancellable);
-        let mut result = within(self.execution, |scope| scope.sagas.push(self.number), body).await;
-        if result.is_ok() && is_cancellable && cancellation() > before {
-            result = Err(Failure::cancelled());
-        }
-        let actions = std::mem::take(&mut *locked(&self.actions));
-        let unseen = self.execution.lock().replay.take_unseen_call(self.number);
-        let Err(failure) = result else { return result };
-
-        running.is_undoing = true;
-        let problem = self.unwind(actions).await.map(|next| format!("an undo action has failed: {next}"));
-        running.is_undoing = false;
-        let unseen = unseen.map(|name| {
-            format!(
-                "the call `{name}` has committed while the saga did not poll it, so nothing has undone it"
-            )
-        });
-        if let Some(problem) = problem.or(unseen)
-            && self
-                .execution
-                .lock()
-                .replay
-                .pause_unless_accepted(format!("{problem}; the saga had failed with: {failure}"))
-        {
-            return std::future::pending().await;
-        }
-        Err(failure)
-    }
-
-    /// Returns the first failure of an action.
-    async fn unwind(&self, actions: Vec<(String, Action<'a>)>) -> Option<Failure> {
-        {
-            let shared = &mut *self.execution.lock();
-            shared.replay.note_failed_saga();
-            for child in shared.replay.abandon_children(self.number) {
-                shared.reports.push_back((child, Report::Withdrawn(Withdrawal::CancelChild)));
-                self.execution.flush(shared);
-            }
-        }
-        let mut first_failure = None;
-        for (prefix, action) in actions.into_iter().rev() {
-            let undoing =
-                Scope { prefix, is_uncancellable: true, is_undoing: true, sagas: vec![self.number] };
-            first_failure =
-                first_failure.or(within(self.execution, |scope| *scope = undoing, action).await.err());
-        }
-        first_failure
-    }
-
-    /// At the end of an execution this changes nothing.
-    fn pause_on_drop(&self, reason: &str) {
-        if !std::thread::panicking() {
-            self.execution.lock().replay.pause_unless_accepted(reason.to_owned());
-        }
-    }
-}
-
-impl Drop for Saga<'_> {
-    fn drop(&mut self) {
-        if !locked(&self.actions).is_empty() {
-            self.pause_on_drop(
-                "a saga has undo actions that no `run` has covered: register them before or inside it",
-            );
-        }
-    }
-}
-
-impl fmt::Debug for Saga<'_> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Saga").field("actions", &locked(&self.actions).len()).finish()
-    }
-}
-
-/// Pauses the run if the function drops a saga's `run` that has something to undo.
-struct Running<'s, 'a> {
-    saga: &'s Saga<'a>,
-    is_undoing: bool,
-}
-
-impl Drop for Running<'_, '_> {
-    fn drop(&mut self) {
-        self.saga.is_running.store(false, Ordering::Relaxed);
-        let actions = std::mem::take(&mut *locked(&self.saga.actions));
-        if self.is_undoing || !actions.is_empty() {
-            self.saga.pause_on_drop("a saga was dropped before it could undo its work: put the timeout, `select!` or `try_join!` inside it");
-        }
-    }
 }
 
 /// The body is boxed, or each scope around it would double the size of the function's future.
-fn within<F: Future>(
+pub(crate) fn within<F: Future>(
     execution: &Execution,
     change: impl FnOnce(&mut Scope),
     body: F,

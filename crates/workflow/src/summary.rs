@@ -10,6 +10,7 @@ use crate::failure::Failure;
 use crate::journal::Pending;
 use crate::mark::Mode;
 use crate::payload::Payload;
+use crate::timetable::Timetable;
 
 /// Where a run stands. Runs are [listed](crate::Workflows::list) by it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -22,7 +23,7 @@ pub enum Status {
     Retrying,
     /// Its function is in memory.
     Running,
-    /// It waits for a time, a signal or a child, and takes no memory.
+    /// It waits for a time, a signal, a child or a permit, and takes no memory.
     Waiting,
     /// It is a [schedule](crate::Run::start_on), which starts other runs.
     Scheduled,
@@ -68,6 +69,15 @@ pub struct Summary {
     /// Whether it is paused for a reason that an operator may [accept](crate::Run::accept).
     #[serde(default)]
     pub is_acceptable: bool,
+    /// The [queue](crate::Kind::queue) for whose permit the whole run waits.
+    #[serde(default)]
+    pub queue: Option<String>,
+    /// For a schedule, from version 3 of the store on.
+    #[serde(default)]
+    pub timetable: Option<Timetable>,
+    /// The numbers of the journal's entries that record its latest [resumes](crate::Run::resume).
+    #[serde(default)]
+    pub resumed: Vec<u64>,
     #[serde(default)]
     pub(crate) mode: Mode,
     #[serde(default)]
@@ -97,6 +107,8 @@ impl Summary {
 impl Warning {
     /// For how long a warning is reported.
     pub const LIFE: Duration = Duration::from_secs(86_400);
+    /// The text of a warning begins with this if most recent runs of its kind have failed.
+    pub const WAVE: &str = "many runs fail";
 }
 
 impl Status {
@@ -112,6 +124,12 @@ impl Status {
         Self::Terminated,
         Self::Completed,
     ];
+
+    /// Whether the run has ended.
+    #[must_use]
+    pub fn has_ended(self) -> bool {
+        matches!(self, Self::Failed | Self::Cancelled | Self::Terminated | Self::Completed)
+    }
 
     /// Its name in JSON, in metrics and on the command line.
     #[must_use]

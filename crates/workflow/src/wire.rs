@@ -8,7 +8,11 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::journal::Nonce;
 use crate::payload::{Payload, Recorded};
+use crate::rewind::{Resume, Resumed};
+use crate::selection::{Action, Filter};
 use crate::server::Server;
+use crate::summary::Status;
+use crate::timetable::Overlap;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Start {
@@ -22,6 +26,18 @@ pub(crate) struct Start {
 pub(crate) struct Launch {
     pub(crate) start: Start,
     pub(crate) nonce: Nonce,
+    pub(crate) origin: Origin,
+}
+
+/// What a run gets from the one that starts it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    /// The queues whose permits its ancestors hold.
+    pub(crate) permits: Vec<String>,
+    /// It is told of the run's end.
+    pub(crate) schedule: Option<DurableAddr<Server>>,
+    /// The child has failed before, and its parent was resumed with these choices.
+    pub(crate) resume: Option<Resume>,
 }
 
 /// The run that waits for a child, and the name of that operation.
@@ -49,6 +65,25 @@ pub(crate) enum Control {
     Retry,
     Schedule(Schedule, Payload),
     Accept,
+    Delete,
+    Pause,
+    RunNow,
+    SetOverlap(Overlap),
+    Declare(Schedule, Payload, Overlap),
+}
+
+/// Changes the run if it still matches. Its reply is `None` otherwise, and else whether it has changed anything.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct IfMatching {
+    pub(crate) filter: Filter,
+    pub(crate) action: Action,
+}
+
+/// To the schedule that has started the run. A status that is no end takes that back, after a resume.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RunEnded {
+    pub(crate) key: String,
+    pub(crate) status: Status,
 }
 
 /// Its reply is a [`Summary`](crate::Summary) with field names, so that later releases can add some.
@@ -69,6 +104,14 @@ pub(crate) struct ChildEnded {
     pub(crate) outcome: Recorded,
 }
 
+/// A failed child cannot be resumed with its parent's choices.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ChildRefused {
+    pub(crate) name: String,
+    pub(crate) child: String,
+    pub(crate) reason: String,
+}
+
 /// A reminder of the server.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Alarm {
@@ -82,6 +125,8 @@ pub(crate) enum Alarm {
     Tick,
     /// The retention has passed, or the time for which signals wait for the start.
     Expired,
+    /// A run that is being deleted has further children.
+    Deleting,
 }
 
 impl Wire for Start {
@@ -120,6 +165,26 @@ impl Request for Control {
     type Reply = Result<bool, Error>;
 }
 
+impl Wire for Resume {
+    const TAG: &'static str = "workflow.resume";
+}
+
+impl Request for Resume {
+    type Reply = Result<Resumed, Error>;
+}
+
+impl Wire for IfMatching {
+    const TAG: &'static str = "workflow.if_matching";
+}
+
+impl Request for IfMatching {
+    type Reply = Result<Option<bool>, Error>;
+}
+
+impl Wire for RunEnded {
+    const TAG: &'static str = "workflow.run_ended";
+}
+
 impl Wire for Describe {
     const TAG: &'static str = "workflow.describe";
 }
@@ -138,6 +203,10 @@ impl Request for CheckFields {
 
 impl Wire for ChildEnded {
     const TAG: &'static str = "workflow.child_ended";
+}
+
+impl Wire for ChildRefused {
+    const TAG: &'static str = "workflow.child_refused";
 }
 
 impl Wire for Alarm {

@@ -21,6 +21,8 @@ pub(super) struct Guard {
     pub(super) diverged: Option<String>,
     /// An operator may accept the reason of the pause.
     pub(super) is_acceptable: bool,
+    /// The pause follows from a resume.
+    pub(super) awaits_choices: bool,
     /// The first one that the server does not have yet.
     pub(super) warning: Option<String>,
     /// The answers of `patched` in this execution.
@@ -34,7 +36,7 @@ pub(super) struct Guard {
     signal: usize,
     sleep: usize,
     /// The function has been reviewed at rest.
-    has_caught_up: bool,
+    pub(super) has_caught_up: bool,
     /// It has begun all operations that earlier executions have stored, so no check can fail any more.
     has_reached_all: bool,
 }
@@ -173,7 +175,10 @@ impl Replay {
         if let Some(reason) = self.guard.doubts.remove(&id.name) {
             self.uphold(Objection { reason, pauses: true, blames_build: true });
         }
-        let Some((mismatch, is_own, recorded)) = self.mismatch(id) else { return };
+        let Some((mismatch, is_own, recorded, place)) = self.mismatch(id) else { return };
+        if place.is_some_and(|place| self.history.is_before_resume(place)) {
+            return self.pause_for_new_target(id, &recorded);
+        }
         let new = id.mark.target.as_ref().map_or("", |target| &target.text);
         let operation = format!("use {} of `{}`", id.nth + 1, id.name);
         let reason = match (mismatch, is_own) {
@@ -198,11 +203,13 @@ impl Replay {
         self.uphold(Objection { reason, pauses, blames_build: is_own });
     }
 
-    /// With whether this build has stored the operation, and the text of that target.
-    fn mismatch(&self, id: &Id) -> Option<(Mismatch, bool, String)> {
+    /// With whether this build has stored the operation, the text of that target, and its place unless it is pending.
+    fn mismatch(&self, id: &Id) -> Option<(Mismatch, bool, String, Option<usize>)> {
         let new = id.mark.target.as_ref().filter(|_| self.rules.keep(Rule::SameTarget))?;
-        let (mark, result) = match self.history.result(&id.name, id.nth) {
-            Some(place) if place < self.history.accepted() => return None,
+        let voided = || id.past.voided.filter(|_| self.stored(id).is_none());
+        let place = self.history.result(&id.name, id.nth).or_else(voided);
+        let (mark, result) = match place {
+            Some(place) if !self.history.is_target_checked(place) => return None,
             Some(place) => {
                 let entry = Some(&self.history.entries()[place]).filter(|entry| entry.sort == id.sort)?;
                 (&entry.mark, entry.result.as_ref().ok())
@@ -210,12 +217,14 @@ impl Replay {
             None => (&self.stored(id)?.mark, None),
         };
         let (old, is_own) = (mark.target.as_ref().filter(|_| !mark.is_accepted)?, self.is_own(mark));
-        Some((old.mismatch(new, is_own, result)?, is_own, old.text.clone()))
+        Some((old.mismatch(new, is_own, result)?, is_own, old.text.clone(), place))
     }
 
     /// The function is at rest with no result left, or has come to `end`.
     pub(super) fn objection(&self, end: Option<&End>) -> Option<Objection> {
-        if self.guard.has_reached_all {
+        if let Some(reason) = self.bypassed_undo() {
+            return Some(Objection { reason, pauses: true, blames_build: false });
+        } else if self.guard.has_reached_all {
             return None;
         }
         let pauses = self.setup.mode == Mode::Strict;
@@ -230,7 +239,9 @@ impl Replay {
 
     /// Acts on the [`objection`](Self::objection), or on there being none.
     pub(super) fn conclude_review(&mut self, objection: Option<Objection>) {
+        self.history.forget_reached_undos();
         if let Some(objection) = objection {
+            self.guard.awaits_choices |= self.end().is_none() && self.bypassed_undo().is_some();
             self.uphold(objection);
         }
         if matches!(self.end(), Some(End::Paused(_))) {
@@ -406,7 +417,7 @@ impl Replay {
 
 impl Stored<'_> {
     fn is_effect(&self) -> bool {
-        matches!(self.sort, Sort::Step | Sort::Transaction | Sort::Child | Sort::Send)
+        self.sort.is_effect()
     }
 }
 

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::journal::{Entry, Sort};
-use crate::mark::Note;
+use crate::journal::{Entry, Past, Sort};
+use crate::mark::{Note, Uses};
+use crate::rewind::{Resume, Rewind};
 
 /// A *place* is an index into its entries.
 #[derive(Default)]
@@ -24,6 +25,12 @@ pub(crate) struct History {
     /// The place of the latest inserted operation, and those of the other operations that have failed.
     inserted: Option<usize>,
     failures: Vec<usize>,
+    /// The places of the notes of its resumes.
+    resumes: Vec<usize>,
+    /// The place of the latest note of an acceptance. The targets before it are not checked.
+    waived: usize,
+    /// The places of the undo actions that the last resume has kept, and that the function may not have reached yet.
+    kept_undos: Vec<usize>,
 }
 
 #[derive(Default)]
@@ -34,6 +41,8 @@ struct Name {
     results: BTreeMap<u64, usize>,
     /// The places of the signals that the function has not taken.
     unread: VecDeque<usize>,
+    /// What resumes have left of its operations.
+    pasts: BTreeMap<u64, Past>,
 }
 
 pub(super) struct Patch {
@@ -80,9 +89,49 @@ impl History {
                     self.remove_signal(signal);
                 }
             }
-            Note::Accepted => self.accepted = place,
+            Note::Accepted => {
+                self.accepted = place;
+                self.waived = place;
+                self.kept_undos.clear();
+            }
             Note::CancelledAgain => self.cancelled_again = place,
+            Note::Resumed => {
+                if let Some(rewind) = &entry.mark.rewind {
+                    self.rewind(rewind);
+                }
+            }
         }
+    }
+
+    /// The function will reach the remaining entries in another order, so it need not reach them.
+    fn rewind(&mut self, Rewind { voided, renewed, unrecorded, .. }: &Rewind) {
+        let note = self.entries.len();
+        self.resumes.push(note);
+        let renewal = Past { generation: self.resumes.len() as u64, ..Past::default() };
+        for place in voided.places(note) {
+            let entry = &self.entries[place];
+            let Some(name) = self.names.get_mut(&entry.name) else { continue };
+            name.results.remove(&entry.nth);
+            let past = name.pasts.entry(entry.nth).or_default();
+            past.has_failed_child |= has_started_child(entry);
+            if entry.sort == Sort::Step || has_started_child(entry) {
+                past.voided = Some(place);
+            }
+        }
+        for place in renewed.places(note) {
+            let (name, nth) = (self.entries[place].name.clone(), self.entries[place].nth);
+            self.name(&name).pasts.insert(nth, renewal);
+        }
+        for Uses { name, from, until } in unrecorded {
+            self.name(name).pasts.extend((*from..*until).map(|nth| (nth, renewal)));
+        }
+        self.failures.clear();
+        self.inserted = None;
+        let undos =
+            self.operations().filter(|(place, entry)| *place > self.waived && entry.mark.undoes.is_some());
+        self.kept_undos = undos.map(|(place, _)| place).collect();
+        self.accepted = note;
+        self.cancelled_again = note;
     }
 
     fn begin_again(&mut self, input: &Entry) {
@@ -92,7 +141,10 @@ impl History {
             self.unread_bytes -=
                 name.unread.drain(..read).map(|place| self.entries[place].bytes()).sum::<usize>();
             name.results.clear();
+            name.pasts.clear();
         }
+        self.resumes.clear();
+        self.kept_undos.clear();
         self.patches.clear();
         self.failures.clear();
         self.inserted = None;
@@ -138,6 +190,57 @@ impl History {
         self.accepted
     }
 
+    pub(super) fn is_target_checked(&self, place: usize) -> bool {
+        place >= self.waived
+    }
+
+    pub(super) fn past(&self, name: &str, nth: u64) -> Past {
+        let past = self.names.get(name).and_then(|name| name.pasts.get(&nth)).copied().unwrap_or_default();
+        Past { is_used: past.generation < self.resumes.len() as u64, ..past }
+    }
+
+    pub(crate) fn resumes_before(&self, place: usize) -> usize {
+        self.resumes.partition_point(|note| *note < place)
+    }
+
+    /// Whether a resume follows this place.
+    pub(crate) fn is_before_resume(&self, place: usize) -> bool {
+        self.resumes.last().is_some_and(|note| place < *note)
+    }
+
+    /// The undo actions that the last resume has kept, and that the function has not reached.
+    pub(super) fn kept_undos(&self) -> impl Iterator<Item = (usize, &Entry)> {
+        let undos = self.kept_undos.iter().map(|place| (*place, &self.entries[*place]));
+        undos.filter(|(_, entry)| !self.is_reached(&entry.name, entry.nth))
+    }
+
+    pub(super) fn forget_reached_undos(&mut self) {
+        self.kept_undos = self.kept_undos().map(|(place, _)| place).collect();
+    }
+
+    /// When the run was last resumed, and with which choices.
+    pub(crate) fn last_resume(&self) -> Option<(u64, &Resume)> {
+        let note = &self.entries[*self.resumes.last()?];
+        Some((note.ended_ms, &note.mark.rewind.as_ref()?.choices))
+    }
+
+    /// The entries of all operations since the input, with their places.
+    pub(crate) fn recorded(&self) -> impl Iterator<Item = (usize, &Entry)> {
+        let entries = self.entries.iter().enumerate().skip(self.input + 1);
+        entries.filter(|(_, entry)| entry.sort != Sort::Signal && entry.mark.note.is_none())
+    }
+
+    /// Those whose results count.
+    pub(crate) fn operations(&self) -> impl Iterator<Item = (usize, &Entry)> {
+        self.recorded().filter(|(place, entry)| self.result(&entry.name, entry.nth) == Some(*place))
+    }
+
+    /// The latest operation of this name that the function has begun.
+    pub(crate) fn last_use(&self, name: &str) -> Option<Uses> {
+        let until = self.names.get(name)?.begun;
+        Some(Uses { name: name.to_owned(), from: until.checked_sub(1)?, until })
+    }
+
     pub(super) fn cancelled_again(&self) -> usize {
         self.cancelled_again
     }
@@ -147,7 +250,7 @@ impl History {
     }
 
     /// The place of an operation's result.
-    pub(super) fn result(&self, name: &str, nth: u64) -> Option<usize> {
+    pub(crate) fn result(&self, name: &str, nth: u64) -> Option<usize> {
         self.names.get(name)?.results.get(&nth).copied()
     }
 
@@ -199,6 +302,12 @@ impl History {
         let kept = &self.entries[places[0]..];
         ([kept, &[input]].concat(), kept.len())
     }
+}
+
+/// Release 0.1.3 has not recorded the key. There a cancellation may have come before the start.
+fn has_started_child(entry: &Entry) -> bool {
+    entry.child().is_some()
+        || (entry.sort == Sort::Child && entry.build().is_none() && !entry.is_cancellation())
 }
 
 /// One turn can copy this much.

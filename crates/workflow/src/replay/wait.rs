@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 use std::task::{Poll, Waker};
 
-use serde::de::IgnoredAny;
-
 use super::rules::Rule;
 use super::{End, Replay};
-use crate::journal::{Entry, Id, Pending, Sort, check_name};
-use crate::mark::{Mark, Mode, Target};
+use crate::journal::{Entry, Id, Past, Pending, Sort, check_name};
+use crate::mark::{Mark, Mode, Target, Uses};
 use crate::payload::{Payload, Recorded};
 
 /// An operation at its first poll.
@@ -19,6 +17,8 @@ pub(crate) struct Begin {
     /// The numbers of the sagas that it is in.
     pub(crate) sagas: Vec<u64>,
     pub(crate) target: Option<Target>,
+    /// For an operation of an undo action.
+    pub(crate) undoes: Option<Vec<Uses>>,
     /// For a wait.
     pub(crate) fit: Option<Fit>,
 }
@@ -61,7 +61,7 @@ pub(super) enum Stage {
 /// What an operation is told.
 pub(crate) enum Decision {
     /// Its input must be stored first. Otherwise a crash would leave no evidence of what the attempt has acted on.
-    Announce(Id),
+    Announce(Box<Id>),
     /// With what the server knows of earlier attempts.
     Run(Box<(Id, Pending)>),
     Done(Recorded),
@@ -77,14 +77,22 @@ pub(crate) enum Withdrawal {
 
 impl Begin {
     pub(crate) fn new(name: String, sort: Sort) -> Self {
-        Self { name, sort, is_cancellable: sort != Sort::Value, sagas: Vec::new(), target: None, fit: None }
+        Self {
+            name,
+            sort,
+            is_cancellable: sort != Sort::Value,
+            sagas: Vec::new(),
+            target: None,
+            undoes: None,
+            fit: None,
+        }
     }
 }
 
 impl Replay {
     /// Registers an operation at its first poll. The error is why the run must pause.
     pub(crate) fn begin(&mut self, begin: Begin) -> Result<(), String> {
-        let Begin { name, sort, is_cancellable, sagas, target, fit } = begin;
+        let Begin { name, sort, is_cancellable, sagas, target, undoes, fit } = begin;
         check_name(&name).map_err(|reason| format!("an operation cannot begin: {reason}"))?;
         if self.waits.contains_key(&name) {
             let remedy = if sort == Sort::Wait {
@@ -103,9 +111,10 @@ impl Replay {
             name: name.clone(),
             nth: u64::MAX,
             sort,
-            began_ms: self.clock_ms,
-            mark: Mark { build: Some(self.setup.build.clone()), target, ..Mark::default() },
+            began_ms: self.clock_ms.max(self.history.last_resume().map_or(0, |(at_ms, _)| at_ms)),
+            mark: Mark { build: Some(self.setup.build.clone()), target, undoes, ..Mark::default() },
             is_strict: !sagas.is_empty() || self.setup.mode == Mode::Strict,
+            past: Past { is_inherited: sort == Sort::Step && !self.guard.has_caught_up, ..Past::default() },
         };
         let begun_after = self.guard.latest().max(self.history.input());
         let wait = Wait { id, stage: Stage::New, is_cancellable, waker: None, fit, sagas, begun_after };
@@ -120,7 +129,14 @@ impl Replay {
     fn number(&mut self, name: &str) {
         let wait = self.waits.get_mut(name).expect("it has begun");
         wait.id.nth = self.history.number(name);
+        wait.id.past =
+            Past { is_inherited: wait.id.past.is_inherited, ..self.history.past(name, wait.id.nth) };
         wait.stage = Stage::Undecided;
+        for saga in wait.sagas.iter().filter(|_| wait.id.sort.is_effect()) {
+            let first = || Uses { name: name.to_owned(), from: wait.id.nth, until: 0 };
+            self.saga_uses.entry(*saga).or_default().entry(name.to_owned()).or_insert_with(first).until =
+                wait.id.nth + 1;
+        }
         // If it is cancelled, it must not look like a wait that this build has inserted.
         if let Some(earlier) = self.setup.waits.get(name).filter(|earlier| earlier.is(&wait.id)) {
             wait.id.mark = earlier.mark.clone();
@@ -160,7 +176,7 @@ impl Replay {
             && id.mark.target.is_some()
             && stored.is_none_or(|stored| stored.mark.target.is_none());
         if has_new_input && self.setup.stores_marks && self.rules.keep(Rule::InputBeforeRun) {
-            return Decision::Announce(id);
+            return Decision::Announce(Box::new(id));
         }
         let pending = stored.cloned().unwrap_or_else(|| Pending::new(&id));
         Decision::Run(Box::new((id, pending)))
@@ -204,6 +220,7 @@ impl Replay {
             self.waits.get_mut(&id.name).filter(|wait| wait.id.nth == id.nth && wait.stage == from)
         {
             wait.stage = to;
+            wait.id.past.is_inherited &= to != Stage::Undecided;
         }
     }
 
@@ -237,8 +254,28 @@ impl Replay {
 
     fn has_committed(&self, id: &Id) -> bool {
         let place = self.history.result(&id.name, id.nth).filter(|_| id.sort == Sort::Transaction);
-        let replies = place.and_then(|place| self.history.entries()[place].result.as_ref().ok());
-        replies.is_some_and(|replies| matches!(replies.decode(), Ok(Ok::<IgnoredAny, IgnoredAny>(_))))
+        let entry = place.map(|place| &self.history.entries()[place]);
+        entry.is_some_and(|entry| entry.result.is_ok() && !entry.is_refused())
+    }
+
+    /// The steps whose attempts an earlier execution may have begun, and that have not reported. `None` until that is known.
+    pub(crate) fn inherited_steps(&self) -> Option<Vec<String>> {
+        let steps = self
+            .waits
+            .values()
+            .map(|wait| &wait.id)
+            .filter(|id| id.past.is_inherited && !self.is_recorded(id));
+        self.guard.has_caught_up.then(|| steps.map(|id| id.name.clone()).collect())
+    }
+
+    /// Whether the function has only one operation, which therefore cannot lose a race.
+    pub(crate) fn has_one_operation(&self) -> bool {
+        self.waits.len() == 1
+    }
+
+    /// By name, the effects that the body of a saga has begun.
+    pub(crate) fn take_uses(&mut self, saga: u64) -> BTreeMap<String, Uses> {
+        self.saga_uses.remove(&saga).unwrap_or_default()
     }
 
     /// The children of a failed saga that the function still keeps. The server must cancel them as if they were dropped.
@@ -275,6 +312,13 @@ impl Wait {
         self.id.sort == Sort::Wait || stored.is_some_and(Pending::is_parked)
     }
 
+    /// Whether it only has to decode the answer to its call.
+    pub(super) fn is_answered(&self, pending: &BTreeMap<String, Pending>) -> bool {
+        pending
+            .get(&self.id.name)
+            .is_some_and(|pending| pending.is(&self.id) && pending.is_sent() && !pending.is_parked())
+    }
+
     /// Why it cannot take this entry, if that is a signal of another type.
     pub(super) fn misfit(&self, entry: &Entry) -> Option<String> {
         let value = entry.result.as_ref().ok().filter(|_| entry.sort == Sort::Signal)?;
@@ -289,5 +333,5 @@ impl Wait {
     }
 }
 
-/// All of them may be in the run's state, which every turn writes.
-const WAITS_MAX: usize = 1_000;
+/// One turn must be able to end all of them.
+pub(crate) const WAITS_MAX: usize = 1_000;

@@ -4,11 +4,12 @@ use durable::{DurableAddr, DurableCx};
 use genserver::Cx;
 
 use super::turn::Turn;
-use super::{Server, definition};
+use super::{Server, launch, run_at, stores_checks};
 use crate::failure::Failure;
 use crate::journal::{Id, Pending};
 use crate::mark::Mode;
-use crate::wire::{ChildEnded, Control};
+use crate::payload::Payload;
+use crate::wire::{ChildEnded, Control, Origin, Start};
 
 impl Server {
     /// The function has ended. Returns whether the run must wait for a child.
@@ -21,6 +22,13 @@ impl Server {
         self.pending.values().any(Pending::is_cancelling)
     }
 
+    pub(super) async fn child_ended(&mut self, ended: ChildEnded, cx: &mut Cx<Self>) {
+        let seen = self.journal.len();
+        if self.change(cx, |mut turn| turn.child_ended(ended)) {
+            self.wake(seen, cx).await;
+        }
+    }
+
     pub(super) fn terminate_children(&self, cx: &mut Cx<Self>) {
         for pending in self.pending.values().filter(|_| self.checks.mode == Mode::Strict) {
             if let Some(child) = address(pending, cx) {
@@ -31,6 +39,25 @@ impl Server {
 }
 
 impl Turn<'_> {
+    /// Starts another run. With a parent, the operation waits for that run's end.
+    pub(super) fn start(&mut self, id: &Id, run: &DurableAddr<Server>, start: Start) {
+        let mut origin = Origin::default();
+        if start.parent.is_some() {
+            let child = run.key().map(ToString::to_string);
+            self.pending(id).child.clone_from(&child);
+            if let Some(child) = child.filter(|_| stores_checks(self.cx)) {
+                let children = self.run.extras.children.get_or_insert_default();
+                children.push(child);
+                children.keep_last(CHILDREN_MAX);
+            }
+            origin.permits = self.run.permits();
+            origin.resume = self.choices().filter(|_| id.past.has_failed_child);
+        } else {
+            self.record(id, Ok(Payload::unit()));
+        }
+        launch(run, start, (id.nonce(self.run.nonce), origin), self.cx);
+    }
+
     /// Returns false if the operation has no running child.
     pub(super) fn cancel_child(&mut self, id: &Id) -> bool {
         let Some(pending) = self.run.pending.get_mut(&id.name).filter(|pending| pending.is(id)) else {
@@ -45,7 +72,7 @@ impl Turn<'_> {
     }
 
     /// Returns false if the run does not wait for that child any more.
-    pub(super) fn child_ended(&mut self, ChildEnded { name, child, outcome }: ChildEnded) -> bool {
+    fn child_ended(&mut self, ChildEnded { name, child, outcome }: ChildEnded) -> bool {
         let pending = self.run.pending.get(&name).filter(|pending| pending.child.as_ref() == Some(&child));
         let Some(pending) = pending else { return false };
         // A cancellation from elsewhere is not this run's.
@@ -60,6 +87,8 @@ impl Turn<'_> {
 }
 
 fn address(pending: &Pending, cx: &Cx<Server>) -> Option<DurableAddr<Server>> {
-    let (kind, key) = pending.child.as_ref()?.split_once('/')?;
-    Some(definition(cx).store.kind(kind).key(key))
+    run_at(pending.child.as_ref()?, cx)
 }
+
+/// Older ones are left to their retention when the run is deleted.
+const CHILDREN_MAX: u64 = 1_000_000;

@@ -1,6 +1,6 @@
 //! The server of a run that can only be read.
 
-use genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Routes, Wire};
+use genserver::{Cx, GenServer, HandleCall, InitError, Outcome, ReplyTo, Routes, Wire};
 use serde::{Deserialize, Serialize};
 
 use super::Server;
@@ -18,6 +18,11 @@ impl Wire for Inert {
 }
 
 impl GenServer for Inert {
+    async fn init(&mut self, _: &mut Cx<Self>) -> Result<(), InitError> {
+        self.0.read_spill().await;
+        Ok(())
+    }
+
     fn routes(routes: &mut Routes<Self>) {
         routes.call::<Describe>();
     }

@@ -5,15 +5,25 @@
 //!     │                │  ▲
 //!     │                │  └──retry, or another process──▶ Paused
 //!     ▼                ▼
-//!   Scheduled ──────▶ Ended ──retention──▶ Absent
+//!   Scheduled ──────▶ Ended ──retention or deletion──▶ Absent
+//!                       └──resume──▶ Active
 //! ```
 //!
-//! `requests` has the handlers, and `turn` changes the state together with the function's view of it. `children` and `signals` have
-//! the rules for those.
+//! `handlers` receives the messages, `requests` starts and controls a run, and `lifecycle` moves it between these phases. `turn` changes
+//! the state together with the function's view of it. Each other module has the rules for one part of the state.
 
 mod children;
+mod deletion;
+mod handlers;
 mod inert;
+mod large;
+mod lifecycle;
+mod operations;
+mod permits;
+mod reports;
 mod requests;
+mod resumes;
+mod schedules;
 mod signals;
 mod turn;
 
@@ -22,24 +32,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use durable::{Conclusion, DurableAddr, DurableCx, Log, Value};
+use durable::{DurableAddr, DurableCx, Log, Value};
 use genserver::cbor::Form;
-use genserver::{Cx, GenServer, ReplyTo, Routes, Timer, Wire, trace};
-use netkernel::host::StopGuard;
+use genserver::{Cx, ReplyTo, Timer, Wire};
 use serde::{Deserialize, Deserializer, Serialize};
 
 pub(crate) use self::inert::Inert;
-use crate::driver;
+use self::large::Large;
+pub(crate) use self::large::parts_field;
+use self::lifecycle::Running;
+use self::operations::{Operations, Spill};
+pub(crate) use self::schedules::declare_schedules;
+use crate::definition::Definition;
 use crate::error::Error;
-use crate::execution::Execution;
 use crate::failure::{Failure, shortened};
+use crate::handover::Executor;
 use crate::journal::{Entry, Nonce, Pending, Progress, since_1970_ms, time};
-use crate::kind::Definition;
-use crate::mark::Mode;
-use crate::payload::{self, Payload, Recorded};
-use crate::replay::{Replay, Setup};
+use crate::mark::{Mode, is_default};
+use crate::payload::{Payload, Recorded};
 use crate::summary::{Status, Summary, Warning};
-use crate::wire::{Alarm, Await, CheckFields, ChildEnded, Control, Describe, Launch, Parent, Signal, Start};
+use crate::ticket::Ticket;
+use crate::timetable::Timetable;
+use crate::wire::{ChildEnded, Launch, Origin, Parent, Start};
 
 /// The reminder that fails while a run is paused, so that the store reports the run with its reason.
 pub const PAUSED_REMINDER: &str = "paused";
@@ -56,7 +70,7 @@ pub(crate) struct Server {
     /// With when it was set.
     label: Option<(String, u64)>,
     /// The operations that have more to store than their result, by name.
-    pending: BTreeMap<String, Pending>,
+    pending: Operations,
     is_cancelled: bool,
     /// How often in a row the function was lost before it had reported anything.
     losses: u32,
@@ -67,15 +81,17 @@ pub(crate) struct Server {
     /// Before the start it has the signals that wait for that.
     journal: Log<Entry>,
     progress: Log<Progress<Value>>,
-    #[serde(default, skip_serializing_if = "Checks::is_empty", deserialize_with = "Checks::read")]
+    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "if_named")]
     checks: Checks,
+    #[serde(default, skip_serializing_if = "Extras::is_empty", deserialize_with = "if_named")]
+    extras: Extras,
     #[serde(skip)]
-    running: Option<(Arc<Execution>, StopGuard)>,
+    running: Option<Running>,
     #[serde(skip)]
     waiters: Waiters,
 }
 
-/// What version 3 of the store has added to a run. Below that version it stays empty, and is not written.
+/// What the checks of a replay keep. Below version 3 of the store it stays empty, and is not written.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Checks {
@@ -83,17 +99,53 @@ struct Checks {
     /// The build whose replay has diverged, until a replay fits.
     #[serde(skip_serializing_if = "Option::is_none")]
     diverged: Option<String>,
-    /// As in [`Setup`], without those of [`Phase::Waiting`]. They outlast a pause and a crash.
+    /// As in [`Setup`](crate::replay::Setup), without those of [`Phase::Waiting`]. They outlast a pause and a crash.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     waits: BTreeMap<String, Pending>,
-    /// As in [`Setup`].
+    /// As in [`Setup`](crate::replay::Setup).
     #[serde(skip_serializing_if = "Option::is_none")]
     reconciled: Option<usize>,
     /// If the run is paused, an operator may accept the reason.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_acceptable: bool,
+    /// If the run is paused, that follows from a resume, and further choices may end it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    awaits_choices: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<Warning>,
+}
+
+/// The parts that few runs have. They need version 3 of the store too.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Extras {
+    /// While it is active, the executions that may have attempts. The latest is last.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    executors: Vec<Executor>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    spill: Option<Spill>,
+    #[serde(skip_serializing_if = "Large::is_empty")]
+    large: Large,
+    /// All that it has started, also before a restart, as `kind/key`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    children: Option<Log<String>>,
+    /// For the permit of the whole run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    admission: Option<Ticket>,
+    /// The queues whose permits its ancestors hold.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    permits: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timetable: Option<Box<Timetable>>,
+    /// The one that has started this run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schedule: Option<DurableAddr<Server>>,
+    /// As in [`Summary`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    resumed: Vec<u64>,
+    /// It has ended, and waits to delete its remaining children.
+    #[serde(skip_serializing_if = "is_default")]
+    is_deleting: bool,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -152,21 +204,6 @@ impl Wire for Server {
     const TAG: &'static str = "workflow.run";
 }
 
-impl GenServer for Server {
-    fn routes(routes: &mut Routes<Self>) {
-        routes
-            .call::<Start>()
-            .call::<Await>()
-            .call::<Signal>()
-            .call::<Control>()
-            .call::<Describe>()
-            .call::<CheckFields>()
-            .call::<Conclusion>();
-        routes.cast::<Start>().cast::<Signal>().cast::<Control>().cast::<ChildEnded>().cast::<Alarm>();
-        routes.cast::<Launch>();
-    }
-}
-
 impl Server {
     fn status(&self) -> Option<Status> {
         Some(match &self.phase {
@@ -176,7 +213,7 @@ impl Server {
             Phase::Ended { outcome, .. } => {
                 outcome.as_ref().map_or_else(Failure::status, |_| Status::Completed)
             }
-            _ if self.pending.values().any(|pending| pending.failures > 0) => Status::Retrying,
+            _ if self.is_failing() => Status::Retrying,
             Phase::Active => Status::Running,
             Phase::Waiting(_) => Status::Waiting,
         })
@@ -206,6 +243,9 @@ impl Server {
             parent: self.parent.as_ref().and_then(|parent| parent.run.key()).map(ToString::to_string),
             warning: self.checks.warning.clone(),
             is_acceptable: self.is_acceptable(),
+            queue: self.awaited_queue().map(str::to_owned),
+            timetable: self.extras.timetable.as_deref().cloned(),
+            resumed: self.extras.resumed.clone(),
             mode: self.checks.mode,
             reconciled: self.checks.reconciled,
             earlier_waits: self.checks.waits.clone(),
@@ -213,12 +253,13 @@ impl Server {
         match &self.phase {
             Phase::Ended { at_ms, outcome } => {
                 (summary.ended_ms, summary.outcome) = (Some(*at_ms), Some(outcome.clone()));
+                return Some(summary);
             }
             Phase::Paused { reason, .. } => summary.reason = Some(reason.clone()),
             Phase::Waiting(signals) => summary.pending = signals.clone(),
             _ => {}
         }
-        if let Some((execution, _)) = &self.running {
+        if let Some(Running { execution, .. }) = &self.running {
             summary
                 .pending
                 .extend(execution.lock().replay.waiting().map(|id| (id.name.clone(), Pending::new(id))));
@@ -242,131 +283,34 @@ impl Server {
                 Some(Warning { at_ms: now_ms(cx), text: shortened(text, WARNING_BYTES_MAX) });
         }
     }
+}
 
-    async fn entries(&self) -> Vec<Entry> {
-        self.journal.range(..).take(usize::MAX).await.into_iter().map(|(_, entry)| entry).collect()
-    }
-
-    /// Begins a journal, and runs the function. The journal ends with the first `kept` entries already.
-    fn begin(&mut self, (entries, kept): (Vec<Entry>, usize), nonce: Nonce, cx: &mut Cx<Self>) {
-        self.nonce = nonce;
-        self.checks.reconciled = None;
-        self.checks.waits.clear();
-        // An earlier release would number the operations of a new journal otherwise.
-        self.checks.mode = match stores_checks(cx) {
-            false => Mode::Legacy,
-            true if definition(cx).is_strict => Mode::Strict,
-            true => Mode::Lenient,
-        };
-        self.journal.keep_last(kept as u64);
-        for entry in &entries[kept..] {
-            self.journal.push(entry.clone());
-        }
-        self.execute(entries, 0, cx);
-    }
-
-    /// Runs the function again from its top.
-    async fn resume(&mut self, cx: &mut Cx<Self>) {
-        let entries = self.entries().await;
-        let unseen = entries.len();
-        self.execute(entries, unseen, cx);
-    }
-
-    /// Resumes a run that waits, after something has happened to it. Its journal had `seen` entries before.
-    async fn wake(&mut self, seen: u64, cx: &mut Cx<Self>) {
-        if matches!(self.phase, Phase::Waiting(_)) {
-            let entries = self.entries().await;
-            self.execute(entries, usize::try_from(seen).unwrap_or(usize::MAX), cx);
-        }
-    }
-
-    /// Resumes a paused run, and retries its failing operations now. Returns whether there was anything to do.
-    async fn retry(&mut self, cx: &mut Cx<Self>) -> bool {
-        let is_failing = self.change(cx, |mut turn| turn.hasten());
-        if matches!(self.phase, Phase::Paused { .. }) {
-            cx.cancel_reminder(PAUSED_REMINDER);
-            self.resume(cx).await;
-            return true;
-        }
-        // A deploy may have removed what it waits for.
-        let is_waiting = matches!(self.phase, Phase::Waiting(_));
-        self.wake(self.journal.len(), cx).await;
-        is_failing || is_waiting
-    }
-
-    fn execute(&mut self, entries: Vec<Entry>, unseen: usize, cx: &mut Cx<Self>) {
-        let (definition, key) = (definition(cx), cx.key().to_owned());
-        let mut waits = self.checks.waits.clone();
-        if let Phase::Waiting(latest) = std::mem::replace(&mut self.phase, Phase::Active) {
-            waits.extend(latest);
-        }
-        if stores_checks(cx) {
-            self.checks.waits.clone_from(&waits);
-        }
-        let (mode, build) = (self.checks.mode, definition.build.clone());
-        let reconciled = self.checks.reconciled;
-        let setup = Setup { mode, build, stores_marks: stores_checks(cx), unseen, reconciled, waits };
-        let replay = Replay::of(entries, setup, self.checks.diverged.clone());
-        let execution =
-            Execution::new(Arc::clone(&definition), (key.clone(), self.nonce), replay, Some(cx.addr()));
-        // Not `cx.spawn`: the function would inherit the deadline and the callers of this turn.
-        let tasks = execution.tasks.clone();
-        self.running = Some((Arc::clone(&execution), tasks.guard()));
-        cx.remind_after_loss(LOST, Alarm::Lost);
-        self.change(cx, |_| ());
-        let name = format!("workflow {}", definition.name);
-        tasks.spawn(trace::span(trace::decode(&self.trace), &name, &key, driver::run(execution)));
-    }
-
-    /// Drops the function.
-    fn leave(&mut self, phase: Phase, cx: &mut Cx<Self>) {
-        if let Some((execution, _)) = self.running.take() {
-            // Its operations must not report that they are dropped.
-            execution.lock().is_flushing = true;
-        }
-        self.phase = phase;
-        cx.cancel_reminder(LOST);
-    }
-
-    fn pause(&mut self, reason: &str, until: Until, cx: &mut Cx<Self>) {
-        self.leave(Phase::Paused { reason: shortened(reason, REASON_BYTES_MAX), until }, cx);
-        cx.remind(PAUSED_REMINDER, Duration::ZERO, Alarm::Paused);
-        definition(cx).statistics.series("pause").end(None, Some("paused"));
-    }
-
-    fn end(&mut self, outcome: Recorded, cx: &mut Cx<Self>) {
-        let (definition, at_ms) = (definition(cx), now_ms(cx));
-        self.change(cx, |mut turn| turn.abandon_all());
-        if matches!(self.phase, Phase::Paused { .. }) {
-            cx.cancel_reminder(PAUSED_REMINDER);
-        }
-        self.leave(Phase::Ended { at_ms, outcome: outcome.clone() }, cx);
-        (self.label, self.is_cancelled) = (None, false);
-        self.checks.waits.clear();
-        cx.remind(TIMER, definition.retention, Alarm::Expired);
-        self.parent.iter().for_each(|parent| tell(parent, &outcome, cx));
-        let error = outcome.as_ref().err().map(|failure| failure.status().name());
-        definition
-            .statistics
-            .series("run")
-            .record(Duration::from_millis(at_ms.saturating_sub(self.started_ms)), error);
-        // Each reply is stored in this turn, as its call's receipt.
-        let bytes = outcome.as_ref().map_or_else(|failure| failure.message().len(), Payload::len);
-        self.waiters.answer(
-            Some(outcome).filter(|_| bytes * self.waiters.replies.len() <= payload::BYTES_MAX / 2).as_ref(),
-        );
+impl Extras {
+    fn is_empty(&self) -> bool {
+        let Self {
+            executors,
+            spill,
+            large,
+            children,
+            admission,
+            permits,
+            timetable,
+            schedule,
+            resumed,
+            is_deleting,
+        } = self;
+        let has_rows = spill.is_some() || !large.is_empty() || children.is_some();
+        let has_links =
+            !executors.is_empty() || admission.is_some() || !permits.is_empty() || schedule.is_some();
+        !has_rows && !has_links && timetable.is_none() && resumed.is_empty() && !is_deleting
     }
 }
 
-impl Checks {
-    fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
-
-    /// A store of version 1 may have a schedule without field names, which ends before this field.
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        if durable::is_named_form() { Self::deserialize(deserializer) } else { Ok(Self::default()) }
-    }
+/// A store of version 1 may have a schedule without field names, which ends before the fields of version 3.
+fn if_named<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    if durable::is_named_form() { T::deserialize(deserializer) } else { Ok(T::default()) }
 }
 
 impl Waiters {
@@ -397,9 +341,9 @@ fn tell(Parent { run, name }: &Parent, outcome: &Recorded, cx: &mut Cx<Server>) 
 }
 
 /// Starts another run. Below version 3 of the store it chooses its own nonce, which a restore would not keep.
-fn launch(run: &DurableAddr<Server>, start: Start, nonce: Nonce, cx: &mut Cx<Server>) {
+fn launch(run: &DurableAddr<Server>, start: Start, (nonce, origin): (Nonce, Origin), cx: &mut Cx<Server>) {
     match stores_checks(cx) {
-        true => cx.send(run, Launch { start, nonce }),
+        true => cx.send(run, Launch { start, nonce, origin }),
         false => cx.send(run, start),
     }
 }
@@ -415,6 +359,12 @@ fn definition(cx: &Cx<Server>) -> Arc<Definition> {
 
 fn now_ms(cx: &mut Cx<Server>) -> u64 {
     since_1970_ms(cx.now())
+}
+
+/// The run of a key such as `workflow:orders/17`.
+fn run_at(key: &str, cx: &Cx<Server>) -> Option<DurableAddr<Server>> {
+    let (kind, key) = key.split_once('/')?;
+    Some(definition(cx).store.kind(kind).key(key)).filter(|run| run.key().is_some())
 }
 
 /// With its kind.
@@ -433,6 +383,5 @@ pub(crate) const AWAIT_MAX: Duration = Duration::from_secs(20);
 const WAITERS_MAX: usize = 1_024;
 /// An active run stays in memory regardless.
 const IDLE: Duration = Duration::from_secs(1);
-const REASON_BYTES_MAX: usize = 4_096;
 /// It is part of a key of an index, in which a zero byte may take two.
 const WARNING_BYTES_MAX: usize = 480;

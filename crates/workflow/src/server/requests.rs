@@ -1,21 +1,20 @@
-//! The handlers of a run's server.
+//! How a run starts, and what an operator or a parent can ask of it.
 
 use std::time::Duration;
 
-use durable::{Conclusion, DurableCx, Schedule};
-use genserver::{Cx, HandleCall, HandleCast, Outcome, ReplyTo, trace};
+use durable::DurableCx;
+use genserver::{Cx, trace};
 use netkernel::host;
 
-use super::signals::Sender;
-use super::{Dismiss, Flush, LOST, Phase, Server, TIMER, Until, definition, launch, now_ms, own_key, tell};
+use super::{LOST, Phase, Server, Until, definition, now_ms, tell};
 use crate::client::form;
 use crate::error::Error;
-use crate::failure::{Failure, shortened};
-use crate::journal::{Entry, Nonce, Sort, derived, milliseconds, since_1970_ms};
+use crate::failure::Failure;
+use crate::journal::{Entry, Nonce, Sort, milliseconds};
 use crate::mark::{Mode, Note};
-use crate::payload::{Payload, Recorded};
+use crate::payload::Payload;
 use crate::retry::Retry;
-use crate::wire::{Alarm, Await, CheckFields, ChildEnded, Control, Describe, Launch, Signal, Start};
+use crate::wire::{Alarm, Control, Launch, Origin, RunEnded, Start};
 
 impl Server {
     /// Returns whether the run is new.
@@ -32,8 +31,9 @@ impl Server {
                 self.trace = trace::encode(&trace::begin("workflow start", cx.key())).into();
             }
             let input = definition(cx).settled(input, form(cx));
-            let mut entries = vec![Entry::input(input, &definition(cx).build, self.started_ms)];
+            let mut entries = vec![Entry::input(input.clone(), &definition(cx).build, self.started_ms)];
             entries.extend(self.take_early_signals(cx).await);
+            self.ask_for_admission(&input, cx);
             self.begin((entries, 0), nonce.unwrap_or_else(|| [host::random(), host::random()]), cx);
             return Ok(true);
         }
@@ -47,25 +47,56 @@ impl Server {
     }
 
     /// A caller learns that its input does not fit. A message has nobody to tell, so its run starts and is paused.
-    async fn start_checked(&mut self, start: Start, cx: &mut Cx<Self>) -> Result<bool, Error> {
+    pub(super) async fn start_checked(&mut self, start: Start, cx: &mut Cx<Self>) -> Result<bool, Error> {
         check_input(&start.input, cx)?;
         self.start(start, None, cx).await
     }
 
     /// A message from another server has no caller who could get the error.
-    async fn start_unchecked(&mut self, start: Start, nonce: Option<Nonce>, cx: &mut Cx<Self>) -> Outcome {
+    pub(super) async fn start_unchecked(&mut self, start: Start, nonce: Option<Nonce>, cx: &mut Cx<Self>) {
         if let Err(error) = self.start(start, nonce, cx).await {
             self.report_rejection("a start", &error, cx);
         }
-        Outcome::Continue
     }
 
-    async fn control(&mut self, control: Control, cx: &mut Cx<Self>) -> Result<bool, Error> {
-        if !matches!(control, Control::Schedule(..)) {
+    pub(super) async fn launch(&mut self, Launch { start, nonce, origin }: Launch, cx: &mut Cx<Self>) {
+        let Origin { permits, schedule, resume } = origin;
+        if let Some((choices, parent)) = resume.zip(start.parent.as_ref()) {
+            return self.resume_child(&choices, parent, cx).await;
+        }
+        match (self.status(), schedule) {
+            (None, schedule) => (self.extras.permits, self.extras.schedule) = (permits, schedule),
+            // A clock that was set back has given the schedule a key that is taken.
+            (Some(status), Some(schedule)) => {
+                let key = cx.key().to_owned();
+                cx.send_unlimited(&schedule, RunEnded { key, status });
+            }
+            (Some(_), None) => {}
+        }
+        self.start_unchecked(start, Some(nonce), cx).await;
+    }
+
+    /// Any but a deletion, which ends the server.
+    pub(super) async fn control(&mut self, control: Control, cx: &mut Cx<Self>) -> Result<bool, Error> {
+        if !matches!(control, Control::Schedule(..) | Control::Declare(..)) {
             self.check_open()?;
         }
+        let is_declared = self.extras.timetable.as_ref().is_some_and(|timetable| timetable.is_declared);
         Ok(match control {
-            Control::Schedule(schedule, input) => self.schedule(&schedule, input, cx)?,
+            Control::Schedule(schedule, input) => self.schedule((schedule, input), None, cx)?,
+            Control::Declare(schedule, input, overlap) => {
+                self.schedule((schedule, input), Some(overlap), cx)?
+            }
+            Control::Pause => self.set_paused(true, cx)?,
+            // The next start of a node would bring it back.
+            Control::Cancel | Control::Terminate if is_declared => self.set_paused(true, cx)?,
+            Control::RunNow => {
+                self.timetable(cx)?;
+                self.be_due(now_ms(cx), cx)
+            }
+            Control::SetOverlap(overlap) => {
+                std::mem::replace(&mut self.timetable(cx)?.overlap, overlap) != overlap
+            }
             Control::Cancel => self.cancel(cx).await,
             Control::Retry => self.retry(cx).await,
             Control::Accept => self.accept(cx).await,
@@ -74,12 +105,14 @@ impl Server {
                 self.end(Err(Failure::terminated()), cx);
                 true
             }
+            Control::Delete => unreachable!("the handler deletes"),
         })
     }
 
     /// Returns false if an earlier cancellation is in force.
     async fn cancel(&mut self, cx: &mut Cx<Self>) -> bool {
-        if matches!(self.phase, Phase::Scheduled(_)) {
+        let has_not_begun = self.awaited_queue().is_some() && self.extras.resumed.is_empty();
+        if matches!(self.phase, Phase::Scheduled(_)) || has_not_begun {
             self.end(Err(Failure::cancelled()), cx);
             return true;
         }
@@ -104,7 +137,9 @@ impl Server {
     async fn has_used_cancellation(&self) -> bool {
         let mut entries = self.journal.range(..).rev();
         while let Some((_, entry)) = entries.next().await {
-            if entry.sort == Sort::Input || matches!(entry.mark.note, Some((Note::CancelledAgain, _))) {
+            if entry.sort == Sort::Input
+                || matches!(entry.mark.note, Some((Note::CancelledAgain | Note::Resumed, _)))
+            {
                 break;
             }
             if entry.is_cancellation() {
@@ -128,44 +163,15 @@ impl Server {
         self.retry(cx).await
     }
 
-    fn schedule(&mut self, schedule: &Schedule, input: Payload, cx: &mut Cx<Self>) -> Result<bool, Error> {
-        check_input(&input, cx)?;
-        if matches!(self.phase, Phase::Absent) && !self.journal.is_empty() {
-            self.lose_early_signals(self.journal.len(), "the key has become a schedule", cx);
-        }
-        // A run has an input in its journal. A schedule that has ended may begin again.
-        if !self.journal.is_empty() {
-            return Err(Error::InputDiffers);
-        }
-        let is_new =
-            !matches!(std::mem::replace(&mut self.phase, Phase::Scheduled(input)), Phase::Scheduled(_));
-        if is_new {
-            self.started_ms = now_ms(cx);
-            self.nonce = [host::random(), host::random()];
-        }
-        cx.remind_on(TIMER, schedule, Alarm::Tick);
-        Ok(is_new)
-    }
-
-    /// Starts a run of a schedule. Its nonce follows from when it was due, so that a restored schedule repeats it with the same keys.
-    fn tick(&self, input: Payload, cx: &mut Cx<Self>) {
-        let time = i64::try_from(now_ms(cx)).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-        let run =
-            definition(cx).runs.key(format!("{}/{:.3}", shortened(cx.key(), 230), time.unwrap_or_default()));
-        let due_ms = cx.due().map_or_else(host::random, since_1970_ms);
-        let nonce = derived([self.started_ms, self.nonce[0]], &own_key(cx), due_ms);
-        launch(&run, Start::new(input, None), nonce, cx);
-    }
-
     /// A step may end its process, and would then end that of each new leader. So its run waits ever longer.
-    async fn recover(&mut self, cx: &mut Cx<Self>) {
+    pub(super) async fn recover(&mut self, cx: &mut Cx<Self>) {
         if self.running.is_some() {
             return cx.remind_after_loss(LOST, Alarm::Lost);
         }
         host::reached("a workflow is lost with its server");
         self.losses = self.losses.saturating_add(1);
         let Some(beyond @ 1..) = self.losses.checked_sub(LOSSES_TOLERATED) else {
-            return self.resume(cx).await;
+            return self.replay(cx).await;
         };
         let delay = Retry::default().backoff(Duration::from_secs(2), HOLD_MAX).delay(beyond);
         let reason = format!(
@@ -177,206 +183,10 @@ impl Server {
     }
 }
 
-fn check_input(input: &Payload, cx: &Cx<Server>) -> Result<(), Error> {
+pub(super) fn check_input(input: &Payload, cx: &Cx<Server>) -> Result<(), Error> {
     input.check()?;
     let checked = (definition(cx).input.canonical)(input, cx.system());
     checked.map(drop).map_err(|error| Error::invalid(format_args!("the input has another type: {error}")))
-}
-
-/// A rejection that may not last leaves the caller's idempotency key unused.
-fn answer<T: Send + 'static>(
-    reply: ReplyTo<Result<T, Error>>,
-    result: Result<T, Error>,
-    cx: &mut Cx<Server>,
-) -> Outcome {
-    if matches!(result, Err(Error::NotFound | Error::Backlog | Error::Invalid { .. })) {
-        cx.keep_idempotency_key_unused();
-    }
-    reply.send(result)
-}
-
-impl HandleCall<Start> for Server {
-    async fn call(
-        &mut self,
-        start: Start,
-        reply: ReplyTo<Result<bool, Error>>,
-        cx: &mut Cx<Self>,
-    ) -> Outcome {
-        let started = self.start_checked(start, cx).await;
-        answer(reply, started, cx)
-    }
-}
-
-impl HandleCast<Start> for Server {
-    async fn cast(&mut self, start: Start, cx: &mut Cx<Self>) -> Outcome {
-        self.start_unchecked(start, None, cx).await
-    }
-}
-
-impl HandleCast<Launch> for Server {
-    async fn cast(&mut self, Launch { start, nonce }: Launch, cx: &mut Cx<Self>) -> Outcome {
-        self.start_unchecked(start, Some(nonce), cx).await
-    }
-}
-
-impl HandleCall<Await> for Server {
-    async fn call(
-        &mut self,
-        Await(start): Await,
-        reply: ReplyTo<Result<Option<Recorded>, Error>>,
-        cx: &mut Cx<Self>,
-    ) -> Outcome {
-        if let Some(start) = start
-            && let Err(error) = self.start_checked(start, cx).await
-        {
-            return reply.send(Err(error));
-        }
-        match &self.phase {
-            Phase::Absent => return reply.send(Err(Error::NotFound)),
-            Phase::Ended { outcome, .. } => return reply.send(Ok(Some(outcome.clone()))),
-            _ => self.waiters.add(reply, cx),
-        }
-        Outcome::Continue
-    }
-}
-
-impl HandleCall<Signal> for Server {
-    async fn call(
-        &mut self,
-        signal: Signal,
-        reply: ReplyTo<Result<(), Error>>,
-        cx: &mut Cx<Self>,
-    ) -> Outcome {
-        let signalled = self.signal(signal, Sender::Caller, cx).await;
-        answer(reply, signalled, cx)
-    }
-}
-
-impl HandleCast<Signal> for Server {
-    async fn cast(&mut self, signal: Signal, cx: &mut Cx<Self>) -> Outcome {
-        let message = format!("the signal `{}`", signal.name);
-        match self.signal(signal, Sender::Turn, cx).await {
-            Ok(()) => {}
-            // It stays in the inbox, and is retried. Before the start that would hold up the start itself.
-            Err(error @ Error::Backlog) if self.status().is_some() => return Outcome::fail(error),
-            Err(error) => self.report_rejection(&message, &error, cx),
-        }
-        Outcome::Continue
-    }
-}
-
-impl HandleCall<Control> for Server {
-    async fn call(
-        &mut self,
-        control: Control,
-        reply: ReplyTo<Result<bool, Error>>,
-        cx: &mut Cx<Self>,
-    ) -> Outcome {
-        let changed = self.control(control, cx).await;
-        answer(reply, changed, cx)
-    }
-}
-
-impl HandleCast<Control> for Server {
-    async fn cast(&mut self, control: Control, cx: &mut Cx<Self>) -> Outcome {
-        let _the_child_may_have_ended = self.control(control, cx).await;
-        Outcome::Continue
-    }
-}
-
-impl HandleCall<Describe> for Server {
-    async fn call(
-        &mut self,
-        _: Describe,
-        reply: ReplyTo<Result<Payload, Error>>,
-        _: &mut Cx<Self>,
-    ) -> Outcome {
-        reply.send(self.describe())
-    }
-}
-
-impl HandleCall<CheckFields> for Server {
-    async fn call(
-        &mut self,
-        check: CheckFields,
-        reply: ReplyTo<Option<String>>,
-        cx: &mut Cx<Self>,
-    ) -> Outcome {
-        reply.send(definition(cx).unknown_field(&check))
-    }
-}
-
-impl HandleCall<Conclusion> for Server {
-    async fn call(
-        &mut self,
-        conclusion: Conclusion,
-        reply: ReplyTo<Result<(), String>>,
-        cx: &mut Cx<Self>,
-    ) -> Outcome {
-        // A rejection changes nothing, so the function stays in memory.
-        let awaited = match &self.running {
-            Some((execution, _)) => execution.conclude(&conclusion).await,
-            None => None,
-        };
-        reply.send(match awaited {
-            Some((id, Ok(replies))) => {
-                self.change(cx, |mut turn| turn.conclude(&id, replies));
-                Ok(())
-            }
-            Some((_, Err(error))) => Err(format!("its replies cannot be recorded: {error}")),
-            None => Err("the run does not wait for this transaction".to_owned()),
-        })
-    }
-}
-
-impl HandleCast<ChildEnded> for Server {
-    async fn cast(&mut self, ended: ChildEnded, cx: &mut Cx<Self>) -> Outcome {
-        let seen = self.journal.len();
-        if self.change(cx, |mut turn| turn.child_ended(ended)) {
-            self.wake(seen, cx).await;
-        }
-        Outcome::Continue
-    }
-}
-
-impl HandleCast<Alarm> for Server {
-    async fn cast(&mut self, alarm: Alarm, cx: &mut Cx<Self>) -> Outcome {
-        match (alarm, &self.phase) {
-            (Alarm::Due(until_ms), _) => {
-                let seen = self.journal.len();
-                self.change(cx, |mut turn| turn.fire(until_ms));
-                self.set_timer(cx);
-                self.wake(seen, cx).await;
-            }
-            (Alarm::Lost, Phase::Active) => self.recover(cx).await,
-            (Alarm::Paused, Phase::Paused { reason, until }) => match until {
-                Until::OtherThan(process) if *process == definition(cx).process => {
-                    return Outcome::fail(reason);
-                }
-                Until::Time(until_ms) if now_ms(cx) < *until_ms => return Outcome::fail(reason),
-                _ => drop(self.retry(cx).await),
-            },
-            (Alarm::Tick, Phase::Scheduled(input)) => self.tick(input.clone(), cx),
-            (Alarm::Expired, Phase::Absent) => return self.expire_early_signals(cx).await,
-            (Alarm::Expired, Phase::Ended { .. }) => return Outcome::Stop,
-            _ => {}
-        }
-        Outcome::Continue
-    }
-}
-
-impl HandleCast<Flush> for Server {
-    async fn cast(&mut self, _: Flush, cx: &mut Cx<Self>) -> Outcome {
-        self.flush(cx).await;
-        Outcome::Continue
-    }
-}
-
-impl HandleCast<Dismiss> for Server {
-    async fn cast(&mut self, _: Dismiss, _: &mut Cx<Self>) -> Outcome {
-        self.waiters.answer(None);
-        Outcome::Continue
-    }
 }
 
 /// A rolling deploy moves a shard's leader about this often.

@@ -38,7 +38,7 @@ impl Server {
         definition(cx).check_signal(&signal)?;
         let entry = Entry::arrived(Sort::Signal, signal.name, signal.value, now_ms(cx));
         let unread =
-            self.running.as_ref().map(|(execution, _)| execution.lock().replay.history().unread_bytes());
+            self.running.as_ref().map(|running| running.execution.lock().replay.history().unread_bytes());
         let unread_bytes = self.unread_bytes.min(unread.unwrap_or(usize::MAX)) + entry.bytes();
         // The start copies the early ones.
         if unread_bytes > if sender == Sender::Caller || is_early { UNREAD_BYTES_MAX } else { SENT_BYTES_MAX }

@@ -6,22 +6,21 @@ use std::time::Duration;
 use durable::DurableCx;
 use genserver::Cx;
 
-use super::{Phase, Server, TIMER, Until, definition, launch, now_ms, stores_checks};
+use super::{Phase, Server, TIMER, Until, definition, now_ms, stores_checks};
 use crate::execution::Shared;
-use crate::failure::{Failure, shortened};
-use crate::journal::{Entry, Id, Pending, Progress, Sort, derived};
+use crate::failure::{Again, Failure};
+use crate::journal::{Attempts, Entry, Id, Pending, Progress, Sort, derived};
 use crate::mark::{Mark, Mode, Note};
 use crate::payload::{Payload, Recorded};
-use crate::replay::{End, Withdrawal};
-use crate::report::Report;
-use crate::retry::Retry;
+use crate::replay::End;
+use crate::rewind::Resume;
 use crate::wire::Alarm;
 
 pub(super) struct Turn<'a> {
     pub(super) run: &'a mut Server,
     pub(super) cx: &'a mut Cx<Server>,
     /// `None` if the function is not in memory.
-    shared: Option<&'a mut Shared>,
+    pub(super) shared: Option<&'a mut Shared>,
     pub(super) now_ms: u64,
 }
 
@@ -36,7 +35,8 @@ impl Server {
     /// Holds the function's lock throughout, so that it sees all of a change or nothing.
     pub(super) fn change<T>(&mut self, cx: &mut Cx<Self>, change: impl FnOnce(Turn<'_>) -> T) -> T {
         let (execution, due_before) =
-            (self.running.as_ref().map(|(execution, _)| execution.clone()), self.next_due_ms());
+            (self.running.as_ref().map(|running| running.execution.clone()), self.next_due_ms());
+        let tickets = self.tickets().cloned().collect();
         let mut shared = execution.as_ref().map(|execution| execution.lock());
         shared.iter_mut().for_each(|shared| shared.begin_turn(cx.committed()));
         let now_ms = now_ms(cx);
@@ -45,7 +45,10 @@ impl Server {
         if self.next_due_ms() != due_before {
             self.set_timer(cx);
         }
+        self.release_missing(tickets, cx);
+        self.write_spill(stores_checks(cx));
         if let Some((execution, shared)) = execution.as_ref().zip(shared.as_deref_mut()) {
+            self.dismiss_predecessors(shared, cx);
             shared.replay.end_turn(&self.pending, self.is_cancelled);
             shared.stored_label = self.label.clone().map(|(label, _)| label);
             execution.polls.notify();
@@ -82,7 +85,7 @@ impl Server {
     }
 
     async fn restart(&mut self, input: Payload, cx: &mut Cx<Self>) {
-        let (old, _) = self.running.as_ref().expect("the function has asked for it");
+        let old = self.running.as_ref().expect("the function has asked for it").execution.clone();
         let has_seen_cancellation = old.lock().replay.seen_cancellation().is_some();
         if has_seen_cancellation && self.checks.mode == Mode::Strict {
             // Every operation of every further journal would fail.
@@ -95,8 +98,8 @@ impl Server {
         if let Some(first) = first {
             kept.push(first);
         }
-        self.change(cx, |mut turn| turn.abandon_all());
-        let (old, _stopped) = self.running.take().expect("the function has asked for it");
+        self.change(cx, |mut turn| turn.abandon_unless(|_| false));
+        self.stop_function(cx);
         let input = Entry::input(input, &definition(cx).build, now_ms(cx));
         let journal = old.lock().replay.history().restart(input, first_bytes);
         self.is_cancelled &= !has_seen_cancellation;
@@ -117,12 +120,12 @@ impl Turn<'_> {
     fn flush(&mut self) -> Next {
         let bytes = self.store_batch();
         self.store_verdict();
-        let (Some(shared), Some((execution, _))) = (self.shared.as_deref_mut(), &self.run.running) else {
+        let (Some(shared), Some(running)) = (self.shared.as_deref_mut(), &self.run.running) else {
             return Next::Stay;
         };
         shared.is_flushing = false;
         if bytes >= BATCH_BYTES {
-            execution.flush(shared);
+            running.execution.flush(shared);
             return Next::Stay;
         }
         let replay = &shared.replay;
@@ -150,29 +153,19 @@ impl Turn<'_> {
         self.run.checks.waits.retain(|name, wait| !replay.history().is_reached(name, wait.nth));
         // A deploy has removed these steps, or put a wait before them. Their followers still need a mark, and a replay their inputs.
         let has_input = |pending: &Pending| pending.sort == Sort::Step && pending.mark.target.is_some();
-        self.run
-            .pending
-            .retain(|_, pending| pending.is_parked() || pending.has_progress || has_input(pending));
-        self.run.pending.values_mut().filter(|step| !step.is_parked()).for_each(|step| step.failures = 0);
-        self.run.losses = 0;
-        Next::Wait(phase)
-    }
-
-    /// Stores notes before reports, which may follow from them. Returns about how many bytes that takes.
-    fn store_batch(&mut self) -> usize {
-        let mut bytes = 0;
-        while let Some(shared) = self.shared.as_mut().filter(|_| bytes < BATCH_BYTES) {
-            if let Some(note) = shared.replay.take_note(self.now_ms) {
-                bytes += note.bytes();
-                self.append(note);
-            } else if let Some((id, report)) = shared.reports.pop_front() {
-                bytes += report.bytes();
-                self.store(&id, report);
-            } else {
-                break;
-            }
+        self.run.pending.retain(|_, pending| {
+            pending.is_parked() || pending.is_sent() || pending.has_progress || has_input(pending)
+        });
+        for unreached in self.run.pending.values_mut().filter(|step| !step.is_parked()) {
+            unreached.failures = 0;
+            unreached.attempts.delays = 0;
+            unreached.attempts.ticket = None;
         }
-        bytes
+        // A step that ends its process may wait for a permit before each attempt.
+        if self.run.pending.values().all(|pending| pending.attempts.lost == 0) {
+            self.run.losses = 0;
+        }
+        Next::Wait(phase)
     }
 
     /// Stores what the checks of the replay have found.
@@ -185,95 +178,62 @@ impl Turn<'_> {
         if let Some(place) = replay.reconcile().filter(|_| stores_checks(self.cx)) {
             self.run.checks.reconciled = Some(place);
         }
-        let (checks, (diverged, is_acceptable)) = (&mut self.run.checks, replay.verdict());
-        if (checks.diverged.as_ref(), checks.is_acceptable) != (diverged, is_acceptable)
-            && stores_checks(self.cx)
-        {
+        let (checks, (diverged, is_acceptable, awaits_choices)) = (&mut self.run.checks, replay.verdict());
+        if stores_checks(self.cx) {
             checks.diverged = diverged.cloned();
             checks.is_acceptable = is_acceptable;
+            checks.awaits_choices = awaits_choices;
         }
     }
 
-    fn store(&mut self, id: &Id, report: Report) {
-        let replay = &mut self.shared.as_mut().expect("the function has reported it").replay;
-        if matches!(report, Report::Withdrawn(Withdrawal::CancelChild)) {
-            replay.acknowledge_dropped_child();
-        }
-        if replay.is_recorded(id) {
-            return;
-        }
-        if !matches!(report, Report::Progress(..)) {
-            replay.acknowledge(id);
-            self.run.losses = 0;
-        }
-        let now_ms = self.now_ms;
-        match report {
-            Report::Done(result) => self.record(id, result),
-            Report::Now => self.record(id, Payload::of(&now_ms).map_err(Failure::from)),
-            Report::Failed { error, delay } => {
-                let pending = self.pending(id);
-                pending.failures = pending.failures.saturating_add(1);
-                pending.last_error = Some(shortened(&error, ERROR_BYTES_MAX));
-                pending.delay(delay, now_ms);
-            }
-            Report::Crowded => {
-                let waited = Duration::from_millis(now_ms.saturating_sub(id.began_ms));
-                let delay = (waited / 2).clamp(Duration::from_secs(1), CROWDED_DELAY_MAX);
-                self.pending(id).delay(Retry::default().backoff(delay, delay).delay(1), now_ms);
-            }
-            Report::SleepFor(duration) => self.pending(id).delay(duration, now_ms),
-            Report::SleepUntil(due_ms) => self.pending(id).due_ms = Some(due_ms),
-            Report::Start(run, start) => {
-                match start.parent {
-                    Some(_) => self.pending(id).child = run.key().map(ToString::to_string),
-                    None => self.record(id, Ok(Payload::unit())),
-                }
-                launch(&run, start, derived(self.run.nonce, &id.name, id.nth), self.cx);
-            }
-            Report::Signal(run, signal) => {
-                self.cx.send(&run, signal);
-                self.record(id, Ok(Payload::unit()));
-            }
-            Report::Progress(value, turn) => {
-                let name = id.name.clone();
-                self.pending(id).has_progress = true;
-                self.emit(match value {
-                    Some((value, _)) => Progress::Value(name, value),
-                    None => Progress::Restarted(name),
-                });
-                let _unless_the_step_was_dropped = turn.send(self.cx.committed());
-            }
-            Report::Announced => self.pending(id).mark = id.mark.clone(),
-            Report::Withdrawn(Withdrawal::CancelChild) if self.cancel_child(id) => {}
-            Report::Withdrawn(_) => drop(self.close(id)),
-        }
+    /// Those of the run's last resume.
+    pub(super) fn choices(&self) -> Option<Resume> {
+        self.shared.as_ref()?.replay.history().last_resume().map(|(_, choices)| choices.clone())
     }
 
     /// What is stored about an operation. It replaces an earlier one of its name.
-    fn pending(&mut self, id: &Id) -> &mut Pending {
+    pub(super) fn pending(&mut self, id: &Id) -> &mut Pending {
         if !self.run.pending.get(&id.name).is_some_and(|pending| pending.is(id)) {
             self.run.pending.insert(id.name.clone(), storable(id, self.cx));
         }
         self.run.pending.get_mut(&id.name).expect("it is there now")
     }
 
-    fn close(&mut self, id: &Id) -> Option<Pending> {
+    pub(super) fn close(&mut self, id: &Id, has_succeeded: bool) -> Option<Pending> {
         self.run.pending.get(&id.name).filter(|pending| pending.is(id))?;
         let pending = self.run.pending.remove(&id.name)?;
+        if pending.has_progress && !pending.attempts.is_discarded && !has_succeeded {
+            self.emit(Progress::Restarted(id.name.clone()));
+        }
         if pending.has_progress {
             self.emit(Progress::Ended(id.name.clone()));
         }
         Some(pending)
     }
 
-    fn emit(&mut self, progress: Progress<durable::Value>) {
+    pub(super) fn emit(&mut self, progress: Progress<durable::Value>) {
         self.run.progress.push(progress);
         self.run.progress.keep_last(PROGRESS_MAX);
     }
 
     pub(super) fn record(&mut self, id: &Id, result: Recorded) {
-        let Pending { nth, sort, began_ms, failures, last_error, mut mark, .. } =
-            self.close(id).unwrap_or_else(|| Pending::new(id));
+        let Pending {
+            nth,
+            sort,
+            began_ms,
+            failures,
+            last_error,
+            child,
+            mut mark,
+            attempts: Attempts { lost, .. },
+            ..
+        } = self.close(id, result.is_ok()).unwrap_or_else(|| Pending::new(id));
+        // An earlier attempt may have had an effect.
+        mark.is_refused = failures + lost == 0
+            && !id.past.is_used
+            && result.as_ref().is_err_and(|failure| failure.again == Again::Refused);
+        mark.lost = lost;
+        mark.child = child;
         // An earlier attempt of a transaction may have had its keys in another order.
         if mark.build == id.mark.build || mark.target.is_none() {
             mark.target.clone_from(&id.mark.target);
@@ -286,7 +246,7 @@ impl Turn<'_> {
             ended_ms: self.now_ms,
             failures,
             last_error,
-            result,
+            result: result.map_err(Failure::recorded),
             unread: BTreeMap::new(),
             is_inserted: self.shared.as_ref().is_some_and(|shared| shared.replay.is_inserted(id)),
             mark,
@@ -302,12 +262,13 @@ impl Turn<'_> {
 
     pub(super) fn append(&mut self, entry: Entry) {
         self.shared.iter_mut().for_each(|shared| shared.replay.push(entry.clone()));
-        self.run.journal.push(entry);
+        self.run.store_entry(entry);
     }
 
     /// The function is at rest, so the operation cannot complete in another way.
     fn cancel(&mut self, id: &Id) {
-        if !(self.cancel_child(id) && id.is_strict) {
+        let ends_itself = self.is_sent(id) || (self.cancel_child(id) && id.is_strict);
+        if !ends_itself {
             self.record(id, Err(Failure::cancelled()));
         }
     }
@@ -343,10 +304,13 @@ impl Turn<'_> {
         self.record(id, Ok(replies));
     }
 
-    pub(super) fn abandon_all(&mut self) {
-        for id in Vec::from_iter(self.run.pending.iter().map(|(name, pending)| pending.id(name))) {
-            self.close(&id);
+    /// The operations that it keeps give up their permits.
+    pub(super) fn abandon_unless(&mut self, is_kept: impl Fn(&Pending) -> bool) {
+        let abandoned = self.run.pending.iter().filter(|(_, pending)| !is_kept(pending));
+        for id in Vec::from_iter(abandoned.map(|(name, pending)| pending.id(name))) {
+            self.close(&id, false);
         }
+        self.run.pending.values_mut().for_each(|pending| pending.attempts.ticket = None);
     }
 }
 
@@ -357,7 +321,5 @@ fn storable(id: &Id, cx: &mut Cx<Server>) -> Pending {
 }
 
 /// A turn stores no further report after this much. The last may be of the largest size.
-const BATCH_BYTES: usize = 64 << 10;
-const CROWDED_DELAY_MAX: Duration = Duration::from_secs(600);
-const ERROR_BYTES_MAX: usize = 256;
+pub(super) const BATCH_BYTES: usize = 64 << 10;
 const PROGRESS_MAX: u64 = 100_000;

@@ -58,7 +58,7 @@ fn bad_code_pauses_its_run_with_a_finding_and_a_deploy_resumes_it() {
     const REASONS: [&str; 8] = [
         "it panicked: on purpose",
         "two operations named `twice` wait at the same time",
-        "the result of `large` cannot be recorded",
+        "the result of `unreadable` cannot be recorded",
         "`hang` has failed 2 times: it timed out after 3s",
         "its journal is over the limit",
         "`inner` begins inside a step",
@@ -71,7 +71,10 @@ fn bad_code_pauses_its_run_with_a_finding_and_a_deploy_resumes_it() {
             // Past the panic hook, which would fail the simulation.
             0 => wf.step("panic", |_| async { std::panic::resume_unwind(Box::new("on purpose")) }).await,
             1 => tokio::join!(wf.signal("twice"), wf.sleep("twice", SECOND)).0,
-            2 => wf.step("large", |_| async { Ok("x".repeat(1 << 20)) }).await,
+            2 => wf
+                .step("unreadable", |_| async { Ok(std::time::UNIX_EPOCH - SECOND) })
+                .await
+                .map(|_| String::new()),
             3 => wf.step("hang", |_| std::future::pending()).await,
             4 => loop {
                 wf.random("endless").await;

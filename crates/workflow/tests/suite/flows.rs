@@ -34,8 +34,40 @@ impl Ran {
         ran.iter().filter(|noted| *noted == text).count()
     }
 
+    /// A seed that has failed runs a second time.
+    pub(super) fn cleared(&self) -> Self {
+        self.0.lock().unwrap().clear();
+        self.clone()
+    }
+
     pub(super) fn all(&self) -> Vec<String> {
         self.0.lock().unwrap().clone()
+    }
+
+    pub(super) fn count(&self, text: &str) -> usize {
+        self.all().iter().filter(|noted| *noted == text).count()
+    }
+
+    /// Notes `+text` now, and `-text` when the result is dropped.
+    pub(super) fn during(&self, text: &str) -> impl Drop + use<> {
+        struct During(Ran, String);
+        impl Drop for During {
+            fn drop(&mut self) {
+                self.0.note(&self.1);
+            }
+        }
+        self.note(&format!("+{text}"));
+        During(self.clone(), format!("-{text}"))
+    }
+
+    /// The most notes of [`during`](Self::during) with this prefix that were open at once.
+    pub(super) fn most_at_once(&self, prefix: &str) -> i32 {
+        let changes = self.all().into_iter().filter(|noted| noted[1..].starts_with(prefix));
+        let open = changes.scan(0, |open, noted| {
+            *open += i32::from(noted.starts_with('+')) - i32::from(noted.starts_with('-'));
+            Some(*open)
+        });
+        open.max().unwrap_or(0)
     }
 
     /// A step that returns its name.
@@ -138,7 +170,7 @@ pub(super) fn on_strict<F, T>(
     T: Future<Output = sim::Result> + Send + 'static,
 {
     let ran = Ran::default();
-    on_build(1, declared(&ran, function, settings), move |site| test(site, ran.clone()));
+    on_build(1, declared(&ran, function, settings), move |site| test(site, ran.cleared()));
 }
 
 /// Runs a test with the cluster of `count` nodes.
@@ -152,7 +184,7 @@ pub(super) fn on_flows<F, T>(
     T: Future<Output = sim::Result> + Send + 'static,
 {
     let ran = Ran::default();
-    on_build(count, build(&ran, function, settings), move |site| test(site, ran.clone()));
+    on_build(count, build(&ran, function, settings), move |site| test(site, ran.cleared()));
 }
 
 /// Runs a test on the only node.
@@ -166,7 +198,7 @@ pub(super) fn with_flows<F, T>(
 {
     let ran = Ran::default();
     on_build(1, build(&ran, function, settings), move |site| {
-        let ran = ran.clone();
+        let ran = ran.cleared();
         async move { site.with(move |store| test(store, ran)).await }
     });
 }
@@ -215,6 +247,21 @@ impl Site {
 
     pub(super) async fn accept(&self, key: &'static str) -> bool {
         self.with(async move |store| run(&store, key).accept().await).await.unwrap()
+    }
+
+    pub(super) async fn result(&self, key: &'static str) -> Result<String, workflow::Error> {
+        self.with(async move |store| run(&store, key).result().await).await
+    }
+
+    pub(super) async fn journal(&self, key: &'static str) -> Vec<workflow::Entry> {
+        let rows = self.with(async move |store| run(&store, key).journal().take(usize::MAX).await).await;
+        rows.unwrap().into_iter().map(|(_, entry)| entry).collect()
+    }
+
+    /// The node that leads a run.
+    pub(super) async fn leader_of(&self, key: &'static str) -> String {
+        let found = self.with(async move |store| store.kind::<()>("workflow:flows").key(key).inspect().await);
+        found.await.unwrap().leader.to_string()
     }
 
     /// The run, some seconds from now.

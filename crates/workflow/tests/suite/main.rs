@@ -3,6 +3,7 @@
 
 #[path = "../../../durable/tests/suite/builds.rs"]
 mod builds;
+mod busy_keys;
 mod cancelling;
 mod deploy_check;
 mod deploys;
@@ -10,6 +11,8 @@ mod divergence;
 mod errors;
 mod flows;
 mod generated;
+mod handover;
+mod many_runs;
 #[expect(dead_code, reason = "the tests of `durable` use the rest")]
 #[path = "../../../durable/tests/suite/node.rs"]
 mod node;
@@ -17,8 +20,14 @@ mod node;
 mod one_seed;
 mod patches;
 mod pressure;
+mod queues;
 mod restores;
+mod resume_choices;
+mod resume_maps;
+mod resumes;
 mod runs;
+mod schedules;
 mod signals;
+mod sizes;
 mod spans;
 mod values;

@@ -204,7 +204,10 @@ fn a_transaction_takes_effect_once_whenever_an_outage_of_a_week_begins() {
 fn a_cancellation_fails_what_the_run_waits_for_once_and_reaches_its_child() {
     async fn saga(wf: Workflow, Outside { ran, flows, counters }: Outside, depth: u64) -> Outcome {
         let waited = match depth {
-            0 => wf.call("slow", counters.key("a").add_slowly(5)).await.map(|()| String::new()),
+            0 => wf
+                .call("slow", counters.key(if wf.key() == "ended" { "c" } else { "a" }).add_slowly(5))
+                .await
+                .map(|()| String::new()),
             1 => wf.child("child", &flows, &0).await,
             _ => wf
                 .call("firm", counters.key("b").add_slowly(5))
@@ -229,7 +232,9 @@ fn a_cancellation_fails_what_the_run_waits_for_once_and_reaches_its_child() {
         );
         assert_eq!(run(&store, "ended").cancel().await, Err(Error::Ended(Status::Terminated)));
         assert_eq!(ran.all(), ["undo 1", "undo 0", "undo 2"]);
-        assert_eq!((counter(&store, "a").add(0).await?, counter(&store, "b").add(0).await?), (0, 1));
+        for (key, count) in [("a", 0), ("b", 1), ("c", 0)] {
+            assert_eq!(counter(&store, key).add(0).await?, count);
+        }
         Ok(())
     });
 }

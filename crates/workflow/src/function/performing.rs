@@ -1,0 +1,159 @@
+//! How typed operations become the untyped ones that a journal records, and how their results get their types back.
+
+use std::any::type_name;
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use durable::{Calls, Refused};
+use netkernel::{BoxFuture, host};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::Workflow;
+use crate::attempt::{Work, attempt};
+use crate::busy_keys::Mail;
+use crate::error::Error;
+use crate::failure::Failure;
+use crate::journal::{Id, Sort};
+use crate::mark::Target;
+use crate::operation::{Operation, Options, perform};
+use crate::payload::{Payload, Recorded};
+use crate::replay::{Begin, End};
+use crate::report::Report;
+
+impl Workflow {
+    pub(super) fn operation<'a, T, U: 'a>(
+        &'a self,
+        mut begin: Begin,
+        timeout: Duration,
+        work: impl FnOnce(Duration) -> (Work<'a>, Option<Arc<dyn Mail>>) + Send + 'a,
+        convert: fn(T) -> U,
+    ) -> Operation<'a, U>
+    where
+        T: DeserializeOwned + 'a,
+    {
+        let start = move |options: Options, input: Option<Result<Target, Error>>| -> BoxFuture<'a, _> {
+            Box::pin(async move {
+                let name = begin.name.clone();
+                if let Some(input) = input {
+                    begin.target = Some(
+                        self.or_pause(input, || format!("the input of `{name}` cannot be recorded")).await,
+                    );
+                }
+                let timeout = options.timeout.unwrap_or(timeout);
+                let recorded = attempt(&self.execution, begin, (options, timeout), work(timeout)).await;
+                self.read(&name, recorded).await.map(convert)
+            })
+        };
+        Operation::new(Box::new(start))
+    }
+
+    pub(super) fn transaction<C, U: 'static>(
+        &self,
+        name: String,
+        (calls, mail): (Arc<C>, Option<Arc<dyn Mail>>),
+        convert: fn(Outcome<C>) -> U,
+    ) -> Operation<'_, U>
+    where
+        C: Calls<Replies: Serialize + DeserializeOwned, Refusal: Serialize + DeserializeOwned> + Sync,
+    {
+        let execution = &*self.execution;
+        let (store, run) = (&execution.definition.store, execution.definition.runs.key(&execution.key));
+        let messages = store.atomically(Arc::clone(&calls)).concluded_by(&run, 0).messages();
+        let target = messages
+            .as_ref()
+            .ok()
+            .map(|messages| Target::calls(messages.iter().map(|(key, message)| (key.as_str(), message))));
+        let invalid = messages.err().map(Failure::permanent);
+        let mail = mail.filter(|_| invalid.is_none());
+        let work = move |timeout| -> Work<'_> {
+            Box::new(move |step| {
+                if let Some(failure) = invalid.clone() {
+                    return Box::pin(ready(Err(failure)));
+                }
+                let (ticket, system, replied) = (host::random(), store.system().clone(), Arc::clone(&calls));
+                let form = execution.form;
+                let conclude = move |conclusion: &durable::Conclusion| {
+                    Payload::read_back(
+                        &Outcome::<C>::Ok(conclusion.replies(&system, &replied)?),
+                        form,
+                        &system,
+                    )
+                };
+                execution.lock().expect_conclusion(step.id(), ticket, Box::new(conclude));
+                let transaction =
+                    store.atomically(Arc::clone(&calls)).timeout(timeout).concluded_by(&run, ticket);
+                Box::pin(async move { Ok(Payload::read_back(&transaction.await?, form, store.system())?) })
+            })
+        };
+        self.operation(
+            Begin { target, ..Begin::new(name, Sort::Transaction) },
+            TRANSACTION_TIMEOUT,
+            move |timeout| (work(timeout), mail),
+            convert,
+        )
+    }
+
+    /// An operation that has only one thing to report.
+    pub(super) async fn simple<T: DeserializeOwned>(
+        &self,
+        begin: Begin,
+        act: impl Fn(&Id) -> Report,
+    ) -> Result<T, Failure> {
+        let name = begin.name.clone();
+        let recorded = perform(&self.execution, begin, |id, _| ready(act(id))).await;
+        self.read(&name, recorded).await
+    }
+
+    pub(super) async fn value(&self, name: String, act: fn() -> Report) -> u64 {
+        let value = self.simple(Begin::new(name, Sort::Value), |_| act()).await;
+        value.expect("a value is neither cancelled nor too large")
+    }
+
+    pub(super) async fn read<T: DeserializeOwned>(
+        &self,
+        name: &str,
+        recorded: Recorded,
+    ) -> Result<T, Failure> {
+        let reason = match recorded?.decode_noting_order(self.execution.definition.store.system()) {
+            Ok((value, is_unordered)) => {
+                if is_unordered {
+                    self.execution.unordered.get_or_init(type_name::<T>);
+                }
+                return Ok(value);
+            }
+            Err(error) => format!("`{name}` is no `{}`: {error}", type_name::<T>()),
+        };
+        self.pause(reason).await
+    }
+
+    pub(super) async fn or_pause<T>(&self, value: Result<T, Error>, context: impl FnOnce() -> String) -> T {
+        match value {
+            Ok(value) => value,
+            Err(error) => self.pause(format!("{}: {error}", context())).await,
+        }
+    }
+
+    pub(crate) async fn pause<T>(&self, reason: String) -> T {
+        self.execution.stop(End::Paused(reason)).await
+    }
+
+    /// Runs a typed function on encoded values.
+    pub(crate) async fn run<I, O, F>(self, input: Payload, function: impl FnOnce(Self, I) -> F) -> Recorded
+    where
+        I: DeserializeOwned,
+        O: Serialize,
+        F: Future<Output = Result<O, Failure>>,
+    {
+        let running =
+            function(Self::new(Arc::clone(&self.execution)), self.read("the input", Ok(input)).await?);
+        let output = Payload::in_form(&running.await.map_err(Failure::recorded)?, self.execution.form);
+        Ok(self.or_pause(output, || "its result cannot be recorded".to_owned()).await)
+    }
+}
+
+type Outcome<C> = Result<<C as Calls>::Replies, Refused<<C as Calls>::Refusal>>;
+
+/// A transaction keeps its keys locked for at most this long.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);

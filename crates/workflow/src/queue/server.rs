@@ -1,0 +1,427 @@
+//! The durable server of one queue. A grant reads only the first rows of its maps, however many tickets wait.
+
+use std::time::Duration;
+
+use durable::{DurableCx, Map};
+use genserver::cbor::Form;
+use genserver::{Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Routes, Wire};
+use serde::{Deserialize, Serialize};
+
+use super::limits::{Limits, Meter};
+use super::{Grant, Operate, Permit, QueueSummary, Release, TenantSummary, Want};
+use crate::error::Error;
+use crate::journal::since_1970_ms;
+use crate::mark::is_default;
+use crate::payload::Payload;
+use crate::ticket::Ticket;
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct QueueServer {
+    /// An operator's.
+    #[serde(skip_serializing_if = "is_default")]
+    changed: Limits,
+    is_paused: bool,
+    waiting: Map<Line, Want>,
+    /// By the id of a ticket, with the time of day of its grant.
+    holders: Map<u64, (Want, u64)>,
+    tenants: Map<String, Tenant>,
+    /// The tenants that could get a permit, in the order in which they will.
+    ready: Map<(Urgency, u64), String>,
+    /// The tenants that wait for their own rates, by when that ends.
+    cooling: Map<(u64, String), bool>,
+    meter: Meter,
+    granted: u64,
+    /// The turn of the tenant that is last in the rotation.
+    turns: u64,
+    clock: Clock,
+    /// The limits of each tenant under which `ready` and `cooling` are filled.
+    #[serde(skip_serializing_if = "is_default")]
+    indexed_for: Limits,
+    /// The next tenant whose standing may still follow earlier limits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reindex_from: Option<String>,
+    /// The time of the reminder [`Alarm::Due`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    alarm_ms: Option<u64>,
+    /// Its standing reminders are set.
+    is_watched: bool,
+}
+
+/// A ticket's tenant, urgency, time and id.
+type Line = (String, Urgency, u64, u64);
+/// A negated priority, so that the highest sorts first.
+type Urgency = i64;
+
+/// It is stored while it has tickets, waits for its rate, or has limits of its own.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Tenant {
+    running: u64,
+    waiting: u64,
+    turn: u64,
+    standing: Standing,
+    meter: Meter,
+    #[serde(skip_serializing_if = "is_default")]
+    own: Limits,
+}
+
+/// Where a tenant is listed.
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+enum Standing {
+    /// It has no ticket that waits, or is at its limit.
+    #[default]
+    Aside,
+    Ready(Urgency, u64),
+    Cooling(u64),
+}
+
+/// It follows the time of day forwards only, so that a clock which is set back does not stall a rate.
+#[derive(Default, Serialize, Deserialize)]
+struct Clock {
+    now_ms: u64,
+    time_of_day_ms: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Alarm {
+    /// A rate allows the next permit, or a turn has left work.
+    Due,
+    /// The new leader may have declared other limits.
+    Lost,
+    /// Asks the old holders from this id on whether they still have their tickets.
+    Audit(u64),
+}
+
+pub(crate) fn kind(limits: Limits) -> durable::Kind<QueueServer> {
+    durable::Kind::<QueueServer>::default().resource(limits)
+}
+
+impl QueueServer {
+    fn limits(&self, cx: &Cx<Self>) -> Limits {
+        self.changed.or(declared(cx))
+    }
+
+    /// Each turn that changes the queue begins with this, and ends with [`dispatch`](Self::dispatch).
+    fn begin_turn(&mut self, cx: &mut Cx<Self>) {
+        let time_of_day_ms = since_1970_ms(cx.now());
+        self.clock.now_ms += time_of_day_ms.saturating_sub(self.clock.time_of_day_ms);
+        self.clock.time_of_day_ms = time_of_day_ms;
+        if !std::mem::replace(&mut self.is_watched, true) {
+            cx.remind_after_loss(LOST, Alarm::Lost);
+            cx.remind(AUDIT, AUDIT_PAUSE, Alarm::Audit(0));
+        }
+        let of_tenant = self.limits(cx).of_tenant();
+        if std::mem::replace(&mut self.indexed_for, of_tenant) != of_tenant {
+            self.reindex_from = Some(String::new());
+        }
+    }
+
+    async fn want(&mut self, want: Want, cx: &mut Cx<Self>) {
+        if self.holders.contains_key(&want.ticket.id).await {
+            return grant(want, cx);
+        }
+        let name = want.ticket.tenant.clone();
+        let mut tenant = self.tenant(&name).await;
+        // The usual case writes half as many rows.
+        let is_first = self.ready.is_empty() && self.cooling.is_empty() && tenant.waiting == 0;
+        if is_first && self.obstacle(cx).is_none() && self.obstacle_of(&mut tenant).is_none() {
+            self.hold(want, &mut tenant, cx).await;
+        } else {
+            tenant.waiting += u64::from(self.waiting.insert(line(&want.ticket), want).await);
+        }
+        self.store(name, tenant).await;
+    }
+
+    async fn release(&mut self, ticket: Ticket) {
+        let Some(mut tenant) = self.tenants.get(&ticket.tenant).await else { return };
+        if self.holders.remove(&ticket.id).await {
+            tenant.running -= 1;
+        } else if self.waiting.remove(&line(&ticket)).await {
+            tenant.waiting -= 1;
+        }
+        self.store(ticket.tenant, tenant).await;
+    }
+
+    /// Grants the permits that are free, and sets the reminder for the next.
+    async fn dispatch(&mut self, cx: &mut Cx<Self>) {
+        self.reindex().await;
+        self.warm().await;
+        let now_ms = self.clock.now_ms;
+        let times = [
+            self.serve(cx).await,
+            self.first_cooling().await.map(|(due_ms, _)| due_ms),
+            self.reindex_from.as_ref().map(|_| now_ms),
+        ];
+        let Some(due_ms) = times.into_iter().flatten().min() else { return };
+        if self.alarm_ms.is_none_or(|set_ms| due_ms < set_ms) {
+            self.alarm_ms = Some(due_ms);
+            cx.remind(DUE, Duration::from_millis(due_ms.saturating_sub(now_ms)), Alarm::Due);
+        }
+    }
+
+    /// Serves the tenants that are ready. Returns when to go on, if no message would cause that.
+    async fn serve(&mut self, cx: &mut Cx<Self>) -> Option<u64> {
+        for _ in 0..ROWS_AT_ONCE {
+            match self.obstacle(cx) {
+                _ if self.ready.is_empty() => return None,
+                Some(Obstacle::Limit) => return None,
+                Some(Obstacle::Until(due_ms)) => return Some(due_ms),
+                None => self.serve_first(cx).await,
+            }
+        }
+        Some(self.clock.now_ms)
+    }
+
+    async fn serve_first(&mut self, cx: &mut Cx<Self>) {
+        let (_, name) = self.ready.range(..).take(1).await.pop().expect("a tenant is ready");
+        let mut tenant = self.tenant(&name).await;
+        // Its limits may have been lowered since it was listed.
+        if self.obstacle_of(&mut tenant).is_none() {
+            let (line, want) =
+                self.waiting.prefix(&name).take(1).await.pop().expect("a ready tenant has a ticket");
+            self.waiting.remove(&line).await;
+            tenant.waiting -= 1;
+            self.hold(want, &mut tenant, cx).await;
+        }
+        self.store(name, tenant).await;
+    }
+
+    /// Grants a permit. Its tenant goes to the back.
+    async fn hold(&mut self, want: Want, tenant: &mut Tenant, cx: &mut Cx<Self>) {
+        self.meter.pay(self.limits(cx).rate, self.clock.now_ms);
+        tenant.meter.pay(tenant.own.or(self.indexed_for).rate, self.clock.now_ms);
+        tenant.running += 1;
+        tenant.turn = self.next_turn();
+        self.granted += 1;
+        self.holders.insert(want.ticket.id, (want.clone(), self.clock.time_of_day_ms)).await;
+        grant(want, cx);
+    }
+
+    /// What keeps the queue from granting a permit now.
+    fn obstacle(&mut self, cx: &Cx<Self>) -> Option<Obstacle> {
+        let limits = self.limits(cx);
+        if self.is_paused || !limits.has_room(self.holders.len()) {
+            return Some(Obstacle::Limit);
+        }
+        self.meter.due_ms(limits.rate, self.clock.now_ms).map(Obstacle::Until)
+    }
+
+    fn obstacle_of(&self, tenant: &mut Tenant) -> Option<Obstacle> {
+        let limits = tenant.own.or(self.indexed_for);
+        let due_ms = tenant.meter.due_ms(limits.rate, self.clock.now_ms);
+        due_ms.map(Obstacle::Until).or((!limits.has_room(tenant.running)).then_some(Obstacle::Limit))
+    }
+
+    async fn tenant(&mut self, name: &str) -> Tenant {
+        match self.tenants.get(name).await {
+            Some(tenant) => tenant,
+            None => Tenant { turn: self.next_turn(), ..Tenant::default() },
+        }
+    }
+
+    fn next_turn(&mut self) -> u64 {
+        self.turns += 1;
+        self.turns
+    }
+
+    /// Stores a tenant that has changed, and lists it where it now belongs.
+    async fn store(&mut self, name: String, mut tenant: Tenant) {
+        let standing = match self.obstacle_of(&mut tenant) {
+            Some(Obstacle::Until(due_ms)) => Standing::Cooling(due_ms),
+            None if tenant.waiting > 0 => {
+                let ((_, urgency, ..), _) =
+                    self.waiting.prefix(&name).take(1).await.pop().expect("it has a ticket");
+                Standing::Ready(urgency, tenant.turn)
+            }
+            _ => Standing::Aside,
+        };
+        if standing != tenant.standing {
+            match std::mem::replace(&mut tenant.standing, standing) {
+                Standing::Ready(urgency, turn) => _ = self.ready.remove(&(urgency, turn)).await,
+                Standing::Cooling(due_ms) => _ = self.cooling.remove(&(due_ms, name.clone())).await,
+                Standing::Aside => {}
+            }
+            match standing {
+                Standing::Ready(urgency, turn) => _ = self.ready.insert((urgency, turn), name.clone()).await,
+                Standing::Cooling(due_ms) => _ = self.cooling.insert((due_ms, name.clone()), true).await,
+                Standing::Aside => {}
+            }
+        }
+        if tenant.running + tenant.waiting == 0 && standing == Standing::Aside && is_default(&tenant.own) {
+            self.tenants.remove(&name).await;
+        } else {
+            self.tenants.insert(name, tenant).await;
+        }
+    }
+
+    /// Lists some of the tenants again whose rates allow their next permits.
+    async fn warm(&mut self) {
+        for _ in 0..ROWS_AT_ONCE {
+            let first = self.first_cooling().await;
+            let Some((_, name)) = first.filter(|(due_ms, _)| *due_ms <= self.clock.now_ms) else { return };
+            let tenant = self.tenant(&name).await;
+            self.store(name, tenant).await;
+        }
+    }
+
+    async fn first_cooling(&self) -> Option<(u64, String)> {
+        if self.cooling.is_empty() {
+            return None;
+        }
+        self.cooling.range(..).take(1).await.pop().map(|(first, _)| first)
+    }
+
+    /// Lists a page of the tenants again, after their limits have changed.
+    async fn reindex(&mut self) {
+        let Some(from) = self.reindex_from.take() else { return };
+        let mut page = self.tenants.range(from..).take(ROWS_AT_ONCE + 1).await;
+        self.reindex_from = page.split_off(page.len().min(ROWS_AT_ONCE)).pop().map(|(name, _)| name);
+        for (name, tenant) in page {
+            self.store(name, tenant).await;
+        }
+    }
+
+    /// A forced recovery may have lost a grant or a release, or a whole run. So old permits are granted again.
+    async fn audit(&self, from: u64, cx: &mut Cx<Self>) {
+        let mut page = self.holders.range(from..).take(ROWS_AT_ONCE + 1).await;
+        let next = page.split_off(page.len().min(ROWS_AT_ONCE)).pop().map(|(id, _)| id);
+        for (_, (want, granted_ms)) in page {
+            if Duration::from_millis(self.clock.time_of_day_ms.abs_diff(granted_ms)) >= AUDIT_PAUSE {
+                grant(want, cx);
+            }
+        }
+        cx.remind(AUDIT, next.map_or(AUDIT_PAUSE, |_| AUDIT_PAGE_PAUSE), Alarm::Audit(next.unwrap_or(0)));
+    }
+
+    async fn change(&mut self, operation: Operate, cx: &mut Cx<Self>) -> Result<(), Error> {
+        match operation {
+            Operate::Describe => return Ok(()),
+            _ if !cx.has_store_version(3) => return Err(Error::needs_version_3("queues")),
+            Operate::SetPaused(is_paused) => self.is_paused = is_paused,
+            Operate::SetLimits(None, limits) => {
+                self.changed = limits.map(|limits| limits.or(self.changed)).unwrap_or_default();
+            }
+            Operate::SetLimits(Some(name), limits) => {
+                self.begin_turn(cx);
+                let mut tenant = self.tenant(&name).await;
+                tenant.own =
+                    limits.map(|limits| limits.or(limits.of_tenant()).or(tenant.own)).unwrap_or_default();
+                self.store(name, tenant).await;
+            }
+        }
+        self.begin_turn(cx);
+        self.dispatch(cx).await;
+        Ok(())
+    }
+
+    async fn summary(&self, cx: &mut Cx<Self>) -> QueueSummary {
+        let limits = self.limits(cx);
+        let tenant = |(name, Tenant { running, waiting, own, .. })| {
+            let Limits { concurrency, rate, .. } = own.or(limits.of_tenant());
+            TenantSummary { name, running, waiting, concurrency, rate }
+        };
+        let permit = |(_, (Want { ticket, run, operation }, granted_ms))| {
+            let run = run.key().map(ToString::to_string).unwrap_or_default();
+            Permit { run, operation, tenant: ticket.tenant, granted_ms }
+        };
+        QueueSummary {
+            limits,
+            declared: declared(cx),
+            is_paused: self.is_paused,
+            running: self.holders.len(),
+            waiting: self.waiting.len(),
+            granted: self.granted,
+            tenants: self.tenants.range(..).take(SHOWN_MAX).await.into_iter().map(tenant).collect(),
+            permits: self.holders.range(..).take(SHOWN_MAX).await.into_iter().map(permit).collect(),
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Obstacle {
+    /// A release or an operator ends it.
+    Limit,
+    /// A rate.
+    Until(u64),
+}
+
+fn line(Ticket { id, tenant, priority, since_ms, .. }: &Ticket) -> Line {
+    (tenant.clone(), -i64::from(*priority), *since_ms, *id)
+}
+
+fn grant(Want { ticket, run, operation }: Want, cx: &mut Cx<QueueServer>) {
+    cx.send_unlimited(&run, Grant { ticket, operation });
+}
+
+fn declared(cx: &Cx<QueueServer>) -> Limits {
+    *cx.resource().expect("the kind has them")
+}
+
+impl Wire for QueueServer {
+    const TAG: &'static str = "workflow.queue";
+}
+
+impl Wire for Alarm {
+    const TAG: &'static str = "workflow.queue_alarm";
+}
+
+impl GenServer for QueueServer {
+    fn routes(routes: &mut Routes<Self>) {
+        routes.call::<Operate>().cast::<Want>().cast::<Release>().cast::<Alarm>();
+    }
+}
+
+impl HandleCast<Want> for QueueServer {
+    async fn cast(&mut self, want: Want, cx: &mut Cx<Self>) -> Outcome {
+        self.begin_turn(cx);
+        self.want(want, cx).await;
+        self.dispatch(cx).await;
+        Outcome::Continue
+    }
+}
+
+impl HandleCast<Release> for QueueServer {
+    async fn cast(&mut self, Release(ticket): Release, cx: &mut Cx<Self>) -> Outcome {
+        self.begin_turn(cx);
+        self.release(ticket).await;
+        self.dispatch(cx).await;
+        Outcome::Continue
+    }
+}
+
+impl HandleCast<Alarm> for QueueServer {
+    async fn cast(&mut self, alarm: Alarm, cx: &mut Cx<Self>) -> Outcome {
+        self.begin_turn(cx);
+        match alarm {
+            Alarm::Due => self.alarm_ms = None,
+            Alarm::Lost => cx.remind_after_loss(LOST, Alarm::Lost),
+            Alarm::Audit(from) => self.audit(from, cx).await,
+        }
+        self.dispatch(cx).await;
+        Outcome::Continue
+    }
+}
+
+impl HandleCall<Operate> for QueueServer {
+    async fn call(
+        &mut self,
+        operation: Operate,
+        reply: ReplyTo<Result<Payload, Error>>,
+        cx: &mut Cx<Self>,
+    ) -> Outcome {
+        if let Err(error) = self.change(operation, cx).await {
+            return reply.send(Err(error));
+        }
+        reply.send(Payload::unlimited(&self.summary(cx).await, Form::Compact))
+    }
+}
+
+const DUE: &str = "due";
+const LOST: &str = "lost";
+const AUDIT: &str = "audit";
+const AUDIT_PAUSE: Duration = Duration::from_secs(300);
+const AUDIT_PAGE_PAUSE: Duration = Duration::from_millis(100);
+/// The most grants or tenants of one turn.
+const ROWS_AT_ONCE: usize = 64;
+const SHOWN_MAX: usize = 100;

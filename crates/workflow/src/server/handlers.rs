@@ -1,0 +1,322 @@
+//! The messages of a run's server.
+
+use durable::{Answered, Conclusion, DurableCx};
+use genserver::{Cx, GenServer, HandleCall, HandleCast, InitError, Outcome, ReplyTo, Routes};
+
+use super::signals::Sender;
+use super::{Dismiss, Flush, Phase, Server, Until, definition, now_ms, stores_checks};
+use crate::error::Error;
+use crate::payload::{Payload, Recorded};
+use crate::queue::Grant;
+use crate::rewind::{Resume, Resumed};
+use crate::selection::Action;
+use crate::wire::{
+    Alarm, Await, CheckFields, ChildEnded, ChildRefused, Control, Describe, IfMatching, Launch, RunEnded,
+    Signal, Start,
+};
+
+impl GenServer for Server {
+    async fn init(&mut self, _: &mut Cx<Self>) -> Result<(), InitError> {
+        self.read_spill().await;
+        Ok(())
+    }
+
+    fn routes(routes: &mut Routes<Self>) {
+        routes.call::<Start>().call::<Await>().call::<Signal>().call::<Describe>().call::<CheckFields>();
+        routes.call::<Control>().call::<Resume>().call::<IfMatching>().call::<Conclusion>();
+        routes.cast::<Start>().cast::<Launch>().cast::<Signal>().cast::<Control>().cast::<Alarm>();
+        routes
+            .cast::<ChildEnded>()
+            .cast::<ChildRefused>()
+            .cast::<RunEnded>()
+            .cast::<Grant>()
+            .cast::<Answered>();
+    }
+}
+
+impl Server {
+    /// Returns the reply, and whether the key is deleted.
+    async fn obey(&mut self, control: Control, cx: &mut Cx<Self>) -> (Result<bool, Error>, Outcome) {
+        match control {
+            Control::Delete if !stores_checks(cx) => {
+                (Err(Error::needs_version_3("deletions")), Outcome::Continue)
+            }
+            Control::Delete => {
+                let exists = self.status().is_some() || !self.journal.is_empty();
+                (Ok(exists), self.delete(cx).await)
+            }
+            control => (self.control(control, cx).await, Outcome::Continue),
+        }
+    }
+}
+
+/// A rejection that may not last leaves the caller's idempotency key unused.
+fn answer<T: Send + 'static>(
+    reply: ReplyTo<Result<T, Error>>,
+    result: Result<T, Error>,
+    cx: &mut Cx<Server>,
+) -> Outcome {
+    if matches!(result, Err(Error::NotFound | Error::Backlog | Error::Invalid { .. })) {
+        cx.keep_idempotency_key_unused();
+    }
+    reply.send(result)
+}
+
+impl HandleCall<Start> for Server {
+    async fn call(
+        &mut self,
+        start: Start,
+        reply: ReplyTo<Result<bool, Error>>,
+        cx: &mut Cx<Self>,
+    ) -> Outcome {
+        let started = self.start_checked(start, cx).await;
+        answer(reply, started, cx)
+    }
+}
+
+impl HandleCast<Start> for Server {
+    async fn cast(&mut self, start: Start, cx: &mut Cx<Self>) -> Outcome {
+        self.start_unchecked(start, None, cx).await;
+        Outcome::Continue
+    }
+}
+
+impl HandleCast<Launch> for Server {
+    async fn cast(&mut self, launch: Launch, cx: &mut Cx<Self>) -> Outcome {
+        self.launch(launch, cx).await;
+        Outcome::Continue
+    }
+}
+
+impl HandleCall<Await> for Server {
+    async fn call(
+        &mut self,
+        Await(start): Await,
+        reply: ReplyTo<Result<Option<Recorded>, Error>>,
+        cx: &mut Cx<Self>,
+    ) -> Outcome {
+        if let Some(start) = start
+            && let Err(error) = self.start_checked(start, cx).await
+        {
+            return reply.send(Err(error));
+        }
+        match &self.phase {
+            Phase::Absent => return reply.send(Err(Error::NotFound)),
+            Phase::Ended { outcome, .. } => return reply.send(Ok(Some(outcome.clone()))),
+            _ => self.waiters.add(reply, cx),
+        }
+        Outcome::Continue
+    }
+}
+
+impl HandleCall<Signal> for Server {
+    async fn call(
+        &mut self,
+        signal: Signal,
+        reply: ReplyTo<Result<(), Error>>,
+        cx: &mut Cx<Self>,
+    ) -> Outcome {
+        let signalled = self.signal(signal, Sender::Caller, cx).await;
+        answer(reply, signalled, cx)
+    }
+}
+
+impl HandleCast<Signal> for Server {
+    async fn cast(&mut self, signal: Signal, cx: &mut Cx<Self>) -> Outcome {
+        let message = format!("the signal `{}`", signal.name);
+        match self.signal(signal, Sender::Turn, cx).await {
+            Ok(()) => {}
+            // It stays in the inbox, and is retried. Before the start that would hold up the start itself.
+            Err(error @ Error::Backlog) if self.status().is_some() => return Outcome::fail(error),
+            Err(error) => self.report_rejection(&message, &error, cx),
+        }
+        Outcome::Continue
+    }
+}
+
+impl HandleCall<Control> for Server {
+    async fn call(
+        &mut self,
+        control: Control,
+        reply: ReplyTo<Result<bool, Error>>,
+        cx: &mut Cx<Self>,
+    ) -> Outcome {
+        let (changed, outcome) = self.obey(control, cx).await;
+        let _goes_on = answer(reply, changed, cx);
+        outcome
+    }
+}
+
+impl HandleCast<Control> for Server {
+    async fn cast(&mut self, control: Control, cx: &mut Cx<Self>) -> Outcome {
+        let (_the_child_may_have_ended, outcome) = self.obey(control, cx).await;
+        outcome
+    }
+}
+
+impl HandleCall<Resume> for Server {
+    async fn call(
+        &mut self,
+        choices: Resume,
+        reply: ReplyTo<Result<Resumed, Error>>,
+        cx: &mut Cx<Self>,
+    ) -> Outcome {
+        let resumed = self.resume(&choices, cx).await;
+        answer(reply, resumed, cx)
+    }
+}
+
+impl HandleCall<IfMatching> for Server {
+    async fn call(
+        &mut self,
+        IfMatching { filter, action }: IfMatching,
+        reply: ReplyTo<Result<Option<bool>, Error>>,
+        cx: &mut Cx<Self>,
+    ) -> Outcome {
+        if !filter.admits(
+            self.status(),
+            self.label.as_ref().map(|(label, _)| label.as_str()),
+            self.started_ms,
+        ) {
+            return reply.send(Ok(None));
+        }
+        let control = match action {
+            Action::Resume(_) if matches!(self.phase, Phase::Scheduled(_)) && !filter.names_schedules() => {
+                return reply.send(Ok(None));
+            }
+            Action::Resume(choices) => {
+                return reply.send(self.resume(&choices, cx).await.map(|resumed| Some(resumed.is_changed)));
+            }
+            Action::Cancel => Control::Cancel,
+            Action::Terminate => Control::Terminate,
+            Action::Retry => Control::Retry,
+            Action::Delete => Control::Delete,
+        };
+        let (changed, outcome) = self.obey(control, cx).await;
+        let _goes_on = reply.send(changed.map(Some));
+        outcome
+    }
+}
+
+impl HandleCast<Grant> for Server {
+    async fn cast(&mut self, grant: Grant, cx: &mut Cx<Self>) -> Outcome {
+        self.grant(grant, cx).await;
+        Outcome::Continue
+    }
+}
+
+impl HandleCast<Answered> for Server {
+    async fn cast(&mut self, answer: Answered, cx: &mut Cx<Self>) -> Outcome {
+        if self.change(cx, |mut turn| turn.store_answer(answer)) {
+            self.wake(self.journal.len(), cx).await;
+        }
+        Outcome::Continue
+    }
+}
+
+impl HandleCast<RunEnded> for Server {
+    async fn cast(&mut self, ended: RunEnded, cx: &mut Cx<Self>) -> Outcome {
+        self.run_ended(ended, cx);
+        Outcome::Continue
+    }
+}
+
+impl HandleCall<Describe> for Server {
+    async fn call(
+        &mut self,
+        _: Describe,
+        reply: ReplyTo<Result<Payload, Error>>,
+        _: &mut Cx<Self>,
+    ) -> Outcome {
+        reply.send(self.describe())
+    }
+}
+
+impl HandleCall<CheckFields> for Server {
+    async fn call(
+        &mut self,
+        check: CheckFields,
+        reply: ReplyTo<Option<String>>,
+        cx: &mut Cx<Self>,
+    ) -> Outcome {
+        reply.send(definition(cx).unknown_field(&check))
+    }
+}
+
+impl HandleCall<Conclusion> for Server {
+    async fn call(
+        &mut self,
+        conclusion: Conclusion,
+        reply: ReplyTo<Result<(), String>>,
+        cx: &mut Cx<Self>,
+    ) -> Outcome {
+        // A rejection changes nothing, so the function stays in memory.
+        let awaited = match &self.running {
+            Some(running) => running.execution.conclude(&conclusion).await,
+            None => None,
+        };
+        reply.send(match awaited {
+            Some((id, Ok(replies))) => {
+                self.change(cx, |mut turn| turn.conclude(&id, replies));
+                Ok(())
+            }
+            Some((_, Err(error))) => Err(format!("its replies cannot be recorded: {error}")),
+            None => Err("the run does not wait for this transaction".to_owned()),
+        })
+    }
+}
+
+impl HandleCast<ChildEnded> for Server {
+    async fn cast(&mut self, ended: ChildEnded, cx: &mut Cx<Self>) -> Outcome {
+        self.child_ended(ended, cx).await;
+        Outcome::Continue
+    }
+}
+
+impl HandleCast<ChildRefused> for Server {
+    async fn cast(&mut self, refused: ChildRefused, cx: &mut Cx<Self>) -> Outcome {
+        self.child_refused(refused, cx).await;
+        Outcome::Continue
+    }
+}
+
+impl HandleCast<Alarm> for Server {
+    async fn cast(&mut self, alarm: Alarm, cx: &mut Cx<Self>) -> Outcome {
+        match (alarm, &self.phase) {
+            (Alarm::Due(until_ms), _) => {
+                let seen = self.journal.len();
+                self.change(cx, |mut turn| turn.fire(until_ms));
+                self.set_timer(cx);
+                self.wake(seen, cx).await;
+            }
+            (Alarm::Lost, Phase::Active) => self.recover(cx).await,
+            (Alarm::Paused, Phase::Paused { reason, until }) => match until {
+                Until::OtherThan(process) if *process == definition(cx).process => {
+                    return Outcome::fail(reason);
+                }
+                Until::Time(until_ms) if now_ms(cx) < *until_ms => return Outcome::fail(reason),
+                _ => drop(self.retry(cx).await),
+            },
+            (Alarm::Tick, Phase::Scheduled(_)) => self.tick(cx),
+            (Alarm::Deleting, _) => return self.delete(cx).await,
+            (Alarm::Expired, Phase::Absent) => return self.expire_early_signals(cx).await,
+            (Alarm::Expired, Phase::Ended { .. }) => return Outcome::Stop,
+            _ => {}
+        }
+        Outcome::Continue
+    }
+}
+
+impl HandleCast<Flush> for Server {
+    async fn cast(&mut self, _: Flush, cx: &mut Cx<Self>) -> Outcome {
+        self.flush(cx).await;
+        Outcome::Continue
+    }
+}
+
+impl HandleCast<Dismiss> for Server {
+    async fn cast(&mut self, _: Dismiss, _: &mut Cx<Self>) -> Outcome {
+        self.waiters.answer(None);
+        Outcome::Continue
+    }
+}

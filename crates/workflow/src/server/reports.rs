@@ -1,0 +1,175 @@
+//! What a run stores for each report of its operations.
+
+use std::time::Duration;
+
+use durable::{Answered, DurableCx};
+use netkernel::host;
+
+use super::turn::{BATCH_BYTES, Turn};
+use super::{definition, permits, stores_checks};
+use crate::error::Error;
+use crate::failure::{Failure, shortened};
+use crate::journal::{Id, Pending, Progress, SentCall};
+use crate::payload::{BYTES_MAX, Payload};
+use crate::replay::{End, Withdrawal};
+use crate::report::Report;
+use crate::retry::Retry;
+use crate::ticket::Place;
+
+impl Turn<'_> {
+    /// Stores notes before reports, which may follow from them. Returns about how many bytes that takes.
+    pub(super) fn store_batch(&mut self) -> usize {
+        let (mut bytes, mut finished) = (0, Vec::new());
+        while let Some(shared) = self.shared.as_mut().filter(|_| bytes < BATCH_BYTES) {
+            if let Some(note) = shared.replay.take_note(self.now_ms) {
+                bytes += note.bytes();
+                self.append(note);
+            } else if let Some((id, report)) = shared.reports.pop_front() {
+                let large = &mut self.run.extras.large;
+                if matches!(&report, Report::Done(Ok(value)) if !shared.replay.is_recorded(&id) && large.upload(value))
+                {
+                    bytes += BYTES_MAX;
+                    shared.reports.push_front((id, report));
+                    continue;
+                }
+                bytes += report.bytes();
+                finished.extend(if report.is_interim() { None } else { shared.finished.remove(&id.name) });
+                self.store(&id, report);
+                self.run.extras.large.abandon_upload();
+            } else {
+                break;
+            }
+        }
+        if !finished.is_empty() {
+            definition(self.cx).records.settle(finished, self.cx.committed());
+        }
+        bytes
+    }
+
+    fn store(&mut self, id: &Id, report: Report) {
+        let replay = &mut self.shared.as_mut().expect("the function has reported it").replay;
+        if matches!(report, Report::Withdrawn(Withdrawal::CancelChild)) {
+            replay.acknowledge_dropped_child();
+        }
+        if replay.is_recorded(id) {
+            return;
+        }
+        if !report.is_interim() {
+            replay.acknowledge(id);
+        }
+        // None of these shows that its step lets the process live.
+        if !matches!(report, Report::Progress(..) | Report::Lost | Report::Want(_)) {
+            self.run.losses = 0;
+        }
+        let now_ms = self.now_ms;
+        match report {
+            Report::Done(result) => self.record(id, result),
+            Report::Now => self.record(id, Payload::of(&now_ms).map_err(Failure::from)),
+            Report::Failed { error, delay, is_named } => {
+                let delays = u32::from(is_named && stores_checks(self.cx));
+                let pending = self.discard_attempt(id);
+                pending.failures = pending.failures.saturating_add(1);
+                pending.attempts.delays = pending.attempts.delays.saturating_add(delays);
+                pending.last_error = Some(shortened(&error, ERROR_BYTES_MAX));
+                pending.delay(delay, now_ms);
+            }
+            Report::Lost => {
+                let attempts = &mut self.discard_attempt(id).attempts;
+                attempts.lost = attempts.lost.saturating_add(1);
+                definition(self.cx).statistics.series("step").end(None, Some("lost"));
+            }
+            Report::Continued => {}
+            Report::Want(place) => self.want(id, place),
+            Report::Overdue(ticket) => {
+                if let Some(pending) = self.run.pending.get_mut(&id.name) {
+                    pending.attempts.ticket.take_if(|held| held.id == ticket);
+                }
+            }
+            Report::Call(call) => {
+                host::reached("a call is sent as a message");
+                let ticket = host::random();
+                self.pending(id).attempts.call = Some(SentCall::Sent(ticket));
+                self.cx.send_call(call, ticket);
+            }
+            Report::Crowded => {
+                let waited = Duration::from_millis(now_ms.saturating_sub(id.began_ms));
+                let delay = (waited / 2).clamp(Duration::from_secs(1), CROWDED_DELAY_MAX);
+                self.pending(id).delay(Retry::default().backoff(delay, delay).delay(1), now_ms);
+            }
+            Report::SleepFor(duration) => self.pending(id).delay(duration, now_ms),
+            Report::SleepUntil(due_ms) => self.pending(id).due_ms = Some(due_ms),
+            Report::Start(run, start) => self.start(id, &run, start),
+            Report::Signal(run, signal) => {
+                self.cx.send(&run, signal);
+                self.record(id, Ok(Payload::unit()));
+            }
+            Report::Progress(value, turn) => {
+                self.store_piece(id, value.map(|(value, _)| value));
+                let _unless_the_step_was_dropped = turn.send(self.cx.committed());
+            }
+            Report::Announced => self.pending(id).mark = id.mark.clone(),
+            Report::Withdrawn(Withdrawal::CancelChild) if self.cancel_child(id) => {}
+            Report::Withdrawn(_) if self.is_sent(id) => {}
+            Report::Withdrawn(_) => drop(self.close(id, false)),
+        }
+    }
+
+    fn want(&mut self, id: &Id, place: Place) {
+        let now_ms = self.now_ms;
+        if !stores_checks(self.cx) {
+            let pending = self.pending(id);
+            pending.last_error = Some(Error::needs_version_3("queues").to_string());
+            pending.delay(UPGRADE_PAUSE, now_ms);
+        } else if permits::is_declared(&place.queue, self.cx) {
+            let pending = self.pending(id);
+            let ticket = pending.attempts.ticket.insert(place.ticket(pending.began_ms)).clone();
+            permits::want(ticket, Some(id.name.clone()), self.cx);
+        } else if let Some(shared) = &mut self.shared {
+            shared.replay.stop(End::Paused(permits::undeclared(&place.queue)));
+        }
+    }
+
+    /// Returns whether an operation waits for it.
+    pub(super) fn store_answer(&mut self, answer: Answered) -> bool {
+        let mut calls = self.run.pending.values_mut().filter_map(|pending| pending.attempts.call.as_mut());
+        let Some(call) = calls.find(|call| **call == SentCall::Sent(answer.ticket)) else { return false };
+        *call = SentCall::Answered(answer);
+        true
+    }
+
+    pub(super) fn is_sent(&self, id: &Id) -> bool {
+        self.run.pending.get(&id.name).is_some_and(|pending| pending.is(id) && pending.is_sent())
+    }
+
+    /// `None` is the mark of a new attempt.
+    fn store_piece(&mut self, id: &Id, value: Option<durable::Value>) {
+        let counts = stores_checks(self.cx);
+        let pending = self.pending(id);
+        pending.has_progress = true;
+        if counts {
+            pending.attempts.emitted += 1;
+            pending.attempts.is_discarded = value.is_none();
+        }
+        let name = id.name.clone();
+        self.emit(match value {
+            Some(value) => Progress::Value(name, value),
+            None => Progress::Restarted(name),
+        });
+    }
+
+    /// An attempt has ended without a result. Below version 3 of the store only the next one tells the followers.
+    fn discard_attempt(&mut self, id: &Id) -> &mut Pending {
+        let pending = self.pending(id);
+        pending.attempts.ticket = None;
+        pending.attempts.call = None;
+        if pending.has_progress && !pending.attempts.is_discarded && stores_checks(self.cx) {
+            self.emit(Progress::Restarted(id.name.clone()));
+            self.pending(id).attempts.is_discarded = true;
+        }
+        self.pending(id)
+    }
+}
+
+const CROWDED_DELAY_MAX: Duration = Duration::from_secs(600);
+const UPGRADE_PAUSE: Duration = Duration::from_secs(10);
+const ERROR_BYTES_MAX: usize = 256;
