@@ -98,6 +98,9 @@ impl Running {
         for layer in &layers {
             layer.hand_over(left() * 5 / 8).await;
         }
+        for layer in &layers {
+            layer.finish_work(left() * 7 / 8).await;
+        }
         let mut is_drained = self.base.servers.shutdown(left() / 2).await == genserver::Stopped::Drained;
         // After the gen_servers, whose handlers may have used them until now.
         for layer in &layers {

@@ -54,9 +54,9 @@ pub use protocol::durable::{
     RecoverStore, RetryFailing, SetReplicationFactor, ShardInfo, ShardReplica, Shards, StoreInfo, StoredKey,
 };
 pub use protocol::durable_data::{
-    ConsumerInfo, DurableKindInfo, EventInfo, EventPage, FollowLog, IndexInfo, KeyPage, ListDurableKeys,
-    LogPage, PAGE_ITEMS_MAX, QueryIndex, ReadCatalog, ReadRows, ReadStream, RemoveConsumer, RowPage,
-    Selection, StoreCatalog, StreamInfo,
+    ConsumerInfo, DeleteKeys, DurableKindInfo, EventInfo, EventPage, FollowLog, IndexInfo, KeyPage,
+    ListDurableKeys, LogPage, PAGE_ITEMS_MAX, QueryIndex, ReadCatalog, ReadRows, ReadStream, RemoveConsumer,
+    RowPage, Selection, SkipEvent, StoreCatalog, StreamInfo,
 };
 pub use protocol::durable_transactions::{
     Atomically, KeyOperation, ResolvePrepared, TransactionOutcome, TransactionPart,
@@ -89,8 +89,12 @@ pub use protocol::table_admin::{AlterTable, TableAltered, TableChange};
 pub use protocol::table_bulk::{
     ClearTable, DumpTable, LoadTable, TableLoaded, TablePage, TableRecord, TableValue, UploadValue,
 };
+pub use protocol::workflow_bulk::{ChangeRuns, CountRuns, FindRuns, RunFilter, RunsAction, RunsChanged};
+pub use protocol::workflow_queues::{
+    ListQueues, OperateQueue, PermitInfo, QueueChange, QueueInfo, QueueLimits, TenantInfo,
+};
 pub use protocol::workflows::{
-    AwaitRun, ChangeRun, CheckWorkflows, ListRuns, OperationInfo, RUNS_MAX, RunChange, RunInfo, RunJournal,
-    RunPage, ShowRun,
+    AwaitRun, ChangeRun, CheckWorkflows, ListRuns, OperationInfo, PastRunInfo, RUNS_MAX, ResumeChoices,
+    ResumeRun, RunChange, RunInfo, RunJournal, RunPage, RunResumed, ScheduleInfo, ShowRun,
 };
 pub use protocol::{COMMANDS, Command};

@@ -154,6 +154,17 @@ impl Layer for DurableLayer {
         })
     }
 
+    fn finish_work(&self, within: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if !self.service.finish_work(within).await {
+                tracing::warn!(target: LOG,
+                    waited_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX),
+                "steps of workflows outlast the grace; they are aborted, and will be repeated"
+                );
+            }
+        })
+    }
+
     fn stop(&self, _within: Duration) -> BoxFuture<'_, bool> {
         Box::pin(async {
             self.service.shutdown().await;

@@ -6,9 +6,9 @@
 pub use ::durable::names::{EventStream, Field, GetByName as _, Index, Register, Server};
 pub use ::durable::{self, Log, Map, field};
 #[cfg(feature = "workflow")]
-pub use ::workflow::names::{Flow, Signal};
+pub use ::workflow::names::{Flow, Queue, Signal};
 #[cfg(feature = "workflow")]
-pub use ::workflow::{self, Failure, Workflow};
+pub use ::workflow::{self, Failure, Limits, Workflow};
 
 pub use super::{App, Node};
 pub use crate::prelude::*;

@@ -5,8 +5,8 @@ use genserver::Resources;
 use netkernel::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use workflow::names::{Flow, Signal};
-use workflow::{DeployCheck, Failure, Kind, Workflow};
+use workflow::names::{Flow, Queue, Signal};
+use workflow::{DeployCheck, Failure, Kind, Limits, Workflow};
 
 use super::App;
 use super::declarations::AnySettings;
@@ -51,6 +51,17 @@ impl App {
             Box::pin(async move { runs.check_deploy(kind).await })
         });
         self.flows.push((flow.name(), check_runs));
+        self
+    }
+
+    /// Declares a queue, which limits the steps or runs that name it in the whole cluster: `.queue(MODEL, Limits::new().concurrency(50))`.
+    pub fn queue(mut self, queue: Queue, limits: Limits) -> Self {
+        self.declarations.add(
+            ("queue", queue.name()),
+            limits,
+            |_| Ok(()),
+            move |limits, node, _| queue.declare(node, limits),
+        );
         self
     }
 

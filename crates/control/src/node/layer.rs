@@ -49,6 +49,11 @@ pub trait Layer: Send + Sync + 'static {
         Box::pin(async {})
     }
 
+    /// Waits for long work that has begun on this node, after all layers have handed over.
+    fn finish_work(&self, _within: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
     /// Stops the layer, after the gen_servers have stopped. Returns false if work was aborted.
     fn stop(&self, _within: Duration) -> BoxFuture<'_, bool> {
         Box::pin(async { true })

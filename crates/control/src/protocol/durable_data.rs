@@ -245,9 +245,31 @@ pub struct RemoveConsumer {
     pub consumer: String,
 }
 
+/// Lets a consumer go on without one event. The answer is false unless that was its next one.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct SkipEvent {
+    /// The stream.
+    pub stream: String,
+    /// The consumer.
+    pub consumer: String,
+    /// The event's id.
+    pub event: String,
+}
+
+/// Deletes keys with all their data. The answer is how many of them had a state. After a failure it is safe to repeat.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct DeleteKeys {
+    /// The kind. Without keys, it is only checked.
+    pub kind: String,
+    /// The keys.
+    pub keys: Vec<String>,
+}
+
 /// The most keys, rows or events in one page.
 pub const PAGE_ITEMS_MAX: u32 = 10_000;
 
 growing!(ReadCatalog, StoreCatalog, DurableKindInfo, IndexInfo, StreamInfo, ConsumerInfo);
 growing!(ListDurableKeys, KeyPage, ReadRows, QueryIndex, Selection, RowPage);
-growing!(FollowLog, LogPage, ReadStream, EventPage, EventInfo, RemoveConsumer);
+growing!(FollowLog, LogPage, ReadStream, EventPage, EventInfo, RemoveConsumer, SkipEvent, DeleteKeys);

@@ -30,6 +30,8 @@ pub(crate) mod status;
 pub(crate) mod table;
 pub(crate) mod table_admin;
 pub(crate) mod table_bulk;
+pub(crate) mod workflow_bulk;
+pub(crate) mod workflow_queues;
 pub(crate) mod workflows;
 
 use std::collections::BTreeMap;
@@ -46,8 +48,8 @@ use self::durable::{
     SetReplicationFactor, Shards, StoreInfo, StoredKey,
 };
 use self::durable_data::{
-    EventPage, FollowLog, KeyPage, ListDurableKeys, LogPage, QueryIndex, ReadCatalog, ReadRows, ReadStream,
-    RemoveConsumer, RowPage, StoreCatalog,
+    DeleteKeys, EventPage, FollowLog, KeyPage, ListDurableKeys, LogPage, QueryIndex, ReadCatalog, ReadRows,
+    ReadStream, RemoveConsumer, RowPage, SkipEvent, StoreCatalog,
 };
 use self::durable_transactions::{Atomically, ResolvePrepared, TransactionOutcome};
 use self::failure::Failure;
@@ -70,7 +72,11 @@ use self::status::{Finding, NodeStatus, Status};
 use self::table::{Table, TableAnswer, TableInfo, Tables};
 use self::table_admin::{AlterTable, TableAltered};
 use self::table_bulk::{ClearTable, DumpTable, LoadTable, TableLoaded, TablePage, UploadValue};
-use self::workflows::{AwaitRun, ChangeRun, CheckWorkflows, ListRuns, RunJournal, RunPage, ShowRun};
+use self::workflow_bulk::{ChangeRuns, CountRuns, FindRuns, RunsChanged};
+use self::workflow_queues::{ListQueues, OperateQueue, QueueInfo};
+use self::workflows::{
+    AwaitRun, ChangeRun, CheckWorkflows, ListRuns, ResumeRun, RunJournal, RunPage, RunResumed, ShowRun,
+};
 
 /// A command of the control server.
 pub trait Command: Serialize + DeserializeOwned + Send + Sync + 'static {
@@ -182,6 +188,8 @@ commands! {
     "durable-follow" FollowLog => LogPage,
     "durable-events" ReadStream => EventPage,
     "durable-remove-consumer" RemoveConsumer => (),
+    "durable-skip-event" SkipEvent => bool,
+    "durable-delete" DeleteKeys => u64,
     "durable-atomically" Atomically => TransactionOutcome,
     "durable-resolve" ResolvePrepared => bool,
     "workflow-list" ListRuns => RunPage,
@@ -189,6 +197,12 @@ commands! {
     "workflow-change" ChangeRun => bool,
     "workflow-await" AwaitRun => Option<String>,
     "workflow-check" CheckWorkflows => Vec<Finding>,
+    "workflow-resume" ResumeRun => RunResumed,
+    "workflow-find" FindRuns => RunPage,
+    "workflow-change-all" ChangeRuns => RunsChanged,
+    "workflow-count" CountRuns => Vec<(String, u64)>,
+    "workflow-queues" ListQueues => Vec<QueueInfo>,
+    "workflow-queue" OperateQueue => QueueInfo,
     "keys" ListKeys => KeysInfo,
     "add-key" AddKey => KeysInfo,
     "use-key" UseKey => KeysInfo,

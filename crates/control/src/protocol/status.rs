@@ -41,6 +41,10 @@ pub struct Finding {
     pub problem: String,
     /// The suggested fix.
     pub advice: String,
+    /// The kind that it is about, as the durable store names it.
+    pub kind: Option<String>,
+    /// The key of that kind that it is about, or one of several.
+    pub key: Option<String>,
 }
 
 /// The severity of a [`Finding`].
@@ -164,7 +168,15 @@ impl Finding {
             subject: subject.to_owned(),
             problem,
             advice: advice.to_owned(),
+            kind: None,
+            key: None,
         }
+    }
+
+    /// Says which key of the durable store it is about.
+    #[must_use]
+    pub fn about(self, kind: &str, key: &str) -> Self {
+        Self { kind: Some(kind.to_owned()), key: Some(key.to_owned()), ..self }
     }
 }
 

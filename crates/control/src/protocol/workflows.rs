@@ -76,6 +76,42 @@ pub struct RunInfo {
     pub is_acceptable: bool,
     /// Whether it follows the strict rules of replay.
     pub is_strict: bool,
+    /// The queue for whose permit the whole run waits.
+    pub queue: Option<String>,
+    /// If it is a schedule.
+    pub schedule: Option<ScheduleInfo>,
+}
+
+/// A schedule, which starts other runs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+#[non_exhaustive]
+pub struct ScheduleInfo {
+    /// Its cron line. `None` for a schedule of release 0.1.3.
+    pub line: Option<String>,
+    /// When it is next due.
+    pub next_ms: Option<u64>,
+    /// Its policy for an earlier run that has not ended, such as `skip`.
+    pub overlap: String,
+    /// Whether it is paused.
+    pub is_paused: bool,
+    /// Whether the program declares it.
+    pub is_declared: bool,
+    /// The latest times at which it was due, oldest first.
+    pub past: Vec<PastRunInfo>,
+}
+
+/// A time at which a schedule was due.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+#[non_exhaustive]
+pub struct PastRunInfo {
+    /// The time.
+    pub due_ms: u64,
+    /// The key of its run. `None` if that was skipped.
+    pub key: Option<String>,
+    /// How the run has ended. `None` until then.
+    pub status: Option<String>,
 }
 
 /// An entry of a run's journal, or a pending operation.
@@ -105,7 +141,7 @@ pub struct OperationInfo {
     pub value: Option<String>,
     /// The recorded failure.
     pub error: Option<String>,
-    /// The child that it waits for, as `kind/key`.
+    /// The child that it has started, as `kind/key`.
     pub child: Option<String>,
     /// The keys of a call, or the input of a step or child. A long one is cut.
     pub target: Option<String>,
@@ -113,6 +149,14 @@ pub struct OperationInfo {
     pub build: Option<String>,
     /// Whether its child was cancelled, and has not ended yet.
     pub is_cancelling: bool,
+    /// The attempts that were lost with their node. They are not among the `failures`.
+    pub lost: u32,
+    /// The queue for whose permit it waits.
+    pub queue: Option<String>,
+    /// Whether it is a call or transaction that has committed nothing, because a handler has returned `Err`.
+    pub is_refused: bool,
+    /// Whether it no longer counts, because the run was resumed.
+    pub is_voided: bool,
 }
 
 /// Reads a run, and the end of its journal.
@@ -180,6 +224,61 @@ pub enum RunChange {
     Retry,
     /// Resumes it although its replay has diverged, or a saga could not undo its work.
     Accept,
+    /// Deletes it with its children.
+    Delete,
+    /// Pauses a schedule.
+    Pause,
+    /// Makes a schedule due now.
+    RunNow,
+    /// Gives a schedule this policy for overlap, such as `skip`.
+    SetOverlap(String),
+}
+
+/// Resumes or rewinds a run that has ended, or ends a pause.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct ResumeRun {
+    /// The kind.
+    pub kind: String,
+    /// The key.
+    pub key: String,
+    /// How.
+    pub choices: ResumeChoices,
+    /// How long to wait for the run's leader, in milliseconds.
+    pub wait_ms: u64,
+}
+
+/// How a run is resumed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct ResumeChoices {
+    /// The operation to rewind to. `None` for the one that has failed.
+    pub from: Option<String>,
+    /// Pairs of a compensation and the operation that it has reversed.
+    pub undone: Vec<(String, String)>,
+    /// Operations after the failure that have reversed nothing, and failures that the function has handled.
+    pub kept: Vec<String>,
+    /// Whether only those that `undone` names have reversed anything.
+    pub keeps_all: bool,
+    /// Operations that run again with new idempotency keys, even if their effects stand.
+    pub repeated: Vec<String>,
+    /// Whether to change nothing.
+    pub is_dry_run: bool,
+}
+
+/// What a resume has done, or would do.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+#[non_exhaustive]
+pub struct RunResumed {
+    /// False if the run had neither ended nor paused.
+    pub is_changed: bool,
+    /// The first operations that run again.
+    pub repeated: Vec<String>,
+    /// Those of them that get new idempotency keys.
+    pub renewed: Vec<String>,
+    /// How many run again in all.
+    pub count: u64,
 }
 
 /// Waits for a run's result. The answer is `None` if it has not ended by then.
@@ -200,6 +299,7 @@ pub struct AwaitRun {
 pub struct CheckWorkflows {}
 
 growing!(ListRuns, RunPage, RunInfo, OperationInfo, ShowRun, RunJournal, ChangeRun, AwaitRun, CheckWorkflows);
+growing!(ScheduleInfo, PastRunInfo, ResumeRun, ResumeChoices, RunResumed);
 
 /// The most runs of a page. Each costs a call.
 pub const RUNS_MAX: u32 = 1_000;

@@ -6,14 +6,16 @@ use std::time::{Duration, SystemTime};
 
 use control::server::Commands;
 use control::{
-    BackUpStore, BackupPart, CallKey, CollectionInfo, DiscardFailing, EndTurn, Failure, InspectKey,
-    JsonMessage, LostShard, PendingInfo, RecoverStore, RetryFailing, SetReplicationFactor, ShardInfo,
-    ShardReplica, Shards, StoreInfo, StoredKey,
+    BackUpStore, BackupPart, CallKey, CollectionInfo, DeleteKeys, DiscardFailing, EndTurn, Failure,
+    InspectKey, JsonMessage, LostShard, PendingInfo, RecoverStore, RetryFailing, SetReplicationFactor,
+    ShardInfo, ShardReplica, Shards, StoreInfo, StoredKey,
 };
 use durable::{Collection, DurableCall, Pending, Recovery, ReplicaStatus, ShardStatus};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use genserver::{JsonCast, JsonRequest};
 use netkernel::host;
 
+use super::names::{failure, invalid};
 use super::{DurableLayer, locked, problems};
 
 impl DurableLayer {
@@ -21,6 +23,7 @@ impl DurableLayer {
         commands.add(self, |layer, _: Shards| async move { layer.shards() });
         commands.add(self, Self::inspect);
         commands.add(self, Self::discard);
+        commands.add(self, Self::delete);
         commands.add(self, Self::retry);
         commands.add(self, Self::end_turn);
         commands.add(self, Self::back_up);
@@ -61,6 +64,20 @@ impl DurableLayer {
 
     async fn discard(self: Arc<Self>, DiscardFailing { kind, key }: DiscardFailing) -> Result<u64, Failure> {
         self.service.caller().kind::<()>(&kind).key(key).discard_failing().await.map_err(failed)
+    }
+
+    async fn delete(self: Arc<Self>, DeleteKeys { kind, keys }: DeleteKeys) -> Result<u64, Failure> {
+        self.check_kind(&kind).await?;
+        if kind.starts_with('$') {
+            return Err(invalid("nothing was deleted: only their programs delete registers"));
+        }
+        #[cfg(feature = "workflow")]
+        self.check_plain_deletion(&kind).await?;
+        let kind = self.service.caller().kind::<()>(&kind);
+        let deleted = stream::iter(keys)
+            .map(|key| kind.key(key).delete().into_future())
+            .buffer_unordered(DELETES_AT_ONCE);
+        deleted.try_fold(0, async |count, had_state| Ok(count + u64::from(had_state))).await.map_err(failure)
     }
 
     async fn retry(self: Arc<Self>, RetryFailing { kind, key }: RetryFailing) -> Result<u64, Failure> {
@@ -181,3 +198,5 @@ fn failed(reason: impl fmt::Display) -> Failure {
 
 /// As many as a leader keeps. The reader of the oldest has probably vanished.
 const BACKUPS_MAX: usize = 4;
+/// Few, so that other calls do not wait behind them.
+const DELETES_AT_ONCE: usize = 16;

@@ -9,7 +9,7 @@ use control::server::Commands;
 use control::{
     ConsumerInfo, DurableKindInfo, EventInfo, EventPage, Failure, FollowLog, IndexInfo, KeyPage,
     ListDurableKeys, LogPage, PAGE_ITEMS_MAX, QueryIndex, ReadCatalog, ReadRows, ReadStream, RemoveConsumer,
-    RowPage, Selection, StoreCatalog, StreamInfo,
+    RowPage, Selection, SkipEvent, StoreCatalog, StreamInfo,
 };
 use durable::{Catalog, Error, Event, Follower, Query, Value};
 use serde::de::DeserializeOwned;
@@ -27,6 +27,7 @@ impl DurableLayer {
         commands.add(self, Self::follow_log);
         commands.add(self, Self::read_stream);
         commands.add(self, Self::remove_consumer);
+        commands.add(self, Self::skip_event);
     }
 
     async fn list_keys(self: Arc<Self>, command: ListDurableKeys) -> Result<KeyPage, Failure> {
@@ -128,6 +129,12 @@ impl DurableLayer {
         let RemoveConsumer { stream, consumer } = command;
         names::check_consumer(&self.catalog().await?, &stream, &consumer)?;
         self.service.caller().remove_consumer(&stream, &consumer).await.map(drop).map_err(failure)
+    }
+
+    async fn skip_event(self: Arc<Self>, command: SkipEvent) -> Result<bool, Failure> {
+        let SkipEvent { stream, consumer, event } = command;
+        names::check_consumer(&self.catalog().await?, &stream, &consumer)?;
+        self.service.caller().skip_event(&stream, &consumer, &event).await.map_err(failure)
     }
 }
 

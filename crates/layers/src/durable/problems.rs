@@ -7,9 +7,23 @@ use netkernel::NodeId;
 use super::report::SUBJECT;
 
 pub(super) fn finding(problem: &Problem, shards: &[ShardStatus]) -> Option<Finding> {
-    let (code, severity, problem, advice) =
+    let (code, severity, text, advice) =
         of_files(problem).or_else(|| of_cluster(problem)).or_else(|| of_data(problem, shards))?;
-    Some(Finding::new(code, severity, SUBJECT, problem, advice))
+    let finding = Finding::new(code, severity, SUBJECT, text, advice);
+    Some(key_of(problem).into_iter().fold(finding, |finding, (kind, key)| finding.about(kind, key)))
+}
+
+/// The kind and key that it is about.
+fn key_of(problem: &Problem) -> Option<(&str, &str)> {
+    match problem {
+        Problem::Failing(Failing { key, .. })
+        | Problem::Stuck { key, .. }
+        | Problem::FullInbox { key }
+        | Problem::Unreadable { key, .. }
+        | Problem::IndexFailing { key, .. }
+        | Problem::Locked { key, .. } => key.split_once('/'),
+        _ => None,
+    }
 }
 
 /// The code, the severity, the problem and the advice.
@@ -199,7 +213,7 @@ const STUCK: &str = "end it with `clusterluck durable end-turn <kind> <key>`, an
 const FULL_INBOX: &str = "`clusterluck durable get <kind> <key>` shows whether its first message fails; otherwise its handler is too slow";
 const UNREADABLE: &str = "the data is unchanged, and `clusterluck durable get <kind> <key>` shows it: deploy a build whose types can read it; other keys are not affected";
 const INDEX_FAILING: &str = "deploy a build that can read and index this state, which `clusterluck durable get <kind> <key>` shows; until then queries of the index fail";
-const CONSUMER_STALLED: &str = "fix the consumer, and it continues at its position; if it is retired, run `clusterluck durable remove-consumer <stream> <consumer> --yes`";
+const CONSUMER_STALLED: &str = "fix the consumer, and it continues at its position; to drop one event, run `clusterluck durable skip-event <stream> <consumer> <event>`; if it is retired, run `clusterluck durable remove-consumer <stream> <consumer> --yes`";
 const STREAM_FULL: &str = "`clusterluck durable streams` shows which consumer lags: fix it or remove it, or raise the stream's `limit`";
 const HOME_DOWN: &str = "start the missing replicas of that shard, and the key frees itself; if they are permanently lost, see `clusterluck durable recover`";
 const SLOW_TRANSACTION: &str = "it waits for another key or a slow handler, at most until its timeout: see `stuck-handler` and other locked keys, and check connectivity to that shard's leader";

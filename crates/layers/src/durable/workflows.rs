@@ -1,18 +1,26 @@
 //! The operator's commands for the runs of workflows. They need none of the program's types, and no open store on this node.
 
+mod bulk;
 pub(super) mod findings;
+mod info;
 mod list;
+mod queues;
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use control::server::Commands;
-use control::{AwaitRun, ChangeRun, Failure, OperationInfo, RunChange, RunInfo, RunJournal, ShowRun};
+use control::{
+    AwaitRun, ChangeRun, Failure, OperationInfo, ResumeChoices, ResumeRun, RunChange, RunJournal, RunResumed,
+    ShowRun,
+};
 use durable::{KindInfo, Value};
 use netkernel::host;
-use workflow::{Command, Entry, Error, KIND_PREFIX, Pending, Summary, Workflows};
+use workflow::{Command, Error, KIND_PREFIX, Overlap, QUEUE_PREFIX, Resume, Run, Workflows};
 
+use self::info::{entry_info, run_info, undescribed};
 use super::DurableLayer;
 use super::data::{Room, within};
 use super::names::{self, invalid};
@@ -26,15 +34,38 @@ impl DurableLayer {
         commands.add(self, Self::change_run);
         commands.add(self, Self::await_run);
         commands.add(self, Self::check_workflows);
+        commands.add(self, Self::resume_run);
+        commands.add(self, Self::find_runs);
+        commands.add(self, Self::change_runs);
+        commands.add(self, Self::count_runs);
+        commands.add(self, Self::list_queues);
+        commands.add(self, Self::operate_queue);
+    }
+
+    /// The plain deletion of a run would leave its children and permits behind. That is accepted only for a retired kind.
+    pub(super) async fn check_plain_deletion(&self, kind: &str) -> Result<(), Failure> {
+        let advice = match kind {
+            _ if kind.starts_with(KIND_PREFIX) => "delete runs with `clusterluck workflow delete`",
+            _ if kind.starts_with(QUEUE_PREFIX) => "a queue can be deleted when no node declares it",
+            _ => return Ok(()),
+        };
+        match self.catalog().await?.kinds.iter().any(|one| one.name == kind && one.is_spawned) {
+            true => Err(invalid(format_args!("nothing was deleted: {advice}"))),
+            false => Ok(()),
+        }
     }
 
     async fn show_run(self: Arc<Self>, command: ShowRun) -> Result<RunJournal, Failure> {
         let (ShowRun { kind, key, before, limit }, mut shown) = (command, RunJournal::default());
         let (is_spawned, run) = (self.is_spawned(&kind).await?, self.runs(&kind).key(&key));
+        let mut resumes = Vec::new();
         // The journal is read second, so that an operation which ends meanwhile is not missing from both.
         shown.run = match is_spawned {
             true => match run.describe().await {
-                Ok(summary) => run_info(&kind, &key, summary),
+                Ok(summary) => {
+                    resumes.clone_from(&summary.resumed);
+                    run_info(&kind, &key, summary)
+                }
                 Err(Error::Store(error)) => undescribed(&kind, &key, error.to_string()),
                 Err(error) => return Err(failure(&kind, &key, error)),
             },
@@ -50,16 +81,18 @@ impl DurableLayer {
         shown.input = input.result.ok().map(|input| input.to_string());
         let before = before.unwrap_or(u64::MAX).max(first + 1);
         let (mut entries, mut room) = (run.journal().range(first + 1..before).rev(), Room::new(limit));
+        let voided = voided(&run, resumes).await?;
         while room.is_left()
             && let Some((number, entry)) = entries.next().await.map_err(names::failure)?
         {
             let mut entry = entry_info(number, entry);
+            entry.is_voided = voided.contains(&number);
             let text = if entry.value.is_some() { &mut entry.value } else { &mut entry.error };
             *text = text.take().map(|text| room.take(text));
             let is_same = |one: &OperationInfo| {
                 (&one.name, one.nth, &one.sort) == (&entry.name, entry.nth, &entry.sort)
             };
-            shown.run.pending.retain(|one| !is_same(one));
+            shown.run.pending.retain(|one| entry.is_voided || !is_same(one));
             shown.entries.push(entry);
             shown.earlier = number - first - 1;
         }
@@ -91,9 +124,27 @@ impl DurableLayer {
                 Err(Error::Ended(_)) => Ok(false),
                 retried => retried,
             },
+            RunChange::Delete => limited(run.delete(), limits).await,
+            RunChange::Pause => limited(run.pause(), limits).await,
+            RunChange::RunNow => limited(run.run_now(), limits).await,
+            RunChange::SetOverlap(name) => {
+                let overlap = names::find(Overlap::ALL, |one| one.name(), "a schedule", "policy", &name)?;
+                limited(run.set_overlap(*overlap), limits).await
+            }
             _ => return Err(invalid("this node does not know that change of a run")),
         };
         changed.map_err(|error| failure(&kind, &key, error))
+    }
+
+    async fn resume_run(self: Arc<Self>, command: ResumeRun) -> Result<RunResumed, Failure> {
+        let ResumeRun { kind, key, choices, wait_ms } = command;
+        let resuming = self.spawned(&kind).await?.key(&key).resume_with(resume(&choices));
+        let resumed = resuming.timeout(within(wait_ms)).await;
+        let (resumed, mut info) =
+            (resumed.map_err(|error| failure(&kind, &key, error))?, RunResumed::default());
+        (info.is_changed, info.count) = (resumed.is_changed, resumed.count);
+        (info.repeated, info.renewed) = (resumed.repeated, resumed.renewed);
+        Ok(info)
     }
 
     async fn await_run(self: Arc<Self>, command: AwaitRun) -> Result<Option<String>, Failure> {
@@ -107,10 +158,14 @@ impl DurableLayer {
         Workflows::new(&self.service.caller(), kind)
     }
 
-    /// The kinds of workflows, by their own names.
     async fn workflow_kinds(&self) -> Result<Vec<KindInfo>, Failure> {
+        self.kinds_after(KIND_PREFIX).await
+    }
+
+    /// The durable kinds with a prefix, by the rest of their names.
+    async fn kinds_after(&self, prefix: &str) -> Result<Vec<KindInfo>, Failure> {
         let own = |mut kind: KindInfo| {
-            kind.name = kind.name.strip_prefix(KIND_PREFIX)?.to_owned();
+            kind.name = kind.name.strip_prefix(prefix)?.to_owned();
             Some(kind)
         };
         Ok(self.catalog().await?.kinds.into_iter().filter_map(own).collect())
@@ -128,6 +183,25 @@ impl DurableLayer {
     async fn spawned(&self, kind: &str) -> Result<Runs, Failure> {
         if self.is_spawned(kind).await? { Ok(self.runs(kind)) } else { Err(invalid(not_spawned(kind))) }
     }
+}
+
+/// The numbers of the entries that no longer count. `resumes` are those of the entries that say so.
+async fn voided(run: &Run<Value, Value>, resumes: Vec<u64>) -> Result<BTreeSet<u64>, Failure> {
+    let mut voided = BTreeSet::new();
+    for number in resumes {
+        let note = run.journal().range(number..=number).take(1).await.map_err(names::failure)?;
+        voided.extend(note.iter().flat_map(|(_, entry)| entry.voided(number)));
+    }
+    Ok(voided)
+}
+
+fn resume(choices: &ResumeChoices) -> Resume {
+    let resume = choices.from.iter().fold(Resume::new(), |resume, operation| resume.from(operation));
+    let resume = choices.undone.iter().fold(resume, |resume, (by, operation)| resume.undoes(by, operation));
+    let resume = choices.kept.iter().fold(resume, |resume, operation| resume.keep(operation));
+    let resume = choices.repeated.iter().fold(resume, |resume, operation| resume.repeat(operation));
+    let resume = if choices.keeps_all { resume.keep_all() } else { resume };
+    if choices.is_dry_run { resume.dry_run() } else { resume }
 }
 
 fn named<'a>(kinds: &'a [KindInfo], name: &str) -> Result<&'a KindInfo, Failure> {
@@ -148,63 +222,6 @@ fn failure(kind: &str, key: &str, error: Error) -> Failure {
         Error::NotFound => invalid(format_args!("`{kind}` has no run `{key}`, or its retention has passed")),
         error => invalid(format_args!("`{kind}/{key}`: {error}")),
     }
-}
-
-fn undescribed(kind: &str, key: &str, obstacle: String) -> RunInfo {
-    let mut info = RunInfo::default();
-    (info.kind, info.key, info.obstacle) = (kind.to_owned(), key.to_owned(), Some(obstacle));
-    info
-}
-
-fn run_info(kind: &str, key: &str, summary: Summary) -> RunInfo {
-    let mut info = RunInfo::default();
-    (info.kind, info.key, info.status) = (kind.to_owned(), key.to_owned(), Some(summary.status.to_string()));
-    info.is_strict = summary.is_strict();
-    info.is_acceptable = summary.is_acceptable;
-    info.warning = summary.warning.map(|warning| warning.text);
-    (info.label, info.started_ms, info.ended_ms) =
-        (summary.label, Some(summary.started_ms), summary.ended_ms);
-    (info.restarts, info.is_cancelling) = (summary.restarts, summary.is_cancelling);
-    (info.reason, info.parent) = (summary.reason, summary.parent.map(unprefixed));
-    match summary.outcome {
-        Some(Ok(result)) => info.result = Some(result.to_string()),
-        Some(Err(failure)) => info.reason = Some(failure.to_string()),
-        None => {}
-    }
-    info.pending = summary.pending.into_iter().map(pending_info).collect();
-    info.pending.sort_by_key(|pending| pending.began_ms);
-    info
-}
-
-fn pending_info((name, pending): (String, Pending)) -> OperationInfo {
-    let mut info = OperationInfo::default();
-    info.target = pending.target().map(str::to_owned);
-    info.build = pending.build().map(str::to_owned);
-    info.is_cancelling = pending.is_cancelling();
-    (info.name, info.nth, info.sort) = (name, pending.nth, pending.sort.to_string());
-    (info.began_ms, info.due_ms, info.child) =
-        (pending.began_ms, pending.due_ms, pending.child.map(unprefixed));
-    (info.failures, info.last_error) = (pending.failures, pending.last_error);
-    info
-}
-
-fn entry_info(number: u64, entry: Entry) -> OperationInfo {
-    let mut info = OperationInfo::default();
-    info.target = entry.target().map(str::to_owned);
-    info.build = entry.build().map(str::to_owned);
-    (info.number, info.name, info.nth, info.sort) =
-        (Some(number), entry.name, entry.nth, entry.sort.to_string());
-    (info.began_ms, info.ended_ms) = (entry.began_ms, Some(entry.ended_ms));
-    (info.failures, info.last_error) = (entry.failures, entry.last_error);
-    match entry.result {
-        Ok(value) => info.value = Some(value.to_string()),
-        Err(failure) => info.error = Some(failure.to_string()),
-    }
-    info
-}
-
-fn unprefixed(run: String) -> String {
-    run.strip_prefix(KIND_PREFIX).map(str::to_owned).unwrap_or(run)
 }
 
 fn now_ms() -> u64 {

@@ -9,7 +9,7 @@ use control::{CheckWorkflows, Failure, Finding, NodeStatus, OperationInfo, RunIn
 use durable::{Error, KindInfo, Problem};
 use workflow::{KIND_PREFIX, PAUSED_REMINDER, Status, WARNING_INDEX, Warning};
 
-use super::list::{Rows, Section, is_finished, rows};
+use super::list::{Rows, Section, rows};
 use super::{now_ms, since_1970_ms};
 use crate::durable::DurableLayer;
 
@@ -61,7 +61,7 @@ impl Paused {
             let problem = format!("has paused its run {key:?}{others}: {reason:?}");
             let advice =
                 format!("see {}; fix the cause, and run {advice} or deploy", command("show", &[kind, key]));
-            Some(Finding::new("workflow-paused", Severity::Fault, &subject(kind), problem, &advice))
+            Some(finding("workflow-paused", Severity::Fault, [kind, key], problem, &advice))
         })
     }
 
@@ -102,18 +102,17 @@ impl DurableLayer {
         Ok(findings)
     }
 
-    async fn warned(&self, kind: &str) -> Option<Finding> {
-        let latest = self.runs(kind).warnings().rev().take(CHECKED_MAX).await.ok()?;
-        let is_recent =
-            |time| Duration::from_millis(now_ms().saturating_sub(since_1970_ms(time))) < Warning::LIFE;
-        let mut recent = latest.into_iter().filter(|((time, _), _)| is_recent(*time));
-        let ((_, text), key) = recent.next()?;
-        let problem = format!("has a warning for its run {key:?}{}: {text:?}", others(recent.count()));
-        let advice = format!(
-            "if that run has started, see {}; a warning is reported for a day",
-            command("show", &[kind, &key])
-        );
-        Some(Finding::new("workflow-warning", Severity::Warning, &subject(kind), problem, &advice))
+    async fn warned(&self, kind: &str) -> impl Iterator<Item = Finding> {
+        let latest = self.runs(kind).warnings().rev().take(CHECKED_MAX).await.unwrap_or_default();
+        let (waves, others): (Vec<_>, Vec<_>) = latest
+            .into_iter()
+            .map(|((time, text), key)| Warned {
+                age: Duration::from_millis(now_ms().saturating_sub(since_1970_ms(time))),
+                text,
+                key,
+            })
+            .partition(|warned| warned.text.starts_with(Warning::WAVE));
+        wave(kind, &waves).into_iter().chain(warning(kind, &others))
     }
 
     async fn retrying(&self, kind: &KindInfo) -> Result<Option<Finding>, Failure> {
@@ -132,11 +131,11 @@ impl DurableLayer {
             command("show", &[kind, key]),
             command("retry", &[kind])
         );
-        Ok(Some(Finding::new("workflow-retrying", Severity::Warning, &subject(kind), problem, &advice)))
+        Ok(Some(finding("workflow-retrying", Severity::Warning, [kind, key], problem, &advice)))
     }
 
     async fn abandoned(&self, KindInfo { name: kind, .. }: &KindInfo) -> Result<Option<Finding>, Failure> {
-        for status in Status::ALL.iter().filter(|status| !is_finished(**status)) {
+        for status in Status::ALL.iter().filter(|status| !status.has_ended()) {
             let Rows { keys, .. } = rows(self.runs(kind).list(*status), None, 1).await?;
             let Some((_, key)) = keys.first() else { continue };
             let problem = format!("is spawned by no node, and has unfinished runs, such as its run {key:?}");
@@ -144,16 +143,39 @@ impl DurableLayer {
                 "deploy a build that spawns it, and let the runs end or terminate them; {} lists them",
                 command("list", &[kind])
             );
-            return Ok(Some(Finding::new(
-                "workflow-abandoned",
-                Severity::Fault,
-                &subject(kind),
-                problem,
-                &advice,
-            )));
+            return Ok(Some(finding("workflow-abandoned", Severity::Fault, [kind, key], problem, &advice)));
         }
         Ok(None)
     }
+}
+
+/// The warning of a run.
+struct Warned {
+    age: Duration,
+    text: String,
+    key: String,
+}
+
+fn wave(kind: &str, latest: &[Warned]) -> Option<Finding> {
+    let Warned { text, key, .. } = latest.first().filter(|warned| warned.age < WAVE_LIFE)?;
+    let problem = format!("has a wave of failures, such as its run {key:?}: {text:?}");
+    let advice = format!(
+        "see {}; after a fix, run {}",
+        command("show", &[kind, key]),
+        command("resume --status failed", &[kind])
+    );
+    Some(finding("workflow-failing", Severity::Warning, [kind, key], problem, &advice))
+}
+
+fn warning(kind: &str, latest: &[Warned]) -> Option<Finding> {
+    let mut recent = latest.iter().filter(|warned| warned.age < Warning::LIFE);
+    let Warned { text, key, .. } = recent.next()?;
+    let problem = format!("has a warning for its run {key:?}{}: {text:?}", others(recent.count()));
+    let advice = format!(
+        "if that run has started, see {}; a warning is reported for a day",
+        command("show", &[kind, key])
+    );
+    Some(finding("workflow-warning", Severity::Warning, [kind, key], problem, &advice))
 }
 
 fn retried_for_long(run: &RunInfo, now_ms: u64) -> Option<&OperationInfo> {
@@ -167,8 +189,9 @@ fn others(count: usize) -> String {
     if count == 0 { String::new() } else { format!(" and at least {count} more") }
 }
 
-fn subject(kind: &str) -> String {
-    format!("the workflow `{kind}`")
+fn finding(code: &str, severity: Severity, [kind, key]: [&str; 2], problem: String, advice: &str) -> Finding {
+    Finding::new(code, severity, &format!("the workflow `{kind}`"), problem, advice)
+        .about(&[KIND_PREFIX, kind].concat(), key)
 }
 
 /// People paste it into a shell, and a key is any user's text.
@@ -187,6 +210,8 @@ fn command(action: &str, arguments: &[&str]) -> String {
 
 /// The oldest retrying runs and the latest warnings of a kind that are checked. The dashboard asks every few seconds.
 const CHECKED_MAX: usize = 16;
+/// While a wave lasts, it is noted every minute.
+const WAVE_LIFE: Duration = Duration::from_secs(3_600);
 const MANY_FAILURES: u32 = 10;
 const LONG: Duration = Duration::from_secs(600);
 

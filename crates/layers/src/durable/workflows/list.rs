@@ -10,7 +10,8 @@ use futures_util::{StreamExt, stream};
 use serde::de::DeserializeOwned;
 use workflow::{Error, Status};
 
-use super::{named, not_spawned, now_ms, run_info, since_1970_ms, undescribed};
+use super::info::{run_info, undescribed};
+use super::{named, not_spawned, now_ms, since_1970_ms};
 use crate::durable::DurableLayer;
 use crate::durable::names::{failure, invalid};
 
@@ -36,7 +37,7 @@ impl DurableLayer {
             };
             let (runs, wanted) = (self.runs(&section.kind.name), limit - page.runs.len());
             let Rows { keys, last, has_more } = match section.status {
-                Some(status) if is_finished(status) => rows(runs.list(status).rev(), after, wanted).await?,
+                Some(status) if status.has_ended() => rows(runs.list(status).rev(), after, wanted).await?,
                 Some(status) => rows(runs.list(status), after, wanted).await?,
                 None => rows(runs.labelled(label.unwrap_or_default()), after, wanted).await?,
             };
@@ -118,15 +119,11 @@ fn sections<'a>(command: &ListRuns, kinds: &'a [KindInfo]) -> Result<Vec<Section
     Ok(statuses.into_iter().flat_map(of).collect())
 }
 
-fn status_named(name: &str) -> Result<Status, Failure> {
+pub(super) fn status_named(name: &str) -> Result<Status, Failure> {
     Status::ALL.iter().copied().find(|status| status.name() == name).ok_or_else(|| {
         let names = Vec::from_iter(Status::ALL.iter().map(|status| status.name())).join(", ");
         invalid(format_args!("`{name}` is no status: expected one of {names}"))
     })
-}
-
-pub(super) fn is_finished(status: Status) -> bool {
-    matches!(status, Status::Failed | Status::Cancelled | Status::Terminated | Status::Completed)
 }
 
 pub(super) struct Rows {
@@ -154,6 +151,7 @@ fn brief(mut run: RunInfo) -> RunInfo {
     run.result = None;
     run.pending.sort_by_key(|pending| Reverse(pending.failures));
     run.pending.truncate(PENDING_MAX);
+    run.schedule.iter_mut().for_each(|schedule| schedule.past.clear());
     run
 }
 
