@@ -38,6 +38,7 @@ mod client;
 mod clock;
 mod command_line;
 mod commands;
+mod confirmation;
 mod cookie;
 mod demo;
 mod doctor;
@@ -47,6 +48,7 @@ mod order;
 mod output;
 mod output_file;
 mod placement;
+mod progress_bar;
 mod proxy;
 mod render;
 #[cfg(test)]

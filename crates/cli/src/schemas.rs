@@ -45,7 +45,7 @@ fn generated() -> BTreeMap<String, String> {
         "durable", "durable: the durable store": durable::Store | durable::Key | durable::Discarded | durable::Retried
             | durable::Ended | durable::Contents | durable::Recovery | durable::Replicated | durable::Kinds | durable::Keys
             | durable::Rows | durable::Indexed | durable::Entry | durable::Gap | durable::Streams | durable::Events | durable::Removed
-            | durable::Committed | durable::Refused | durable::Resolved;
+            | durable::Committed | durable::Refused | durable::Resolved | durable::Deleted | durable::Skipped;
         "failure", "The error of a failed command; the exit code is 1": Failure;
         "get", "get: a member's address": Node;
         "groups", "groups: the groups of gen_servers, as known to the node": Vec<groups::Group>;
@@ -78,7 +78,8 @@ fn generated() -> BTreeMap<String, String> {
         "weights", "weights: each member's number of points, by id": BTreeMap<String, Weight>;
         "why", "why: each member's view of one member, and that member's recent events": why::Document;
         "workflow", "workflow: the runs of workflows; follow prints one document on each line": workflow::Runs | workflow::Shown
-            | workflow::Changed | workflow::Retried | workflow::Ended | durable::Entry | durable::Gap;
+            | workflow::Changed | workflow::Retried | workflow::Ended | workflow::Resumed | workflow::Tally | workflow::Counted
+            | workflow::Queues | workflow::Queue | durable::Entry | durable::Gap;
     };
     let file = |(name, title, mut data): (&str, &str, Vec<Value>)| {
         let field = if name == "failure" { "error" } else { "data" };

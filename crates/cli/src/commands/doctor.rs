@@ -181,6 +181,10 @@ document! {
         evidence: Vec<String> = finding.found.evidence.clone(),
         /// The suggested fix.
         advice: String = finding.found.advice.clone(),
+        /// The kind of the durable store that it is about. That of a workflow begins with `workflow:`.
+        kind: Option<String> = finding.key.clone().map(|(kind, _)| kind),
+        /// The key of that kind, or one of several.
+        key: Option<String> = finding.key.clone().map(|(_, key)| key),
     }
 
     /// A line of `--watch`: a finding has appeared, or is over.

@@ -2,9 +2,10 @@
 
 mod backup;
 mod data;
+mod delete;
 pub(crate) mod documents;
 mod factor;
-mod follow;
+pub(super) mod follow;
 mod transactions;
 
 use std::path::PathBuf;
@@ -19,9 +20,9 @@ use tokio::time::Instant;
 use self::backup::{Restore, back_up};
 use self::data::Data;
 pub(super) use self::data::{ask, continuation};
+use self::delete::Delete;
 use self::factor::ReplicationFactor;
-use self::follow::Events;
-pub(super) use self::follow::Follow;
+use self::follow::{Events, Follow};
 use self::transactions::{Atomically, Resolve};
 use super::call::check;
 use crate::args::Options;
@@ -66,6 +67,8 @@ enum Online {
     Atomically(Atomically),
     /// Free a key whose transaction has lost its decision in a forced recovery
     Resolve(Resolve),
+    /// Delete a key, or all keys with a prefix, with their collections and reminders
+    Delete(Delete),
     /// Delete a key's failing reminders and its failing message; they never take effect
     Discard {
         /// The kind of servers
@@ -139,6 +142,7 @@ impl Durable {
             Some(Online::Events(events)) => return events.run(session, options).await,
             Some(Online::Atomically(atomically)) => atomically.run(&session).await,
             Some(Online::Resolve(resolve)) => resolve.run(&session).await,
+            Some(Online::Delete(delete)) => delete.run(&session).await,
             Some(Online::Discard { kind, key }) => {
                 discard(&session, control::DiscardFailing { kind, key }).await
             }

@@ -57,9 +57,9 @@ pub(crate) enum NodeCommand {
     Table(table::Table),
     /// Show the shards of the durable store, and browse its data; back it up, restore it or recover it
     Durable(durable::Durable),
-    /// List the runs of workflows, and draw one; start, signal, retry or cancel it
+    /// List the runs of workflows, and draw one; start, signal, resume, cancel or delete them; operate queues and schedules
     #[command(subcommand)]
-    Workflow(workflow::Workflow),
+    Workflow(Box<workflow::Workflow>),
     /// Send a file to a gen_server that accepts files
     Send(send::Send),
     /// Serve a live dashboard on this machine until interrupted

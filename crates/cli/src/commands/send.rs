@@ -1,6 +1,5 @@
 //! `send`: a file to a gen_server.
 
-use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -19,6 +18,7 @@ use crate::args::Options;
 use crate::client::Session;
 use crate::cookie;
 use crate::output::{Answer, Format};
+use crate::progress_bar::ProgressBar;
 use crate::render::json::document;
 use crate::render::text::{printable, time};
 
@@ -88,7 +88,7 @@ impl Send {
         stream.set_idle_timeout(timeout.max(IDLE));
         let mut progress = Progress::new(bytes, format);
         let sent = copy(&mut file, &mut stream, &mut progress).await;
-        progress.end();
+        drop(progress.bar);
         let sent_bytes = sent?;
         let response = stream.collect(RESPONSE_BYTES_MAX).await.map_err(broken)?;
         let (took, response) = (progress.begun.elapsed(), String::from_utf8_lossy(&response).into_owned());
@@ -137,55 +137,25 @@ fn broken(error: StreamError) -> Error {
     Error::new(error).context("the file was sent, but the gen_server has not confirmed that it is complete")
 }
 
-/// A progress line on the terminal.
+/// How much is sent.
 struct Progress {
     begun: Instant,
     sent_bytes: u64,
     bytes: u64,
-    /// When the line is next updated. `None` without a terminal.
-    due: Option<Instant>,
+    bar: ProgressBar,
 }
 
 impl Progress {
     fn new(bytes: u64, format: Format) -> Self {
-        let is_watched = format == Format::Text && std::io::stderr().is_terminal();
-        let begun = Instant::now();
-        Self { begun, sent_bytes: 0, bytes, due: is_watched.then_some(begun) }
+        Self { begun: Instant::now(), sent_bytes: 0, bytes, bar: ProgressBar::new(format) }
     }
 
     fn sent(&mut self, bytes: u64) {
         self.sent_bytes += bytes;
-        let now = Instant::now();
-        if self.due.is_some_and(|due| due <= now) {
-            self.due = Some(now + PAUSE);
-            self.write(&self.line(now - self.begun));
-        }
-    }
-
-    fn line(&self, took: Duration) -> String {
-        let part = (self.sent_bytes as f64 / self.bytes.max(1) as f64).min(1.0);
-        let full = (part * BAR_COLUMNS as f64) as usize;
-        let bar = format!("{}{}", "█".repeat(full), "░".repeat(BAR_COLUMNS - full));
-        let rate = size(self.sent_bytes as f64 / took.as_secs_f64().max(1e-6));
-        format!(
-            "{bar} {:3.0} %  {} of {}, {rate}/s",
-            part * 100.0,
-            size(self.sent_bytes as f64),
-            size(self.bytes as f64)
-        )
-    }
-
-    /// Erases the line.
-    fn end(&self) {
-        if self.due.is_some() {
-            self.write("");
-        }
-    }
-
-    /// Overwrites the current line. Errors are ignored.
-    fn write(&self, line: &str) {
-        let mut terminal = std::io::stderr().lock();
-        let _unseen = write!(terminal, "\r\x1b[K{line}").and_then(|()| terminal.flush());
+        self.bar.show(self.sent_bytes, self.bytes, || {
+            let rate = size(self.sent_bytes as f64 / self.begun.elapsed().as_secs_f64().max(1e-6));
+            format!("{} of {}, {rate}/s", size(self.sent_bytes as f64), size(self.bytes as f64))
+        });
     }
 }
 
@@ -209,8 +179,6 @@ const CHUNK_BYTES: usize = 1 << 20;
 const IDLE: Duration = Duration::from_secs(60);
 /// The limit on the gen_server's final response.
 const RESPONSE_BYTES_MAX: usize = 4_096;
-const BAR_COLUMNS: usize = 30;
-const PAUSE: Duration = Duration::from_millis(100);
 const CLOSING: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
@@ -227,13 +195,5 @@ mod tests {
     fn a_recipient_is_a_node_and_a_server() {
         assert_eq!(recipient("birch:inbox"), Ok((NodeId::new("birch").unwrap(), "inbox".to_owned())));
         assert!(recipient("inbox").is_err() && recipient(":inbox").is_err());
-    }
-
-    #[tokio::test]
-    async fn the_line_says_how_far_it_is() {
-        let mut progress = Progress::new(4_000_000, Format::Json);
-        progress.sent(1_000_000);
-        let line = progress.line(Duration::from_secs(1));
-        assert_eq!(line, format!("{}{}  25 %  1.0 MB of 4.0 MB, 1.0 MB/s", "█".repeat(7), "░".repeat(23)));
     }
 }

@@ -1,18 +1,25 @@
 //! `workflow`: lists, draws and changes the runs of workflows.
 
+mod bulk;
 pub(crate) mod documents;
+mod follow;
 mod list;
+pub(crate) mod queues;
+pub(crate) mod resume;
 mod timeline;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{Args, Subcommand, value_parser};
-use clusterluck::control::{self, PAGE_ITEMS_MAX, RUNS_MAX, RunChange};
-use clusterluck::workflow::{KIND_PREFIX, Status};
+use clusterluck::control::{self, PAGE_ITEMS_MAX, RUNS_MAX, RunChange, RunFilter};
+use clusterluck::workflow::{Overlap, Status};
 
+use self::bulk::{Change, Filter, Target};
 use self::documents::{Changed, Retried, Runs, Shown};
+use self::queues::Queue;
+use self::resume::Choices;
 use super::call::{check, input};
 use super::durable::documents::Json;
-use super::durable::{Follow, ask, exact};
+use super::durable::{ask, exact};
 use crate::args::Options;
 use crate::client::Session;
 use crate::output::{Answer, Format, Progress};
@@ -27,18 +34,21 @@ pub(crate) enum Workflow {
     List {
         /// Only this kind of workflows
         kind: Option<String>,
-        /// Only runs with this status
-        #[arg(short, long, value_parser = statuses())]
-        status: Option<String>,
-        /// Only unfinished runs with this label
-        #[arg(short, long, conflicts_with = "status")]
-        label: Option<String>,
+        #[command(flatten)]
+        filter: Filter,
         /// The most runs to list
         #[arg(short = 'n', long, default_value_t = 50, value_parser = value_parser!(u32).range(1..=i64::from(RUNS_MAX)))]
         max: u32,
         /// Continue at the cursor that the previous page has printed
         #[arg(long, value_name = "CURSOR")]
         after: Option<String>,
+    },
+    /// Count the runs of a kind
+    Count {
+        /// The kind of workflows
+        kind: String,
+        #[command(flatten)]
+        filter: Filter,
     },
     /// Draw a run's operations, with their times, attempts and last errors
     Show {
@@ -68,7 +78,7 @@ pub(crate) enum Workflow {
     },
     /// Wait for a run's end, and print its result; it fails if the run has none
     Result(Run),
-    /// Print what a run's steps emit, until interrupted
+    /// Print what a run's steps emit, until it ends
     Follow {
         #[command(flatten)]
         run: Run,
@@ -102,10 +112,45 @@ pub(crate) enum Workflow {
     },
     /// Resume a run that has diverged, or could not undo its work; an effect may be repeated or stay
     Accept(Run),
-    /// Cancel a run, so that it can compensate; or end a schedule
-    Cancel(Run),
-    /// End a run at once; it does not compensate
-    Terminate(Run),
+    /// Let failed, cancelled or terminated runs go on from where they ended; or end a pause
+    Resume {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        choices: Choices,
+    },
+    /// Have runs that have ended repeat an operation and all later ones
+    Rewind {
+        #[command(flatten)]
+        target: Target,
+        /// The operation's name, for its last use; or one such as ask#3
+        #[arg(long, value_name = "OPERATION")]
+        to: String,
+        #[command(flatten)]
+        choices: Choices,
+    },
+    /// Cancel runs, so that they can compensate; or end a schedule
+    Cancel(Target),
+    /// End runs at once; they do not compensate
+    Terminate(Target),
+    /// Delete runs with their children; those that have not ended are terminated first
+    Delete(Target),
+    /// Have a schedule start no runs until it is resumed
+    Pause(Run),
+    /// Have a schedule start a run now
+    RunNow(Run),
+    /// Choose what a schedule does when it is due while an earlier run has not ended
+    Overlap {
+        #[command(flatten)]
+        run: Run,
+        /// Start another run, skip it, wait for the earlier run, or cancel that one
+        #[arg(value_parser = Vec::from_iter(Overlap::ALL.iter().map(|overlap| overlap.name())))]
+        policy: String,
+    },
+    /// List the queues, with their limits and how many wait
+    Queues,
+    /// Show a queue with its tenants and permits; pause it, or change its limits
+    Queue(Queue),
 }
 
 #[derive(Debug, Clone, Args)]
@@ -131,9 +176,11 @@ impl Workflow {
     pub(super) async fn run(self, options: &Options, format: Format) -> Result<()> {
         let session = Session::open(options, format).await?;
         let answer = match self {
-            Self::List { kind, status, label, max, after } => {
-                let command = control::ListRuns { kind, status, label, after, limit: max };
-                let page = ask(&session, command).await?;
+            Self::List { kind, filter, max, after } => {
+                let page = match Search::new(kind, filter.into(), after, max) {
+                    Search::Listed(command) => ask(&session, command).await?,
+                    Search::Filtered(command) => ask(&session, command).await?,
+                };
                 exact(&Runs::new(&page, Json), list::text(&page, terminal_columns()))
             }
             Self::Show { run: Run { kind, key }, values, max, before } => {
@@ -142,12 +189,8 @@ impl Workflow {
             }
             Self::Start { run, input, wait } => run.start(&session, json(input).await?, wait).await,
             Self::Result(run) => run.result(&session).await,
-            Self::Follow { run: Run { kind, key }, from } => {
-                let durable_kind = [KIND_PREFIX, &kind].concat();
-                // It fails for a misspelt kind or key.
-                ask(&session, control::ShowRun { kind, key: key.clone(), before: None, limit: 1 }).await?;
-                return Follow::new(durable_kind, key, "progress", from).run(session, options).await;
-            }
+            Self::Count { kind, filter } => bulk::count_runs(&session, &kind, filter).await,
+            Self::Follow { run, from } => return follow::run(session, options, run, from).await,
             Self::Signal { run, signal, value, idempotency_key } => {
                 let signal = RunChange::Signal(signal, json(value).await?);
                 run.change(&session, signal, idempotency_key).await.map(answer)
@@ -157,8 +200,20 @@ impl Workflow {
                 Run { kind, key }.change(&session, RunChange::Retry, None).await.map(answer)
             }
             Self::Accept(run) => run.change(&session, RunChange::Accept, None).await.map(answer),
-            Self::Cancel(run) => run.change(&session, RunChange::Cancel, None).await.map(answer),
-            Self::Terminate(run) => run.change(&session, RunChange::Terminate, None).await.map(answer),
+            Self::Resume { target, choices } => target.change(&session, Change::Resume(choices, None)).await,
+            Self::Rewind { target, to, choices } => {
+                target.change(&session, Change::Resume(choices, Some(to))).await
+            }
+            Self::Cancel(target) => target.change(&session, Change::Cancel).await,
+            Self::Terminate(target) => target.change(&session, Change::Terminate).await,
+            Self::Delete(target) => target.change(&session, Change::Delete).await,
+            Self::Pause(run) => run.change(&session, RunChange::Pause, None).await.map(answer),
+            Self::RunNow(run) => run.change(&session, RunChange::RunNow, None).await.map(answer),
+            Self::Overlap { run, policy } => {
+                run.change(&session, RunChange::SetOverlap(policy), None).await.map(answer)
+            }
+            Self::Queues => queues::list(&session).await,
+            Self::Queue(queue) => queue.run(&session).await,
         };
         session.close().await;
         answer?.print(format)
@@ -213,6 +268,30 @@ impl Run {
     }
 }
 
+/// The command for a page of runs. If only a status or only a label is given, the most urgent come first, and any release answers.
+pub(crate) enum Search {
+    Listed(control::ListRuns),
+    Filtered(control::FindRuns),
+}
+
+impl Search {
+    pub(crate) fn new(kind: Option<String>, filter: RunFilter, after: Option<String>, limit: u32) -> Self {
+        let is_listed = filter.prefix.is_empty()
+            && filter.since_ms.or(filter.until_ms).is_none()
+            && (filter.status.is_none() || filter.label.is_none());
+        match is_listed {
+            true => Self::Listed(control::ListRuns {
+                kind,
+                status: filter.status,
+                label: filter.label,
+                after,
+                limit,
+            }),
+            false => Self::Filtered(control::FindRuns { kind, filter, after, limit }),
+        }
+    }
+}
+
 /// What a change has done. A retry without anything to retry is an error, because the operator expects the run to go on.
 pub(crate) fn outcome(command: &control::ChangeRun, changed: bool) -> Result<Changed> {
     let run = format!("`{}/{}`", command.kind, command.key);
@@ -232,6 +311,15 @@ pub(crate) fn outcome(command: &control::ChangeRun, changed: bool) -> Result<Cha
         RunChange::Cancel => format!("{run} was already cancelled, and has not ended yet"),
         RunChange::Accept => format!("accepted the journal of {run} as it is; the run goes on"),
         RunChange::Terminate => format!("terminated {run}"),
+        RunChange::Delete if changed => format!("deleted {run}; its children follow in a moment"),
+        RunChange::Delete => format!("there is no run {run}"),
+        RunChange::Pause if changed => format!("paused the schedule {run}; its runs go on"),
+        RunChange::Pause => format!("the schedule {run} was already paused"),
+        RunChange::RunNow if changed => format!("the schedule {run} starts a run"),
+        RunChange::RunNow => {
+            format!("the schedule {run} has skipped the run, because an earlier one has not ended")
+        }
+        RunChange::SetOverlap(policy) => format!("the policy of {run} for overlap is `{policy}`"),
         _ => format!("retrying {run}"),
     };
     Ok(Changed { changed, says })

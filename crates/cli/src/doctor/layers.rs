@@ -9,7 +9,7 @@ use crate::render::text::listed;
 use crate::survey::Survey;
 
 /// The codes that only nodes report. A code of a later release is shown as `other`.
-pub(super) const CODES: [&str; 39] = [
+pub(super) const CODES: [&str; 40] = [
     "cannot-open",
     "opening",
     "unresponsive",
@@ -46,6 +46,7 @@ pub(super) const CODES: [&str; 39] = [
     "unsorted-keys",
     "workflow-paused",
     "workflow-retrying",
+    "workflow-failing",
     "workflow-warning",
     "workflow-abandoned",
     "workflows-unchecked",
@@ -74,6 +75,7 @@ pub(super) fn reported(survey: &Survey) -> Vec<Finding> {
                 Severity::Fault
             },
             found: found(&finding.subject, &ids, says, &finding.advice),
+            key: finding.kind.clone().zip(finding.key.clone()),
         }
     };
     merged.extend(survey.workflows.iter().map(|finding| (finding, Vec::new())));

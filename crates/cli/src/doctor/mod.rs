@@ -23,6 +23,8 @@ pub(crate) struct Finding {
     pub(crate) code: &'static str,
     pub(crate) severity: Severity,
     pub(crate) found: Found,
+    /// The kind and key of the durable store that it is about.
+    pub(crate) key: Option<(String, String)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,7 +97,7 @@ fn each(ids: &[String]) -> Vec<Vec<String>> {
 /// All findings, faults first.
 fn examine(surveys: Surveys<'_>) -> Vec<Finding> {
     let found = CHECKS.iter().flat_map(|&Check { code, severity, find }| {
-        find(surveys).into_iter().map(move |found| Finding { code, severity, found })
+        find(surveys).into_iter().map(move |found| Finding { code, severity, found, key: None })
     });
     let found = found.chain(layers::reported(surveys.now));
     let (faults, warnings): (Vec<_>, Vec<_>) = found.partition(|finding| finding.severity == Severity::Fault);

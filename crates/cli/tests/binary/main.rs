@@ -64,4 +64,5 @@ mod ui_store;
 mod values;
 mod variables;
 mod watch;
+mod workflow_operations;
 mod workflows;

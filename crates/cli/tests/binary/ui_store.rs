@@ -97,7 +97,7 @@ pub(crate) async fn keys_come_in_pages_with_addresses(browser: &mut Browser) {
     browser.shows(&["k24", "k29"]).await;
     browser.click("Previous").await;
     browser.shows(&["k23"]).await;
-    browser.submit("[name=prefix]", "k2").await;
+    browser.submit(".filter [name=prefix]", "k2").await;
     browser.shows(&["Search k20"]).await;
     assert_eq!(
         browser.run("location.search + location.hash").await,
@@ -149,7 +149,7 @@ pub(crate) async fn indexes_streams_and_mistakes_are_shown(browser: &mut Browser
     browser.shows(&[&format!("key 30 k29 9007199254740993 {ADA}")]).await;
     browser.click("Overview").await;
     // The finding about the failing message links to its key.
-    browser.click(&format!("customers/{ADA}")).await;
+    browser.click(ADA).await;
     browser.shows(&["Reminders and waiting messages"]).await;
     browser.click("Streams").await;
     browser.shows(&["deposits stores 31 events", "<i>export 31 "]).await;

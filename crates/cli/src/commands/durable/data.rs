@@ -1,6 +1,6 @@
 //! The commands of `durable` that read data: kinds, keys, collections, indexes and streams.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Args, Subcommand, value_parser};
 use clusterluck::control::{self, DurableKindInfo, EventPage, IndexInfo, PAGE_ITEMS_MAX, RowPage, Selection};
 
@@ -52,6 +52,15 @@ pub(super) enum Data {
         /// Confirm that the events that it has not handled may be dropped
         #[arg(long, required = true)]
         yes: bool,
+    },
+    /// Let a consumer go on without the event that it keeps rejecting; it never gets that event
+    SkipEvent {
+        /// The stream
+        stream: String,
+        /// The consumer
+        consumer: String,
+        /// The event's id, which `clusterluck doctor` shows
+        event: String,
     },
 }
 
@@ -124,6 +133,12 @@ impl Data {
                 let command = control::QueryIndex { kind, index, selection: range.selection() };
                 let page = ask(session, command).await?;
                 exact(&documents::Indexed::new(&page), rows(&page, ["value", "key"], "keys"))
+            }
+            Self::SkipEvent { stream, consumer, event } => {
+                let text = printable(&format!("`{consumer}` goes on without the event {event}"));
+                let is_skipped = ask(session, control::SkipEvent { stream, consumer, event }).await?;
+                ensure!(is_skipped, "nothing was skipped: that is not the consumer's next event");
+                Ok(Answer::new(documents::Skipped { skipped: true }, text))
             }
             Self::RemoveConsumer { stream, consumer, .. } => {
                 let text = printable(&format!("removed the consumer `{consumer}` of `{stream}`"));

@@ -224,6 +224,14 @@ document! {
     struct Retried { retried: u64 }
     struct Ended { ended: bool as [true] }
     struct Removed { removed: bool as [true] }
+    struct Skipped { skipped: bool as [true] }
+    /// durable delete
+    struct Deleted {
+        /// The keys that had a state.
+        deleted: u64,
+        /// true: nothing has changed.
+        dry_run: bool,
+    }
 }
 
 // The JSON text of a stored value. It is printed verbatim, because a parser rounds large integers.

@@ -1,6 +1,5 @@
 //! `durable replication-factor`.
 
-use std::io::{self, BufRead, IsTerminal, Read};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -12,7 +11,8 @@ use tokio::time::Instant;
 use super::documents::Replicated;
 use super::{PATIENCE, POLL_PAUSE};
 use crate::client::Session;
-use crate::output::{self, Answer, Progress};
+use crate::confirmation::confirm;
+use crate::output::{Answer, Progress};
 use crate::render::text::counted;
 
 #[derive(Debug, Args)]
@@ -29,7 +29,7 @@ impl ReplicationFactor {
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         let (copies, store) = (self.factor, session.ask(&control::Shards {}).await?);
         if u32::from(copies) < store.copies && !self.yes {
-            confirm(store.copies, copies)?;
+            confirm(&warning(store.copies, copies))?;
         }
         session.ask_on_within(None, &control::SetReplicationFactor { copies }, PATIENCE).await?;
         await_replicas(session, copies).await.with_context(|| {
@@ -40,21 +40,12 @@ impl ReplicationFactor {
     }
 }
 
-fn confirm(from: u32, to: u8) -> Result<()> {
+fn warning(from: u32, to: u8) -> String {
     let consequence = match to {
         1 => "the loss of any one disk loses data, and any stopped node stops its shards",
         _ => "a shard survives the failure of one replica, instead of two",
     };
-    let warning =
-        format!("lowering the replication factor from {from} to {to} deletes replicas: {consequence}");
-    ensure!(io::stdin().is_terminal(), "{warning}. Nothing has changed; add --yes to confirm");
-    output::warn(&warning);
-    output::note("type `yes` to continue:");
-    let mut answer = String::new();
-    let mut input = io::stdin().lock().take(ANSWER_BYTES_MAX);
-    input.read_line(&mut answer).context("cannot read the answer; nothing has changed")?;
-    ensure!(answer.trim().eq_ignore_ascii_case("yes"), "not confirmed; nothing has changed");
-    Ok(())
+    format!("lowering the replication factor from {from} to {to} deletes replicas: {consequence}")
 }
 
 async fn await_replicas(session: &Session, copies: u8) -> Result<()> {
@@ -83,7 +74,5 @@ async fn await_replicas(session: &Session, copies: u8) -> Result<()> {
     }
 }
 
-/// The longest line of a Linux terminal.
-const ANSWER_BYTES_MAX: u64 = 4_096;
 /// A member that is down, or that has not opened the store, stalls the change until it returns.
 const STALLED_AFTER: Duration = Duration::from_secs(60);

@@ -1,5 +1,6 @@
 //! `durable follow` and `durable events`: logs and streams as they grow, also across restarts of the node.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -18,7 +19,7 @@ use crate::output::{self, Format, WRITE_FAILED, print_as};
 use crate::render::text::{BAD, FAINT, STRONG, printable};
 
 #[derive(Debug, Args)]
-pub(crate) struct Follow {
+pub(super) struct Follow {
     #[command(flatten)]
     log: Collection,
     /// The number of the first entry [default: the last ten]
@@ -38,36 +39,62 @@ pub(super) struct Events {
 }
 
 impl Follow {
-    pub(crate) fn new(kind: String, key: String, field: &str, from: Option<u64>) -> Self {
-        Self { log: Collection { kind, key, field: field.to_owned() }, from }
+    pub(super) async fn run(self, session: Session, options: &Options) -> Result<()> {
+        let Collection { kind, key, field } = self.log;
+        let mut tail = Tail::new(session, options, [kind, key, field], self.from).await?;
+        until_interrupted(async {
+            loop {
+                tail.print_next(POLL_MS, printable).await?;
+            }
+        })
+        .await
     }
+}
 
-    pub(crate) async fn run(self, session: Session, options: &Options) -> Result<()> {
-        let (Collection { kind, key, field }, format) = (self.log, session.format);
+/// A position in a log.
+pub(crate) struct Tail {
+    command: control::FollowLog,
+    pub(crate) polls: Polls,
+}
+
+impl Tail {
+    /// Without `from` it begins at the last few entries.
+    pub(crate) async fn new(
+        session: Session,
+        options: &Options,
+        [kind, key, field]: [String; 3],
+        from: Option<u64>,
+    ) -> Result<Self> {
         let stored = ask(&session, control::InspectKey { kind: kind.clone(), key: key.clone() }).await?;
         if stored.state_type.is_none() {
             output::warn(&format!("`{kind}/{key}` has no stored state; waiting for it"));
         }
-        let log = stored.collections.iter().find(|collection| collection.field == field);
-        let recent = log.map_or(0, |log| log.first + log.len.saturating_sub(RECENT_ENTRIES));
-        let from = self.from.unwrap_or(recent);
-        let mut command = control::FollowLog { kind, key, field, from, after: None, wait_ms: 0 };
-        let mut polls = Polls::new(session, options);
-        until_interrupted(async {
-            loop {
-                let page = polls.next(&command).await?;
-                for (number, value) in &page.entries {
-                    let text = format!("{STRONG}{number}{STRONG:#}  {}\n", printable(value));
-                    print(format, &documents::Entry { number: *number, value: Json(value.clone()) }, text)?;
-                }
-                if page.has_gap {
-                    let text = format!("{BAD}{GAP}{BAD:#}; continuing at {}\n", page.next);
-                    print(format, &documents::Gap { missed: true, next: page.next }, text)?;
-                }
-                (command.after, command.wait_ms) = (page.cursor, POLL_MS);
-            }
-        })
-        .await
+        let numbers = numbers(&stored, &field);
+        let from = from.unwrap_or(numbers.start.max(numbers.end.saturating_sub(RECENT_ENTRIES)));
+        let command = control::FollowLog { kind, key, field, from, after: None, wait_ms: 0 };
+        Ok(Self { command, polls: Polls::new(session, options) })
+    }
+
+    /// Whether the log has an entry that is not printed yet.
+    pub(crate) async fn has_more(&mut self) -> Result<bool> {
+        let inspect = control::InspectKey { kind: self.command.kind.clone(), key: self.command.key.clone() };
+        Ok(self.command.from < numbers(&self.polls.next(&inspect).await?, &self.command.field).end)
+    }
+
+    /// Returns whether it has printed anything. `shown` makes the text of a value's JSON.
+    pub(crate) async fn print_next(&mut self, wait_ms: u64, shown: fn(&str) -> String) -> Result<bool> {
+        self.command.wait_ms = if self.polls.has_begun { wait_ms } else { 0 };
+        let (page, format) = (self.polls.next(&self.command).await?, self.polls.session.format);
+        for (number, value) in &page.entries {
+            let text = format!("{STRONG}{number}{STRONG:#}  {}\n", shown(value));
+            print(format, &documents::Entry { number: *number, value: Json(value.clone()) }, text)?;
+        }
+        if page.has_gap {
+            let text = format!("{BAD}{GAP}{BAD:#}; continuing at {}\n", page.next);
+            print(format, &documents::Gap { missed: true, next: page.next }, text)?;
+        }
+        (self.command.from, self.command.after) = (page.next, page.cursor);
+        Ok(page.has_gap || !page.entries.is_empty())
     }
 }
 
@@ -101,7 +128,7 @@ impl Events {
 }
 
 /// Long polls of one node. The first must succeed, so it should not wait. Later ones are retried.
-struct Polls {
+pub(crate) struct Polls {
     session: Session,
     options: Options,
     has_begun: bool,
@@ -115,7 +142,7 @@ impl Polls {
         Self { session, options, has_begun: false }
     }
 
-    async fn next<C: Command>(&mut self, command: &C) -> Result<C::Answer> {
+    pub(crate) async fn next<C: Command>(&mut self, command: &C) -> Result<C::Answer> {
         if !std::mem::replace(&mut self.has_begun, true) {
             return self.session.ask_on_within(None, command, PATIENCE).await;
         }
@@ -141,13 +168,19 @@ impl Polls {
     }
 }
 
-async fn until_interrupted(following: impl Future<Output = Result<()>>) -> Result<()> {
+pub(crate) async fn until_interrupted(following: impl Future<Output = Result<()>>) -> Result<()> {
     let mut interrupts = Signals::interrupts()?;
     tokio::select! {
         () = interrupts.next() => Ok(()),
         () = output::unread() => Ok(()),
         failed = following => failed,
     }
+}
+
+/// Those of a log's entries.
+fn numbers(stored: &control::StoredKey, field: &str) -> Range<u64> {
+    let log = stored.collections.iter().find(|collection| collection.field == field);
+    log.map_or(0..0, |log| log.first..log.first + log.len)
 }
 
 fn print(format: Format, document: &impl Serialize, text: String) -> Result<()> {

@@ -10,7 +10,9 @@
 //! GET  /durable                       the kinds, indexes and streams of the durable store
 //! GET  /durable/keys?kind=orders      a page of keys; also /durable/key, /durable/rows and /durable/index
 //! GET  /workflows?status=paused       a page of runs; /workflows/run?kind=orders&key=17 is one with its journal
-//! POST /workflows/retry?kind=…&key=…  also /workflows/accept and /workflows/cancel, and /workflows/signal with `name` and the JSON body
+//! POST /workflows/retry?kind=…&key=…  also the other changes of one run, and /workflows/signal with `name` and the JSON body
+//! POST /workflows/all/delete?kind=…   changes a page of the runs that match a filter; /workflows/counts counts them by status
+//! GET  /workflows/queues              the queues; POST /workflows/queue/pause?queue=… changes one
 //! GET  /messages?server=echo&on=ash   what a gen_server takes
 //! POST /call/echo/say?key=user:42     calls a gen_server or a keyed or durable kind with the JSON body; `on=ash` for that of a member
 //! POST /cast/echo/say?on=ash          the same for a message that is not answered
@@ -101,6 +103,8 @@ impl Ui {
             include_str!("page.js"),
             include_str!("store.js"),
             include_str!("workflows.js"),
+            include_str!("runs.js"),
+            include_str!("queues.js"),
             include_str!("views.js"),
             "</script></html>",
         ];

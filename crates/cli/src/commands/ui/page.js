@@ -59,18 +59,20 @@ const rate = (count, earlier) => earlier == null || count == null ? null
 const shown = rate => rate === null ? "" : rate.toFixed(rate < 9.95 ? 1 : 0);
 
 /** A finding quotes a durable key as "kind/key". That becomes a link, unless it has escapes. */
-const linked = says => says.startsWith("the workflow `") ? linkedRun(says) : says.split(/((?<=")[^"\\/ ]+\/[^"\\]+(?="))/).map((part, at) => {
-  const [kind, ...key] = part.split("/");
-  return at % 2 && now.application.kinds.includes(kind) ? link("durable/key", { kind, key: key.join("/") }, part) : part;
-});
-const findingCard = ({ severity, says, evidence, advice, code }) => make("section", { className: severity },
-  make("b", {}, ...linked(says)), " ", make("span", { className: "faint" }, code), make("div", {}, `→ ${advice}`),
+/** The key or run that a finding is about. */
+function linked({ kind, key }) {
+  if (!kind) return [];
+  const flow = kind.startsWith("workflow:") && kind.slice("workflow:".length);
+  const links = flow ? [link("workflows", { kind: flow }, flow), runLink(flow, key)] : [link("durable/keys", { kind }, kind), keyLink(kind, key)];
+  return [make("div", {}, links[0], faint(" › "), links[1])];
+}
+const findingCard = ({ severity, says, evidence, advice, code, ...about }) => make("section", { className: severity },
+  make("b", {}, says), " ", make("span", { className: "faint" }, code), ...linked(about), make("div", {}, `→ ${advice}`),
   make("ul", {}, ...evidence.map(line => make("li", {}, line))));
 
 function showFindings() {
   const found = now.findings.map(findingCard);
-  for (const { says } of now.suspected) found.push(make("section", {}, ...linked(says), make("span", { className: "faint" },
-    " – new, and may be transient")));
+  for (const one of now.suspected) found.push(make("section", {}, one.says, faint(" – new, and may be transient"), ...linked(one)));
   if (!found.length) found.push(make("section", { className: "good" }, `✓ ${now.passed} checks found nothing`));
   $("found").replaceChildren(...found);
   $("alarm").textContent = now.findings.length ? counted(now.findings.length, "finding") : "";

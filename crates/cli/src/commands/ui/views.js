@@ -11,6 +11,7 @@ const VIEWS = {
   "durable/index": { load: indexView },
   workflows: { tab: "Workflows", load: runsView, enter: enterRuns, live: true },
   "workflows/run": { load: runView, enter: enterRun, live: true },
+  queues: { tab: "Queues", load: queuesView, enter: () => $("acted").hidden = true, live: true },
   streams: { tab: "Streams", load: streamsView, live: true },
   find: { tab: "Find", enter: enterFind },
 };

@@ -1,51 +1,44 @@
-// The views of workflows. Ages follow the node's clock, which comes with each answer.
+// The view of one run. Ages follow the node's clock, which comes with each answer.
 
 const STATUSES = { paused: "bad", retrying: "note", running: "", waiting: "", scheduled: "", failed: "bad", cancelled: "faint",
   terminated: "faint", completed: "good" };
 const runLink = (kind, key, text = key) => link("workflows/run", { kind, key }, text);
 const relative = run => runLink(...run.split(/\/(.*)/s, 2), run);
 const badge = status => make("span", { className: `badge ${STATUSES[status] ?? "note"}` }, status ?? "unknown");
+const when = time => time && `${time.slice(0, 19).replace("T", " ")} UTC`;
+const queueLink = queue => link("queues", {}, queue);
 const lasted = ms => ms < 1000 ? `${Math.max(0, ms)} ms` : ms < 60000 ? `${(ms / 1000).toFixed(1)} s` : span(ms);
-
-/** A finding names a kind and one of its runs. Both become links, unless the key has escapes. */
-function linkedRun(says) {
-  const [, first, kind, middle, key, rest] = says.match(/^(the workflow )`([^`]+)`(.*? its run )"([^"\\]+)"(.*)/s) ?? [];
-  return kind ? [first, link("workflows", { kind }, kind), middle, runLink(kind, key), rest] : [says];
-}
-
-async function runsView(query) {
-  const { runs, next, kinds, now: at } = await read("workflows", query), chosen = $("flow").value;
-  if (`${kinds}` !== `${[...$("flow").options].map(option => option.value)}`) {
-    $("flow").replaceChildren(...kinds.map(value => make("option", { value, selected: value === (query.kind ?? chosen) }, value)));
-  }
-  const choices = (name, values, cleared) => make("nav", { className: "choices" }, faint(name), ...["", ...values].map(value =>
-    Object.assign(link("workflows", { ...query, [name]: value, after: "", ...cleared }, value || "all"),
-      { ariaCurrent: value === (query[name] ?? "") ? "true" : null })));
-  const rows = runs.map(({ kind, key, status, started, label, why }) => row(cell(badge(status)), cell(kind), cell(runLink(kind, key), "name"),
-    cell(started ? span(Math.max(0, Date.parse(at) - Date.parse(started))) : "", "n"),
-    cell(label ? link("workflows", { kind, label }, label) : "", "name"), cell(why.slice(0, 300), `text why ${/bad|note/.test(STATUSES[status]) ? "" : "faint"}`)));
-  return [card(query.label ? `Runs with the label ${query.label}` : "Runs, the most urgent first",
-    choices("status", Object.keys(STATUSES), { label: "" }), choices("kind", kinds),
-    table(["status", "kind", "key", ">age", "label", "why"], rows, kinds.length ? "no runs" : "the store has no workflows"),
-    pager("workflows", query, next))];
-}
 
 async function runView(query) {
   const shown = await read("workflows/run", { limit: 100, ...query }), { run, input } = shown;
-  const when = time => time && `${time.slice(0, 19).replace("T", " ")} UTC`, value = json => json && make("pre", {}, laidOut(json));
-  const facts = Object.entries({ warning: run.warning && make("span", { className: "note" }, run.warning), label: run.label, parent: run.parent && relative(run.parent), started: when(run.started),
+  const { schedule } = run, value = json => json && make("pre", {}, laidOut(json));
+  const facts = Object.entries({ warning: run.warning && make("span", { className: "note" }, run.warning), label: run.label,
+    schedule: schedule?.line, next: schedule && (schedule.paused ? make("span", { className: "note" }, "paused") : when(schedule.next)),
+    overlap: schedule?.overlap, "waits for": run.queue && queueLink(run.queue), parent: run.parent && relative(run.parent), started: when(run.started),
     build: shown.build && `${shown.build}${run.obstacle ? "" : run.strict ? ", strict rules" : ", lenient rules"}`,
     restarted: run.restarts && counted(run.restarts, "time"), ended: when(run.ended), input: value(input), result: value(run.result) });
   const isStuck = ["paused", "retrying"].includes(run.status);
   if (query === visit.query) {
-    $("acting").hidden = !!run.ended || !!run.obstacle;
-    $("retry").hidden = !isStuck;
-    $("accept").hidden = !run.acceptable;
+    const isOpen = !run.ended && !run.obstacle, isScheduled = isOpen && run.status === "scheduled";
+    const offered = { retry: isStuck, accept: run.acceptable, pause: isScheduled && !schedule?.paused, "run-now": isScheduled, policy: isScheduled,
+      unpause: isScheduled && schedule?.paused, cancel: isOpen, terminate: isOpen && !isScheduled, signalling: isOpen && !isScheduled,
+      acting: !run.obstacle, resuming: run.ended && shown.entries.length && !run.parent };
+    for (const [id, isOffered] of Object.entries(offered)) $(id).hidden = !isOffered;
+    if (schedule && document.activeElement !== $("policy")) $("policy").value = schedule.overlap;
+    $("operations").replaceChildren(...[...new Set(shown.entries.map(({ name }) => name))].map(value => make("option", { value })));
     $("signals").replaceChildren(...run.pending.filter(({ sort }) => sort === "wait").map(({ name }) => make("option", { value: name })));
   }
   return [make("section", { className: { bad: "fault", note: "warning" }[run.obstacle ? "note" : STATUSES[run.status]] ?? "" },
     make("div", { className: "text" }, badge(run.status), run.cancelling ? " being cancelled " : " ", make("b", {}, run.obstacle ?? run.reason ?? (isStuck ? run.why : ""))),
-    make("dl", {}, ...facts.flatMap(([name, fact]) => fact ? [make("dt", {}, name), make("dd", {}, fact)] : []))), timeline(query, shown)];
+    make("dl", {}, ...facts.flatMap(([name, fact]) => fact ? [make("dt", {}, name), make("dd", {}, fact)] : []))),
+  schedule ? pastRuns(run) : timeline(query, shown)];
+}
+
+function pastRuns({ kind, schedule }) {
+  const rows = schedule.past.toReversed().map(({ due, key, status }) =>
+    row(cell(when(due)), key ? cell(runLink(kind, key), "value") : cell("skipped: an earlier run had not ended", "faint"),
+      cell(status ? badge(status) : key ? "not ended" : "")));
+  return card("Latest runs", table(["due", "run", "status"], rows, "it has not been due yet"));
 }
 
 function timeline(query, { run, entries, earlier, now: at, build: firstBuild }) {
@@ -54,17 +47,22 @@ function timeline(query, { run, entries, earlier, now: at, build: firstBuild }) 
   const isPaused = run.status === "paused", share = ms => `${Math.max(0, ms) / length * 100}%`;
   const sequel = (text, style) => row(make("td", { className: `text sequel ${style}`, colSpan: 7 }, text));
   let shownBuild = firstBuild;
-  const rows = operations.flatMap(({ name, nth, sort, from, to, ended, due, failures, last_error, error, child, cancelling, value, target, build }) => {
+  const rows = operations.flatMap(({ name, nth, sort, from, to, ended, due, failures, last_error, error, child, cancelling, value, target, build,
+    lost, queue, refused, voided }) => {
     const deploy = build && build !== shownBuild ? [sequel(`─ build ${shownBuild = build}`, "faint")] : [];
-    const state = error || !ended && failures ? "bad" : !ended ? "note" : "", tries = failures + !!(ended || !due && !isPaused);
+    const state = voided ? "faint" : error || refused || !ended && failures ? "bad" : !ended ? "note" : "";
+    const tries = failures + lost + !!(ended || !due && !queue && !isPaused);
     const bar = make("i", { className: `${state} ${ended ? "" : "open"} ${sort === "signal" ? "point" : ""}`,
       style: `left: ${share(from - first)}; width: ${share(to - from)}` });
-    const notes = [target && `→ ${target}`, cancelling && "the child is cancelled", error ?? (last_error && `last error: ${last_error}`),
+    const notes = [target && `→ ${target}`, voided && "no longer counts: the run was resumed", refused && "refused, and nothing was committed",
+      lost && `${counted(lost, "attempt")} lost in a change of leader`, queue && `waits for a permit of ${queue}`,
+      cancelling && "the child is cancelled", error ?? (last_error && `last error: ${last_error}`),
       due && !isPaused && `${sort === "sleep" ? "ends" : "next attempt"} in ${span(Math.max(0, Date.parse(due) - Date.parse(at)))}`].filter(Boolean);
-    return [...deploy, row(make("td", { className: `name ${state}`, title: name }, `${error ? "✗" : ended ? "✓" : failures ? "!" : "…"} `, make("b", {}, name), nth ? ` #${nth + 1}` : ""),
+    return [...deploy, row(make("td", { className: `name ${state}`, title: name }, `${voided ? "↺" : error || refused ? "✗" : ended ? "✓" : failures ? "!" : "…"} `, make("b", {}, name), nth ? ` #${nth + 1}` : ""),
       cell(sort, "faint"), cell(lasted(from - Date.parse(run.started)), "n"), cell(sort === "signal" ? "" : lasted(to - from), "n"),
-      cell(/step|transaction/.test(sort) ? whole(tries) : "", failures ? "n note" : "n"), cell(make("div", {}, bar), "track"),
-      child ? cell(relative(child), "value") : value && value !== "null" ? valueCell(value) : cell("")),
+      cell(/step|transaction/.test(sort) ? whole(tries) : "", failures + lost ? "n note" : "n"), cell(make("div", {}, bar), "track"),
+      value && value !== "null" ? valueCell(value) : cell("")),
+    ...child ? [row(make("td", { className: "text sequel faint", colSpan: 7 }, "↳ child ", relative(child)))] : [],
     ...notes.length ? [sequel(`↳ ${notes.join(" · ")}`, state === "bad" ? "bad" : "faint")] : []];
   });
   return card("Timeline", make("nav", { className: "pager", hidden: !earlier && !query.before },
@@ -73,13 +71,10 @@ function timeline(query, { run, entries, earlier, now: at, build: firstBuild }) 
   table(["operation", "", ">start", ">took", ">tries", `timeline of ${lasted(length)}`, "result"], rows, "no operation has begun"));
 }
 
-function enterRuns({ kind }) {
-  if (kind) $("flow").value = kind;
-}
-
 function enterRun({ kind = "", key = "" }) {
   $("path").replaceChildren(link("workflows", {}, "Workflows"), faint("›"), link("workflows", { kind }, kind), faint("›"), make("b", {}, key));
-  $("acting").hidden = $("acted").hidden = true;
+  $("acting").hidden = $("resuming").hidden = $("acted").hidden = true;
+  $("resuming").reset();
 }
 
 async function act(action, query, json = "") {
@@ -87,18 +82,26 @@ async function act(action, query, json = "") {
   const said = await ask(`workflows/${action}?${new URLSearchParams({ kind, key, ...query })}`, json)
     .then(answer => [JSON.parse(answer).says, "good"], ({ message }) => [message, "bad"]);
   if (began !== visit) return;
+  if (action === "delete" && said[1] === "good") return go("workflows", { kind });
   if (action === "signal" && said[1] === "good") $("acting").reset();
   reply(said[0], "acted").className = `wide ${said[1]}`;
   load(visit);
 }
 
-$("opening").onsubmit = submitted => {
-  submitted.preventDefault();
-  go("workflows/run", { kind: $("flow").value, key: $("run").value });
-};
 $("retry").onclick = () => act("retry");
 $("accept").onclick = () => confirm("Go on as it is? An effect may be repeated, or stay uncompensated.") && act("accept");
 $("cancel").onclick = () => confirm("Cancel this run? That cannot be undone.") && act("cancel");
+$("terminate").onclick = () => confirm("End this run at once? It does not compensate.") && act("terminate");
+$("delete").onclick = () => confirm("Delete this run, with its children and all their data? That cannot be undone.") && act("delete");
+$("pause").onclick = () => act("pause");
+$("unpause").onclick = () => act("resume");
+$("run-now").onclick = () => act("run-now");
+$("policy").onchange = () => act("overlap", { policy: $("policy").value });
+$("resuming").onsubmit = submitted => {
+  submitted.preventDefault();
+  const choices = Object.fromEntries(new FormData($("resuming"))), dry_run = submitted.submitter === $("preview");
+  if (dry_run || !choices.to || confirm(`Repeat ${choices.to} and all later operations, even those that have succeeded?`)) act("resume", { ...choices, dry_run });
+};
 // A signal takes effect once, however often it is submitted before the form changes.
 let signalKey;
 $("acting").oninput = $("acting").onreset = () => signalKey = undefined;

@@ -2,55 +2,93 @@
 //! inside a string, because a browser would round its numbers.
 
 use anyhow::Result;
-use clusterluck::control::{self, Recipient, RunChange};
+use clusterluck::control::{
+    self, QueueChange, QueueLimits, Recipient, ResumeChoices, RunChange, RunFilter, RunsAction,
+};
 use hyper::Method;
-use serde_json::{Value, to_string};
+use serde_json::{Value, json, to_string};
 
 use super::store::{ask, invalid, limit, optional};
 use super::target::Target;
 use crate::client::Session;
+use crate::clock::typed_ms;
 use crate::commands::durable::documents::Json;
-use crate::commands::workflow::documents::{Runs, Shown};
-use crate::commands::workflow::{Run, checked, outcome};
+use crate::commands::workflow::documents::{Queue, Queues, Runs, Shown};
+use crate::commands::workflow::queues::parsed_rate;
+use crate::commands::workflow::{Run, Search, checked, outcome, resume};
+use crate::render::json::each;
 
 /// A valid request.
 pub(super) enum Request {
-    List(control::ListRuns),
+    List(Search),
+    Count(control::CountRuns),
     Show(control::ShowRun),
     /// With its idempotency key.
     Change(Run, RunChange, Option<String>),
+    Resume(Run, ResumeChoices),
+    ChangeAll(control::ChangeRuns),
+    Queues,
+    Queue(control::OperateQueue),
 }
+
+/// The query of an address.
+struct Parameters<'a>(&'a Target);
 
 impl Request {
     /// The request for a path below `/workflows`, or `None` if there is no such route.
     pub(super) fn of(method: &Method, path: &[&str], target: &Target, body: &[u8]) -> Result<Option<Self>> {
-        let parameter = |name| optional(target, name);
-        let required = |name| parameter(name)?.ok_or_else(|| invalid(format!("give `{name}`")));
-        let run = || anyhow::Ok(Run { kind: required("kind")?, key: required("key")? });
+        let query = Parameters(target);
+        let change = |change| anyhow::Ok(Self::Change(query.run()?, change, None));
         Ok(Some(match (method, path) {
-            (&Method::GET, []) => Self::List(control::ListRuns {
-                kind: parameter("kind")?,
-                status: parameter("status")?,
-                label: parameter("label")?,
-                after: parameter("after")?,
-                limit: limit(target)?,
-            }),
+            (&Method::GET, []) => Self::List(Search::new(
+                query.optional("kind")?,
+                query.filter()?,
+                query.optional("after")?,
+                limit(target)?,
+            )),
+            (&Method::GET, ["counts"]) => Self::Count(control::CountRuns { kind: query.optional("kind")? }),
             (&Method::GET, ["run"]) => {
-                let (Run { kind, key }, before) = (run()?, parameter("before")?.map(|number| number.parse()));
-                let before = before.transpose().map_err(|_| invalid("`before` is a number".to_owned()))?;
+                let (Run { kind, key }, before) = (query.run()?, query.parsed("before", number)?);
                 Self::Show(control::ShowRun { kind, key, before, limit: limit(target)? })
             }
-            (&Method::POST, ["retry"]) => Self::Change(run()?, RunChange::Retry, None),
-            (&Method::POST, ["accept"]) => Self::Change(run()?, RunChange::Accept, None),
-            (&Method::POST, ["cancel"]) => Self::Change(run()?, RunChange::Cancel, None),
+            (&Method::GET, ["queues"]) => Self::Queues,
+            (&Method::POST, ["retry"]) => change(RunChange::Retry)?,
+            (&Method::POST, ["accept"]) => change(RunChange::Accept)?,
+            (&Method::POST, ["cancel"]) => change(RunChange::Cancel)?,
+            (&Method::POST, ["terminate"]) => change(RunChange::Terminate)?,
+            (&Method::POST, ["delete"]) => change(RunChange::Delete)?,
+            (&Method::POST, ["pause"]) => change(RunChange::Pause)?,
+            (&Method::POST, ["run-now"]) => change(RunChange::RunNow)?,
+            (&Method::POST, ["overlap"]) => change(RunChange::SetOverlap(query.required("policy")?))?,
+            (&Method::POST, ["resume"]) => Self::Resume(query.run()?, query.choices()?),
             (&Method::POST, ["signal"]) => {
                 let value = str::from_utf8(body).map_err(|_| invalid("the value is not UTF-8".to_owned()))?;
                 let value = checked(value).map_err(|error| invalid(error.to_string()))?;
-                Self::Change(
-                    run()?,
-                    RunChange::Signal(required("name")?, value),
-                    parameter("idempotency_key")?,
-                )
+                let signal = RunChange::Signal(query.required("name")?, value);
+                Self::Change(query.run()?, signal, query.optional("idempotency_key")?)
+            }
+            (&Method::POST, ["all", action]) => {
+                let action = match *action {
+                    "count" => RunsAction::Count,
+                    "cancel" => RunsAction::Cancel,
+                    "terminate" => RunsAction::Terminate,
+                    "delete" => RunsAction::Delete,
+                    "resume" => RunsAction::Resume(query.choices()?),
+                    _ => return Ok(None),
+                };
+                let (kind, filter, after) =
+                    (query.required("kind")?, query.filter()?, query.optional("after")?);
+                Self::ChangeAll(control::ChangeRuns { kind, filter, action, after, limit: limit(target)? })
+            }
+            (&Method::POST, ["queue", change]) => {
+                let change = match *change {
+                    "pause" => QueueChange::Pause,
+                    "resume" => QueueChange::Resume,
+                    "limit" => QueueChange::SetLimits(query.optional("tenant")?, query.limits()?),
+                    "reset" => QueueChange::ResetLimits(query.optional("tenant")?),
+                    _ => return Ok(None),
+                };
+                Self::Queue(control::OperateQueue { queue: query.required("queue")?, change: Some(change) })
             }
             _ => return Ok(None),
         }))
@@ -59,14 +97,101 @@ impl Request {
     /// Asks `member`, or else the session's own node.
     pub(super) async fn answer(self, session: &Session, member: Option<Recipient>) -> Result<String> {
         let as_text = |json| Json(Value::String(json).to_string());
+        let rejected = |error: anyhow::Error| invalid(error.to_string());
         Ok(match self {
-            Self::List(command) => to_string(&Runs::new(&ask(session, member, &command).await?, as_text))?,
+            Self::List(Search::Listed(command)) => {
+                to_string(&Runs::new(&ask(session, member, &command).await?, as_text))?
+            }
+            Self::List(Search::Filtered(command)) => {
+                to_string(&Runs::new(&ask(session, member, &command).await?, as_text))?
+            }
+            Self::Count(command) => {
+                let counts = Value::from_iter(ask(session, member, &command).await?);
+                json!({"counts": counts, "max": control::RUNS_MAX}).to_string()
+            }
             Self::Show(command) => to_string(&Shown::new(&ask(session, member, &command).await?, as_text))?,
             Self::Change(run, change, idempotency_key) => {
                 let command = run.command(session, change, idempotency_key);
-                let changed = ask(session, member, &command).await?;
-                to_string(&outcome(&command, changed).map_err(|error| invalid(error.to_string()))?)?
+                to_string(&outcome(&command, ask(session, member, &command).await?).map_err(rejected)?)?
             }
+            Self::Resume(run, choices) => {
+                let command = resume::command(session, run, choices);
+                to_string(
+                    &resume::outcome(&command, ask(session, member, &command).await?).map_err(rejected)?,
+                )?
+            }
+            Self::ChangeAll(command) => {
+                let control::RunsChanged { changed, unchanged, refused, refusals, next, .. } =
+                    ask(session, member, &command).await?;
+                json!({"changed": changed, "unchanged": unchanged, "refused": refused, "refusals": refusals, "next": next}).to_string()
+            }
+            Self::Queues => to_string(&Queues {
+                queues: each(&ask(session, member, &control::ListQueues {}).await?, Queue::new),
+            })?,
+            Self::Queue(command) => to_string(&Queue::new(&ask(session, member, &command).await?))?,
         })
     }
+}
+
+impl Parameters<'_> {
+    fn optional(&self, name: &str) -> Result<Option<String>> {
+        optional(self.0, name)
+    }
+
+    fn required(&self, name: &str) -> Result<String> {
+        self.optional(name)?.ok_or_else(|| invalid(format!("give `{name}`")))
+    }
+
+    fn parsed<T>(&self, name: &str, parse: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>> {
+        self.optional(name)?
+            .map(|typed| parse(&typed).map_err(|reason| invalid(format!("`{name}`: {reason}"))))
+            .transpose()
+    }
+
+    fn run(&self) -> Result<Run> {
+        Ok(Run { kind: self.required("kind")?, key: self.required("key")? })
+    }
+
+    fn filter(&self) -> Result<RunFilter> {
+        Ok(RunFilter {
+            status: self.optional("status")?,
+            label: self.optional("label")?,
+            prefix: self.optional("prefix")?.unwrap_or_default(),
+            since_ms: self.parsed("since", typed_ms)?,
+            until_ms: self.parsed("until", typed_ms)?,
+        })
+    }
+
+    /// `undoes`, `keep` and `repeat` are lists with commas.
+    fn choices(&self) -> Result<ResumeChoices> {
+        let items = |typed: &str| Vec::from_iter(typed.split(',').map(|item| item.trim().to_owned()));
+        let undone =
+            self.parsed("undoes", |typed| items(typed).iter().map(|item| resume::undoing(item)).collect())?;
+        let is_set = |name| {
+            let parsed =
+                self.parsed(name, |typed| typed.parse().map_err(|_| "expected true or false".to_owned()));
+            parsed.map(|is_set| is_set == Some(true))
+        };
+        Ok(ResumeChoices {
+            from: self.optional("to")?,
+            undone: undone.unwrap_or_default(),
+            kept: self.optional("keep")?.as_deref().map(items).unwrap_or_default(),
+            keeps_all: is_set("keep_all")?,
+            repeated: self.optional("repeat")?.as_deref().map(items).unwrap_or_default(),
+            is_dry_run: is_set("dry_run")?,
+        })
+    }
+
+    fn limits(&self) -> Result<QueueLimits> {
+        Ok(QueueLimits {
+            concurrency: self.parsed("concurrency", number)?,
+            rate: self.parsed("rate", parsed_rate)?,
+            tenant_concurrency: self.parsed("per_tenant", number)?,
+            tenant_rate: self.parsed("rate_per_tenant", parsed_rate)?,
+        })
+    }
+}
+
+fn number<T: std::str::FromStr>(typed: &str) -> Result<T, String> {
+    typed.parse().map_err(|_| "expected a number".to_owned())
 }

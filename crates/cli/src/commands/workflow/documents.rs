@@ -1,8 +1,12 @@
 //! The JSON output of `workflow`. The page gets the same documents, with each value as a text.
 
-use clusterluck::control::{OperationInfo, RunInfo, RunJournal, RunPage};
+use clusterluck::control::{
+    OperationInfo, PastRunInfo, PermitInfo, QueueInfo, QueueLimits, RunInfo, RunJournal, RunPage,
+    ScheduleInfo, TenantInfo,
+};
 
 use super::list::why;
+use super::queues::{described, shown_rate};
 use crate::clock::rfc_3339;
 use crate::commands::durable::documents::Json;
 use crate::render::json::{document, each};
@@ -68,6 +72,31 @@ document! {
         acceptable: bool = run.is_acceptable,
         /// It follows the strict rules of replay.
         strict: bool = run.is_strict,
+        /// The queue for whose permit the whole run waits.
+        queue: Option<String>,
+        /// If it is a schedule.
+        schedule: Option<Schedule> = run.schedule.as_ref().map(Schedule::new),
+    }
+
+    struct Schedule(schedule: &ScheduleInfo) {
+        /// Its cron line; null for a schedule of release 0.1.3.
+        line: Option<String>,
+        next: Option<String> = schedule.next_ms.map(rfc_3339),
+        /// `allow`, `skip`, `wait` or `replace`.
+        overlap: String,
+        paused: bool = schedule.is_paused,
+        /// The program declares it.
+        declared: bool = schedule.is_declared,
+        /// The latest times at which it was due, oldest first. A list of runs omits them.
+        past: Vec<PastRun> = each(&schedule.past, PastRun::new),
+    }
+
+    struct PastRun(past: &PastRunInfo) {
+        due: String = rfc_3339(past.due_ms),
+        /// null: it was skipped, because an earlier run had not ended.
+        key: Option<String>,
+        /// How the run has ended; null until then.
+        status: Option<String>,
     }
 
     struct Operation(operation: &OperationInfo, embed: Embed) {
@@ -91,7 +120,7 @@ document! {
         value: Option<Json> = operation.value.clone().map(embed),
         /// The failure that the function got.
         error: Option<String>,
-        /// The child that it waits for, as kind/key.
+        /// The child that it has started, as kind/key.
         child: Option<String>,
         /// That child was cancelled. No other operation begins until it has ended.
         cancelling: bool = operation.is_cancelling,
@@ -99,14 +128,107 @@ document! {
         target: Option<String>,
         /// The build that began it.
         build: Option<String>,
+        /// Attempts that were lost with their node. They may have run, and are not among the `failures`.
+        lost: u32,
+        /// The queue for whose permit it waits.
+        queue: Option<String>,
+        /// It is a call or transaction that has committed nothing, because a handler has returned `Err`.
+        refused: bool = operation.is_refused,
+        /// It no longer counts, because the run was resumed.
+        voided: bool = operation.is_voided,
     }
 
-    /// workflow start, signal, accept, cancel, terminate, and retry with a key
+    /// workflow start, signal, accept, pause, run-now and overlap; with a key, also retry, cancel, terminate and delete
     struct Changed {
-        /// false: the run was already started with this input, or already cancelled.
+        /// false: there was nothing to do, or it was a dry run.
         changed: bool,
         /// The outcome, for people.
         says: String,
+    }
+
+    /// workflow resume and rewind, with a key
+    struct Resumed {
+        /// false: it was a dry run.
+        changed: bool,
+        /// The outcome, for people.
+        says: String,
+        /// The first operations that run again.
+        repeated: Vec<String>,
+        /// Those of them that get new idempotency keys.
+        renewed: Vec<String>,
+        /// How many run again in all.
+        operations: u64,
+    }
+
+    /// workflow resume, rewind, cancel, terminate and delete, with a filter. The exit code is 1 if a run has refused.
+    struct Tally {
+        /// The runs that matched at the beginning.
+        matched: u64,
+        /// true: nothing has changed. Then only resume and rewind fill the other fields, with what would happen.
+        dry_run: bool,
+        changed: u64,
+        /// Those that needed no change, or had ceased to match.
+        unchanged: u64,
+        refused: u64,
+        /// The first ten of those.
+        refusals: Vec<Refusal>,
+    }
+
+    struct Refusal { key: String, reason: String }
+
+    /// workflow count
+    struct Counted { count: u64 }
+
+    /// workflow queues
+    struct Queues { queues: Vec<Queue> }
+
+    /// workflow queue
+    struct Queue(queue: &QueueInfo) {
+        name: String,
+        /// Why it cannot describe itself, as when no node declares it. Then only its name is known.
+        obstacle: Option<String>,
+        paused: bool = queue.is_paused,
+        /// Those that apply.
+        limits: Limits = Limits::new(&queue.limits),
+        /// Those of the program.
+        declared: Limits = Limits::new(&queue.declared),
+        /// The permits that are held.
+        running: u64,
+        waiting: u64,
+        /// All permits so far.
+        granted: u64,
+        /// The first 100 by name that hold a permit, wait for one, or have their own limits.
+        tenants: Vec<Tenant> = each(&queue.tenants, Tenant::new),
+        /// Up to 100 of those that are held.
+        permits: Vec<Permit> = each(&queue.permits, Permit::new),
+    }
+
+    struct Limits(limits: &QueueLimits) {
+        concurrency: Option<u32>,
+        /// As --rate takes it, such as `100/1m`.
+        rate: Option<String> = limits.rate.map(shown_rate),
+        per_tenant: Option<u32> = limits.tenant_concurrency,
+        rate_per_tenant: Option<String> = limits.tenant_rate.map(shown_rate),
+        /// All of them, for people.
+        says: String = described(limits),
+    }
+
+    struct Tenant(tenant: &TenantInfo) {
+        /// It is empty for operations without a tenant.
+        name: String,
+        running: u64,
+        waiting: u64,
+        concurrency: Option<u32>,
+        rate: Option<String> = tenant.rate.map(shown_rate),
+    }
+
+    struct Permit(permit: &PermitInfo) {
+        /// As kind/key.
+        run: String,
+        /// null: it admits the whole run.
+        operation: Option<String>,
+        tenant: String,
+        granted: String = rfc_3339(permit.granted_ms),
     }
 
     /// workflow retry without a key

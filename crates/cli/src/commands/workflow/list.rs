@@ -13,7 +13,10 @@ use crate::render::text::{BAD, FAINT, GOOD, NOTE, counted, fitted, on_one_line, 
 /// A row for each run, with whole keys. Why a run needs attention gets a line of its own, where it has room.
 pub(super) fn text(page: &RunPage, columns: usize) -> String {
     if page.runs.is_empty() {
-        return if page.kinds.is_empty() { "the store has no workflows" } else { "no runs" }.to_owned();
+        return match &page.next {
+            Some(next) => continuation("no runs so far", next),
+            None => if page.kinds.is_empty() { "the store has no workflows" } else { "no runs" }.to_owned(),
+        };
     }
     let mut table = Table::new(["kind", "key", "status", ">age", "label"]);
     for run in &page.runs {
@@ -52,6 +55,14 @@ pub(super) fn why(run: &RunInfo, now_ms: u64) -> String {
     if let Some(reason) = run.obstacle.as_ref().or(run.reason.as_ref()) {
         return reason.clone();
     }
+    if let Some(queue) = &run.queue {
+        return format!("queue `{queue}`");
+    }
+    if let Some(schedule) = &run.schedule {
+        let next = schedule.next_ms.map(|next_ms| format!("next in {}", between(now_ms, next_ms)));
+        let next = if schedule.is_paused { Some("paused".to_owned()) } else { next };
+        return Vec::from_iter(schedule.line.clone().into_iter().chain(next)).join(", ");
+    }
     if let Some(failing) = run.pending.iter().filter(|one| one.failures > 0).max_by_key(|one| one.failures) {
         let next =
             failing.due_ms.map(|due_ms| format!(", next in {}", between(now_ms, due_ms))).unwrap_or_default();
@@ -59,6 +70,9 @@ pub(super) fn why(run: &RunInfo, now_ms: u64) -> String {
         return format!("`{}` failed {times}{next}: {}", failing.name, error.unwrap_or_default());
     }
     let awaited = |operation: &OperationInfo| match (operation.sort.as_str(), operation.due_ms) {
+        _ if operation.queue.is_some() => {
+            format!("`{}` in queue `{}`", operation.name, operation.queue.as_deref().unwrap_or_default())
+        }
         ("wait", _) => format!("signal `{}`", operation.name),
         (_, Some(due_ms)) => format!("`{}` in {}", operation.name, between(now_ms, due_ms)),
         (sort, None) => format!("{sort} `{}`", operation.name),

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use anstyle::Style;
-use clusterluck::control::{OperationInfo, RunInfo, RunJournal};
+use clusterluck::control::{OperationInfo, RunInfo, RunJournal, ScheduleInfo};
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use super::list::{between, plain_width, status, style};
@@ -15,6 +15,9 @@ use crate::render::text::{BAD, FAINT, NOTE, STRONG, count, counted, fitted, on_o
 /// It fits `columns`, down to about 60.
 pub(super) fn text(shown: &RunJournal, shows_values: bool, columns: usize) -> String {
     let mut text = facts(shown, columns);
+    if let Some(schedule) = shown.run.schedule.as_ref().filter(|schedule| !schedule.past.is_empty()) {
+        return format!("{text}\n{}", past_runs(schedule));
+    }
     let operations: Vec<_> = shown.entries.iter().chain(&shown.run.pending).collect();
     if operations.is_empty() {
         return text;
@@ -54,7 +57,12 @@ fn facts(RunJournal { run, input, now_ms, build, .. }: &RunJournal, columns: usi
     let cancelling = if run.is_cancelling { ", being cancelled" } else { "" };
     let mut text =
         format!("{STRONG}{name}{STRONG:#}  {style}{}{style:#}{cancelling}\n", printable(status(run)));
-    let at = |ms| format!("{} UTC, {} ago", rfc_3339(ms)[..19].replace('T', " "), between(ms, *now_ms));
+    let at = |ms| format!("{}, {} ago", in_utc(ms), between(ms, *now_ms));
+    let schedule = run.schedule.as_ref();
+    let next = schedule.and_then(|schedule| match schedule.is_paused {
+        true => Some("paused; `workflow resume` ends that".to_owned()),
+        false => schedule.next_ms.map(|ms| format!("{}, in {}", in_utc(ms), between(*now_ms, ms))),
+    });
     let restarts = (run.restarts > 0).then(|| counted(run.restarts, "time"));
     let rules = if run.is_strict { "strict" } else { "lenient" };
     let build = build
@@ -65,6 +73,10 @@ fn facts(RunJournal { run, input, now_ms, build, .. }: &RunJournal, columns: usi
         ("reason", run.reason.clone(), REASON_LINES_MAX),
         ("note", run.is_acceptable.then(|| "`workflow accept` resumes it as it is".to_owned()), 2),
         ("warning", run.warning.clone(), REASON_LINES_MAX),
+        ("schedule", schedule.and_then(|schedule| schedule.line.clone()), 2),
+        ("next", next, 1),
+        ("overlap", schedule.map(|schedule| schedule.overlap.clone()), 1),
+        ("queue", run.queue.as_ref().map(|queue| format!("waits for a permit of `{queue}`")), 2),
         ("label", run.label.clone(), 2),
         ("parent", run.parent.clone(), REASON_LINES_MAX),
         ("started", run.started_ms.map(at), 1),
@@ -82,6 +94,25 @@ fn facts(RunJournal { run, input, now_ms, build, .. }: &RunJournal, columns: usi
     text
 }
 
+fn past_runs(schedule: &ScheduleInfo) -> Table {
+    let mut table = Table::new(["due", "run", "status"]);
+    for past in &schedule.past {
+        let status =
+            past.status.as_deref().unwrap_or(if past.key.is_some() { "not ended" } else { "skipped" });
+        let style = if status == "failed" { BAD } else { Style::new() };
+        table.whole_row([
+            in_utc(past.due_ms).into(),
+            past.key.as_deref().unwrap_or("-").into(),
+            Cell::styled(status, style),
+        ]);
+    }
+    table
+}
+
+fn in_utc(ms: u64) -> String {
+    format!("{} UTC", rfc_3339(ms)[..19].replace('T', " "))
+}
+
 fn table(run: &RunInfo, operations: &[&OperationInfo], axis: Axis, columns: usize) -> Table {
     let mut table = Table::new(["  operation", "", ">start", ">took", ">tries"]);
     for operation in operations {
@@ -92,9 +123,12 @@ fn table(run: &RunInfo, operations: &[&OperationInfo], axis: Axis, columns: usiz
         let name = fitted(&name, name.width().min((columns / 4).saturating_sub(nth.len()).max(8)));
         let took_ms = axis.end_of(operation).saturating_sub(operation.began_ms);
         // A pending operation of a paused run is not being tried, and neither is one that waits for its next attempt.
-        let is_tried = operation.ended_ms.is_some() || operation.due_ms.is_none() && status(run) != "paused";
+        let is_tried = operation.ended_ms.is_some()
+            || operation.due_ms.is_none() && operation.queue.is_none() && status(run) != "paused";
         let tries = match operation.sort.as_str() {
-            "step" | "transaction" => count(u64::from(operation.failures) + u64::from(is_tried)),
+            "step" | "transaction" => {
+                count(u64::from(operation.failures) + u64::from(operation.lost) + u64::from(is_tried))
+            }
             _ => String::new(),
         };
         table.whole_row([
@@ -102,7 +136,10 @@ fn table(run: &RunInfo, operations: &[&OperationInfo], axis: Axis, columns: usiz
             Cell::styled(&operation.sort, FAINT),
             duration(operation.began_ms.saturating_sub(run.started_ms.unwrap_or(axis.from_ms))).into(),
             if operation.sort == "signal" { String::new() } else { duration(took_ms) }.into(),
-            Cell::styled(tries, if operation.failures > 0 { NOTE } else { Style::new() }),
+            Cell::styled(
+                tries,
+                if operation.failures > 0 || operation.lost > 0 { NOTE } else { Style::new() },
+            ),
         ]);
     }
     table
@@ -110,7 +147,8 @@ fn table(run: &RunInfo, operations: &[&OperationInfo], axis: Axis, columns: usiz
 
 fn mark(operation: &OperationInfo) -> (char, Style) {
     match operation {
-        OperationInfo { error: Some(_), .. } => ('✗', BAD),
+        OperationInfo { is_voided: true, .. } => ('↺', FAINT),
+        OperationInfo { error: Some(_), .. } | OperationInfo { is_refused: true, .. } => ('✗', BAD),
         OperationInfo { ended_ms: None, failures: 1.., .. } => ('!', BAD),
         OperationInfo { ended_ms: None, .. } => ('…', NOTE),
         _ => ('✓', Style::new()),
@@ -127,14 +165,39 @@ fn notes(shown: &RunJournal, operation: &OperationInfo, shows_values: bool) -> V
     };
     let notes = [
         (target.as_ref().map(|target| format!("→ {target}")), FAINT),
-        (error.clone(), BAD),
+        (operation.is_voided.then(|| "no longer counts: the run was resumed".to_owned()), FAINT),
+        (error.clone(), if operation.is_voided { FAINT } else { BAD }),
+        (
+            value
+                .as_ref()
+                .filter(|_| operation.is_refused)
+                .map(|reply| format!("refused, and nothing was committed: {reply}")),
+            BAD,
+        ),
+        (
+            (operation.lost > 0)
+                .then(|| format!("{} lost in a change of leader", counted(operation.lost.into(), "attempt"))),
+            NOTE,
+        ),
+        (operation.queue.as_ref().map(|queue| format!("waits for a permit of `{queue}`")), FAINT),
         (
             last_error.as_ref().filter(|_| error.is_none()).map(|error| format!("last error: {error}")),
             if ended_ms.is_some() { FAINT } else { BAD },
         ),
         (due_ms.filter(|_| status(&shown.run) != "paused").map(due), FAINT),
-        (child.as_ref().map(|child| format!("waits for {child}{cancelled}")), FAINT),
-        (value.as_ref().filter(|_| shows_values).map(|value| format!("= {value}")), FAINT),
+        (
+            child.as_ref().map(|child| {
+                format!("{} {child}{cancelled}", if ended_ms.is_some() { "child" } else { "waits for" })
+            }),
+            FAINT,
+        ),
+        (
+            value
+                .as_ref()
+                .filter(|_| shows_values && !operation.is_refused)
+                .map(|value| format!("= {value}")),
+            FAINT,
+        ),
     ];
     notes.into_iter().filter_map(|(note, style)| Some((note?, style))).collect()
 }

@@ -1,0 +1,223 @@
+//! The commands that take one run by its key, or many by a filter.
+
+use anyhow::{Context, Result, ensure};
+use clap::builder::NonEmptyStringValueParser;
+use clap::{ArgGroup, Args};
+use clusterluck::control::{self, RUNS_MAX, RunChange, RunFilter, RunsAction};
+
+use super::documents::{Changed, Counted, Refusal, Tally};
+use super::resume::{self, Choices};
+use super::{Run, answer, statuses};
+use crate::client::Session;
+use crate::clock::typed_ms;
+use crate::commands::durable::ask;
+use crate::confirmation::Confirmation;
+use crate::output::Answer;
+use crate::progress_bar::ProgressBar;
+use crate::render::text::{BAD, FAINT, count, counted, on_one_line, printable};
+
+#[derive(Debug, Clone, Args)]
+#[group(id = "filter")]
+pub(crate) struct Filter {
+    /// Only runs with this status
+    #[arg(short, long, value_parser = statuses())]
+    status: Option<String>,
+    /// Only unfinished runs with this label
+    #[arg(short, long)]
+    label: Option<String>,
+    /// Only runs whose keys begin with this
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    prefix: Option<String>,
+    /// Only runs that were started then or later: 2h for two hours ago, 2026-01-31, or a time in UTC
+    #[arg(long, value_name = "TIME", value_parser = typed_ms)]
+    since: Option<u64>,
+    /// Only runs that were started before then
+    #[arg(long, value_name = "TIME", value_parser = typed_ms)]
+    until: Option<u64>,
+}
+
+/// One run, or those that match a filter.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("runs").required(true).multiple(true).args(["name", "status", "label", "prefix", "since", "until"]))]
+pub(crate) struct Target {
+    /// The kind of workflows
+    kind: String,
+    /// The run's key; without it, give a filter
+    #[arg(id = "name", value_name = "KEY", conflicts_with = "filter")]
+    key: Option<String>,
+    #[command(flatten)]
+    filter: Filter,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+/// A change that many runs can take at once.
+pub(super) enum Change {
+    Cancel,
+    Terminate,
+    Delete,
+    /// With the operation to rewind to.
+    Resume(Choices, Option<String>),
+}
+
+impl From<Filter> for RunFilter {
+    fn from(Filter { status, label, prefix, since, until }: Filter) -> Self {
+        Self { status, label, prefix: prefix.unwrap_or_default(), since_ms: since, until_ms: until }
+    }
+}
+
+impl Target {
+    pub(super) async fn change(self, session: &Session, change: Change) -> Result<Answer> {
+        let Some(key) = self.key else { return self.change_all(session, &change).await };
+        let (run, dry_run) = (Run { kind: self.kind, key }, self.confirmation.dry_run);
+        let (verb, _) = change.verbs();
+        let change = match change {
+            Change::Cancel => RunChange::Cancel,
+            Change::Terminate => RunChange::Terminate,
+            Change::Delete => RunChange::Delete,
+            Change::Resume(choices, from) => {
+                return resume::run(session, run, choices.of(from, dry_run)).await;
+            }
+        };
+        if !dry_run {
+            return run.change(session, change, None).await.map(answer);
+        }
+        let run = ask(session, control::ShowRun { kind: run.kind, key: run.key, before: None, limit: 1 })
+            .await?
+            .run;
+        let name = format!("`{}/{}`", run.kind, run.key);
+        ensure!(run.ended_ms.is_none() || change == RunChange::Delete, "{name} has already ended");
+        Ok(answer(Changed { changed: false, says: format!("would {verb} {name}") }))
+    }
+
+    async fn change_all(self, session: &Session, change: &Change) -> Result<Answer> {
+        let (Self { kind, filter, confirmation, .. }, (verb, past)) = (self, change.verbs());
+        let (filter, dry_run) = (RunFilter::from(filter), confirmation.dry_run);
+        let matched = matching(session, &kind, &filter).await?;
+        let mut tally =
+            Tally { matched, dry_run, changed: 0, unchanged: 0, refused: 0, refusals: Vec::new() };
+        if matched == 0 {
+            return Ok(Answer::new(tally, "no run matches"));
+        }
+        confirmation.obtain(&format!(
+            "this will {verb} {} of `{kind}`{}",
+            counted(matched, "run"),
+            change.consequence()
+        ))?;
+        let action = match change {
+            Change::Resume(choices, from) => RunsAction::Resume(choices.of(from.clone(), dry_run)),
+            _ if dry_run => {
+                let examples = examples(session, kind, filter, matched).await?;
+                return Ok(Answer::new(
+                    tally,
+                    format!("would {verb} up to {}\n{examples}", counted(matched, "run")),
+                ));
+            }
+            Change::Cancel => RunsAction::Cancel,
+            Change::Terminate => RunsAction::Terminate,
+            Change::Delete => RunsAction::Delete,
+        };
+        let command = control::ChangeRuns { kind, filter, action, after: None, limit: RUNS_AT_ONCE };
+        apply(session, command, &mut tally).await.with_context(|| {
+            format!(
+                "stopped after at least {}; repeat the command for the rest",
+                counted(tally.changed, "run")
+            )
+        })?;
+        let text = tally_text(&tally, &if dry_run { format!("would {verb}") } else { past.to_owned() });
+        let has_failed = tally.refused > 0;
+        Ok(Answer::new(tally, text).failing(has_failed))
+    }
+}
+
+impl Change {
+    /// What it does, and what it has done.
+    fn verbs(&self) -> (&'static str, &'static str) {
+        match self {
+            Self::Cancel => ("cancel", "cancelled"),
+            Self::Terminate => ("terminate", "terminated"),
+            Self::Delete => ("delete", "deleted"),
+            Self::Resume(_, None) => ("resume", "resumed"),
+            Self::Resume(_, Some(_)) => ("rewind", "rewound"),
+        }
+    }
+
+    fn consequence(&self) -> &'static str {
+        match self {
+            Self::Cancel | Self::Resume(_, None) => "",
+            Self::Terminate => ", without compensation",
+            Self::Delete => ", with their children and all their data",
+            Self::Resume(_, Some(_)) => ", and repeat effects that have succeeded",
+        }
+    }
+}
+
+pub(super) async fn count_runs(session: &Session, kind: &str, filter: Filter) -> Result<Answer> {
+    let count = matching(session, kind, &filter.into()).await?;
+    Ok(Answer::new(Counted { count }, count.to_string()))
+}
+
+/// How many runs match.
+async fn matching(session: &Session, kind: &str, filter: &RunFilter) -> Result<u64> {
+    let (kind, filter, mut count) = (kind.to_owned(), filter.clone(), 0);
+    let mut command =
+        control::ChangeRuns { kind, filter, action: RunsAction::Count, after: None, limit: RUNS_MAX };
+    loop {
+        let page = ask(session, command.clone()).await?;
+        (count, command.after) = (count + page.unchanged, page.next);
+        if command.after.is_none() {
+            return Ok(count);
+        }
+    }
+}
+
+async fn apply(session: &Session, mut command: control::ChangeRuns, tally: &mut Tally) -> Result<()> {
+    let mut bar = ProgressBar::new(session.format);
+    loop {
+        let done = tally.changed + tally.unchanged + tally.refused;
+        bar.show(done, tally.matched, || format!("{} of {}", count(done), counted(tally.matched, "run")));
+        let page = ask(session, command.clone()).await?;
+        tally.changed += page.changed;
+        tally.unchanged += page.unchanged;
+        tally.refused += page.refused;
+        tally.refusals.extend(page.refusals.into_iter().map(|(key, reason)| Refusal { key, reason }));
+        tally.refusals.truncate(SHOWN_MAX as usize);
+        command.after = page.next;
+        if command.after.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// The first keys that match, a line for each.
+async fn examples(session: &Session, kind: String, filter: RunFilter, matched: u64) -> Result<String> {
+    let runs = ask(session, control::FindRuns { kind: Some(kind), filter, after: None, limit: SHOWN_MAX })
+        .await?
+        .runs;
+    let lines = runs
+        .iter()
+        .map(|run| format!("  {}  {FAINT}{}{FAINT:#}\n", printable(&run.key), super::list::status(run)));
+    Ok(lines.chain(and_more(matched, runs.len())).collect())
+}
+
+fn tally_text(tally: &Tally, verb: &str) -> String {
+    let unchanged = (tally.unchanged > 0).then(|| format!("; {} needed no change", count(tally.unchanged)));
+    let refused = (tally.refused > 0).then(|| format!("; {BAD}{} refused{BAD:#}:", count(tally.refused)));
+    let mut text = format!("{verb} {}", counted(tally.changed, "run"));
+    text.extend(unchanged.into_iter().chain(refused).chain(["\n".to_owned()]));
+    let refusals = tally
+        .refusals
+        .iter()
+        .map(|Refusal { key, reason }| format!("  {}: {}\n", printable(key), on_one_line(reason)));
+    text.extend(refusals.chain(and_more(tally.refused, tally.refusals.len())));
+    text
+}
+
+fn and_more(all: u64, shown: usize) -> Option<String> {
+    let more = all.saturating_sub(shown as u64);
+    (more > 0).then(|| format!("  {FAINT}⋮ {} more{FAINT:#}\n", count(more)))
+}
+
+/// A page takes a fraction of a second, and an interrupt loses no more than its count.
+const RUNS_AT_ONCE: u32 = 256;
+const SHOWN_MAX: u32 = 10;
