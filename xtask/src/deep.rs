@@ -39,6 +39,8 @@ enum Kind {
     StoreVersion,
     /// Backups, `terminate`, schedules, retention, and streams that drop events
     Upkeep,
+    /// Queues, resumes, rewinds and deletions of runs under faults
+    Operations,
     /// Collections, indexes and streams in the simulation, under all faults
     Collections,
     /// Transactions in the simulation, under all faults
@@ -99,6 +101,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         Kind::Durable => world::run(root, "durable", limit, seed, seeds)?,
         Kind::Factor => world::run(root, "factor", limit, seed, seeds)?,
         Kind::StoreVersion => world::run(root, "upgrade", limit, seed, seeds)?,
+        Kind::Operations => world::run(root, "operations", limit, seed, seeds)?,
         Kind::Upkeep => world::run(root, "upkeep", limit, seed, seeds)?,
         Kind::Collections => world::run(root, "collections", limit, seed, seeds)?,
         Kind::Transactions => world::run(root, "transactions", limit, seed, seeds)?,

@@ -10,13 +10,14 @@ use clusterluck::sim::{self, Fault, Faults, Nodes, SECOND, Simulation, World};
 use clusterluck::{Builder, Client, client};
 
 use crate::health::{check_healing, check_rebuilds, unhealthy};
-use crate::{bank, collections, transactions, upkeep, workflows};
+use crate::{bank, collections, operations, transactions, upkeep, workflows};
 
-pub const STORIES: [Story; 7] = [
+pub const STORIES: [Story; 8] = [
     bank::STORY,
     bank::FACTOR,
     bank::UPGRADE,
     collections::STORY,
+    operations::STORY,
     transactions::STORY,
     upkeep::STORY,
     workflows::STORY,

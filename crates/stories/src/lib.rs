@@ -13,6 +13,7 @@ pub mod collections;
 pub mod harness;
 pub mod health;
 pub mod layers;
+pub mod operations;
 pub mod transactions;
 pub mod upkeep;
 pub mod workflows;

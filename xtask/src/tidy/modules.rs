@@ -5,7 +5,13 @@ use super::repo::{Breach, Repo};
 /// For a crate, its layers of modules from the bottom. A module that is not named here stands above them.
 const LAYERS: &[(&str, &[&[&str]])] = &[
     ("durable", &[&["catalog", "error", "format", "schedule", "status", "sync", "version"], &["client"]]),
-    ("workflow", &[&["error", "failure", "journal", "mark", "payload", "summary"], &["replay"]]),
+    (
+        "workflow",
+        &[
+            &["error", "failure", "journal", "mark", "payload", "rewind", "summary", "ticket", "timetable"],
+            &["replay"],
+        ],
+    ),
 ];
 
 pub(super) fn check(repo: &Repo) -> Vec<Breach> {

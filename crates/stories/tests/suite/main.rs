@@ -8,6 +8,7 @@ mod collections;
 mod layers;
 #[path = "../../../durable/tests/suite/one_seed.rs"]
 mod one_seed;
+mod operations;
 mod seeds;
 mod upkeep;
 mod workflows;

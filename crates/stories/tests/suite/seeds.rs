@@ -2,7 +2,7 @@
 
 use clusterluck::sim::{Fault, Faults, SECOND, Summary};
 use stories::harness::{Stage, Story, app, open};
-use stories::{bank, collections, transactions, upkeep, workflows};
+use stories::{bank, collections, operations, transactions, upkeep, workflows};
 
 /// A failure is not minimised, which would take minutes. The program `world` does that.
 #[track_caller]
@@ -26,7 +26,8 @@ fn under_every_fault(story: Story, first_seed: u64) -> Summary {
             Faults::only(Fault::KINDS.iter().copied().filter(is_planned)).each_once()
         } else if summary.unreached().iter().any(|branch| *branch != bank::SCRUB) {
             // A single damage may hit bytes that nothing reads. These seeds end before their first scrub.
-            Faults::only([Fault::Crash, Fault::DamagedFile, Fault::DamagedLastWrite])
+            // Only a consumer that hangs fills a stream.
+            Faults::only([Fault::Crash, Fault::HungHandler, Fault::DamagedFile, Fault::DamagedLastWrite])
         } else {
             println!("{}: {summary}", story.name);
             return summary;
@@ -79,6 +80,11 @@ fn workflows_keep_every_promise_through_deploys() {
 #[test]
 fn backups_schedules_retention_and_termination_keep_every_promise() {
     assert_eq!(under_every_fault(upkeep::STORY, SEED).unreached(), [""; 0]);
+}
+
+#[test]
+fn queues_resumes_and_deletions_keep_every_promise() {
+    assert_eq!(under_every_fault(operations::STORY, SEED).unreached(), [""; 0]);
 }
 
 #[test]
