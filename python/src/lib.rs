@@ -30,6 +30,7 @@ mod host;
 mod keyed;
 mod logs;
 mod ordering;
+mod operating;
 mod peer;
 mod rows;
 mod serving;
@@ -89,6 +90,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<tables::Pages>()?;
     module.add_class::<watching::Watcher>()?;
     module.add_class::<workflows::Runs>()?;
+    module.add_class::<operating::Queue>()?;
     module.add_function(wrap_pyfunction!(environment::variable, module)?)?;
     module.add_function(wrap_pyfunction!(ordering::sortable, module)?)?;
     module.add_function(wrap_pyfunction!(host::forked, module)?)

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use clusterluck::durable::{
-    self, Caller, Change, DurableCall, Entries, Events, Follower, Keys, Query, Read, Transaction, Value,
+    Caller, Change, DurableCall, Entries, Events, Follower, Keys, Query, Read, Transaction, Value,
     Version, Watch, Write,
 };
 use clusterluck::genserver::{JsonCast, JsonRequest};
@@ -15,7 +15,7 @@ use pyo3::prelude::*;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::calls::Outcome;
+use crate::calls::{self, Outcome};
 use crate::errors::Error;
 use crate::peer::{Peer, UnderWay, seconds};
 use crate::rows::{Bounds, Failure};
@@ -108,6 +108,24 @@ impl Store {
     fn discard_failing(&self, py: Python<'_>, kind: &str, key: String) -> PyResult<Job> {
         let server = self.caller()?.kind::<()>(kind).key(key);
         Ok(Job::new(py, &self.0, async move { Ok(server.discard_failing().await?.to_string()) }))
+    }
+
+    /// Deletes a key. The result says whether it had a state.
+    fn delete(&self, py: Python<'_>, to: (String, String), timeout: f64) -> PyResult<Job> {
+        let (server, timeout) = (self.caller()?.kind::<()>(&to.0).key(to.1), seconds(timeout)?);
+        Ok(Job::new(py, &self.0, async move { Ok(server.delete().timeout(timeout).await?.to_string()) }))
+    }
+
+    /// Deletes the keys with a prefix. The result is their number.
+    fn delete_prefix(&self, py: Python<'_>, kind: &str, prefix: String) -> PyResult<Job> {
+        let kind = self.caller()?.kind::<()>(kind);
+        Ok(Job::new(py, &self.0, async move { Ok(kind.delete_prefix(&prefix).await?.to_string()) }))
+    }
+
+    /// The result says whether it was the consumer's next event.
+    fn skip_event(&self, py: Python<'_>, stream: String, consumer: String, event: String) -> PyResult<Job> {
+        let caller = self.caller()?;
+        Ok(Job::new(py, &self.0, async move { Ok(caller.skip_event(&stream, &consumer, &event).await?.to_string()) }))
     }
 
     /// Reads a register, as its value and its version.
@@ -320,7 +338,7 @@ impl Cursor {
                 let is_last = !matches!(item, Ok(Some(_)));
                 buffer
                     .items()
-                    .push_back(item.map(|item| item.unwrap_or_else(|| NULL.into())).map_err(Into::into));
+                    .push_back(item.map(|item| item.unwrap_or_else(|| NULL.into())));
                 if is_last {
                     break;
                 }
@@ -351,11 +369,11 @@ impl Source {
             Self::Changes(_)
                 | Self::Log(_)
                 | Self::Events { waits: true, .. }
-                | Self::Runs(workflows::Source::Progress(_))
+                | Self::Runs(workflows::Source::Progress(_) | workflows::Source::Updates(_))
         )
     }
 
-    async fn next(&mut self) -> Result<Option<String>, durable::Error> {
+    async fn next(&mut self) -> Result<Option<String>, calls::Failure> {
         Ok(match self {
             Self::None => None,
             Self::Runs(runs) => runs.next().await?,

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use clusterluck::durable::{self, Follower, Query, Value};
 use clusterluck::netkernel::Executed;
 use clusterluck::workflow::{
-    Command, Entry, Error, Failure, Payload, Pending, Progress, Run, Status, Summary, Workflows,
+    Action, Command, Entry, Error, Failure, Payload, Pending, Progress, Run, Selection, Status, Summary, Timetable, Updates, Workflows,
 };
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::calls::{self, Outcome};
+use crate::operating::{self, Choices, Conditions, named};
 use crate::peer::{Peer, seconds};
 use crate::store::{self, Cursor, Job, NULL, Options};
 
@@ -85,6 +86,50 @@ impl Runs {
         self.control(py, key, Run::accept, timeout)
     }
 
+    fn delete(&self, py: Python<'_>, key: String, timeout: f64) -> PyResult<Job> {
+        self.control(py, key, Run::delete, timeout)
+    }
+
+    fn pause(&self, py: Python<'_>, key: String, timeout: f64) -> PyResult<Job> {
+        self.control(py, key, Run::pause, timeout)
+    }
+
+    fn run_now(&self, py: Python<'_>, key: String, timeout: f64) -> PyResult<Job> {
+        self.control(py, key, Run::run_now, timeout)
+    }
+
+    fn set_overlap(&self, py: Python<'_>, key: String, policy: &str, timeout: f64) -> PyResult<Job> {
+        let overlap = named("policy for overlap", policy)?;
+        self.control(py, key, move |run| run.set_overlap(overlap), timeout)
+    }
+
+    fn resume(&self, py: Python<'_>, key: String, choices: Choices, timeout: f64) -> PyResult<Job> {
+        let (run, timeout) = (self.run(key)?, seconds(timeout)?);
+        Ok(Job::new(py, &self.peer, async move {
+            Ok(json!(run.resume_with(operating::resume(choices)).timeout(timeout).await?).to_string())
+        }))
+    }
+
+    fn count(&self, py: Python<'_>, conditions: Conditions) -> PyResult<Job> {
+        let selection = self.selection(conditions)?;
+        Ok(Job::new(py, &self.peer, async move { Ok(selection.count().await?.to_string()) }))
+    }
+
+    /// The keys of the runs that match.
+    fn keys(&self, py: Python<'_>, conditions: Conditions) -> PyResult<Cursor> {
+        Ok(self.cursor(py, Source::Matching(self.selection(conditions)?, Vec::new().into_iter())))
+    }
+
+    /// `action` is `Cancel`, `Terminate` or `Delete`.
+    fn end_all(&self, py: Python<'_>, conditions: Conditions, action: &str) -> PyResult<Job> {
+        Ok(Job::new(py, &self.peer, operating::apply(self.selection(conditions)?, named("action", action)?)))
+    }
+
+    fn resume_all(&self, py: Python<'_>, conditions: Conditions, choices: Choices) -> PyResult<Job> {
+        let action = Action::Resume(operating::resume(choices));
+        Ok(Job::new(py, &self.peer, operating::apply(self.selection(conditions)?, action)))
+    }
+
     fn describe(&self, py: Python<'_>, key: String) -> PyResult<Job> {
         let run = self.run(key)?;
         Ok(Job::new(py, &self.peer, async move { Ok(summary(&run.describe().await?).to_string()) }))
@@ -101,11 +146,15 @@ impl Runs {
         Ok(self.cursor(py, Source::Progress(follower)))
     }
 
+    /// The same, until the run has ended.
+    fn progress(&self, py: Python<'_>, key: String, start: u64, after: Option<&str>) -> PyResult<Cursor> {
+        let updates = after.into_iter().fold(self.run(key)?.progress(start), Updates::after);
+        Ok(self.cursor(py, Source::Updates(Box::new(updates))))
+    }
+
     /// The runs with a status, each as its cursor, its key and its time.
     fn list(&self, py: Python<'_>, status: &str, paging: Paging) -> PyResult<Cursor> {
-        // The error quotes it, and no status is nearly that long.
-        let status = serde_json::from_value(status.chars().take(100).collect::<String>().into());
-        let status = status.map_err(|error| PyValueError::new_err(format!("that is no status: {error}")))?;
+        let status = named("status", status)?;
         Ok(self.cursor(py, Source::ByStatus(paged(self.workflows()?.list(status), paging)?)))
     }
 
@@ -124,11 +173,15 @@ impl Runs {
         Ok(self.workflows()?.key(key))
     }
 
+    fn selection(&self, conditions: Conditions) -> PyResult<Selection> {
+        Ok(self.workflows()?.matching(operating::filter(conditions)?))
+    }
+
     fn control(
         &self,
         py: Python<'_>,
         key: String,
-        command: fn(&Run<Value, Value>) -> Command<bool>,
+        command: impl FnOnce(&Run<Value, Value>) -> Command<bool> + Send + 'static,
         timeout: f64,
     ) -> PyResult<Job> {
         let (run, timeout) = (self.run(key)?, seconds(timeout)?);
@@ -146,26 +199,39 @@ pub(crate) enum Source {
     ByLabel(Query<(String, SystemTime), String>),
     Journal(Query<u64, Entry>),
     Progress(Follower<Progress<Value>>),
+    Updates(Box<Updates<Value>>),
+    /// With the rest of its page.
+    Matching(Selection, std::vec::IntoIter<String>),
 }
 
 impl Source {
-    pub(crate) async fn next(&mut self) -> Result<Option<String>, durable::Error> {
+    pub(crate) async fn next(&mut self) -> Result<Option<String>, Error> {
         let item = match self {
             Self::ByStatus(runs) => listed(runs).await?,
             Self::ByLabel(runs) => listed(runs).await?,
             Self::Journal(rows) => rows.next().await?.map(|(_, row)| json!([rows.cursor(), entry(&row)])),
-            Self::Progress(follower) => {
-                let (number, progress) = follower.next().await?;
-                let (step, event, value) = match progress {
-                    Progress::Value(step, value) => (step, "value", Some(value.to_string())),
-                    Progress::Restarted(step) => (step, "restarted", None),
-                    Progress::Ended(step) => (step, "ended", None),
-                };
-                Some(json!([follower.cursor(), number, step, event, value]))
+            Self::Progress(follower) => Some(update(follower.next().await?, follower.cursor().as_deref())),
+            Self::Updates(updates) => updates.next().await?.map(|next| update(next, updates.cursor().as_deref())),
+            Self::Matching(selection, page) => {
+                while page.as_slice().is_empty()
+                    && let Some(keys) = selection.next_page(PAGE_RUNS).await?
+                {
+                    *page = keys.into_iter();
+                }
+                page.next().map(Into::into)
             }
         };
         Ok(item.map(|item| item.to_string()))
     }
+}
+
+fn update((number, progress): (u64, Progress<Value>), cursor: Option<&str>) -> serde_json::Value {
+    let (step, event, value) = match progress {
+        Progress::Value(step, value) => (step, "value", Some(value.to_string())),
+        Progress::Restarted(step) => (step, "restarted", None),
+        Progress::Ended(step) => (step, "ended", None),
+    };
+    json!([cursor, number, step, event, value])
 }
 
 async fn result(run: Run<Value, Value>, input: Option<Value>, timeout: Duration) -> Outcome {
@@ -223,6 +289,19 @@ fn summary(run: &Summary) -> serde_json::Value {
         "parent": run.parent,
         "warning": run.warning.as_ref().map(|warning| &warning.text),
         "is_acceptable": run.is_acceptable,
+        "queue": run.queue,
+        "schedule": run.timetable.as_ref().map(schedule),
+    })
+}
+
+fn schedule(timetable: &Timetable) -> serde_json::Value {
+    let past = timetable.past.iter().map(|run| json!({"due": time(run.due_ms), "key": run.key, "status": run.status}));
+    json!({
+        "line": timetable.schedule.as_ref().map(ToString::to_string),
+        "next": timetable.next_ms.map(time),
+        "overlap": timetable.overlap,
+        "is_paused": timetable.is_paused,
+        "past": Vec::from_iter(past),
     })
 }
 
@@ -236,6 +315,8 @@ fn pending(operation: &Pending) -> serde_json::Value {
         "child": operation.child,
         "target": operation.target(),
         "build": operation.build(),
+        "lost_attempts": operation.lost_attempts(),
+        "queue": operation.queue(),
     })
 }
 
@@ -252,6 +333,9 @@ fn entry(entry: &Entry) -> serde_json::Value {
         "error": error,
         "target": entry.target(),
         "build": entry.build(),
+        "lost_attempts": entry.lost_attempts(),
+        "child": entry.child(),
+        "is_refused": entry.is_refused(),
     })
 }
 
@@ -261,6 +345,8 @@ fn outcome(outcome: &Result<Payload, Failure>) -> (Option<String>, Option<&str>)
 }
 
 /// As `time.time()` returns it.
-fn time(since_1970_ms: u64) -> f64 {
+pub(crate) fn time(since_1970_ms: u64) -> f64 {
     Duration::from_millis(since_1970_ms).as_secs_f64()
 }
+
+const PAGE_RUNS: usize = 1_000;

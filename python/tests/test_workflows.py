@@ -31,6 +31,8 @@ from clusterluck import (
     aio,
 )
 from conftest import NodeOf
+from rust_store import ash as ash
+from rust_store import client as client
 from test_rust import RUST
 
 pytestmark = pytest.mark.skipif(not RUST.exists(), reason="the Rust side is built by `cargo test --workspace`")
@@ -43,22 +45,6 @@ class Order:
 
 
 Shipped = tuple[Order, str]
-
-
-@pytest.fixture(scope="module")
-def ash(cookie_file: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """The address of the Rust node."""
-    words = [RUST, "store", cookie_file, tmp_path_factory.mktemp("ash")]
-    with subprocess.Popen([str(word) for word in words], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as node:
-        assert node.stdout is not None
-        yield node.stdout.readline().decode().strip()
-
-
-@pytest.fixture(scope="module")
-def client(ash: str, cookie_file: Path) -> Iterator[Client]:
-    with Client(ash, cookie_file=cookie_file) as luck:
-        luck.wait_for_store(60)
-        yield luck
 
 
 @pytest.fixture

@@ -7,7 +7,8 @@
 //! - `traced <cookie> <address> <node>`: calls `relay` there, which is written in Python and asks `ash` for the trace of its call.
 //!   It must be the trace of the first call.
 //! - `foreign <cookie> <address> <node> <calls>`: the same, where `echo` is written in Python.
-//! - `store <cookie> <folder>`: as `node`, with the durable kind `counters`, the workflow `orders` and the register `flags/rust`.
+//! - `store <cookie> <folder>`: as `node`, with the durable kind `counters`, the workflows `orders` and `prints`, the queue
+//!   `printer` and the register `flags/rust`.
 //! - `member <cookie> <address>`: a member without replicas. It calls the durable `counters` there, which are written in Python,
 //!   until one of them publishes to its group. Then it follows that key's log.
 #![expect(clippy::disallowed_methods, reason = "it measures how long calls take, and ends after that")]
@@ -22,7 +23,8 @@ use clusterluck::genserver::{Foreign, FromJson, InJson};
 use clusterluck::netkernel::trace::Trace;
 use clusterluck::prelude::*;
 use clusterluck::table::Json;
-use clusterluck::workflow::{Failure, Kind, Retry, Workflow, Workflows};
+use clusterluck::workflow::names::Queue;
+use clusterluck::workflow::{Failure, Kind, Limits, Overlap, Retry, Workflow, Workflows};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -111,6 +113,22 @@ struct Order {
     count: u32,
 }
 
+const PRINTER: Queue = Queue::named("printer");
+
+/// If the input is true, the first attempt is refused. The result is the idempotency key of the one that has succeeded.
+async fn print(wf: Workflow, jams: bool) -> Result<String, Failure> {
+    static JAMMED: std::sync::Mutex<Vec<String>> = std::sync::Mutex::new(Vec::new());
+    let print = wf.step("print", async |step| {
+        let mut jammed = JAMMED.lock().expect("nothing panics");
+        if jams && !jammed.iter().any(|key| key == wf.key()) {
+            jammed.push(wf.key().to_owned());
+            return Err(Failure::refused("a paper jam"));
+        }
+        Ok(step.idempotency_key().to_owned())
+    });
+    print.queue(PRINTER).tenant(wf.key().split('/').next().unwrap_or_default()).await
+}
+
 /// Glass breaks at the first attempt, which pauses the run. The result is the order with its carrier.
 async fn order(wf: Workflow, order: Order) -> Result<(Order, String), Failure> {
     let Order { sku, count } = &order;
@@ -179,6 +197,13 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
             store.spawn("counters", |_key: &str| Counter::default())?;
             let orders = Kind::new(order).signal::<Option<String>>("shipped").signal::<String>("note");
             Workflows::spawn(&store, "orders", orders)?;
+            PRINTER.spawn(&store, Limits::new().concurrency(2))?;
+            let yearly = clusterluck::durable::Schedule::cron("0 0 1 1 *", "UTC")?;
+            Workflows::spawn(
+                &store,
+                "prints",
+                Kind::new(print).schedule("calendar", yearly, &false, Overlap::Skip),
+            )?;
             store.registers::<Json>("flags").set("rust", "[1]".parse()?).timeout(PATIENCE).await?;
             println!("{}", node.address());
             tokio::task::spawn_blocking(|| std::io::stdin().read_to_end(&mut Vec::new())).await??;

@@ -29,12 +29,14 @@ from clusterluck._events import Event
 from clusterluck._hosting import Retry, Turn
 from clusterluck._keys import Kind
 from clusterluck._node import Node
+from clusterluck._operating import QueueLimits, QueueSummary, Resumed, Tally, TenantSummary
+from clusterluck._queues import Queue
 from clusterluck._reading import Reader, StreamEvent
 from clusterluck._registers import Register
-from clusterluck._runs import JournalEntry, ListedRun, PendingOperation, Progress, RunStatus, RunSummary
+from clusterluck._runs import JournalEntry, ListedRun, Overlap, PastRun, PendingOperation, Progress, RunStatus, RunSummary, ScheduleSummary
 from clusterluck._tables import Table
 from clusterluck._transactions import Part
-from clusterluck._workflows import Run, Workflows
+from clusterluck._workflows import Run, Selection, Workflows
 
 __all__ = [
     "Backlog",
@@ -59,21 +61,31 @@ __all__ = [
     "Missed",
     "NoSuchRun",
     "Node",
+    "Overlap",
     "Part",
+    "PastRun",
     "PendingOperation",
     "Progress",
+    "Queue",
+    "QueueLimits",
+    "QueueSummary",
     "Reader",
     "Refused",
     "Register",
     "Registers",
+    "Resumed",
     "Retry",
     "Run",
     "RunEnded",
     "RunFailed",
     "RunStatus",
     "RunSummary",
+    "ScheduleSummary",
+    "Selection",
     "StreamEvent",
     "Table",
+    "Tally",
+    "TenantSummary",
     "Turn",
     "Workflows",
     "aio",

@@ -138,6 +138,14 @@ class Durable(Kind[DurableServer]):
         cursor = self._store.follow((self._kind, key), field, start, after)
         return AsyncReader(_Items(self._wait, cursor, str), _reading.row(int, of), after)
 
+    async def delete(self, key: str, *, timeout: float = TIMEOUT) -> bool:
+        """Deletes a key's state, collections and reminders. No handler runs. `False` if it had no state."""
+        return await self._wait(self._store.delete((self._kind, key), timeout).begin) == "true"
+
+    async def delete_prefix(self, prefix: str) -> int:
+        """Deletes the keys that begin with `prefix`, which is not empty, and counts them. It is safe to repeat."""
+        return int(await self._wait(self._store.delete_prefix(self._kind, prefix).begin))
+
     async def end_turn(self, key: str) -> bool:
         """Rolls back the running turn of a key, as its time limit would. Returns whether there was one."""
         return bool(_values.load(await self._wait(self._store.end_turn(self._kind, key).begin)))

@@ -1,13 +1,15 @@
 """The runs of workflows for asyncio."""
 
+from collections.abc import AsyncIterator, Iterable
 from typing import Any, Generic, TypeVar, overload
 
-from clusterluck import _native, _runs, _values
+from clusterluck import _native, _operating, _runs, _values
 from clusterluck._aio_durable import Wait, _Items
 from clusterluck._keys import Kind
+from clusterluck._operating import Conditions, Resumed, Tally, Undone
 from clusterluck._peer import TIMEOUT
 from clusterluck._reading import AsyncReader
-from clusterluck._runs import JournalEntry, ListedRun, Progress, RunStatus, RunSummary
+from clusterluck._runs import JournalEntry, ListedRun, Overlap, Progress, RunStatus, RunSummary
 
 T = TypeVar("T")
 V = TypeVar("V")
@@ -56,6 +58,51 @@ class Run(Generic[T]):
         """Resumes a run that has diverged, or could not undo its work. Otherwise `False`."""
         return await self._wait(self._runs.accept(self._key, timeout).begin) == "true"
 
+    async def resume(
+        self,
+        *,
+        undoes: Undone = (),
+        keep: Iterable[str] = (),
+        keep_all: bool = False,
+        repeat: Iterable[str] = (),
+        dry_run: bool = False,
+        timeout: float = TIMEOUT,
+    ) -> Resumed:
+        """Lets a run that has failed, or was cancelled or terminated, go on from there. It also ends a pause."""
+        choices = _operating.choices(None, undoes, keep, keep_all, repeat, dry_run)
+        return _operating.resumed(await self._wait(self._runs.resume(self._key, choices, timeout).begin))
+
+    async def rewind(
+        self,
+        to: str,
+        *,
+        undoes: Undone = (),
+        keep: Iterable[str] = (),
+        keep_all: bool = False,
+        repeat: Iterable[str] = (),
+        dry_run: bool = False,
+        timeout: float = TIMEOUT,
+    ) -> Resumed:
+        """Has a run that has ended repeat the operation `to` and all later ones, with new idempotency keys."""
+        choices = _operating.choices(to, undoes, keep, keep_all, repeat, dry_run)
+        return _operating.resumed(await self._wait(self._runs.resume(self._key, choices, timeout).begin))
+
+    async def delete(self, *, timeout: float = TIMEOUT) -> bool:
+        """Deletes the run, and moments later its children. `False` if there was none."""
+        return await self._wait(self._runs.delete(self._key, timeout).begin) == "true"
+
+    async def pause(self, *, timeout: float = TIMEOUT) -> bool:
+        """Has a schedule start no runs until it is resumed. `False` if it was paused already."""
+        return await self._wait(self._runs.pause(self._key, timeout).begin) == "true"
+
+    async def run_now(self, *, timeout: float = TIMEOUT) -> bool:
+        """Makes a schedule due now. `False` if its policy for overlap has skipped the run."""
+        return await self._wait(self._runs.run_now(self._key, timeout).begin) == "true"
+
+    async def set_overlap(self, policy: Overlap, *, timeout: float = TIMEOUT) -> bool:
+        """Changes what a schedule does while an earlier run has not ended. `False` if it had that policy."""
+        return await self._wait(self._runs.set_overlap(self._key, policy, timeout).begin) == "true"
+
     async def describe(self) -> RunSummary:
         """Its status, and what it waits for."""
         return _runs.summary(await self._wait(self._runs.describe(self._key).begin))
@@ -75,6 +122,69 @@ class Run(Generic[T]):
         """What its steps emit. It waits for new items, also after the run's end."""
         cursor = self._runs.follow(self._key, start, after)
         return AsyncReader(_Items(self._wait, cursor, str), _runs.progress(of), after)
+
+    @overload
+    def progress(self, of: type[V], *, start: int = 0, after: str | None = None) -> AsyncReader[Progress[V]]: ...
+    @overload
+    def progress(self, of: Any = Any, *, start: int = 0, after: str | None = None) -> AsyncReader[Progress[Any]]: ...
+    def progress(self, of: Any = Any, *, start: int = 0, after: str | None = None) -> AsyncReader[Progress[Any]]:
+        """Like `follow`, but it ends with the run. Iterating raises `NoSuchRun` unless the run was started."""
+        cursor = self._runs.progress(self._key, start, after)
+        return AsyncReader(_Items(self._wait, cursor, str), _runs.progress(of), after)
+
+
+class Selection:
+    """The runs that match a filter. As `clusterluck.Selection`."""
+
+    def __init__(self, runs: _native.Runs, wait: Wait, conditions: Conditions) -> None:
+        self._runs, self._wait, self._conditions = runs, wait, conditions
+
+    def keys(self) -> AsyncIterator[str]:
+        """Their keys."""
+        return _Items(self._wait, self._runs.keys(self._conditions), _values.load)
+
+    async def count(self) -> int:
+        """How many there are. It reads all their keys."""
+        return int(await self._wait(self._runs.count(self._conditions).begin))
+
+    async def cancel(self) -> Tally:
+        """As `Run.cancel`."""
+        return _operating.tally(await self._wait(self._runs.end_all(self._conditions, "Cancel").begin))
+
+    async def terminate(self) -> Tally:
+        """As `Run.terminate`."""
+        return _operating.tally(await self._wait(self._runs.end_all(self._conditions, "Terminate").begin))
+
+    async def delete(self) -> Tally:
+        """As `Run.delete`."""
+        return _operating.tally(await self._wait(self._runs.end_all(self._conditions, "Delete").begin))
+
+    async def resume(
+        self,
+        *,
+        undoes: Undone = (),
+        keep: Iterable[str] = (),
+        keep_all: bool = False,
+        repeat: Iterable[str] = (),
+        dry_run: bool = False,
+    ) -> Tally:
+        """As `Run.resume`."""
+        choices = _operating.choices(None, undoes, keep, keep_all, repeat, dry_run)
+        return _operating.tally(await self._wait(self._runs.resume_all(self._conditions, choices).begin))
+
+    async def rewind(
+        self,
+        to: str,
+        *,
+        undoes: Undone = (),
+        keep: Iterable[str] = (),
+        keep_all: bool = False,
+        repeat: Iterable[str] = (),
+        dry_run: bool = False,
+    ) -> Tally:
+        """As `Run.rewind`."""
+        choices = _operating.choices(to, undoes, keep, keep_all, repeat, dry_run)
+        return _operating.tally(await self._wait(self._runs.resume_all(self._conditions, choices).begin))
 
 
 class Workflows(Kind[Run[T]]):
@@ -97,3 +207,15 @@ class Workflows(Kind[Run[T]]):
         """The runs whose function has set that label, by the time at which it did."""
         cursor = self._runs.labelled(label, (reverse, after, timeout))
         return AsyncReader(_Items(self._wait, cursor, str), ListedRun, after)
+
+    def matching(
+        self,
+        *,
+        status: RunStatus | None = None,
+        label: str | None = None,
+        prefix: str = "",
+        since: float | None = None,
+        until: float | None = None,
+    ) -> Selection:
+        """The runs that meet all conditions. `since` and `until` limit their start, as `time.time()` counts it."""
+        return Selection(self._runs, self._wait, (status, label, prefix, since, until))

@@ -15,6 +15,7 @@ from clusterluck._peer import TIMEOUT, Base, To, place, settings, texts
 from clusterluck._reading import Reader, StreamEvent
 from clusterluck._threads import this_thread
 from clusterluck._transactions import Part, Transaction
+from clusterluck._queues import Queue
 from clusterluck._workflows import Workflows
 
 T = TypeVar("T")
@@ -102,6 +103,14 @@ class Caller(Base):
     def workflows(self, kind: str, of: Any = Any) -> Workflows[Any]:
         """A kind of workflows that Rust members have spawned, with results of the type `of`."""
         return Workflows(self, kind, of)
+
+    def queue(self, name: str) -> Queue:
+        """A queue of workflows that Rust members declare."""
+        return Queue(self, name)
+
+    def skip_event(self, stream: str, consumer: str, event: str) -> bool:
+        """Lets a consumer go on without the event of this id, which it never gets. `False` unless that is its next."""
+        return run(self._store.skip_event(stream, consumer, event)) == "true"
 
     @overload
     def registers(self, name: str, of: type[T]) -> Registers[T]: ...

@@ -156,6 +156,17 @@ class Durable(Kind[DurableServer]):
         cursor = self._caller._store.follow((self._kind, key), field, start, after)
         return Reader(_Items(self._caller, cursor, str), _reading.row(int, of), after)
 
+    def delete(self, key: str, *, timeout: float = TIMEOUT) -> bool:
+        """Deletes a key's state, collections and reminders. No handler runs. `False` if it had no state.
+
+        It waits until the key's inbox is empty. A later message begins the key again.
+        """
+        return run(self._caller._store.delete((self._kind, key), timeout)) == "true"
+
+    def delete_prefix(self, prefix: str) -> int:
+        """Deletes the keys that begin with `prefix`, which is not empty, and counts them. It is safe to repeat."""
+        return int(run(self._caller._store.delete_prefix(self._kind, prefix)))
+
     def end_turn(self, key: str) -> bool:
         """Rolls back the running turn of a key, as its time limit would. Returns whether there was one."""
         return bool(_values.load(run(self._caller._store.end_turn(self._kind, key))))

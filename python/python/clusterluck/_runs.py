@@ -11,6 +11,8 @@ T = TypeVar("T")
 RunStatus = Literal[
     "paused", "retrying", "running", "waiting", "scheduled", "failed", "cancelled", "terminated", "completed"
 ]
+Overlap = Literal["allow", "skip", "wait", "replace"]
+"""What a schedule does when it is due while an earlier run has not ended."""
 
 
 class ListedRun(NamedTuple):
@@ -39,6 +41,34 @@ class PendingOperation:
     """The keys of a call, or the input of a step or child, as text for people."""
     build: str | None = None
     """The build that began it."""
+    lost_attempts: int = 0
+    """Those that were interrupted by the loss of their node. They may have run, and are not among the `failures`."""
+    queue: str | None = None
+    """The queue for whose permit it waits."""
+
+
+@dataclass(frozen=True)
+class PastRun:
+    """A time at which a schedule was due."""
+
+    due: float
+    key: str | None
+    """`None` if the run was skipped, because an earlier one had not ended."""
+    status: RunStatus | None
+    """How the run has ended. `None` until then."""
+
+
+@dataclass(frozen=True)
+class ScheduleSummary:
+    """A schedule, which starts other runs."""
+
+    line: str | None
+    """Its cron line. `None` for a schedule of release 0.1.3."""
+    next: float | None
+    overlap: Overlap
+    is_paused: bool
+    past: list[PastRun]
+    """The last 20 times at which it was due, oldest first."""
 
 
 @dataclass(frozen=True)
@@ -69,6 +99,9 @@ class RunSummary:
     """The latest problem that has not stopped it, such as a signal that was set aside."""
     is_acceptable: bool = False
     """Whether it is paused for a reason that `accept` ends."""
+    queue: str | None = None
+    """The queue for whose permit the whole run waits."""
+    schedule: ScheduleSummary | None = None
 
 
 @dataclass(frozen=True)
@@ -91,6 +124,12 @@ class JournalEntry:
     """The keys of a call, or the input of a step or child, as text for people."""
     build: str | None = None
     """The build that began it."""
+    lost_attempts: int = 0
+    """As in a `PendingOperation`."""
+    child: str | None = None
+    """The run that it has started, as `kind/key` of the durable store."""
+    is_refused: bool = False
+    """Whether it is a call or transaction that has committed nothing, because a handler has returned `Err`."""
 
 
 @dataclass(frozen=True)

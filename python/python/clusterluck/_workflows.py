@@ -1,13 +1,15 @@
 """The runs of workflows, for callers that wait for their results."""
 
+from collections.abc import Iterable, Iterator
 from typing import Any, Generic, TypeVar, overload
 
-from clusterluck import _native, _runs, _values
+from clusterluck import _native, _operating, _runs, _values
 from clusterluck._durable import _Items, run
 from clusterluck._keys import Kind
+from clusterluck._operating import Conditions, Resumed, Tally, Undone
 from clusterluck._peer import TIMEOUT, Base
 from clusterluck._reading import Reader
-from clusterluck._runs import JournalEntry, ListedRun, Progress, RunStatus, RunSummary
+from clusterluck._runs import JournalEntry, ListedRun, Overlap, Progress, RunStatus, RunSummary
 
 T = TypeVar("T")
 V = TypeVar("V")
@@ -76,6 +78,57 @@ class Run(Generic[T]):
         """Resumes a run that has diverged, or could not undo its work. Otherwise `False`."""
         return run(self._runs.accept(self._key, timeout)) == "true"
 
+    def resume(
+        self,
+        *,
+        undoes: Undone = (),
+        keep: Iterable[str] = (),
+        keep_all: bool = False,
+        repeat: Iterable[str] = (),
+        dry_run: bool = False,
+        timeout: float = TIMEOUT,
+    ) -> Resumed:
+        """Lets a run that has failed, or was cancelled or terminated, go on from there. It also ends a pause.
+
+        If other effects have followed the failure, it raises until `undoes` or `keep` names each of them.
+        """
+        choices = _operating.choices(None, undoes, keep, keep_all, repeat, dry_run)
+        return _operating.resumed(run(self._runs.resume(self._key, choices, timeout)))
+
+    def rewind(
+        self,
+        to: str,
+        *,
+        undoes: Undone = (),
+        keep: Iterable[str] = (),
+        keep_all: bool = False,
+        repeat: Iterable[str] = (),
+        dry_run: bool = False,
+        timeout: float = TIMEOUT,
+    ) -> Resumed:
+        """Has a run that has ended repeat the operation `to` and all later ones, with new idempotency keys."""
+        choices = _operating.choices(to, undoes, keep, keep_all, repeat, dry_run)
+        return _operating.resumed(run(self._runs.resume(self._key, choices, timeout)))
+
+    def delete(self, *, timeout: float = TIMEOUT) -> bool:
+        """Deletes the run, and moments later its children. `False` if there was none.
+
+        One that has not ended is terminated first. Its key can then be started again.
+        """
+        return run(self._runs.delete(self._key, timeout)) == "true"
+
+    def pause(self, *, timeout: float = TIMEOUT) -> bool:
+        """Has a schedule start no runs until it is resumed. `False` if it was paused already."""
+        return run(self._runs.pause(self._key, timeout)) == "true"
+
+    def run_now(self, *, timeout: float = TIMEOUT) -> bool:
+        """Makes a schedule due now. `False` if its policy for overlap has skipped the run."""
+        return run(self._runs.run_now(self._key, timeout)) == "true"
+
+    def set_overlap(self, policy: Overlap, *, timeout: float = TIMEOUT) -> bool:
+        """Changes what a schedule does while an earlier run has not ended. `False` if it had that policy."""
+        return run(self._runs.set_overlap(self._key, policy, timeout)) == "true"
+
     def describe(self) -> RunSummary:
         """Its status, and what it waits for. It has a fixed timeout of 5 s."""
         return _runs.summary(run(self._runs.describe(self._key)))
@@ -94,10 +147,81 @@ class Run(Generic[T]):
     def follow(self, of: Any = Any, *, start: int = 0, after: str | None = None) -> Reader[Progress[Any]]:
         """What its steps emit, as the type `of`, from the number `start` on. It raises as `Durable.follow` does.
 
-        It waits for new items, also before the run's start and after its end. So stop at your step's event `ended`.
+        It waits for new items, also before the run's start and after its end. `progress` ends with the run.
         """
         cursor = self._runs.follow(self._key, start, after)
         return Reader(_Items(self._caller, cursor, str), _runs.progress(of), after)
+
+    @overload
+    def progress(self, of: type[V], *, start: int = 0, after: str | None = None) -> Reader[Progress[V]]: ...
+    @overload
+    def progress(self, of: Any = Any, *, start: int = 0, after: str | None = None) -> Reader[Progress[Any]]: ...
+    def progress(self, of: Any = Any, *, start: int = 0, after: str | None = None) -> Reader[Progress[Any]]:
+        """Like `follow`, but it ends with the run. Iterating raises `NoSuchRun` unless the run was started."""
+        cursor = self._runs.progress(self._key, start, after)
+        return Reader(_Items(self._caller, cursor, str), _runs.progress(of), after)
+
+
+class Selection:
+    """The runs that match a filter. They are read in pages, and each is changed only if it still matches.
+
+    After `CallFailed` some runs may be changed. A change is safe to repeat, except for a rewind. Without any
+    condition, runs are not cancelled, terminated or deleted.
+    """
+
+    def __init__(self, caller: Base, kind: str, conditions: Conditions) -> None:
+        self._caller, self._kind, self._conditions = caller, kind, conditions
+
+    @property
+    def _runs(self) -> _native.Runs:
+        return _native.Runs(self._caller._native, self._kind)
+
+    def keys(self) -> Iterator[str]:
+        """Their keys."""
+        return _Items(self._caller, self._runs.keys(self._conditions), _values.load)
+
+    def count(self) -> int:
+        """How many there are. It reads all their keys."""
+        return int(run(self._runs.count(self._conditions)))
+
+    def cancel(self) -> Tally:
+        """As `Run.cancel`."""
+        return _operating.tally(run(self._runs.end_all(self._conditions, "Cancel")))
+
+    def terminate(self) -> Tally:
+        """As `Run.terminate`."""
+        return _operating.tally(run(self._runs.end_all(self._conditions, "Terminate")))
+
+    def delete(self) -> Tally:
+        """As `Run.delete`."""
+        return _operating.tally(run(self._runs.end_all(self._conditions, "Delete")))
+
+    def resume(
+        self,
+        *,
+        undoes: Undone = (),
+        keep: Iterable[str] = (),
+        keep_all: bool = False,
+        repeat: Iterable[str] = (),
+        dry_run: bool = False,
+    ) -> Tally:
+        """As `Run.resume`."""
+        choices = _operating.choices(None, undoes, keep, keep_all, repeat, dry_run)
+        return _operating.tally(run(self._runs.resume_all(self._conditions, choices)))
+
+    def rewind(
+        self,
+        to: str,
+        *,
+        undoes: Undone = (),
+        keep: Iterable[str] = (),
+        keep_all: bool = False,
+        repeat: Iterable[str] = (),
+        dry_run: bool = False,
+    ) -> Tally:
+        """As `Run.rewind`."""
+        choices = _operating.choices(to, undoes, keep, keep_all, repeat, dry_run)
+        return _operating.tally(run(self._runs.resume_all(self._conditions, choices)))
 
 
 class Workflows(Kind[Run[T]]):
@@ -124,3 +248,15 @@ class Workflows(Kind[Run[T]]):
         """The runs whose function has set that label, by the time at which it did."""
         cursor = self._runs.labelled(label, (reverse, after, timeout))
         return Reader(_Items(self._caller, cursor, str), ListedRun, after)
+
+    def matching(
+        self,
+        *,
+        status: RunStatus | None = None,
+        label: str | None = None,
+        prefix: str = "",
+        since: float | None = None,
+        until: float | None = None,
+    ) -> Selection:
+        """The runs that meet all conditions. `since` and `until` limit their start, as `time.time()` counts it."""
+        return Selection(self._caller, self._kind, (status, label, prefix, since, until))

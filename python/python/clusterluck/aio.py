@@ -12,6 +12,8 @@ from clusterluck._aio_durable import Durable as Durable
 from clusterluck._aio_durable import DurableServer as DurableServer
 from clusterluck._aio_durable import Registers as Registers
 from clusterluck._aio_workflows import Run as Run
+from clusterluck._aio_queues import Queue as Queue
+from clusterluck._aio_workflows import Selection as Selection
 from clusterluck._aio_workflows import Workflows as Workflows
 from clusterluck._errors import CallFailed, Error
 from clusterluck._events import Event, events
@@ -146,6 +148,14 @@ class Caller:
     def workflows(self, kind: str, of: Any = Any) -> Workflows[Any]:
         """A kind of workflows that Rust members have spawned, with results of the type `of`."""
         return Workflows(_native.Runs(self._open()._native, kind), self._wait, of)
+
+    def queue(self, name: str) -> Queue:
+        """A queue of workflows that Rust members declare."""
+        return Queue(_native.Queue(self._open()._native, name), self._wait)
+
+    async def skip_event(self, stream: str, consumer: str, event: str) -> bool:
+        """Lets a consumer go on without the event of this id, which it never gets. `False` unless that is its next."""
+        return await self._wait(self._store().skip_event(stream, consumer, event).begin) == "true"
 
     @overload
     def registers(self, name: str, of: type[T]) -> Registers[T]: ...

@@ -1,0 +1,103 @@
+"""What an operator says and learns about resumed runs, many runs and queues."""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+from clusterluck import _values
+
+Rate = tuple[int, float]
+"""A number of permits, and their period in seconds."""
+Conditions = tuple[str | None, str | None, str, float | None, float | None]
+Choices = tuple[str | None, list[tuple[str, str]], list[str], bool, list[str], bool]
+Undone = Mapping[str, str] | Iterable[tuple[str, str]]
+"""Compensations, each with the operation that it has reversed."""
+
+
+@dataclass(frozen=True)
+class Resumed:
+    """What a resume has done, or would do."""
+
+    is_changed: bool
+    """`False` if the run had neither ended nor paused."""
+    repeated: list[str]
+    """The first 32 operations that run again."""
+    renewed: list[str]
+    """Those of them that get new idempotency keys."""
+    count: int
+    """How many run again in all."""
+
+
+@dataclass(frozen=True)
+class Tally:
+    """What a change of many runs has done."""
+
+    changed: int
+    unchanged: int
+    """Those that needed no change, or had ceased to match."""
+    refused: int
+    """Those that have refused the change, and are as they were."""
+    refusals: dict[str, str]
+    """The reasons of the first ten of those, by key."""
+
+
+@dataclass(frozen=True)
+class QueueLimits:
+    """The limits of a queue. `None` is no limit."""
+
+    concurrency: int | None
+    rate: Rate | None
+    per_tenant: int | None
+    rate_per_tenant: Rate | None
+
+
+@dataclass(frozen=True)
+class TenantSummary:
+    """The permits that one tenant of a queue holds and awaits, and its limits."""
+
+    running: int
+    waiting: int
+    concurrency: int | None
+    rate: Rate | None
+
+
+@dataclass(frozen=True)
+class QueueSummary:
+    """The state of a queue."""
+
+    limits: QueueLimits
+    """Those that apply."""
+    declared: QueueLimits
+    """Those of the program."""
+    is_paused: bool
+    running: int
+    """How many permits are held."""
+    waiting: int
+    granted: int
+    """All permits so far."""
+    tenants: dict[str, TenantSummary]
+    """The first 100 by name that hold a permit, wait for one, or have their own limits."""
+
+
+def choices(
+    to: str | None, undoes: Undone, keep: Iterable[str], keep_all: bool, repeat: Iterable[str], dry_run: bool
+) -> Choices:
+    """The arguments of a resume, for the extension."""
+    pairs = list(undoes.items() if isinstance(undoes, Mapping) else undoes)
+    kept, repeated = ([names] if isinstance(names, str) else list(names) for names in (keep, repeat))
+    return to, pairs, kept, keep_all, repeated, dry_run
+
+
+def resumed(text: str) -> Resumed:
+    """Decodes the answer to a resume."""
+    return Resumed(**_values.load(text))
+
+
+def tally(text: str) -> Tally:
+    """Decodes the answer to a change of many runs."""
+    return Tally(**_values.load(text))
+
+
+def queue(text: str) -> QueueSummary:
+    """Decodes the answer of a queue."""
+    decoded: QueueSummary = _values.load(text, QueueSummary)
+    return decoded
