@@ -1,12 +1,17 @@
 //! The workflows that are measured.
 
+use std::io::Write;
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use clusterluck::app::App;
+use clusterluck::durable::names::Server;
 use clusterluck::host;
-use clusterluck::workflow::names::Flow;
-use clusterluck::workflow::{Failure, Workflow};
+use clusterluck::workflow::names::{Flow, Queue};
+use clusterluck::workflow::{Failure, Limits, Workflow};
 use serde::{Deserialize, Serialize};
+
+use crate::counter::{self, Command, Counter};
 
 /// Takes as many empty steps as its input says.
 pub const STEPS: &str = "steps";
@@ -17,6 +22,24 @@ pub const RESUME: &str = "resume";
 pub const SLEEPERS: &str = "sleepers";
 /// Takes slow steps until the time in its input. Returns the first [`Tick`] after each change of process.
 pub const TICKERS: &str = "tickers";
+/// Like [`STEPS`], and each step needs a permit of [`QUEUE`].
+pub const QUEUED_STEPS: &str = "queued-steps";
+pub const QUEUE: Queue = Queue::named("queue");
+/// Has one step, which a [`Note`] describes.
+pub const NOTES: &str = "notes";
+/// Has one step, which fails unless the file in its input exists.
+pub const FRAGILE: &str = "fragile";
+/// Calls one counter: with `Workflow::call` if its input is true, and else in a step.
+pub const DEBITS: &str = "debits";
+
+/// Each attempt appends the run's key to a file, so that the count does not depend on the store.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Note {
+    pub file: PathBuf,
+    pub lasts: Duration,
+    /// With one, the step needs a permit of [`QUEUE`].
+    pub tenant: Option<String>,
+}
 
 /// Where and when a step began.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -32,6 +55,40 @@ pub fn app() -> App {
         .workflow(Flow::named(WAITERS), waiter)
         .workflow(Flow::named(SLEEPERS), sleeper)
         .workflow(Flow::named(TICKERS), ticker)
+        .queue(QUEUE, Limits::new().concurrency(100))
+        .workflow(Flow::named(QUEUED_STEPS), queued_steps)
+        .workflow(Flow::named(NOTES), note)
+        .workflow(Flow::named(FRAGILE), fragile)
+        .workflow(Flow::named(DEBITS), debit)
+}
+
+async fn queued_steps(wf: Workflow, count: u32) -> Result<(), Failure> {
+    for _ in 0..count {
+        wf.step("empty", |_| async { Ok(()) }).queue(QUEUE).await?;
+    }
+    Ok(())
+}
+
+async fn note(wf: Workflow, Note { file, lasts, tenant }: Note) -> Result<(), Failure> {
+    let step = wf.step("note", async |_| {
+        std::fs::OpenOptions::new().append(true).open(&file)?.write_all(format!("{}\n", wf.key()).as_bytes())?;
+        tokio::time::sleep(lasts).await;
+        Ok(())
+    });
+    tenant.into_iter().fold(step, |step, tenant| step.queue(QUEUE).tenant(tenant)).await
+}
+
+async fn fragile(wf: Workflow, fix: PathBuf) -> Result<(), Failure> {
+    wf.step("work", async |_| if fix.exists() { Ok(()) } else { Err(Failure::permanent("it is broken")) }).await
+}
+
+async fn debit(wf: Workflow, is_call: bool) -> Result<(), Failure> {
+    let busy = wf.get(Server::<Counter>::named(counter::KIND)).key("busy");
+    let _count = match is_call {
+        true => wf.call("debit", busy.call(Command::Add)).await?,
+        false => wf.step("debit", async |step| Ok(busy.call(Command::Add).idempotency_key(step.idempotency_key()).await?)).await?,
+    };
+    Ok(())
 }
 
 async fn steps(wf: &Workflow, count: u32) -> Result<(), Failure> {

@@ -17,19 +17,29 @@ use crate::{WARM_UP, peer_program};
 /// The sizes of its connection pool. It may be fastest with fewer connections than callers.
 pub const POOLS: [usize; 2] = [16, CALLERS];
 
+#[derive(Clone, Copy)]
+pub enum Load {
+    /// Runs of three steps.
+    Steps,
+    /// Runs of one step, which wait in a queue with 100 permits.
+    Queue,
+}
+
 pub struct Dbos {
+    steps_per_run: u64,
     /// One for each of [`POOLS`].
     workers: Vec<Process>,
     postgres: Servers,
 }
 
 impl Dbos {
-    pub async fn start() -> Result<Self, Failure> {
+    pub async fn start(load: Load) -> Result<Self, Failure> {
+        let (mode, steps_per_run) = match load { Load::Steps => ("steps", 3), Load::Queue => ("queue", 1) };
         let program = peer_program("dbos-worker")?;
-        let mut this = Self { workers: Vec::new(), postgres: Servers::start(&[]).await? };
+        let mut this = Self { steps_per_run, workers: Vec::new(), postgres: Servers::start(&[]).await? };
         for (pool, size) in POOLS.into_iter().enumerate() {
             let mut command = Command::new(&program);
-            command.arg(size.to_string()).env_clear().env("DBOS_DATABASE_URL", this.postgres.url());
+            command.args([&size.to_string(), mode]).env_clear().env("DBOS_DATABASE_URL", this.postgres.url());
             this.workers.push(Process::spawn(&mut command)?);
             block_in_place(|| this.workers[pool].line())?;
             this.round(pool, CALLERS, WARM_UP)?;
@@ -61,7 +71,7 @@ impl Dbos {
             Ok(self.postgres.query(&format!("SELECT count(*) FROM dbos.{rows}"))?.parse()?)
         };
         let (runs, steps) = (count("workflow_status WHERE status = 'SUCCESS'")?, count("operation_outputs")?);
-        if steps == 3 * runs {
+        if steps == self.steps_per_run * runs {
             Ok(())
         } else {
             Err(format!("{runs} runs have recorded {steps} steps").into())

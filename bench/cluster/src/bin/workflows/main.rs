@@ -1,4 +1,4 @@
-//! Measures workflows: `cargo xtask bench workflows [ROW]... [--rounds N] [--seconds S] [--sleepers N] [--shards N] [--released]`.
+//! Measures workflows: `cargo xtask bench workflows [ROW]... [--rounds N] [--seconds S] [--sleepers N] [--runs N] [--shards N] [--released]`.
 //!
 //! Three nodes run in processes of their own, and a client in this process calls them. A figure is that of the median round. There are
 //! 3 rounds of 3 s by default.
@@ -11,10 +11,16 @@
 //! | `resume` | a signal to a run of 1,000 and of 10,000 steps that has left memory |
 //! | `kill` | the time until the runs of a killed leader go on, while nobody calls them |
 //! | `sleeping` | the memory and idle CPU time with 1,000,000 sleeping runs (`--sleepers`), beside 1,000 |
+//! | `queue`, `dbos-queue` | steps through one queue, beside steps without one, and beside the queue of [`dbos`] |
+//! | `busy` | runs that call one key, beside plain calls in steps |
+//! | `deploy` | how many steps of 5 s a rolling restart repeats |
+//! | `fairness` | a tenant's place behind 100,000 waiting steps (`--runs`) of another, and their memory |
+//! | `bulk` | resuming and deleting as many runs, and the latency of other calls meanwhile |
 //!
 //! The default is all rows. `--released` compares runs of 3 and of 100 steps with those of the latest release, in place of the default.
 
 mod dbos;
+mod operating;
 mod rates;
 mod restate;
 mod store;
@@ -36,6 +42,7 @@ struct Options {
     rounds: usize,
     round: Duration,
     sleepers: usize,
+    runs: usize,
     shards: u16,
     /// This benchmark as the latest release has it. xtask builds it for `--released`.
     released: Option<PathBuf>,
@@ -45,7 +52,7 @@ struct Options {
 async fn main() -> Result<(), Failure> {
     nodes::serve_if_node().await?;
     let options = Options::parse(std::env::args().skip(1))?;
-    if options.released.is_some() || ["runs", "restate", "dbos", "step"].iter().any(|row| options.has(row)) {
+    if options.released.is_some() || ["runs", "restate", "dbos", "step", "queue", "dbos-queue", "busy"].iter().any(|row| options.has(row)) {
         load::print_header();
     }
     if let Some(program) = options.released.clone() {
@@ -54,12 +61,17 @@ async fn main() -> Result<(), Failure> {
     if ["runs", "restate", "dbos"].iter().any(|row| options.has(row)) {
         beside_peers(&options).await?;
     }
+    queue_beside_dbos(&options).await?;
     for row in &options.rows {
         match row.as_str() {
             "step" => rates::step(&options).await?,
             "resume" => waiting::resume(&options).await?,
             "kill" => waiting::kill(&options).await?,
             "sleeping" => waiting::sleeping(&options).await?,
+            "busy" => rates::busy(&options).await?,
+            "deploy" => operating::deploy(&options).await?,
+            "fairness" => operating::fairness(&options).await?,
+            "bulk" => operating::bulk(&options).await?,
             _beside_peers => {}
         }
     }
@@ -73,6 +85,7 @@ impl Options {
             rounds: load::ROUNDS,
             round: ROUND,
             sleepers: 1_000_000,
+            runs: 100_000,
             shards: 16,
             released: None,
         };
@@ -82,6 +95,7 @@ impl Options {
                 "--rounds" => options.rounds = value()?.parse()?,
                 "--seconds" => options.round = Duration::try_from_secs_f64(value()?.parse()?)?,
                 "--sleepers" => options.sleepers = value()?.parse()?,
+                "--runs" => options.runs = value()?.parse()?,
                 "--shards" => options.shards = value()?.parse()?,
                 "--released-program" => options.released = Some(value()?.into()),
                 row if ROWS.contains(&row) => options.rows.push(argument),
@@ -97,6 +111,9 @@ impl Options {
         }
         if options.sleepers <= FEW_SLEEPERS {
             return Err(format!("`--sleepers` must be more than {FEW_SLEEPERS}").into());
+        }
+        if options.runs < 10 {
+            return Err("`--runs` must be at least 10".into());
         }
         if options.rows.is_empty() && options.released.is_none() {
             options.rows = ROWS.map(str::to_owned).to_vec();
@@ -124,7 +141,20 @@ async fn beside_peers(options: &Options) -> Result<(), Failure> {
         compare("Restate", measure_restate(options).await);
     }
     if options.has("dbos") {
-        compare("DBOS", measure_dbos(options).await);
+        compare("DBOS", measure_dbos(dbos::Load::Steps, options).await);
+    }
+    Ok(())
+}
+
+async fn queue_beside_dbos(options: &Options) -> Result<(), Failure> {
+    let ours = if options.has("queue") { Some(rates::queue(options).await?) } else { None };
+    if options.has("dbos-queue") {
+        println!("64 callers, runs of one empty step through a queue");
+        match (ours, measure_dbos(dbos::Load::Queue, options).await) {
+            (_, Err(why)) => println!("  DBOS is not measured: {why}"),
+            (Some(ours), Ok(theirs)) => println!("  beside DBOS: {:.2} × its best rate", ours.per_second / theirs.per_second),
+            (None, Ok(_)) => {}
+        }
     }
     Ok(())
 }
@@ -143,8 +173,8 @@ async fn measure_restate(options: &Options) -> Result<Figures, Failure> {
 }
 
 /// Returns the figures of its fastest pool.
-async fn measure_dbos(options: &Options) -> Result<Figures, Failure> {
-    let (mut dbos, mut rounds) = (Dbos::start().await?, dbos::POOLS.map(|_| Vec::new()));
+async fn measure_dbos(work: dbos::Load, options: &Options) -> Result<Figures, Failure> {
+    let (mut dbos, mut rounds) = (Dbos::start(work).await?, dbos::POOLS.map(|_| Vec::new()));
     for _ in 0..options.rounds {
         for (pool, rounds) in rounds.iter_mut().enumerate() {
             rounds.push(dbos.round(pool, CALLERS, options.round)?);
@@ -165,7 +195,7 @@ fn peer_program(name: &str) -> Result<PathBuf, Failure> {
     if program.is_file() { Ok(program) } else { Err(format!("`{name}` is missing ({BUILD})").into()) }
 }
 
-const ROWS: [&str; 7] = ["runs", "restate", "dbos", "step", "resume", "kill", "sleeping"];
+const ROWS: [&str; 13] = ["runs", "restate", "dbos", "step", "resume", "kill", "sleeping", "queue", "dbos-queue", "busy", "deploy", "fairness", "bulk"];
 /// Many times as long as a peer's run, so that the callers' start and end count little.
 const ROUND: Duration = Duration::from_secs(3);
 /// The load before the first round, which opens connections and fills caches.

@@ -42,6 +42,27 @@ pub async fn step(options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Returns the figures of runs of one queued step. Long runs have no other work, so they show the whole cost of a permit.
+pub async fn queue(options: &Options) -> Result<Figures, Failure> {
+    let (store, mut first) = (Store::start(options.shards).await?, None);
+    for steps in [1, STEPS] {
+        println!("64 callers, runs of {steps} empty steps");
+        let rows = [("  through one queue", Work::Queued(steps)), ("  without a queue", Work::Run(steps))];
+        let [queued, plain] = alternate(&store, rows, CALLERS, options).await?;
+        println!("  {:.0} permits a second, {:.2} of the rate without", queued.per_second * f64::from(steps), queued.per_second / plain.per_second);
+        first.get_or_insert(queued);
+    }
+    Ok(first.expect("it has measured some"))
+}
+
+pub async fn busy(options: &Options) -> Result<(), Failure> {
+    println!("64 callers, runs that change one key");
+    let rows = [("  with `Workflow::call`", Work::Debit { is_call: true }), ("  with a plain call in a step", Work::Debit { is_call: false })];
+    let [call, plain] = alternate(&Store::start(options.shards).await?, rows, CALLERS, options).await?;
+    println!("  {:.2} × the time", plain.per_second / call.per_second);
+    Ok(())
+}
+
 /// The ratios are the medians of those of paired rounds, because both stores grow and the machine's speed drifts.
 pub async fn beside_release(program: PathBuf, options: &Options) -> Result<(), Failure> {
     let stores = [Store::start(options.shards).await?, Store::start_program(program, options.shards).await?];

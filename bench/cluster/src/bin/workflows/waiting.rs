@@ -8,7 +8,7 @@ use clusterluck::workflow::{Run, Status};
 use clusterluck_bench_cluster::flows::{RESUME, SLEEPERS, TICKERS, Tick, WAITERS};
 use clusterluck_bench_cluster::load::{Call, Until, run};
 use clusterluck_bench_cluster::{Failure, PATIENCE};
-use testkit::{Process, until_ok};
+use testkit::Process;
 use tokio::time::{Instant, sleep};
 
 use crate::Options;
@@ -16,8 +16,8 @@ use crate::store::Store;
 
 /// What an average node uses while nothing happens.
 #[derive(Clone, Copy)]
-struct Idle {
-    resident_mb: f64,
+pub struct Idle {
+    pub resident_mb: f64,
     percent_of_core: f64,
 }
 
@@ -40,24 +40,14 @@ pub async fn sleeping(options: &Options) -> Result<(), Failure> {
 }
 
 /// Returns when all of them sleep.
-async fn start_sleepers(store: &Store, keys: Range<usize>) -> Result<(), Failure> {
-    let sleepers = store.workflows::<Duration, ()>(SLEEPERS);
-    let (starting, first) = (sleepers.clone(), keys.start);
-    run(FILLERS, Until::Calls(keys.len()), move |Call { number, .. }| {
-        let start = starting.key((first + number).to_string()).start(&DAY).timeout(PATIENCE);
-        async { Ok(start.await?) }
-    })
-    .await?;
-    until_ok(async || match sleepers.list(Status::Running).next().await? {
-        Some((_, key)) => Err(Failure::from(format!("the run `{key}` does not sleep"))),
-        None => Ok(()),
-    })
-    .await?;
-    until_waiting(&sleepers.key((keys.end - 1).to_string())).await
+pub async fn start_sleepers(store: &Store, keys: Range<usize>) -> Result<(), Failure> {
+    let last = store.workflows::<Duration, ()>(SLEEPERS).key((keys.end - 1).to_string());
+    store.fill(SLEEPERS, ("", keys), DAY).await?;
+    until_waiting(&last).await
 }
 
 impl Idle {
-    async fn measure(store: &Store) -> Self {
+    pub async fn measure(store: &Store) -> Self {
         // The first checkpoint passes. Threads that have done blocking work end after ten idle seconds.
         sleep(Duration::from_secs(20)).await;
         let processes = &store.nodes.processes;
@@ -165,8 +155,6 @@ fn median_and_slowest(mut times: Vec<Duration>) -> String {
 }
 
 pub const FEW_SLEEPERS: usize = 1_000;
-/// The callers that start the sleeping runs.
-const FILLERS: usize = 1_024;
 const DAY: Duration = Duration::from_secs(86_400);
 const RESUMED_STEPS: [u32; 3] = [0, 1_000, 10_000];
 /// Enough for every shard to have some.
