@@ -59,6 +59,8 @@ mod collections {}
 mod transactions {}
 
 #[cfg(doctest)]
+#[doc = include_str!("../pages/running-workflows.md")]
+mod running_workflows {}
 #[doc = include_str!("../pages/workflows.md")]
 mod workflows {}
 
