@@ -39,6 +39,10 @@ pub(crate) struct Mark {
     /// For an entry that is no operation. The number is how far before it lies the entry that it refers to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) note: Option<(Note, usize)>,
+    /// How many of the journal's failures the function had taken before it, from the first one on and without a gap. It is zero
+    /// unless another build has recorded one of them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) after_failures: usize,
     /// The operation was pending when an operator accepted a divergence.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_accepted: bool,

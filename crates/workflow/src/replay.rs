@@ -437,19 +437,24 @@ impl Replay {
         let waits = self.waits.values().filter(|wait| wait.is_open() && wait.is_cancellable);
         let ids = waits.map(|wait| &wait.id).filter(|id| is_first || (id.is_strict && stays));
         let must_end_itself = |stored: &Pending| stored.is_cancelling() || stored.is_sent();
-        ids.filter(|id| !self.is_inserted(id) && !self.stored(id).is_some_and(must_end_itself))
-            .cloned()
-            .collect()
+        // An acceptance ends the checks, and the function may still be on its way to the recorded operations.
+        let is_spared = |id| self.precedes_unreached(id, self.history.beginning());
+        ids.filter(|id| !is_spared(id) && !self.stored(id).is_some_and(must_end_itself)).cloned().collect()
     }
 
     /// Whether a deploy may have put this operation before a recorded one or a running child. If it were cancelled, the function would
     /// abandon those. A wait does not count, because it may never end.
     pub(crate) fn is_inserted(&self, id: &Id) -> bool {
+        self.precedes_unreached(id, self.history.accepted())
+    }
+
+    /// The entries up to the place `ignored` do not count.
+    fn precedes_unreached(&self, id: &Id, ignored: usize) -> bool {
         if matches!(id.sort, Sort::Wait | Sort::Sleep | Sort::Child) || !self.rules.keep(Rule::SpareInserted)
         {
             return false;
         }
-        let later = self.history.entries().iter().skip(self.place.max(self.history.accepted()) + 1);
+        let later = self.history.entries().iter().skip(self.place.max(ignored) + 1);
         let mut later = later.take_while(|entry| !entry.is_cancellation());
         let mut children =
             self.pending.iter().filter(|(_, pending)| pending.child.is_some() && !pending.mark.is_accepted);

@@ -130,7 +130,11 @@ impl Load {
             let run = orders(&caller).key(key);
             let seen = match tokio::time::timeout_at(deadline, Self::result_after_the_rollback(&run)).await {
                 Ok(result) => ending(result),
-                Err(_) => Seen::NoResult(format!("{:?}", run.describe().await)),
+                Err(_) => {
+                    let reason = run.describe().await?.reason;
+                    self.world.always(false, &format!("each run ends, and {key} says {reason:?}"));
+                    continue;
+                }
             };
             self.history.begin(key, Ask::Result).done(seen);
         }

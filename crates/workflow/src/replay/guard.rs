@@ -4,7 +4,7 @@
 //! begins every operation that it has ever begun, whichever builds have written in between. Another build may omit operations, but
 //! not because a new one has sent it on another path.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use netkernel::host;
 
@@ -31,6 +31,9 @@ pub(super) struct Guard {
     doubts: BTreeMap<String, String>,
     /// The latest one since the last review.
     failure: Option<Setback>,
+    /// How many of the journal's failures the function has taken without a gap, and whether one of them is another build's.
+    taken_failures: usize,
+    has_foreign_failure: bool,
     /// The places of the latest result, signal and sleep that the function has taken.
     latest: usize,
     signal: usize,
@@ -83,6 +86,19 @@ impl Guard {
     /// The place of the latest result that the function has taken.
     pub(super) fn latest(&self) -> usize {
         self.latest
+    }
+
+    /// The value for [`Mark::after_failures`].
+    pub(super) fn after_failures(&self) -> usize {
+        if self.has_foreign_failure { self.taken_failures } else { 0 }
+    }
+
+    /// The function takes the failure of this rank.
+    pub(super) fn note_failure(&mut self, rank: usize, is_foreign: bool) {
+        if rank == self.taken_failures {
+            self.taken_failures += 1;
+            self.has_foreign_failure |= is_foreign;
+        }
     }
 
     /// The function takes the entry at `place`, for an operation that it began after the one at `begun_after`. `frontier` is how far
@@ -306,8 +322,12 @@ impl Replay {
             entry.mark.build.as_ref()?
         };
         // A build that lacks the failed operation goes on without it, and all that it does then counts as inserted.
-        let others =
-            |after| self.of_others(build, after, failure.place.max(self.setup.reconciled.unwrap_or(0)));
+        let inserted_until = failure.place.max(self.setup.reconciled.unwrap_or(0));
+        let informed = self.builds_that_took(failure.place);
+        let others = |after| {
+            let others = self.of_others(build, after, inserted_until);
+            others.filter(|stored| !informed.contains(&stored.mark.build))
+        };
         let effects = || others(failure.frontier).filter(Stored::is_effect);
         let skipped = if entry.is_inserted {
             // Both paths may use one name, so a later entry that is reached proves nothing.
@@ -325,6 +345,13 @@ impl Replay {
             "{failed} has failed before the recorded `{}` was reached, which would not be compensated: {ROLL_BACK}",
             skipped.name
         ))
+    }
+
+    /// The builds that have gone on from the failure at this place. It cannot be what keeps this build from their operations.
+    fn builds_that_took(&self, place: usize) -> BTreeSet<&Option<String>> {
+        let Some(rank) = self.history.rank_of_failure(place) else { return BTreeSet::new() };
+        let later = self.stored_after(place).filter(|stored| stored.mark.after_failures > rank);
+        later.map(|stored| &stored.mark.build).collect()
     }
 
     /// The function has returned before the effects of other builds. A result counts only if it has also skipped the run's wait.
@@ -365,7 +392,8 @@ impl Replay {
     /// A new value for [`Setup::reconciled`](super::Setup::reconciled), if there is one.
     pub(crate) fn reconcile(&mut self) -> Option<usize> {
         let inserted = self.history.inserted();
-        if inserted <= self.setup.reconciled || !self.history.has_reached_failures() {
+        let has_got_there = self.guard.has_caught_up && !matches!(self.end(), Some(End::Paused(_)));
+        if inserted <= self.setup.reconciled || !has_got_there || !self.history.has_reached_failures() {
             return None;
         }
         self.setup.reconciled = inserted;

@@ -190,6 +190,11 @@ impl History {
         self.accepted
     }
 
+    /// The place of the last resume's note, or else of the input.
+    pub(super) fn beginning(&self) -> usize {
+        self.resumes.last().copied().unwrap_or(self.input)
+    }
+
     pub(super) fn is_target_checked(&self, place: usize) -> bool {
         place >= self.waived
     }
@@ -265,6 +270,11 @@ impl History {
 
     pub(super) fn inserted(&self) -> Option<usize> {
         self.inserted
+    }
+
+    /// How many failures precede the one at this place. Those of inserted operations do not count.
+    pub(super) fn rank_of_failure(&self, place: usize) -> Option<usize> {
+        self.failures.binary_search(&place).ok()
     }
 
     pub(super) fn has_reached_failures(&self) -> bool {

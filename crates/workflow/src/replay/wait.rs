@@ -107,12 +107,13 @@ impl Replay {
                 "more than {WAITS_MAX} operations wait at the same time: run them in batches"
             ));
         }
+        let (build, after_failures) = (Some(self.setup.build.clone()), self.guard.after_failures());
         let id = Id {
             name: name.clone(),
             nth: u64::MAX,
             sort,
             began_ms: self.clock_ms.max(self.history.last_resume().map_or(0, |(at_ms, _)| at_ms)),
-            mark: Mark { build: Some(self.setup.build.clone()), target, undoes, ..Mark::default() },
+            mark: Mark { build, target, after_failures, undoes, ..Mark::default() },
             is_strict: !sagas.is_empty() || self.setup.mode == Mode::Strict,
             past: Past { is_inherited: sort == Sort::Step && !self.guard.has_caught_up, ..Past::default() },
         };
@@ -190,6 +191,9 @@ impl Replay {
             return Poll::Pending;
         }
         self.guard.note_result(entry, place, begun_after, self.place);
+        if let Some(rank) = self.history.rank_of_failure(place) {
+            self.guard.note_failure(rank, entry.build() != Some(&self.setup.build));
+        }
         if entry.is_cancellation() {
             self.cancellation = self.cancellation.max(place);
         }

@@ -25,6 +25,7 @@ mod restores;
 mod resume_choices;
 mod resume_maps;
 mod resumes;
+mod rollbacks;
 mod runs;
 mod schedules;
 mod signals;

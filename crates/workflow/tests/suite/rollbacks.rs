@@ -1,0 +1,88 @@
+//! Rollbacks of runs that have tolerated a failure.
+
+use sim::SECOND;
+use workflow::{Failure, Status, Workflow};
+
+use super::builds::Site;
+use super::flows::*;
+
+async fn bounce(wf: &Workflow, name: &str) -> Outcome {
+    wf.step(name, async |_| Err(Failure::permanent("bounced"))).await
+}
+
+async fn deploy<F: Future<Output = Outcome> + Send + 'static>(
+    site: &Site,
+    ran: &Ran,
+    function: impl Fn(Workflow, Outside, u64) -> F + Copy + Send + Sync + 'static,
+) {
+    site.world.run_for(SECOND).await;
+    site.switch_to(declared(ran, function, defaults)).await;
+    site.with(async |store| run(&store, "a").retry().await).await.unwrap();
+}
+
+#[test]
+fn a_step_that_the_rollback_brings_back_runs_after_a_failure_that_both_builds_tolerate() {
+    async fn order(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
+        bounce(&wf, "mail").await.ok();
+        if !is_new {
+            wf.sleep("breath", 10 * SECOND).await?;
+        }
+        ran.step(&wf, "charge").await?;
+        wf.signal("go").await.map(|()| String::new())
+    }
+    let old = |wf, Outside { ran, .. }, _| order(wf, ran, false);
+    on_strict(old, defaults, move |site, ran| async move {
+        site.begin("a", 0).await;
+        deploy(&site, &ran, |wf, Outside { ran, .. }, _| order(wf, ran, true)).await;
+        deploy(&site, &ran, old).await;
+        site.signal("a", "go").await;
+        assert_eq!(site.after(20, "a").await.status, Status::Completed);
+        assert_eq!(ran.all(), ["charge"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_restart_does_not_end_the_pause_for_a_failure_that_another_build_has_bypassed() {
+    async fn appeal(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
+        if is_new && bounce(&wf, "check").await.is_err() {
+            return wf.signal::<()>("go").await.and(Err("declined".into()));
+        }
+        ran.step(&wf, "charge").await?;
+        wf.signal("go").await.map(|()| String::new())
+    }
+    let new = |wf, Outside { ran, .. }, _| appeal(wf, ran, true);
+    on_strict(new, defaults, move |site, ran| async move {
+        site.begin("a", 0).await;
+        deploy(&site, &ran, |wf, Outside { ran, .. }, _| appeal(wf, ran, false)).await;
+        for _ in 0..2 {
+            deploy(&site, &ran, new).await;
+            assert_paused(&site.after(1, "a").await, "`check` has failed before the recorded `charge`");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn after_an_acceptance_a_cancellation_still_spares_the_step_in_front_of_a_recorded_one() {
+    async fn order(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
+        if is_new {
+            bounce(&wf, "mail").await.ok();
+            ran.step(&wf, "audit").await?;
+        }
+        ran.step(&wf, "charge").await?;
+        let shipped = wf.signal("shipped").await.map(|()| String::new());
+        ran.step(&wf, "refund").uncancellable().await.and(shipped)
+    }
+    let old = |wf, Outside { ran, .. }, _| order(wf, ran, false);
+    on_strict(old, defaults, async |site, ran| {
+        site.begin("a", 0).await;
+        deploy(&site, &ran, |wf, Outside { ran, .. }, _| order(wf, ran, true)).await;
+        assert!(site.cancel("a").await);
+        assert_paused(&site.after(1, "a").await, "`mail` has failed before the recorded `charge`");
+        assert!(site.accept("a").await);
+        assert_eq!(site.after(1, "a").await.status, Status::Cancelled);
+        assert_eq!(ran.all(), ["charge", "audit", "refund"]);
+        Ok(())
+    });
+}
