@@ -71,7 +71,10 @@ async fn queued_steps(wf: Workflow, count: u32) -> Result<(), Failure> {
 
 async fn note(wf: Workflow, Note { file, lasts, tenant }: Note) -> Result<(), Failure> {
     let step = wf.step("note", async |_| {
-        std::fs::OpenOptions::new().append(true).open(&file)?.write_all(format!("{}\n", wf.key()).as_bytes())?;
+        std::fs::OpenOptions::new()
+            .append(true)
+            .open(&file)?
+            .write_all(format!("{}\n", wf.key()).as_bytes())?;
         tokio::time::sleep(lasts).await;
         Ok(())
     });
@@ -79,14 +82,20 @@ async fn note(wf: Workflow, Note { file, lasts, tenant }: Note) -> Result<(), Fa
 }
 
 async fn fragile(wf: Workflow, fix: PathBuf) -> Result<(), Failure> {
-    wf.step("work", async |_| if fix.exists() { Ok(()) } else { Err(Failure::permanent("it is broken")) }).await
+    wf.step("work", async |_| if fix.exists() { Ok(()) } else { Err(Failure::permanent("it is broken")) })
+        .await
 }
 
 async fn debit(wf: Workflow, is_call: bool) -> Result<(), Failure> {
     let busy = wf.get(Server::<Counter>::named(counter::KIND)).key("busy");
     let _count = match is_call {
         true => wf.call("debit", busy.call(Command::Add)).await?,
-        false => wf.step("debit", async |step| Ok(busy.call(Command::Add).idempotency_key(step.idempotency_key()).await?)).await?,
+        false => {
+            wf.step("debit", async |step| {
+                Ok(busy.call(Command::Add).idempotency_key(step.idempotency_key()).await?)
+            })
+            .await?
+        }
     };
     Ok(())
 }

@@ -34,7 +34,8 @@ async fn main() -> Result<(), Failure> {
     let queued = dbos.register_workflow("queued", queued)?;
     dbos.launch().await?;
     if is_queued {
-        let options = QueueOptions { concurrency: Some(100), polling_interval: POLL, ..QueueOptions::default() };
+        let options =
+            QueueOptions { concurrency: Some(100), polling_interval: POLL, ..QueueOptions::default() };
         dbos.register_queue(queue, options, QueueConflict::AlwaysUpdate).await?;
     }
     println!();
@@ -42,7 +43,8 @@ async fn main() -> Result<(), Failure> {
     for line in std::io::stdin().lines() {
         let line = line?;
         let (callers, milliseconds) = line.split_once(' ').ok_or("expected `CALLERS MILLISECONDS`")?;
-        let (workflow, queued, time) = (workflow.clone(), queued.clone(), Duration::from_millis(milliseconds.parse()?));
+        let (workflow, queued, time) =
+            (workflow.clone(), queued.clone(), Duration::from_millis(milliseconds.parse()?));
         let run = move |_| {
             let (workflow, queued) = (workflow.clone(), queued.clone());
             async move {
@@ -51,7 +53,12 @@ async fn main() -> Result<(), Failure> {
                 }
                 let (number, (sender, has_run)) = (NEXT.fetch_add(1, Ordering::Relaxed), oneshot::channel());
                 CALLERS.lock().expect("nothing panics under it").insert(number, sender);
-                queued.start_with(number, StartOptions { queue: Some(Enqueue::new(queue)), ..StartOptions::default() }).await?;
+                queued
+                    .start_with(
+                        number,
+                        StartOptions { queue: Some(Enqueue::new(queue)), ..StartOptions::default() },
+                    )
+                    .await?;
                 Ok(has_run.await?)
             }
         };

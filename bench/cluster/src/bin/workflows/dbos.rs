@@ -34,7 +34,10 @@ pub struct Dbos {
 
 impl Dbos {
     pub async fn start(load: Load) -> Result<Self, Failure> {
-        let (mode, steps_per_run) = match load { Load::Steps => ("steps", 3), Load::Queue => ("queue", 1) };
+        let (mode, steps_per_run) = match load {
+            Load::Steps => ("steps", 3),
+            Load::Queue => ("queue", 1),
+        };
         let program = peer_program("dbos-worker")?;
         let mut this = Self { steps_per_run, workers: Vec::new(), postgres: Servers::start(&[]).await? };
         for (pool, size) in POOLS.into_iter().enumerate() {

@@ -52,7 +52,11 @@ struct Options {
 async fn main() -> Result<(), Failure> {
     nodes::serve_if_node().await?;
     let options = Options::parse(std::env::args().skip(1))?;
-    if options.released.is_some() || ["runs", "restate", "dbos", "step", "queue", "dbos-queue", "busy"].iter().any(|row| options.has(row)) {
+    if options.released.is_some()
+        || ["runs", "restate", "dbos", "step", "queue", "dbos-queue", "busy"]
+            .iter()
+            .any(|row| options.has(row))
+    {
         load::print_header();
     }
     if let Some(program) = options.released.clone() {
@@ -152,7 +156,9 @@ async fn queue_beside_dbos(options: &Options) -> Result<(), Failure> {
         println!("64 callers, runs of one empty step through a queue");
         match (ours, measure_dbos(dbos::Load::Queue, options).await) {
             (_, Err(why)) => println!("  DBOS is not measured: {why}"),
-            (Some(ours), Ok(theirs)) => println!("  beside DBOS: {:.2} × its best rate", ours.per_second / theirs.per_second),
+            (Some(ours), Ok(theirs)) => {
+                println!("  beside DBOS: {:.2} × its best rate", ours.per_second / theirs.per_second)
+            }
             (None, Ok(_)) => {}
         }
     }
@@ -195,7 +201,21 @@ fn peer_program(name: &str) -> Result<PathBuf, Failure> {
     if program.is_file() { Ok(program) } else { Err(format!("`{name}` is missing ({BUILD})").into()) }
 }
 
-const ROWS: [&str; 13] = ["runs", "restate", "dbos", "step", "resume", "kill", "sleeping", "queue", "dbos-queue", "busy", "deploy", "fairness", "bulk"];
+const ROWS: [&str; 13] = [
+    "runs",
+    "restate",
+    "dbos",
+    "step",
+    "resume",
+    "kill",
+    "sleeping",
+    "queue",
+    "dbos-queue",
+    "busy",
+    "deploy",
+    "fairness",
+    "bulk",
+];
 /// Many times as long as a peer's run, so that the callers' start and end count little.
 const ROUND: Duration = Duration::from_secs(3);
 /// The load before the first round, which opens connections and fills caches.

@@ -34,7 +34,10 @@ pub async fn deploy(options: &Options) -> Result<(), Failure> {
     }
     let attempts = std::fs::read_to_string(file.path())?;
     let steps = BTreeSet::from_iter(attempts.lines()).len();
-    println!("a rolling restart repeats {} of {steps} steps of 5 s; the stops take {stops:.1?}", attempts.lines().count() - steps);
+    println!(
+        "a rolling restart repeats {} of {steps} steps of 5 s; the stops take {stops:.1?}",
+        attempts.lines().count() - steps
+    );
     Ok(())
 }
 
@@ -49,7 +52,8 @@ pub async fn fairness(options: &Options) -> Result<(), Failure> {
     store.queue().pause().await?;
     store.queue().set_limits(Limits::new().concurrency(1)).await?;
     for (tenant, count) in [("large", count), ("small", 1)] {
-        let note = Note { file: file.path().to_owned(), lasts: Duration::ZERO, tenant: Some(tenant.to_owned()) };
+        let note =
+            Note { file: file.path().to_owned(), lasts: Duration::ZERO, tenant: Some(tenant.to_owned()) };
         store.fill(NOTES, (tenant, 0..count), note).await?;
     }
     until_ok(async || match store.queue().describe().await?.waiting {
@@ -62,7 +66,10 @@ pub async fn fairness(options: &Options) -> Result<(), Failure> {
     store.workflows::<Note, ()>(NOTES).key("small0").result().await?;
     let before = std::fs::read_to_string(file.path())?.lines().take_while(|key| *key != "small0").count();
     println!("one tenant has {count} steps waiting: another gets permit number {}", before + 1);
-    println!("  a node has {waiting:.0} MB resident, {:.2} × that with as many sleeping runs", waiting / sleeping);
+    println!(
+        "  a node has {waiting:.0} MB resident, {:.2} × that with as many sleeping runs",
+        waiting / sleeping
+    );
     Ok(())
 }
 
@@ -84,7 +91,8 @@ pub async fn bulk(options: &Options) -> Result<(), Failure> {
             ("resuming", Filter::new().status(Status::Failed), Action::Resume(Resume::new())),
             ("deleting", Filter::new().prefix("run"), Action::Delete),
         ] {
-            let (selection, began, mut p99s) = (store.workflows::<(), ()>(FRAGILE).matching(filter), Instant::now(), Vec::new());
+            let (selection, began, mut p99s) =
+                (store.workflows::<(), ()>(FRAGILE).matching(filter), Instant::now(), Vec::new());
             let applying = tokio::spawn(async move { (selection.apply(&action).await, began.elapsed()) });
             while !applying.is_finished() {
                 p99s.push(store.round(Work::Write, OTHER_CALLERS, Duration::from_secs(1)).await?.p99);
@@ -94,7 +102,10 @@ pub async fn bulk(options: &Options) -> Result<(), Failure> {
                 return Err(format!("{verb} has ended with {tally:?}").into());
             }
             let each = took / u32::try_from(count)?;
-            println!("  {verb} takes {took:.1?}, {each:.0?} each; that p99 is {p99:.1?} ({:.2} ×)", p99.div_duration_f64(idle));
+            println!(
+                "  {verb} takes {took:.1?}, {each:.0?} each; that p99 is {p99:.1?} ({:.2} ×)",
+                p99.div_duration_f64(idle)
+            );
         }
     }
     Ok(())

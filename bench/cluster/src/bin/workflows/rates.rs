@@ -49,7 +49,11 @@ pub async fn queue(options: &Options) -> Result<Figures, Failure> {
         println!("64 callers, runs of {steps} empty steps");
         let rows = [("  through one queue", Work::Queued(steps)), ("  without a queue", Work::Run(steps))];
         let [queued, plain] = alternate(&store, rows, CALLERS, options).await?;
-        println!("  {:.0} permits a second, {:.2} of the rate without", queued.per_second * f64::from(steps), queued.per_second / plain.per_second);
+        println!(
+            "  {:.0} permits a second, {:.2} of the rate without",
+            queued.per_second * f64::from(steps),
+            queued.per_second / plain.per_second
+        );
         first.get_or_insert(queued);
     }
     Ok(first.expect("it has measured some"))
@@ -57,7 +61,10 @@ pub async fn queue(options: &Options) -> Result<Figures, Failure> {
 
 pub async fn busy(options: &Options) -> Result<(), Failure> {
     println!("64 callers, runs that change one key");
-    let rows = [("  with `Workflow::call`", Work::Debit { is_call: true }), ("  with a plain call in a step", Work::Debit { is_call: false })];
+    let rows = [
+        ("  with `Workflow::call`", Work::Debit { is_call: true }),
+        ("  with a plain call in a step", Work::Debit { is_call: false }),
+    ];
     let [call, plain] = alternate(&Store::start(options.shards).await?, rows, CALLERS, options).await?;
     println!("  {:.2} × the time", plain.per_second / call.per_second);
     Ok(())

@@ -64,7 +64,13 @@ impl Store {
         }
     }
 
-    async fn execute<I: Serialize + Copy + Send + 'static>(&self, kind: &str, input: I, callers: usize, time: Duration) -> Result<Figures, Failure> {
+    async fn execute<I: Serialize + Copy + Send + 'static>(
+        &self,
+        kind: &str,
+        input: I,
+        callers: usize,
+        time: Duration,
+    ) -> Result<Figures, Failure> {
         let runs = self.workflows::<I, ()>(kind);
         let execute = move |_| {
             let result = runs.key(format!("{:x}", host::random())).execute(&input);
@@ -78,7 +84,12 @@ impl Store {
     }
 
     /// Starts a run for each number, whose key is that after a prefix. Returns when none of the kind is running.
-    pub async fn fill<I: Serialize + Clone + Send + 'static>(&self, kind: &str, (prefix, numbers): (&'static str, Range<usize>), input: I) -> Result<(), Failure> {
+    pub async fn fill<I: Serialize + Clone + Send + 'static>(
+        &self,
+        kind: &str,
+        (prefix, numbers): (&'static str, Range<usize>),
+        input: I,
+    ) -> Result<(), Failure> {
         let runs = self.workflows::<I, ()>(kind);
         let (starting, first) = (runs.clone(), numbers.start);
         load::run(FILLERS, Until::Calls(numbers.len()), move |Call { number, .. }| {
