@@ -94,6 +94,9 @@ pub struct Pending {
     /// Likewise.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) attempts: Attempts,
+    /// Likewise. A deploy has put it before an operation that was recorded earlier.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) is_inserted: bool,
 }
 
 /// What is known about the attempts of a pending operation, besides its failures.
@@ -336,6 +339,7 @@ impl Pending {
             child: None,
             set_ms: None,
             has_progress: false,
+            is_inserted: false,
             mark: mark.clone(),
             attempts: Attempts::default(),
         }

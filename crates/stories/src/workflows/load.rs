@@ -12,7 +12,7 @@ use clusterluck::workflow::{Error, KIND_PREFIX, Run, Sort, Status, Workflows};
 
 use super::account::{ACCOUNT_COUNT, ACCOUNTS, Effect, Post, account};
 use super::check::{Ask, Piece, Report, Runs, Seen};
-use super::order::{ADDED, ORDERS, Order, PARCELS, TICK, Tick, orders};
+use super::order::{ADDED, ORDERS, Order, PARCELS, REMOVED, TICK, Tick, fact_of, orders};
 
 /// What the machines of one simulated run share.
 #[derive(Clone)]
@@ -131,8 +131,7 @@ impl Load {
             let seen = match tokio::time::timeout_at(deadline, Self::result_after_the_rollback(&run)).await {
                 Ok(result) => ending(result),
                 Err(_) => {
-                    let reason = run.describe().await?.reason;
-                    self.world.always(false, &format!("each run ends, and {key} says {reason:?}"));
+                    self.world.always(false, &format!("each run ends, unlike {key}: {}", tell(&run).await?));
                     continue;
                 }
             };
@@ -159,18 +158,20 @@ impl Load {
         Ok(())
     }
 
-    /// The rollback has removed the added step, and swapped two. A failure in front of a recorded one of those pauses the run, as the
-    /// guide says. An operator accepts that, and no other pause.
+    /// The rollback removes one step, adds one, and swaps two. As the guide says, a run pauses for a failure in front of the first, of
+    /// the second, or between the other two. An operator accepts that, and no other pause.
     async fn result_after_the_rollback(run: &Run<Order, Report>) -> Result<Report, Error> {
         loop {
             if let Ok(result) = tokio::time::timeout(5 * SECOND, run.result()).await {
                 return result;
             }
             let reason = run.describe().await?.reason.unwrap_or_default();
-            let removed = format!("has failed before the recorded `{ADDED}`");
-            if reason.contains(&removed)
-                || reason.starts_with("`first` has failed before the recorded `second`")
-            {
+            let expected = [
+                format!("has failed before the recorded `{ADDED}`"),
+                format!("`{REMOVED}` has failed before the recorded"),
+                "`first` has failed before the recorded `second`".to_owned(),
+            ];
+            if expected.iter().any(|expected| reason.contains(expected)) {
                 host::reached("an operator accepts a rollback");
                 run.accept().await?;
             }
@@ -216,6 +217,18 @@ fn ending(result: Result<Report, Error>) -> Seen {
         Err(Error::NotFound) => Seen::NotFound,
         Err(error) => Seen::NoResult(error.to_string()),
     }
+}
+
+/// Why a run stands still, and its operations with their builds.
+async fn tell(run: &Run<Order, Report>) -> Result<String, Error> {
+    let summary = run.describe().await?;
+    let mut text = format!("{:?}; journal:", summary.reason);
+    for (_, entry) in run.journal().take(usize::MAX).await? {
+        let result =
+            entry.result.as_ref().map_or_else(|failure| format!("{:?}", fact_of(failure)), |_| "ok".into());
+        text += &format!(" {} {result} by {};", entry.name, entry.build().unwrap_or_default());
+    }
+    Ok(text + &format!(" pending: {:?}", summary.pending))
 }
 
 /// A child that was cancelled may outlast its parent.

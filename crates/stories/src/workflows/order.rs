@@ -152,7 +152,7 @@ impl Execution {
         }
         self.together(random).await?;
         if build == Build::Old {
-            self.step("removed").await?;
+            self.step(REMOVED).await?;
         }
         for _ in 0..=random.below(2) {
             let tick = host::select! {
@@ -316,7 +316,7 @@ impl Execution {
     }
 }
 
-fn fact_of(failure: &Failure) -> Fact {
+pub(super) fn fact_of(failure: &Failure) -> Fact {
     if failure.is_cancelled() { Fact::Cancelled } else { Fact::Failed }
 }
 
@@ -335,6 +335,7 @@ fn retry() -> Retry {
 
 pub(super) const ORDERS: &str = "orders";
 pub(super) const ADDED: &str = "added";
+pub(super) const REMOVED: &str = "removed";
 pub(super) const TICK: &str = "tick";
 pub(super) const PARCELS: &str = "parcels";
 /// Clocks leap by up to a year, in both directions.

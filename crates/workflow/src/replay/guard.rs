@@ -333,7 +333,7 @@ impl Replay {
             // Both paths may use one name, so a later entry that is reached proves nothing.
             effects().find(|effect| !effect.is_reached)
         } else if failure.is_passed {
-            effects().find(|effect| !effect.is_reached && effect.is_inserted)
+            effects().find(|effect| !effect.is_reached && effect.is_inserted && effect.place.is_some())
         } else {
             // Both paths may read the same signals.
             let skips_all = || effects().next().filter(|_| effects().all(|effect| !effect.is_reached));
@@ -382,7 +382,7 @@ impl Replay {
         inserted_until: usize,
     ) -> impl DoubleEndedIterator<Item = Stored<'a>> {
         self.stored_after(after).filter(move |stored| {
-            let is_inserted = stored.is_inserted && stored.place <= Some(inserted_until);
+            let is_inserted = stored.is_inserted && stored.place.unwrap_or(usize::MAX) <= inserted_until;
             stored.mark.build.as_deref() != Some(build)
                 && !is_inserted
                 && (stored.is_reached || !stored.has_failed)
@@ -430,7 +430,7 @@ impl Replay {
             mark: &pending.mark,
             is_reached: self.history.is_reached(name, pending.nth),
             place: None,
-            is_inserted: false,
+            is_inserted: pending.is_inserted,
             has_failed: false,
         });
         recorded.chain(pending).filter(|stored| !stored.mark.is_accepted)

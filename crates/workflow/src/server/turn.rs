@@ -194,9 +194,14 @@ impl Turn<'_> {
     /// What is stored about an operation. It replaces an earlier one of its name.
     pub(super) fn pending(&mut self, id: &Id) -> &mut Pending {
         if !self.run.pending.get(&id.name).is_some_and(|pending| pending.is(id)) {
-            self.run.pending.insert(id.name.clone(), storable(id, self.cx));
+            let is_inserted = self.is_inserted(id) && stores_checks(self.cx);
+            self.run.pending.insert(id.name.clone(), Pending { is_inserted, ..storable(id, self.cx) });
         }
         self.run.pending.get_mut(&id.name).expect("it is there now")
+    }
+
+    fn is_inserted(&self, id: &Id) -> bool {
+        self.shared.as_ref().is_some_and(|shared| shared.replay.is_inserted(id))
     }
 
     pub(super) fn close(&mut self, id: &Id, has_succeeded: bool) -> Option<Pending> {
@@ -248,7 +253,7 @@ impl Turn<'_> {
             last_error,
             result: result.map_err(Failure::recorded),
             unread: BTreeMap::new(),
-            is_inserted: self.shared.as_ref().is_some_and(|shared| shared.replay.is_inserted(id)),
+            is_inserted: self.is_inserted(id),
             mark,
         });
     }

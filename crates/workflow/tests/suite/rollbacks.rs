@@ -86,3 +86,23 @@ fn after_an_acceptance_a_cancellation_still_spares_the_step_in_front_of_a_record
         Ok(())
     });
 }
+
+#[test]
+fn an_added_step_that_has_not_ended_does_not_hold_the_run_after_the_rollback() {
+    async fn order(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
+        if is_new {
+            wf.step::<(), _>("audit", async |_| Err("down".into())).await?;
+        }
+        ran.step(&wf, "charge").await?;
+        wf.signal("go").await.map(|()| String::new())
+    }
+    let old = |wf, Outside { ran, .. }, _| order(wf, ran, false);
+    on_strict(old, defaults, move |site, ran| async move {
+        site.begin("a", 0).await;
+        deploy(&site, &ran, |wf, Outside { ran, .. }, _| order(wf, ran, true)).await;
+        site.signal("a", "go").await;
+        deploy(&site, &ran, old).await;
+        assert_eq!(site.after(1, "a").await.status, Status::Completed);
+        Ok(())
+    });
+}
