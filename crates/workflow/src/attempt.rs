@@ -55,7 +55,9 @@ pub(crate) async fn attempt(
         true => execution.definition.retry.pausing(),
         false => execution.definition.retry,
     });
-    let begin = Begin { is_cancellable: !options.is_uncancellable, ..begin };
+    let queue = &options.place.queue;
+    let needs_permit = !queue.is_empty() && !execution.lock().permits.contains(queue);
+    let begin = Begin { is_cancellable: !options.is_uncancellable, needs_permit, ..begin };
     let attempts = &Attempts { execution, options, retry, timeout, work: Mutex::new(work), mail };
     let act = |id: &Id, pending: Pending| {
         let id = id.clone();

@@ -383,7 +383,7 @@ impl Replay {
             wait.id.past.is_inherited &= !is_parked;
             if wait.stage == Stage::Undecided && !is_parked {
                 let waits_for_commit =
-                    self.rules.keep(Rule::CommitBeforeRun) && !wait.is_answered(&self.pending);
+                    self.rules.keep(Rule::CommitBeforeRun) && !wait.only_reports(&self.pending);
                 wait.stage = Stage::Gated(if waits_for_commit { self.turns } else { 0 });
             }
             if matches!(wait.stage, Stage::Gated(turn) if turn <= self.committed) {

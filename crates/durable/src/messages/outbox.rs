@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use keyed::Key;
 use netkernel::host::{self, Limit};
 use shards::{Broken, ShardId, encode};
-use tokio::time::Instant;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 
 use crate::error::Error;
 use crate::format::rows::messages::{outbox, parse_numbered};
@@ -20,8 +22,8 @@ use crate::status::{Problem, REPORTED_MAX};
 
 #[derive(Default)]
 pub(crate) struct Outbox {
-    /// The shards that a task forwards to, and whether it has to look again.
-    forwarding: BTreeMap<ShardId, bool>,
+    /// The shards that a task forwards to, each with what makes it look again.
+    forwarding: BTreeMap<ShardId, Arc<Notify>>,
     /// At least the bytes that wait for each shard.
     queued: BTreeMap<ShardId, u64>,
     /// The keys whose inboxes are full, and the keys that each waits for. A task asks until it has room.
@@ -32,6 +34,43 @@ pub(crate) struct Outbox {
 pub(crate) struct Outgoing {
     pub(crate) writes: Vec<Write>,
     bytes: BTreeMap<ShardId, u64>,
+}
+
+/// Messages that their shard has stored. They are deleted together, because each deletion could cost an entry of the log.
+#[derive(Default)]
+struct Acknowledged {
+    /// With the size of each message.
+    rows: Vec<(Bytes, u64)>,
+    bytes: usize,
+    due: Option<Instant>,
+}
+
+impl Acknowledged {
+    /// Returns whether they must be deleted now.
+    fn add(&mut self, found: Vec<(Bytes, Bytes)>) -> bool {
+        for (row, value) in found {
+            self.bytes += value.len();
+            self.rows.push((row, value.len() as u64));
+        }
+        let now = Instant::now();
+        let due = *self.due.get_or_insert(now + DELETE_WITHIN);
+        due <= now || self.rows.len() >= PAGE_ROWS.get() || self.bytes >= RESERVED_BYTES.get() / 2
+    }
+
+    fn delete(&mut self, leader: &Leader, target: ShardId) -> Result<(), Broken> {
+        let (mut state, mut writes, mut bytes) = (leader.state(), Vec::new(), 0);
+        // A task that was started before the last one's deletions were committed finds those rows again.
+        for (row, size) in std::mem::take(self).rows {
+            if state.gate.bytes(&row)?.is_some() {
+                bytes += size;
+                writes.push((row, None));
+            }
+        }
+        state.gate.counters.outbox_bytes = state.gate.counters.outbox_bytes.saturating_sub(bytes);
+        state.outbox.queued.entry(target).and_modify(|queued| *queued = queued.saturating_sub(bytes));
+        leader.submit(&mut state, writes, []);
+        Ok(())
+    }
 }
 
 impl Outbox {
@@ -111,25 +150,36 @@ pub(crate) fn resume(leader: &Arc<Leader>) -> Result<(), Broken> {
 
 /// Makes sure that a task sends the committed messages for `target`.
 pub(crate) fn forward(leader: &Arc<Leader>, target: ShardId) {
-    if leader.state().outbox.forwarding.insert(target, true).is_none() {
-        leader.spawn(deliver_all(Arc::clone(leader), target));
+    let mut state = leader.state();
+    if let Some(more) = state.outbox.forwarding.get(&target) {
+        return more.notify_one();
     }
+    let more = Arc::clone(state.outbox.forwarding.entry(target).or_default());
+    drop(state);
+    leader.spawn(deliver_all(Arc::clone(leader), target, more));
 }
 
-async fn deliver_all(leader: Arc<Leader>, target: ShardId) -> Result<(), Broken> {
+async fn deliver_all(leader: Arc<Leader>, target: ShardId, more: Arc<Notify>) -> Result<(), Broken> {
     let (mut from, until) = (outbox(target, 0), outbox(target, u64::MAX));
+    let mut acknowledged = Acknowledged::default();
     loop {
-        leader.state().outbox.forwarding.insert(target, false);
         // Not through the gate: a message must not leave before its turn is committed.
         let Page { rows: found, next } = leader.term.scan_committed(&from, &until, PAGE_ROWS.get())?;
         if let Some((last, _)) = found.last() {
             from = rows::after(last);
-            deliver(&leader, target, found).await?;
+            deliver(&leader, target, &found).await?;
+            if acknowledged.add(found) {
+                acknowledged.delete(&leader, target)?;
+            }
         } else if let Some(next) = next {
             from = next;
+        } else if let Some(due) = acknowledged.due {
+            if timeout_at(due, more.notified()).await.is_err() {
+                acknowledged.delete(&leader, target)?;
+            }
         } else {
             let mut state = leader.state();
-            if state.outbox.forwarding.get(&target) != Some(&true) {
+            if more.notified().now_or_never().is_none() {
                 state.outbox.forwarding.remove(&target);
                 if state.gate.first(from, &until)?.is_none() {
                     state.outbox.queued.remove(&target);
@@ -140,10 +190,10 @@ async fn deliver_all(leader: Arc<Leader>, target: ShardId) -> Result<(), Broken>
     }
 }
 
-/// Sends messages until they are acknowledged, and then deletes them.
-async fn deliver(leader: &Arc<Leader>, target: ShardId, found: Vec<(Bytes, Bytes)>) -> Result<(), Broken> {
+/// Sends messages until they are acknowledged.
+async fn deliver(leader: &Arc<Leader>, target: ShardId, found: &[(Bytes, Bytes)]) -> Result<(), Broken> {
     let (term, mut messages) = (&leader.term, Vec::new());
-    for (row, value) in &found {
+    for (row, value) in found {
         messages.push((term.health.parsed(parse_numbered(row))?.1, term.health.decode::<Message>(value)?));
     }
     let deliver = Operation::Deliver { source: term.shard, generation: term.generation, messages };
@@ -159,23 +209,13 @@ async fn deliver(leader: &Arc<Leader>, target: ShardId, found: Vec<(Bytes, Bytes
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     };
-    let (mut state, mut writes, mut bytes) = (leader.state(), Vec::new(), 0);
+    let mut state = leader.state();
     // The reply of release 0.1.2 is empty.
     for FullInbox { key, waits_for } in postcard::from_bytes::<Vec<FullInbox>>(&reply).unwrap_or_default() {
         if state.outbox.full.insert(key.clone(), waits_for).is_none() {
             leader.spawn(await_room(Arc::clone(leader), target, key));
         }
     }
-    // A task that was started before the last one's deletions were committed finds those rows again.
-    for (row, value) in found {
-        if state.gate.bytes(&row)?.is_some() {
-            bytes += value.len() as u64;
-            writes.push((row, None));
-        }
-    }
-    state.gate.counters.outbox_bytes = state.gate.counters.outbox_bytes.saturating_sub(bytes);
-    state.outbox.queued.entry(target).and_modify(|queued| *queued = queued.saturating_sub(bytes));
-    leader.submit(&mut state, writes, []);
     Ok(())
 }
 
@@ -198,6 +238,8 @@ const RESERVED_BYTES: Limit = Limit::new("bytes of the outbox for each shard", 2
 /// A longer cycle of full inboxes is not detected.
 const WAITS_FOR_MAX: usize = 32;
 const PAGE_ROWS: Limit = Limit::new("rows of a page of the outbox", 256, 1);
+/// Until then a new leader would send the messages again, and their shard would drop them.
+const DELETE_WITHIN: Duration = Duration::from_millis(100);
 const SEND_WITHIN: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const ROOM_CHECK: Duration = Duration::from_millis(500);

@@ -14,6 +14,8 @@ pub(crate) struct Begin {
     pub(crate) name: String,
     pub(crate) sort: Sort,
     pub(crate) is_cancellable: bool,
+    /// Each attempt asks a queue for a permit first.
+    pub(crate) needs_permit: bool,
     /// The numbers of the sagas that it is in.
     pub(crate) sagas: Vec<u64>,
     pub(crate) target: Option<Target>,
@@ -30,6 +32,7 @@ pub(super) struct Wait {
     pub(super) id: Id,
     pub(super) stage: Stage,
     pub(super) is_cancellable: bool,
+    needs_permit: bool,
     pub(super) waker: Option<Waker>,
     fit: Option<Fit>,
     sagas: Vec<u64>,
@@ -81,6 +84,7 @@ impl Begin {
             name,
             sort,
             is_cancellable: sort != Sort::Value,
+            needs_permit: false,
             sagas: Vec::new(),
             target: None,
             undoes: None,
@@ -92,7 +96,7 @@ impl Begin {
 impl Replay {
     /// Registers an operation at its first poll. The error is why the run must pause.
     pub(crate) fn begin(&mut self, begin: Begin) -> Result<(), String> {
-        let Begin { name, sort, is_cancellable, sagas, target, undoes, fit } = begin;
+        let Begin { name, sort, is_cancellable, needs_permit, sagas, target, undoes, fit } = begin;
         check_name(&name).map_err(|reason| format!("an operation cannot begin: {reason}"))?;
         if self.waits.contains_key(&name) {
             let remedy = if sort == Sort::Wait {
@@ -118,7 +122,16 @@ impl Replay {
             past: Past { is_inherited: sort == Sort::Step && !self.guard.has_caught_up, ..Past::default() },
         };
         let begun_after = self.guard.latest().max(self.history.input());
-        let wait = Wait { id, stage: Stage::New, is_cancellable, waker: None, fit, sagas, begun_after };
+        let wait = Wait {
+            id,
+            stage: Stage::New,
+            is_cancellable,
+            needs_permit,
+            waker: None,
+            fit,
+            sagas,
+            begun_after,
+        };
         self.waits.insert(name.clone(), wait);
         self.unsettle();
         if self.setup.mode == Mode::Legacy || !self.rules.keep(Rule::NumberAtRest) {
@@ -316,11 +329,10 @@ impl Wait {
         self.id.sort == Sort::Wait || stored.is_some_and(Pending::is_parked)
     }
 
-    /// Whether it only has to decode the answer to its call.
-    pub(super) fn is_answered(&self, pending: &BTreeMap<String, Pending>) -> bool {
-        pending
-            .get(&self.id.name)
-            .is_some_and(|pending| pending.is(&self.id) && pending.is_sent() && !pending.is_parked())
+    /// Whether it will only report: it decodes the answer to its call, or asks for a permit. Its report commits after the journal.
+    pub(super) fn only_reports(&self, pending: &BTreeMap<String, Pending>) -> bool {
+        let stored = pending.get(&self.id.name).filter(|pending| pending.is(&self.id));
+        stored.map_or(self.needs_permit, |stored| stored.is_sent() && !stored.is_parked())
     }
 
     /// Why it cannot take this entry, if that is a signal of another type.

@@ -73,6 +73,21 @@ fn messages_are_kept_and_counted_until_their_shard_accepts_them() {
 }
 
 #[test]
+fn messages_that_are_acknowledged_in_a_row_are_deleted_together() {
+    with_leader(async |leader, caller| {
+        let to = key_in(leader, 1, "$r");
+        let bytes = encode(&message(&to, 9)).len() as u64;
+        for _ in 0..2 {
+            turn(leader, &[message(&to, 9)], true);
+            sleep(DELETE_WITHIN / 3).await;
+        }
+        assert_eq!((queued(leader).0, received(&caller, &to).await), (2 * bytes, 2));
+        sleep(DELETE_WITHIN).await;
+        assert_eq!(queued(leader), (0, None));
+    });
+}
+
+#[test]
 fn a_new_leader_forwards_what_the_last_one_has_left() {
     with_leader(async |leader, caller| {
         let to = key_in(leader, 1, "$r");
