@@ -158,20 +158,14 @@ impl Load {
         Ok(())
     }
 
-    /// The rollback removes one step, adds one, and swaps two. As the guide says, a run pauses for a failure in front of the first, of
-    /// the second, or between the other two. An operator accepts that, and no other pause.
+    /// An operator accepts the pauses that the guide predicts for the rollback, and no others.
     async fn result_after_the_rollback(run: &Run<Order, Report>) -> Result<Report, Error> {
         loop {
             if let Ok(result) = tokio::time::timeout(5 * SECOND, run.result()).await {
                 return result;
             }
             let reason = run.describe().await?.reason.unwrap_or_default();
-            let expected = [
-                format!("has failed before the recorded `{ADDED}`"),
-                format!("`{REMOVED}` has failed before the recorded"),
-                "`first` has failed before the recorded `second`".to_owned(),
-            ];
-            if expected.iter().any(|expected| reason.contains(expected)) {
+            if follows_from_the_rollback(&reason, run).await? {
                 host::reached("an operator accepts a rollback");
                 run.accept().await?;
             }
@@ -217,6 +211,20 @@ fn ending(result: Result<Report, Error>) -> Seen {
         Err(Error::NotFound) => Seen::NotFound,
         Err(error) => Seen::NoResult(error.to_string()),
     }
+}
+
+/// The rollback removes one step, adds one, and swaps two. It adds all others to a run that the removed step has failed. A run pauses
+/// if an added operation fails in front of a recorded one, or any operation in front of a removed one.
+async fn follows_from_the_rollback(reason: &str, run: &Run<Order, Report>) -> Result<bool, Error> {
+    let Some((failed, skipped)) = reason.split_once(" has failed before the recorded ") else {
+        return Ok(false);
+    };
+    let is = |text: &str, name: &str| text.starts_with(&format!("`{name}`"));
+    if is(skipped, ADDED) || is(failed, REMOVED) || (is(failed, "first") && is(skipped, "second")) {
+        return Ok(true);
+    }
+    let journal = run.journal().take(usize::MAX).await?;
+    Ok(journal.iter().any(|(_, entry)| entry.name == ADDED && entry.result.is_err()))
 }
 
 /// Why a run stands still, and its operations with their builds.
