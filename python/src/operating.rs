@@ -2,7 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use clusterluck::workflow::{Action, Filter, Limits, QueueHandle, QueueSummary, Rate, Resume, Selection, Status};
+use clusterluck::workflow::{
+    Action, Filter, Limits, QueueHandle, QueueSummary, Rate, Resume, Selection, Status,
+};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use serde::de::DeserializeOwned;
@@ -49,7 +51,13 @@ impl Queue {
         }))
     }
 
-    fn set_limits(&self, py: Python<'_>, tenant: Option<String>, own: Limit, per_tenant: Limit) -> PyResult<Job> {
+    fn set_limits(
+        &self,
+        py: Python<'_>,
+        tenant: Option<String>,
+        own: Limit,
+        per_tenant: Limit,
+    ) -> PyResult<Job> {
         let (queue, mut limits) = (self.handle()?, Limits::new());
         (limits.concurrency, limits.rate) = (own.0, own.1.map(rate).transpose()?);
         (limits.tenant_concurrency, limits.tenant_rate) = (per_tenant.0, per_tenant.1.map(rate).transpose()?);
@@ -97,7 +105,8 @@ pub(crate) fn resume((from, undone, kept, keeps_all, repeated, is_dry_run): Choi
 
 pub(crate) async fn apply(selection: Selection, action: Action) -> Outcome {
     let tally = selection.apply(&action).await?;
-    let refusals = serde_json::Value::from_iter(tally.refusals.into_iter().map(|(key, error)| (key, error.to_string())));
+    let refusals =
+        serde_json::Value::from_iter(tally.refusals.into_iter().map(|(key, error)| (key, error.to_string())));
     Ok(json!({"changed": tally.changed, "unchanged": tally.unchanged, "refused": tally.refused, "refusals": refusals}).to_string())
 }
 
@@ -109,13 +118,18 @@ pub(crate) fn named<T: DeserializeOwned>(noun: &str, name: &str) -> PyResult<T> 
 }
 
 fn system_time(since_1970: f64) -> PyResult<SystemTime> {
-    let time = Duration::try_from_secs_f64(since_1970).ok().and_then(|since| SystemTime::UNIX_EPOCH.checked_add(since));
+    let time = Duration::try_from_secs_f64(since_1970)
+        .ok()
+        .and_then(|since| SystemTime::UNIX_EPOCH.checked_add(since));
     time.ok_or_else(|| PyValueError::new_err("a time is in seconds since 1970, as `time.time()` returns it"))
 }
 
 fn rate((permits, period): (u32, f64)) -> PyResult<Rate> {
-    let rate = Limits::new().rate(permits, seconds(period)?).rate.filter(|rate| permits > 0 && rate.period_ms > 0);
-    rate.ok_or_else(|| PyValueError::new_err("a rate needs a permit and a period; to grant none, pause the queue"))
+    let rate =
+        Limits::new().rate(permits, seconds(period)?).rate.filter(|rate| permits > 0 && rate.period_ms > 0);
+    rate.ok_or_else(|| {
+        PyValueError::new_err("a rate needs a permit and a period; to grant none, pause the queue")
+    })
 }
 
 fn summary(queue: &QueueSummary) -> String {

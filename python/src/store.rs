@@ -5,8 +5,8 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use clusterluck::durable::{
-    Caller, Change, DurableCall, Entries, Events, Follower, Keys, Query, Read, Transaction, Value,
-    Version, Watch, Write,
+    Caller, Change, DurableCall, Entries, Events, Follower, Keys, Query, Read, Transaction, Value, Version,
+    Watch, Write,
 };
 use clusterluck::genserver::{JsonCast, JsonRequest};
 use clusterluck::table::Json;
@@ -125,7 +125,9 @@ impl Store {
     /// The result says whether it was the consumer's next event.
     fn skip_event(&self, py: Python<'_>, stream: String, consumer: String, event: String) -> PyResult<Job> {
         let caller = self.caller()?;
-        Ok(Job::new(py, &self.0, async move { Ok(caller.skip_event(&stream, &consumer, &event).await?.to_string()) }))
+        Ok(Job::new(py, &self.0, async move {
+            Ok(caller.skip_event(&stream, &consumer, &event).await?.to_string())
+        }))
     }
 
     /// Reads a register, as its value and its version.
@@ -336,9 +338,7 @@ impl Cursor {
             while buffer.items().len() < items_max {
                 let item = source.next().await;
                 let is_last = !matches!(item, Ok(Some(_)));
-                buffer
-                    .items()
-                    .push_back(item.map(|item| item.unwrap_or_else(|| NULL.into())));
+                buffer.items().push_back(item.map(|item| item.unwrap_or_else(|| NULL.into())));
                 if is_last {
                     break;
                 }

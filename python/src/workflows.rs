@@ -5,7 +5,8 @@ use std::time::{Duration, SystemTime};
 use clusterluck::durable::{self, Follower, Query, Value};
 use clusterluck::netkernel::Executed;
 use clusterluck::workflow::{
-    Action, Command, Entry, Error, Failure, Payload, Pending, Progress, Run, Selection, Status, Summary, Timetable, Updates, Workflows,
+    Action, Command, Entry, Error, Failure, Payload, Pending, Progress, Run, Selection, Status, Summary,
+    Timetable, Updates, Workflows,
 };
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -211,7 +212,9 @@ impl Source {
             Self::ByLabel(runs) => listed(runs).await?,
             Self::Journal(rows) => rows.next().await?.map(|(_, row)| json!([rows.cursor(), entry(&row)])),
             Self::Progress(follower) => Some(update(follower.next().await?, follower.cursor().as_deref())),
-            Self::Updates(updates) => updates.next().await?.map(|next| update(next, updates.cursor().as_deref())),
+            Self::Updates(updates) => {
+                updates.next().await?.map(|next| update(next, updates.cursor().as_deref()))
+            }
             Self::Matching(selection, page) => {
                 while page.as_slice().is_empty()
                     && let Some(keys) = selection.next_page(PAGE_RUNS).await?
@@ -295,7 +298,10 @@ fn summary(run: &Summary) -> serde_json::Value {
 }
 
 fn schedule(timetable: &Timetable) -> serde_json::Value {
-    let past = timetable.past.iter().map(|run| json!({"due": time(run.due_ms), "key": run.key, "status": run.status}));
+    let past = timetable
+        .past
+        .iter()
+        .map(|run| json!({"due": time(run.due_ms), "key": run.key, "status": run.status}));
     json!({
         "line": timetable.schedule.as_ref().map(ToString::to_string),
         "next": timetable.next_ms.map(time),

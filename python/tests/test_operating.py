@@ -95,14 +95,17 @@ def test_asyncio_runs_a_schedule(ash: str, client: Client, cookie_file: Path) ->
         async with aio.Client(ash, cookie_file=cookie_file) as luck:
             prints = luck.workflows("prints")
             calendar = prints["calendar"]
-            assert await calendar.pause() and await calendar.set_overlap("wait") and await calendar.run_now()
+            assert await calendar.pause()
+            assert await calendar.set_overlap("wait")
+            assert await calendar.run_now()
             schedule = (await calendar.describe()).schedule
             assert schedule is not None
             assert (schedule.line, schedule.overlap, schedule.is_paused) == ("CRON_TZ=UTC 0 0 1 1 *", "wait", True)
             runs = prints.matching(prefix="calendar/")
             await asyncio.to_thread(until, client.workflows("prints").matching(prefix="calendar/").count)
             assert [key async for key in runs.keys()] == [schedule.past[0].key]  # noqa: SIM118
-            assert (await calendar.resume()).is_changed and (await runs.delete()).changed == 1
+            assert (await calendar.resume()).is_changed
+            assert (await runs.delete()).changed == 1
             assert not (await luck.queue("printer").describe()).is_paused
 
     asyncio.run(operate())

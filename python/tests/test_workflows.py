@@ -1,9 +1,7 @@
 """The runs of a workflow that a Rust node executes: `order` in the example `beside-python`."""
 
 import asyncio
-import subprocess
 import time
-from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime, timezone
 from decimal import Decimal

@@ -32,11 +32,17 @@ class Queue:
         rate_per_tenant: Rate | None = None,
     ) -> QueueSummary:
         """Overrides the limits that are given. A rate is permits and seconds, such as `(100, 60)`."""
-        return _operating.queue(await self._wait(self._queue.set_limits(None, (concurrency, rate), (per_tenant, rate_per_tenant)).begin))
+        return _operating.queue(
+            await self._wait(self._queue.set_limits(None, (concurrency, rate), (per_tenant, rate_per_tenant)).begin)
+        )
 
-    async def set_tenant_limits(self, tenant: str, *, concurrency: int | None = None, rate: Rate | None = None) -> QueueSummary:
+    async def set_tenant_limits(
+        self, tenant: str, *, concurrency: int | None = None, rate: Rate | None = None
+    ) -> QueueSummary:
         """Gives one tenant its own limits, in place of those for each tenant."""
-        return _operating.queue(await self._wait(self._queue.set_limits(tenant, (concurrency, rate), (None, None)).begin))
+        return _operating.queue(
+            await self._wait(self._queue.set_limits(tenant, (concurrency, rate), (None, None)).begin)
+        )
 
     async def reset_limits(self) -> QueueSummary:
         """Returns to the declared limits. Those of single tenants stay."""

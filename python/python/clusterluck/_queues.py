@@ -42,7 +42,9 @@ class Queue:
         """Overrides the limits that are given. A rate is permits and seconds, such as `(100, 60)`."""
         return _operating.queue(run(self._queue.set_limits(None, (concurrency, rate), (per_tenant, rate_per_tenant))))
 
-    def set_tenant_limits(self, tenant: str, *, concurrency: int | None = None, rate: Rate | None = None) -> QueueSummary:
+    def set_tenant_limits(
+        self, tenant: str, *, concurrency: int | None = None, rate: Rate | None = None
+    ) -> QueueSummary:
         """Gives one tenant its own limits, in place of those for each tenant."""
         return _operating.queue(run(self._queue.set_limits(tenant, (concurrency, rate), (None, None))))
 

@@ -128,7 +128,7 @@ pub(crate) async fn a_key_keeps_its_digits_and_its_text(browser: &mut Browser) {
     browser.shows(&["value 9 ", "order 0"]).await;
     browser.click("Previous").await;
     browser.shows(&["value 34 "]).await;
-    browser.submit("[name=order]", "ascending").await;
+    browser.submit(".filter [name=order]", "ascending").await;
     browser.shows(&["value 0 "]).await;
     browser.click("Next").await;
     browser.shows(&["value 25 "]).await;
@@ -136,7 +136,7 @@ pub(crate) async fn a_key_keeps_its_digits_and_its_text(browser: &mut Browser) {
     browser.click(ADA).await;
     browser.click("points").await;
     browser.shows(&["Map of 3 rows"]).await;
-    browser.submit("[name=prefix]", r#"["books", 9007199254740993]"#).await;
+    browser.submit(".filter [name=prefix]", r#"["books", 9007199254740993]"#).await;
     let shown = browser.shows(&[r#"value ["books", 9007199254740993] 18446744073709551615"#]).await;
     assert!(!shown.contains("toys"), "{shown}");
 }
@@ -145,7 +145,7 @@ pub(crate) async fn indexes_streams_and_mistakes_are_shown(browser: &mut Browser
     browser.click("Durable store").await;
     browser.click("cents").await;
     browser.shows(&["key 1 k00 2 k01"]).await;
-    browser.submit("[name=from]", "30").await;
+    browser.submit(".filter [name=from]", "30").await;
     browser.shows(&[&format!("key 30 k29 9007199254740993 {ADA}")]).await;
     browser.click("Overview").await;
     // The finding about the failing message links to its key.

@@ -1,5 +1,8 @@
 //! Many runs that call one key.
 
+use std::ops::Range;
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use sim::SECOND;
 use tokio::time::Instant;
@@ -31,12 +34,10 @@ async fn debit(wf: Workflow, Outside { counters, .. }: Outside, case: u64) -> Ou
 }
 
 impl Site {
-    async fn execute_all(&self, count: usize, case: u64) -> Vec<Result<String, Error>> {
+    async fn execute_all(&self, numbers: Range<usize>, case: u64) -> Vec<Result<String, Error>> {
         let key = move |nth| format!("{case} {nth}");
-        self.with(async move |store| {
-            join_all((0..count).map(|nth| run(&store, &key(nth)).execute(&case))).await
-        })
-        .await
+        self.with(async move |store| join_all(numbers.map(|nth| run(&store, &key(nth)).execute(&case))).await)
+            .await
     }
 
     async fn busy(&self) -> u64 {
@@ -48,14 +49,17 @@ impl Site {
 fn calls_take_at_most_three_times_as_long_as_plain_ones() {
     on_flows(3, debit, unchecked, async |site, _| {
         site.world.run_for(10 * SECOND).await;
-        let mut times = Vec::new();
-        for case in [IN_A_STEP, CALL] {
-            let began = Instant::now();
-            assert!(site.execute_all(800, case).await.iter().all(Result::is_ok));
-            times.push(began.elapsed());
+        let mut times = [Duration::ZERO; 2];
+        // The slowest run decides a round, which therefore varies by half.
+        for first in [0, 200, 400, 600] {
+            for (case, time) in [IN_A_STEP, CALL].into_iter().zip(&mut times) {
+                let began = Instant::now();
+                assert!(site.execute_all(first..first + 200, case).await.iter().all(Result::is_ok));
+                *time += began.elapsed();
+            }
         }
         assert!(times[1] <= 3 * times[0], "{times:?}");
-        let refused = site.execute_all(20, REFUSED).await;
+        let refused = site.execute_all(0..20, REFUSED).await;
         assert!(
             refused
                 .iter()
@@ -86,7 +90,8 @@ fn each_call_takes_effect_once_through_crashes_and_exactly_those_that_the_functi
                 join_all(keys().skip(10).map(|key| run(&store, &key).cancel().into_future())).await
             })
             .await;
-            let completed = site.execute_all(20, case).await.iter().filter(|result| result.is_ok()).count();
+            let completed =
+                site.execute_all(0..20, case).await.iter().filter(|result| result.is_ok()).count();
             assert_eq!(site.busy().await, completed as u64);
             assert!(if case == SLOW { completed > 10 } else { completed < 10 }, "{completed}");
             Ok(())

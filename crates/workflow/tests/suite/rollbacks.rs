@@ -101,8 +101,8 @@ fn an_added_step_that_has_not_ended_does_not_hold_the_run_after_the_rollback() {
         site.begin("a", 0).await;
         deploy(&site, &ran, |wf, Outside { ran, .. }, _| order(wf, ran, true)).await;
         site.signal("a", "go").await;
-        deploy(&site, &ran, old).await;
-        assert_eq!(site.after(1, "a").await.status, Status::Completed);
+        site.switch_to(declared(&ran, old, defaults)).await;
+        assert_eq!(site.after(5, "a").await.status, Status::Completed);
         Ok(())
     });
 }
