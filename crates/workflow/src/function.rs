@@ -1,5 +1,6 @@
 //! The operations of a workflow function.
 
+mod other_runs;
 mod performing;
 
 use std::any::{Any, type_name};
@@ -15,12 +16,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::attempt::Work;
-use crate::client::{Run, Workflows};
 use crate::error::Error;
 use crate::execution::Execution;
 use crate::failure::Failure;
-use crate::journal::{Id, Sort, check_name, child_key, since_1970_ms, time};
-use crate::mark::Target;
+use crate::journal::{Sort, check_name, since_1970_ms, time};
 use crate::names::Signal;
 use crate::operation::Operation;
 use crate::payload::{BYTES_MAX, Payload, STEP_BYTES_MAX};
@@ -28,7 +27,6 @@ use crate::polling::locked;
 use crate::replay::{Begin, End, Fit};
 use crate::report::Report;
 use crate::step::Step;
-use crate::wire::{Parent, Start};
 
 /// What a workflow function acts through.
 ///
@@ -36,7 +34,7 @@ use crate::wire::{Parent, Start};
 /// before. So a loop may repeat a name, and **operations that wait at the same time need different names** or [scopes](Self::scope).
 /// Combine operations with `join!`, `select!` or `join_all`, up to 1,000 at a time. Do not spawn them as tasks.
 ///
-/// An operation returns [`Failure::is_cancelled`] if the run is [cancelled](Run::cancel). If its recorded result does not fit its
+/// An operation returns [`Failure::is_cancelled`] if the run is [cancelled](crate::Run::cancel). If its recorded result does not fit its
 /// type any more, the run is [paused](crate::Status::Paused).
 pub struct Workflow {
     pub(crate) execution: Arc<Execution>,
@@ -59,6 +57,16 @@ impl Workflow {
     }
 
     /// The value of this type that the node has declared, such as an HTTP client. Use it in a step.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// # struct Mailer;
+    /// # impl Mailer { async fn send(&self, _: &str) -> std::io::Result<()> { Ok(()) } }
+    /// async fn greet(wf: Workflow, address: String) -> Result<(), Failure> {
+    ///     let mailer = wf.resource::<Mailer>();
+    ///     wf.step("mail", async |_| Ok(mailer.send(&address).await?)).await
+    /// }
+    /// ```
     ///
     /// # Panics
     ///
@@ -124,6 +132,23 @@ impl Workflow {
     ///
     /// A key that many runs call gets the call as a message, and is not locked. A cancellation then waits for its reply. That needs
     /// a call without a timeout or `fail_after`, which is the function's only waiting operation.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// # use durable::names::Server;
+    /// # #[derive(Default, serde::Serialize, serde::Deserialize, durable::macros::Wire)]
+    /// # struct Account(u64);
+    /// # #[durable::macros::server]
+    /// # impl Account {
+    /// #     async fn withdraw(&mut self, cents: u64) -> Result<u64, String> { self.0.checked_sub(cents).ok_or_else(String::new) }
+    /// #     async fn deposit(&mut self, cents: u64) { self.0 += cents }
+    /// # }
+    /// const ACCOUNTS: Server<Account> = Server::named("accounts");
+    ///
+    /// async fn reward(wf: Workflow, customer: String) -> Result<(), Failure> {
+    ///     wf.call("reward", wf.get(ACCOUNTS).key(customer).deposit(500)).await
+    /// }
+    /// ```
     pub fn call<R>(&self, name: impl Into<String>, call: DurableCall<R>) -> Operation<'_, R>
     where
         R: Serialize + DeserializeOwned + 'static,
@@ -135,6 +160,25 @@ impl Workflow {
     }
 
     /// Like [`call`](Self::call), for up to 255 calls that [take effect together](durable::Caller::atomically).
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// # use durable::names::Server;
+    /// # #[derive(Default, serde::Serialize, serde::Deserialize, durable::macros::Wire)]
+    /// # struct Account(u64);
+    /// # #[durable::macros::server]
+    /// # impl Account {
+    /// #     async fn withdraw(&mut self, cents: u64) -> Result<u64, String> { self.0.checked_sub(cents).ok_or_else(String::new) }
+    /// #     async fn deposit(&mut self, cents: u64) { self.0 += cents }
+    /// # }
+    /// const ACCOUNTS: Server<Account> = Server::named("accounts");
+    ///
+    /// async fn transfer(wf: Workflow, cents: u64) -> Result<bool, Failure> {
+    ///     let accounts = wf.get(ACCOUNTS);
+    ///     let calls = (accounts.key("ada").withdraw(cents), accounts.key("bob").deposit(cents));
+    ///     Ok(wf.atomically("transfer", calls).await?.is_ok()) // false if `withdraw` has returned `Err`
+    /// }
+    /// ```
     pub fn atomically<C>(
         &self,
         name: impl Into<String>,
@@ -157,6 +201,16 @@ impl Workflow {
 
     /// Waits until a time of day.
     ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// # use std::time::Duration;
+    /// async fn trial(wf: Workflow, (): ()) -> Result<(), Failure> {
+    ///     let end = wf.now("start").await + Duration::from_secs(14 * 86_400);
+    ///     wf.step("welcome", async |_| Ok(())).await?; // its retries do not lengthen the trial
+    ///     wf.sleep_until("trial", end).await
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// The run was cancelled.
@@ -166,6 +220,21 @@ impl Workflow {
 
     /// Waits for the next value of a declared signal, as [`signal`](Self::signal) describes.
     ///
+    /// ```
+    /// # use workflow::{Failure, Workflow, names::Signal};
+    /// const BID: Signal<u64> = Signal::named("bid");
+    ///
+    /// async fn auction(wf: Workflow, price: u64) -> Result<u64, Failure> {
+    ///     wf.set_label("open");
+    ///     loop {
+    ///         let bid = wf.receive(BID).await?;
+    ///         if bid >= price {
+    ///             return Ok(bid);
+    ///         }
+    ///     }
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// The run was cancelled.
@@ -173,7 +242,7 @@ impl Workflow {
         self.signal(signal.name()).await
     }
 
-    /// Waits for the next [signal](Run::signal) of this name. It may have arrived earlier. A wait that is dropped loses none.
+    /// Waits for the next [signal](crate::Run::signal) of this name. It may have arrived earlier. A wait that is dropped loses none.
     ///
     /// A signal that is no `T` is set aside and reported, and the wait goes on.
     ///
@@ -201,98 +270,22 @@ impl Workflow {
         self.value(name.into(), || Report::Done(Payload::of(&host::random()).map_err(Failure::from))).await
     }
 
-    /// Starts a run of a workflow exactly once, and waits for its result. Its key begins with this run's key and `name`.
-    ///
-    /// The child is cancelled with this run, and when this operation is dropped. This run then begins no operation, and does not end,
-    /// until the child has ended. It is terminated with this run. [`start`](Self::start) is for a run that must go on alone.
-    ///
-    /// A [lenient](crate#strict-and-lenient-runs) run, outside a saga, only passes a cancellation on, and does not wait.
-    ///
-    /// # Errors
-    ///
-    /// The child has no result, its input is too large, or this run was cancelled.
-    pub async fn child<I: Serialize + Sync, O: DeserializeOwned>(
-        &self,
-        name: impl Into<String>,
-        kind: &Workflows<I, O>,
-        input: &I,
-    ) -> Result<O, Failure> {
-        let act = |id: &Id| {
-            let child = kind.key(child_key(self.key(), &id.name, id.nonce(self.execution.nonce)));
-            let parent =
-                Parent { run: self.execution.definition.runs.key(self.key()), name: id.name.clone() };
-            sent(
-                child
-                    .checked(input, self.execution.form)
-                    .map(|(child, input)| Report::Start(child, Start::new(input, Some(parent)))),
-            )
-        };
-        // An input that cannot be encoded fails the operation.
-        let target = Target::input(Some(kind.name()), input).ok();
-        self.simple(Begin { target, ..Begin::new(name.into(), Sort::Child) }, act).await
-    }
-
-    /// Starts another run exactly once, as [`Run::start_from`] does, and does not wait for it.
-    ///
-    /// # Errors
-    ///
-    /// Its key is malformed, its input is too large, or this run was cancelled.
-    pub async fn start<I: Serialize + Sync, O>(
-        &self,
-        name: impl Into<String>,
-        run: &Run<I, O>,
-        input: &I,
-    ) -> Result<(), Failure> {
-        let act = |_: &Id| {
-            sent(
-                run.checked(input, self.execution.form)
-                    .map(|(run, input)| Report::Start(run, Start::new(input, None))),
-            )
-        };
-        self.simple(sending(name.into(), run), act).await
-    }
-
-    /// Sends another run a signal exactly once, as [`Run::signal_from`] does. `name` names both the operation and the signal.
-    ///
-    /// # Errors
-    ///
-    /// Its key is malformed, the value is too large, or this run was cancelled.
-    pub async fn send<I, O, T: Serialize + Sync>(
-        &self,
-        name: impl Into<String>,
-        run: &Run<I, O>,
-        value: &T,
-    ) -> Result<(), Failure> {
-        let name = name.into();
-        let act = |_: &Id| {
-            sent(
-                run.checked_signal(&name, value, self.execution.form)
-                    .map(|(run, signal)| Report::Signal(run, signal)),
-            )
-        };
-        self.simple(sending(name.clone(), run), act).await
-    }
-
-    /// Like [`send`](Self::send), for a declared signal.
-    ///
-    /// # Errors
-    ///
-    /// As for `send`.
-    pub async fn send_to<I, O, T: Serialize + Sync>(
-        &self,
-        run: &Run<I, O>,
-        signal: Signal<T>,
-        value: &T,
-    ) -> Result<(), Failure> {
-        self.send(signal.name(), run, value).await
-    }
-
     /// Runs the function again with a new input and an empty journal. The run keeps its key and its unread signals.
     ///
     /// Fields of the old input that this build does not know are kept, as they are in a state.
     ///
     /// A loop without end calls it now and then, because a [journal is limited](crate::Kind::journal_limit). It never returns.
     /// Inside a saga it pauses the run, because the undo actions would be lost.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// # use std::time::Duration;
+    /// async fn subscription(wf: Workflow, month: u32) -> Result<(), Failure> {
+    ///     wf.step("invoice", async |_| Ok(())).await?;
+    ///     wf.sleep("month", Duration::from_secs(30 * 86_400)).await?;
+    ///     wf.restart(&(month + 1)).await
+    /// }
+    /// ```
     pub async fn restart<I: Serialize + Sync, T>(&self, input: &I) -> T {
         let Execution { definition, form, .. } = &*self.execution;
         let old = self.execution.lock().replay.input().expect("a function has its input");
@@ -342,7 +335,7 @@ impl Workflow {
         if self.patched(new) { new } else { old }
     }
 
-    /// Sets the text of up to 100 bytes under which the run is [listed](Workflows::labelled), such as `awaiting shipment`. It is
+    /// Sets the text of up to 100 bytes under which the run is [listed](crate::Workflows::labelled), such as `awaiting shipment`. It is
     /// stored when the function next waits. The empty text removes it, and so does the end of the run.
     pub fn set_label(&self, label: &str) {
         let mut shared = self.execution.lock();
@@ -359,13 +352,4 @@ impl fmt::Debug for Workflow {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Workflow").field("key", &self.key()).finish_non_exhaustive()
     }
-}
-
-fn sending<I, O>(name: String, run: &Run<I, O>) -> Begin {
-    Begin { target: Some(Target::run(&run.full_key())), ..Begin::new(name, Sort::Send) }
-}
-
-/// A message that cannot be sent fails its operation.
-fn sent(report: Result<Report, Error>) -> Report {
-    report.unwrap_or_else(|error| Report::Done(Err(error.into())))
 }

@@ -11,7 +11,7 @@
 //!
 //! # async fn charge(_key: &str, _cents: u64) -> std::io::Result<()> { Ok(()) }
 //! async fn order(wf: Workflow, cents: u64) -> Result<bool, Failure> {
-//!     wf.step("pay", |step| async move { Ok(charge(step.idempotency_key(), cents).await?) }).await?;
+//!     wf.step("pay", async |step| Ok(charge(step.idempotency_key(), cents).await?)).await?;
 //!     match wf.timeout("deadline", Duration::from_secs(86_400), wf.receive(SHIPPED)).await {
 //!         Err(failure) if failure.is_timeout() => Ok(false),
 //!         shipped => shipped.map(|()| true),

@@ -30,7 +30,7 @@ impl<I, O> Run<I, O> {
     /// Resumes a run that is paused for a divergence, or for a saga that could not undo its work. **Read its reason and its journal first.**
     ///
     /// The operations so far are not checked any more, so an effect may be repeated or stay uncompensated. The journal records that.
-    /// The result is `false` unless the run is [acceptable](Summary::is_acceptable), which needs version 3 of the store.
+    /// The result is `false` unless the run is [acceptable](crate::Summary::is_acceptable), which needs version 3 of the store.
     pub fn accept(&self) -> Command<bool> {
         self.control(Control::Accept)
     }

@@ -129,6 +129,15 @@ impl Workflow {
     }
 
     /// Runs `body` so that a [cancellation](crate::Run::cancel) fails none of its operations.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// async fn order(wf: Workflow, (): ()) -> Result<(), Failure> {
+    ///     let shipped = wf.step("ship", async |_| Ok(())).await;
+    ///     wf.uncancellable(async { wf.step("report", async |_| Ok(())).await }).await?;
+    ///     shipped
+    /// }
+    /// ```
     pub fn uncancellable<F: Future>(&self, body: F) -> impl Future<Output = F::Output> {
         within(&self.execution, |scope| scope.is_uncancellable = true, body)
     }

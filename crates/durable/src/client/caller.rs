@@ -62,6 +62,24 @@ impl Caller {
     /// Keys are locked in the order of their names, and the last is locked only for its own turn. **Begin the name of a contended
     /// key or kind with `~`**, which makes it the last. A handler must reply before it returns. A call that it makes is no part of
     /// the transaction, and fails or times out at a key that waits for this one. Handlers run again after a change of leader. The turns of the last key's shard share the limit of 1 MiB.
+    ///
+    /// ```
+    /// # use durable::names::Server;
+    /// # #[derive(Default, serde::Serialize, serde::Deserialize, durable::macros::Wire)]
+    /// # struct Account(u64);
+    /// # #[durable::macros::server]
+    /// # impl Account {
+    /// #     async fn withdraw(&mut self, cents: u64) -> Result<u64, String> { self.0.checked_sub(cents).ok_or_else(String::new) }
+    /// #     async fn deposit(&mut self, cents: u64) { self.0 += cents }
+    /// # }
+    /// const ACCOUNTS: Server<Account> = Server::named("accounts");
+    ///
+    /// async fn transfer(caller: &durable::Caller, cents: u64) -> Result<bool, durable::Error> {
+    ///     let accounts = caller.get(ACCOUNTS);
+    ///     let calls = (accounts.key("ada").withdraw(cents), accounts.key("bob").deposit(cents));
+    ///     Ok(caller.atomically(calls).await?.is_ok()) // false if `withdraw` has returned `Err`
+    /// }
+    /// ```
     pub fn atomically<C: Calls>(&self, calls: C) -> Transaction<C> {
         Transaction::new(Arc::clone(&self.0), calls)
     }

@@ -24,6 +24,20 @@ use crate::format::wire::{Operation, Table};
 /// The rows of a [collection](crate::Durable::rows) or an [index](crate::Durable::index), in ascending order.
 ///
 /// They are read in pages. Each page has every turn that was acknowledged before it was read, but the pages are not one snapshot.
+///
+/// ```
+/// // One page for a browser, and the cursor of the next.
+/// async fn page(
+///     mut orders: durable::Query<u64, String>,
+///     cursor: Option<&str>,
+/// ) -> Result<(Vec<(u64, String)>, Option<String>), durable::Error> {
+///     orders = orders.rev(); // the newest first
+///     if let Some(cursor) = cursor {
+///         orders = orders.after(cursor);
+///     }
+///     Ok((orders.take(20).await?, orders.cursor()))
+/// }
+/// ```
 #[must_use = "nothing is read until `next` or `take` is awaited"]
 pub struct Query<K, V> {
     client: Arc<Client>,

@@ -105,10 +105,9 @@ fn a_step_waits_for_the_commit_of_what_led_to_it() {
 
 #[test]
 fn a_request_for_a_permit_does_not_wait_for_a_commit() {
-    let mut replay = Replay::default();
+    let mut replay = replay_of(&[]);
     replay.begin_turn();
-    replay.begin(Begin { needs_permit: true, ..Begin::new("ask".into(), Sort::Step) }).unwrap();
-    assert!(replay.poll("ask", Waker::noop()).is_pending());
+    begin(&mut replay, Begin { needs_permit: true, ..Begin::new("ask".into(), Sort::Step) });
     assert!(runs_any(&mut replay));
 }
 

@@ -1,0 +1,142 @@
+//! The operations that start or signal other runs.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::Workflow;
+use crate::client::{Run, Workflows};
+use crate::error::Error;
+use crate::failure::Failure;
+use crate::journal::{Id, Sort, child_key};
+use crate::mark::Target;
+use crate::names::Signal;
+use crate::replay::Begin;
+use crate::report::Report;
+use crate::wire::{Parent, Start};
+
+impl Workflow {
+    /// Starts a run of a workflow exactly once, and waits for its result. Its key begins with this run's key and `name`.
+    ///
+    /// The child is cancelled with this run, and when this operation is dropped. This run then begins no operation, and does not end,
+    /// until the child has ended. It is terminated with this run. [`start`](Self::start) is for a run that must go on alone.
+    ///
+    /// A [lenient](crate#strict-and-lenient-runs) run, outside a saga, only passes a cancellation on, and does not wait.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow, names::Flow};
+    /// const PARCELS: Flow<String, u64> = Flow::named("parcels");
+    ///
+    /// async fn order(wf: Workflow, address: String) -> Result<u64, Failure> {
+    ///     wf.child("parcel", &wf.get(PARCELS), &address).await
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The child has no result, its input is too large, or this run was cancelled.
+    pub async fn child<I: Serialize + Sync, O: DeserializeOwned>(
+        &self,
+        name: impl Into<String>,
+        kind: &Workflows<I, O>,
+        input: &I,
+    ) -> Result<O, Failure> {
+        let act = |id: &Id| {
+            let child = kind.key(child_key(self.key(), &id.name, id.nonce(self.execution.nonce)));
+            let parent =
+                Parent { run: self.execution.definition.runs.key(self.key()), name: id.name.clone() };
+            sent(
+                child
+                    .checked(input, self.execution.form)
+                    .map(|(child, input)| Report::Start(child, Start::new(input, Some(parent)))),
+            )
+        };
+        // An input that cannot be encoded fails the operation.
+        let target = Target::input(Some(kind.name()), input).ok();
+        self.simple(Begin { target, ..Begin::new(name.into(), Sort::Child) }, act).await
+    }
+
+    /// Starts another run exactly once, as [`Run::start_from`] does, and does not wait for it.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow, names::Flow};
+    /// const SURVEYS: Flow<String, ()> = Flow::named("surveys");
+    ///
+    /// async fn order(wf: Workflow, address: String) -> Result<(), Failure> {
+    ///     wf.start("survey", &wf.get(SURVEYS).key(wf.key()), &address).await
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Its key is malformed, its input is too large, or this run was cancelled.
+    pub async fn start<I: Serialize + Sync, O>(
+        &self,
+        name: impl Into<String>,
+        run: &Run<I, O>,
+        input: &I,
+    ) -> Result<(), Failure> {
+        let act = |_: &Id| {
+            sent(
+                run.checked(input, self.execution.form)
+                    .map(|(run, input)| Report::Start(run, Start::new(input, None))),
+            )
+        };
+        self.simple(sending(name.into(), run), act).await
+    }
+
+    /// Sends another run a signal, as [`Run::signal_from`] does. `name` names both the operation and the signal.
+    ///
+    /// It never arrives twice. It is lost, with a warning, if that run has ended, or does not start in time.
+    ///
+    /// # Errors
+    ///
+    /// Its key is malformed, the value is too large, or this run was cancelled.
+    pub async fn send<I, O, T: Serialize + Sync>(
+        &self,
+        name: impl Into<String>,
+        run: &Run<I, O>,
+        value: &T,
+    ) -> Result<(), Failure> {
+        let name = name.into();
+        let act = |_: &Id| {
+            sent(
+                run.checked_signal(&name, value, self.execution.form)
+                    .map(|(run, signal)| Report::Signal(run, signal)),
+            )
+        };
+        self.simple(sending(name.clone(), run), act).await
+    }
+
+    /// Like [`send`](Self::send), for a declared signal.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow, names::Flow, names::Signal};
+    /// const ORDERS: Flow<(), ()> = Flow::named("orders");
+    /// const SHIPPED: Signal<()> = Signal::named("shipped");
+    ///
+    /// async fn parcel(wf: Workflow, order: String) -> Result<(), Failure> {
+    ///     wf.send_to(&wf.get(ORDERS).key(order), SHIPPED, &()).await
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As for `send`.
+    pub async fn send_to<I, O, T: Serialize + Sync>(
+        &self,
+        run: &Run<I, O>,
+        signal: Signal<T>,
+        value: &T,
+    ) -> Result<(), Failure> {
+        self.send(signal.name(), run, value).await
+    }
+}
+
+fn sending<I, O>(name: String, run: &Run<I, O>) -> Begin {
+    Begin { target: Some(Target::run(&run.full_key())), ..Begin::new(name, Sort::Send) }
+}
+
+/// A message that cannot be sent fails its operation.
+fn sent(report: Result<Report, Error>) -> Report {
+    report.unwrap_or_else(|error| Report::Done(Err(error.into())))
+}
