@@ -5,11 +5,11 @@ WORKDIR /src
 COPY . .
 # The build context has no git history. Nodes report this commit with their version.
 ARG CLUSTERLUCK_BUILD_COMMIT
-RUN cargo build --profile dist --locked -p clusterluck-cli
+RUN cargo build --release --locked -p clusterluck-cli
 
 FROM debian:bookworm-slim
 RUN useradd --system --uid 7022 --no-create-home clusterluck && install -d -o clusterluck -m 0700 /data
-COPY --from=build /src/target/dist/clusterluck /usr/local/bin/clusterluck
+COPY --from=build /src/target/release/clusterluck /usr/local/bin/clusterluck
 USER 7022
 ENV CLUSTERLUCK_LISTEN=0.0.0.0:7022 CLUSTERLUCK_DATA_DIR=/data
 VOLUME /data

@@ -1,6 +1,22 @@
 # Run with `promtool test rules alerts.test.yaml`.
 rule_files: [alerts.yaml]
 tests:
+  - name: a node stays down for days, until it answers or is no target any more, and other targets never fire
+    interval: 1m
+    input_series:
+      - { series: 'up{job="shop",instance="down"}', values: 1x4 0x3000 }
+      - { series: 'clusterluck_uptime_seconds{job="shop",instance="down"}', values: 0+60x4 stale }
+      - { series: 'up{job="shop",instance="back"}', values: 1x4 0x100 1x2900 }
+      - { series: 'clusterluck_uptime_seconds{job="shop",instance="back"}', values: 0+60x4 stale _x100 0+60x2900 }
+      - { series: 'up{job="shop",instance="removed"}', values: 1x4 0x100 stale }
+      - { series: 'clusterluck_uptime_seconds{job="shop",instance="removed"}', values: 0+60x4 stale }
+      - { series: 'up{job="postgres",instance="other"}', values: 1x4 0x3000 }
+    alert_rule_test:
+      - alertname: ClusterluckNodeDown
+        eval_time: 48h
+        exp_alerts:
+          - exp_labels: { job: shop, instance: down, severity: critical }
+            exp_annotations: { summary: down does not answer }
   - name: a node that stays unready fires, also if it is ready for moments, and a restart does not
     interval: 15s
     input_series:

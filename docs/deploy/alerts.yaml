@@ -3,8 +3,13 @@
 groups:
   - name: clusterluck-cluster
     rules:
+      # The targets that have answered as a node. The rule renews its own result, so it outlasts an outage of any length.
+      - record: instance:clusterluck:known
+        expr: |
+          group by (job, instance) (up)
+            and on (job, instance) (clusterluck_uptime_seconds or last_over_time(instance:clusterluck:known[1d]))
       - alert: ClusterluckNodeDown
-        expr: up == 0 and on (job, instance) last_over_time(clusterluck_uptime_seconds[1h])
+        expr: up == 0 and on (job, instance) instance:clusterluck:known
         for: 2m
         labels: { severity: critical }
         annotations:

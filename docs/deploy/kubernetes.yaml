@@ -32,6 +32,9 @@ spec:
   serviceName: clusterluck
   replicas: 3
   podManagementPolicy: Parallel
+  # A rolling update could stop a second pod while one is not ready. The guide's page on deployment has a safe loop.
+  updateStrategy:
+    type: OnDelete
   selector:
     matchLabels:
       app: clusterluck
