@@ -62,6 +62,8 @@ enum Command {
     },
     /// The house rules alone
     Tidy,
+    /// Copy the code that the guide and the README quote into them again
+    Excerpts,
     /// Whether the crates' own messages are what `wire.lock` says
     Wire {
         /// Write the lock anew, unless something would be misread by another release
@@ -106,6 +108,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::BookLinks { question } if question.is_empty() => book::preprocess(),
         Command::BookLinks { .. } => Ok(()),
         Command::Tidy => tidy::run(&root),
+        Command::Excerpts => tidy::excerpts(&root),
         Command::Wire { update } => tidy::wire(&root, update),
         Command::NoStd => no_std::run(&root),
         Command::Examples => steps::run(vec![steps::Step::new("examples", || examples::run(&root))]),

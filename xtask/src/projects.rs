@@ -42,7 +42,7 @@ pub(crate) fn run(root: &Path, scope: Scope) -> Result<()> {
     Ok(())
 }
 
-/// The first TOML block and the first Rust block of a page.
+/// The first TOML block of a page, and its first Rust block with a `main`.
 pub(crate) struct Example<'a> {
     pub(crate) dependencies: &'a str,
     pub(crate) program: &'a str,
@@ -51,14 +51,16 @@ pub(crate) struct Example<'a> {
 impl<'a> Example<'a> {
     /// Fails if the example compiles only as a documentation test.
     pub(crate) fn first_in(page: &'a str) -> Result<Self> {
-        let block = |fence| Some(page.split_once(fence)?.1.split_once('\n')?.1.split_once("\n```")?.0);
-        let dependencies = block("```toml").context("it lists no dependencies")?;
-        let program = block("```rust").context("it has no program")?;
+        let blocks = |fence| {
+            page.split(fence).skip(1).filter_map(|rest| Some(rest.split_once('\n')?.1.split_once("\n```")?.0))
+        };
+        let dependencies = blocks("```toml").next().context("it lists no dependencies")?;
+        let program = blocks("```rust").find(|block| block.contains("fn main()"));
+        let program = program.context("it has no program with a `main`")?;
         ensure!(
             !program.lines().any(|line| line.starts_with("# ")),
             "its program has lines that only rustdoc hides"
         );
-        ensure!(program.contains("fn main()"), "its program has no `main`");
         Ok(Self { dependencies, program })
     }
 }

@@ -3,6 +3,7 @@
 //! Each rule is one function, from the work tree to its breaches. Its tests show some.
 
 mod crates;
+mod excerpts;
 mod logs;
 mod markdown;
 mod modules;
@@ -17,6 +18,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 
+pub(crate) use self::excerpts::update as excerpts;
 use self::repo::{Breach, Repo};
 pub(crate) use self::wire::run as wire;
 
@@ -35,6 +37,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
 
 const RULES: &[fn(&Repo) -> Vec<Breach>] = &[
     crates::check,
+    excerpts::check,
     logs::check,
     modules::check,
     pages::check,

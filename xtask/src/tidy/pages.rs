@@ -63,7 +63,7 @@ fn fault(repo: &Repo, file: &File, target: &str) -> Option<&'static str> {
     (!heading.is_empty() && !has_heading()).then_some("names no heading of that page")
 }
 
-/// A page is in the guide's summary and its Rust is compiled. The files that it includes are there; mdBook only warns.
+/// A page is in the guide's summary and its Rust is compiled. It reads well as plain Markdown.
 fn check_page(repo: &Repo, file: &File) -> Vec<Breach> {
     let name = file.path.trim_start_matches(PAGES);
     let mut breaches = Vec::new();
@@ -74,22 +74,21 @@ fn check_page(repo: &Repo, file: &File) -> Vec<Breach> {
     if !TESTS.iter().any(|tests| names(tests, &format!("/pages/{name}\")"))) {
         breaches.push(file.breach(1, format!("no test includes this page, as {} does", TESTS[0])));
     }
+    let mut is_rust = false;
     for (at, line) in file.text.lines().enumerate() {
-        let included = line.trim().strip_prefix("{{#include ").and_then(|rest| rest.strip_suffix("}}"));
-        if included.is_some_and(|target| !can_include(repo, file, target)) {
-            breaches.push(file.breach(at + 1, "what it includes is not there"));
+        if line.starts_with("```") {
+            is_rust = line.starts_with("```rust");
+        } else if line.starts_with("{{#include") {
+            breaches.push(
+                file.breach(at + 1, "only mdBook shows this: quote the file with `<!-- from PATH -->`"),
+            );
+        } else if is_rust && (line == "#" || line.starts_with("# ")) {
+            breaches.push(
+                file.breach(at + 1, "only rustdoc hides this: move it into `<!-- test` after the block"),
+            );
         }
     }
     breaches
-}
-
-/// The target is a path, or `path:anchor` for the lines between two markers of that file.
-fn can_include(repo: &Repo, file: &File, target: &str) -> bool {
-    let (path, anchor) = target.split_once(':').unwrap_or((target, ""));
-    let Some(path) = resolve(&file.path, path).filter(|path| exists(repo, path)) else { return false };
-    let has =
-        |marker| repo.file(&path).is_some_and(|file| file.text.contains(&format!("{marker}: {anchor}\n")));
-    anchor.is_empty() || has("ANCHOR") && has("ANCHOR_END")
 }
 
 fn is_page(path: &str) -> bool {
@@ -138,7 +137,7 @@ mod tests {
     const GUIDE: [(&str, &str); 4] = [
         (SUMMARY, "- [One](one.md)\n"),
         (TESTS[0], "include_str!(\"../pages/one.md\")"),
-        ("docs/pages/one.md", "# A: `b`, c?\n[a](#a-b-c) [b](https://example.org)\n{{#include ../unit}}\n"),
+        ("docs/pages/one.md", "# A: `b`, c?\n[a](#a-b-c) [b](https://example.org)\n"),
         ("docs/unit", ""),
     ];
 
@@ -174,9 +173,10 @@ mod tests {
     }
 
     #[test]
-    fn a_page_outside_the_book_is_caught_and_what_it_needs_from_there() {
-        let text = "[a](https://docs.rs/clusterluck)\n{{#include ../gone}}\n{{#include ../unit:gone}}\n";
+    fn a_page_outside_the_book_and_one_that_needs_a_tool_to_be_read_are_caught() {
+        let text =
+            "[a](https://docs.rs/clusterluck)\n{{#include ../unit}}\n```rust\n# use a;\n```\n# Title\n";
         let page = "docs/pages/two.md";
-        assert_eq!(with(page, text), [1, 1, 1, 2, 3].map(|line| format!("{page}:{line}")));
+        assert_eq!(with(page, text), [1, 1, 1, 2, 4].map(|line| format!("{page}:{line}")));
     }
 }

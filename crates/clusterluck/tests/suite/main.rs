@@ -39,7 +39,6 @@ mod memory;
 mod names;
 #[cfg(all(feature = "locks", feature = "table"))]
 mod operations;
-mod readme;
 mod releases;
 mod seeds;
 #[cfg(all(feature = "sim", feature = "table"))]
