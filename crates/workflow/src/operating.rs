@@ -59,7 +59,7 @@ impl<I, O> Run<I, O> {
     }
 
     /// Deletes the run with its input, journal and progress, and moments later its children. One that has not ended is
-    /// [terminated](Self::terminate) first. The result is whether there was one. Its key can then be started again.
+    /// [terminated](Self::terminate) first. The result is whether there was one. A new run can then use its key.
     pub fn delete(&self) -> Command<bool> {
         self.control(Control::Delete)
     }

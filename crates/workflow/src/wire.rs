@@ -34,7 +34,7 @@ pub(crate) struct Launch {
 pub(crate) struct Origin {
     /// The queues whose permits its ancestors hold.
     pub(crate) permits: Vec<String>,
-    /// It is told of the run's end.
+    /// It is notified of the run's end.
     pub(crate) schedule: Option<DurableAddr<Server>>,
     /// The child has failed before, and its parent was resumed with these choices.
     pub(crate) resume: Option<Resume>,

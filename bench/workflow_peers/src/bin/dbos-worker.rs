@@ -1,7 +1,7 @@
 //! A workflow of empty steps in DBOS, with its callers: `dbos-worker CONNECTIONS steps|queue`.
 //!
 //! It has three steps, or has one and waits in a queue, which is polled far more often than by default. The callers of a queued run
-//! are told of its step in memory, and do not poll for its result.
+//! are notified of its step in memory, and do not poll for its result.
 //!
 //! `DBOS_DATABASE_URL` names the database. The program prints an empty line when it is ready, and ends with its input. Each line of
 //! the input, `CALLERS MILLISECONDS`, starts a round. The answer is the rate, and the median and the p99 in seconds.

@@ -21,7 +21,7 @@ pub struct RunFilter {
     pub until_ms: Option<u64>,
 }
 
-/// Lists a page of the runs that match, by kind. It may be short or empty before the end, because the node examines only so many.
+/// Lists a page of the runs that match, by kind. It may be short or empty before the end, because the node limits how many it examines.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct FindRuns {

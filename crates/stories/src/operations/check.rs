@@ -17,7 +17,7 @@ pub struct Observed {
     pub refusals: Vec<String>,
 }
 
-/// One run, and its effects. Those outside the store are told apart by their idempotency keys.
+/// One run, and its effects. Those outside the store are identified by their idempotency keys.
 #[derive(Debug, Default)]
 pub struct Job {
     pub charges: BTreeSet<String>,

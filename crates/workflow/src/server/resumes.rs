@@ -109,7 +109,7 @@ impl Server {
     /// Its parent was resumed, and waits for it again.
     pub(super) async fn resume_child(&mut self, choices: &Resume, parent: &Parent, cx: &mut Cx<Self>) {
         let reason = match &self.phase {
-            // Starting it afresh would repeat its effects.
+            // A new run would repeat its effects.
             Phase::Absent => "it no longer exists".to_owned(),
             Phase::Ended { outcome: outcome @ Ok(_), .. } => return tell(parent, outcome, cx),
             Phase::Ended { .. } => match self.resume_ended(choices, cx).await {
