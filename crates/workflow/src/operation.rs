@@ -4,7 +4,7 @@ use std::fmt;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
@@ -18,7 +18,7 @@ use crate::journal::{Id, Pending};
 use crate::mark::Target;
 use crate::names::Queue;
 use crate::payload::Recorded;
-use crate::polling::locked;
+use crate::polling::{Asked, Polls, locked};
 use crate::replay::{Begin, Decision, End};
 use crate::report::Report;
 use crate::retry::Retry;
@@ -37,6 +37,8 @@ pub struct Operation<'a, T> {
     /// Until the first poll.
     start: Option<Start<'a, T>>,
     running: Option<BoxFuture<'a, Result<T, Failure>>>,
+    polls: &'a Polls,
+    asked: Asked,
 }
 
 type Start<'a, T> =
@@ -53,8 +55,15 @@ pub(crate) struct Options {
 }
 
 impl<'a, T> Operation<'a, T> {
-    pub(crate) fn new(start: Start<'a, T>) -> Self {
-        Self { options: Options::default(), input: None, start: Some(start), running: None }
+    pub(crate) fn new(polls: &'a Polls, start: Start<'a, T>) -> Self {
+        Self {
+            options: Options::default(),
+            input: None,
+            start: Some(start),
+            running: None,
+            polls,
+            asked: None,
+        }
     }
 
     /// Records what it acts on, so that `show` displays that, and a replay with another input pauses the run.
@@ -120,7 +129,10 @@ impl<T> Future for Operation<'_, T> {
     type Output = Result<T, Failure>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { options, input, start, running } = &mut *self;
+        let Self { options, input, start, running, polls, asked } = &mut *self;
+        if !polls.is_new_round(asked, context.waker()) {
+            return Poll::Pending;
+        }
         let start = || start.take().expect("it begins once")(std::mem::take(options), input.take());
         running.get_or_insert_with(start).as_mut().poll(context)
     }
@@ -136,22 +148,15 @@ impl<T> fmt::Debug for Operation<'_, T> {
 struct Waiting<'a> {
     execution: &'a Execution,
     name: String,
-    /// The round of polls in which it has last found no decision, and the waker that it has left.
-    asked: Option<(u64, Waker)>,
+    asked: Asked,
 }
 
 impl Waiting<'_> {
     fn decision(&mut self) -> impl Future<Output = Decision> + Unpin {
         poll_fn(|context| {
-            let round = self.execution.polls.round();
-            if self
-                .asked
-                .as_ref()
-                .is_some_and(|(asked, waker)| *asked == round && waker.will_wake(context.waker()))
-            {
+            if !self.execution.polls.is_new_round(&mut self.asked, context.waker()) {
                 return Poll::Pending;
             }
-            self.asked = Some((round, context.waker().clone()));
             self.execution.lock().replay.poll(&self.name, context.waker())
         })
     }

@@ -34,6 +34,9 @@ pub(crate) struct Polls {
     round: AtomicU64,
 }
 
+/// The round in which an operation was last polled, and the waker that it has left.
+pub(crate) type Asked = Option<(u64, Waker)>;
+
 /// The function's waker. It shows whether the function is at rest.
 #[derive(Default)]
 struct Alarm {
@@ -90,9 +93,14 @@ impl Polls {
         self.alarm.task.wake();
     }
 
-    /// No operation has news for the function until this changes.
-    pub(crate) fn round(&self) -> u64 {
-        self.round.load(Ordering::Relaxed)
+    /// Whether an operation may have news, which it has only once in a round. Notes this poll in `asked`.
+    pub(crate) fn is_new_round(&self, asked: &mut Asked, waker: &Waker) -> bool {
+        let round = self.round.load(Ordering::Relaxed);
+        let is_new = !asked.as_ref().is_some_and(|(last, left)| *last == round && left.will_wake(waker));
+        if is_new {
+            *asked = Some((round, waker.clone()));
+        }
+        is_new
     }
 
     pub(crate) fn has_work(&self) -> bool {

@@ -46,7 +46,7 @@ impl Workflow {
                 self.read(&name, recorded).await.map(convert)
             })
         };
-        Operation::new(Box::new(start))
+        Operation::new(&self.execution.polls, Box::new(start))
     }
 
     pub(super) fn transaction<C, U: 'static>(
