@@ -23,6 +23,13 @@ impl World {
         state.limits = Some(BTreeMap::new());
     }
 
+    /// Gives the [limit](Limit) of this name a value from now on, on all machines. It is never below the limit's smallest.
+    pub fn set_limit(&self, name: &str, value: usize) {
+        let mut state = self.state();
+        state.set_limits.insert(name.to_owned(), value);
+        state.record(TEST, Kind::Event, format!("limit: {name} is set to {value}"));
+    }
+
     /// Fails the simulation unless some seed reaches the code that calls [`reached`](netkernel::host::reached) with this name, after
     /// this call. [`Summary::claims`](super::Summary::claims) has the count.
     pub fn must_reach(&self, branch: &str) {
@@ -40,6 +47,9 @@ impl World {
 
 impl State {
     pub(super) fn limit(&mut self, limit: Limit) -> usize {
+        if let Some(value) = self.set_limits.get(limit.name) {
+            return limit.smallest.max(*value);
+        }
         let Some(limits) = &mut self.limits else { return limit.normal };
         if let Some(value) = limits.get(&limit) {
             return *value;

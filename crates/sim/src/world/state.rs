@@ -37,6 +37,8 @@ pub(super) struct State {
     pub(super) schedule: Schedule,
     /// The limits that have been read, if the test shrinks them.
     pub(super) limits: Option<BTreeMap<Limit, usize>>,
+    /// By name, those that it has set.
+    pub(super) set_limits: BTreeMap<String, usize>,
     pub(super) ledger: Ledger,
     /// When the world settled, if no fault has happened since. No later operation may fail.
     pub(super) settled: Option<EntryId>,
@@ -185,6 +187,7 @@ impl State {
             remains: Vec::new(),
             schedule,
             limits: None,
+            set_limits: BTreeMap::new(),
             ledger: Ledger::default(),
             settled: None,
             timeline: Timeline::default(),

@@ -18,6 +18,8 @@ fn a_limit_shrinks_only_on_request_and_equally_on_all_machines() {
         assert!(rows == read("c2").await? && (1..=6).contains(&rows) && (shrinks || rows == 6));
         world.sometimes(rows == 1, "smallest");
         world.sometimes(shrinks && rows == 6, "normal");
+        world.set_limit("rows", 0);
+        assert_eq!(read("c2").await?, 1);
         Ok(())
     });
 }
