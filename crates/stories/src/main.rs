@@ -23,6 +23,7 @@ const USAGE: &str = "\
 --each-once       one fault of each kind in 12 s, as in the test suite; after --only and --without
 --disable RULE    break one rule of tables, to see that the checkers notice
 --twice           run each seed twice, and compare
+--whole           report a single seed as it is, without the minutes that shrinking takes
 --html FILE       write the timeline of a single failing seed as a page";
 
 fn main() -> ExitCode {
@@ -40,7 +41,7 @@ fn main() -> ExitCode {
 fn run(mut arguments: impl Iterator<Item = String>) -> Result<bool, Error> {
     let (mut first, mut count, mut faults, mut repeated, mut html) = (1_u64, 100, Faults::all(), 0, None);
     let (mut story, mut disabled) = ("everything".to_owned(), None);
-    let mut is_short = false;
+    let (mut is_short, mut is_whole) = (false, false);
     let mut has_all_faults = true;
     while let Some(flag) = arguments.next() {
         let mut value = || arguments.next().ok_or_else(|| format!("{flag} needs a value"));
@@ -54,6 +55,7 @@ fn run(mut arguments: impl Iterator<Item = String>) -> Result<bool, Error> {
             "--each-once" => (faults, is_short) = (faults.each_once(), true),
             "--disable" => disabled = Some(named(&Rule::ALL, &value()?)?),
             "--twice" => repeated = u64::MAX,
+            "--whole" => is_whole = true,
             "--html" => html = Some(value()?),
             _ => return Err(format!("unknown argument `{flag}`").into()),
         }
@@ -72,6 +74,7 @@ fn run(mut arguments: impl Iterator<Item = String>) -> Result<bool, Error> {
         }
     };
     let simulation = simulation.self_check(repeated);
+    let simulation = if is_whole { simulation.shrinking_runs(0) } else { simulation };
     let seeds = first..first.saturating_add(count);
     if count == 1 {
         let result = simulation.try_run(seeds);

@@ -131,7 +131,10 @@ impl Load {
             let seen = match tokio::time::timeout_at(deadline, Self::result_after_the_rollback(&run)).await {
                 Ok(result) => ending(result),
                 Err(_) => {
-                    self.world.always(false, &format!("each run ends, unlike {key}: {}", tell(&run).await?));
+                    self.world.always(
+                        false,
+                        &format!("each run ends, unlike {key}: {}", tell(&run, &caller).await?),
+                    );
                     continue;
                 }
             };
@@ -227,14 +230,19 @@ async fn follows_from_the_rollback(reason: &str, run: &Run<Order, Report>) -> Re
     Ok(journal.iter().any(|(_, entry)| entry.name == ADDED && entry.result.is_err()))
 }
 
-/// Why a run stands still, and its operations with their builds.
-async fn tell(run: &Run<Order, Report>) -> Result<String, Error> {
+/// Why a run stands still, its operations with their builds, and the state of its children.
+async fn tell(run: &Run<Order, Report>, caller: &Caller) -> Result<String, Error> {
     let summary = run.describe().await?;
     let mut text = format!("{:?}; journal:", summary.reason);
     for (_, entry) in run.journal().take(usize::MAX).await? {
         let result =
             entry.result.as_ref().map_or_else(|failure| format!("{:?}", fact_of(failure)), |_| "ok".into());
         text += &format!(" {} {result} by {};", entry.name, entry.build().unwrap_or_default());
+    }
+    let children = summary.pending.values().filter_map(|pending| pending.child.as_ref()?.split_once('/'));
+    for (_, key) in children {
+        text +=
+            &format!(" child: {:?};", Workflows::<(), u64>::new(caller, PARCELS).key(key).describe().await);
     }
     Ok(text + &format!(" pending: {:?}", summary.pending))
 }
