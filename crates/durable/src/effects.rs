@@ -25,6 +25,7 @@ use crate::format::rows::reminders::{STANDBY_MS, Scheduled};
 use crate::format::wire::{Answered, Ask, Message, tagged};
 use crate::format::{encoding, registers};
 use crate::leader::{Leader, Release};
+use crate::messages::outbox;
 use crate::schedule::{self, Schedule};
 
 /// The effects that a durable server's handlers can have through their [`Cx`].
@@ -90,6 +91,11 @@ pub trait DurableCx<S: GenServer>: sealed::Sealed {
     /// Like [`send`](Self::send), even to a full inbox. The sender's stored data must limit how many such messages are on their way.
     #[doc(hidden)]
     fn send_unlimited<T: HandleCast<M>, M: Wire>(&mut self, to: &DurableAddr<T>, message: M);
+
+    /// Whether [`send`](Self::send) would find room for a message to this key. A server that asks first may
+    /// [send it](Self::send_unlimited) without the risk of a rollback.
+    #[doc(hidden)]
+    fn has_room_for<T>(&mut self, to: &DurableAddr<T>) -> bool;
 
     /// Sends a call as [`send_unlimited`](Self::send_unlimited) does. Its answer is a message with this ticket. It needs version 3
     /// of the store.
@@ -211,6 +217,12 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
     fn send_unlimited<T: HandleCast<M>, M: Wire>(&mut self, to: &DurableAddr<T>, message: M) {
         self.send(to, message);
         Effects::of(self).push(Ok(Effect::Unlimited));
+    }
+
+    fn has_room_for<T>(&mut self, to: &DurableAddr<T>) -> bool {
+        // Without its leader, or with a malformed key, the turn does not commit.
+        let known = Effects::of(self).leader.upgrade().zip(to.parsed().ok());
+        known.is_none_or(|(leader, key)| outbox::has_room(&leader, &key))
     }
 
     fn send_call(&mut self, PreparedCall { part, declared, trace }: PreparedCall, ticket: u64) {

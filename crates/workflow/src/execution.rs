@@ -53,8 +53,8 @@ pub(crate) struct Execution {
 #[derive(Default)]
 pub(crate) struct Shared {
     pub(crate) replay: Replay,
-    /// The server's turns that are not known to have committed, oldest first.
-    uncommitted: VecDeque<Committed>,
+    /// The server's turns that are not known to have committed, oldest first, with the attempts whose outcomes they store.
+    uncommitted: VecDeque<(Committed, Vec<Begun>)>,
     /// For the server, at most one from each operation, and one for each withdrawal.
     pub(crate) reports: VecDeque<(Id, Report)>,
     /// By name, the running transactions with their tickets.
@@ -86,7 +86,14 @@ impl Shared {
     /// Operations that begin from now on wait for this turn's commit.
     pub(crate) fn begin_turn(&mut self, committed: Committed) {
         self.replay.begin_turn();
-        self.uncommitted.push_back(committed);
+        self.uncommitted.push_back((committed, Vec::new()));
+    }
+
+    /// The present turn stores the outcome of this operation's attempt.
+    pub(crate) fn store_outcome(&mut self, name: &str, turn: impl FnOnce() -> Committed) {
+        if let Some((begun, (_, stored))) = self.finished.remove(name).zip(self.uncommitted.back_mut()) {
+            stored.push(begun.stored_in(turn()));
+        }
     }
 
     pub(crate) fn report(&mut self, id: &Id, report: Report) {
@@ -129,9 +136,10 @@ impl Shared {
 
     pub(crate) fn poll_commits(&mut self, context: &mut Context<'_>) {
         while let Some(Poll::Ready(is_committed)) =
-            self.uncommitted.front_mut().map(|turn| Pin::new(turn).poll(context))
+            self.uncommitted.front_mut().map(|(turn, _)| Pin::new(turn).poll(context))
         {
-            self.uncommitted.pop_front();
+            let stored = self.uncommitted.pop_front().into_iter().flat_map(|(_, stored)| stored);
+            stored.for_each(|begun| begun.settle(is_committed));
             self.replay.decide_turn(is_committed);
         }
     }

@@ -100,18 +100,27 @@ pub(crate) fn prepare(
         }
     }
     let outgoing = number(leader, state, messages);
-    // A shard that is down can fill the outbox. Those that keep up still get their messages.
-    let is_full = state.gate.counters.outbox_bytes + outgoing.bytes.values().sum::<u64>()
-        > OUTBOX_BYTES_MAX.get() as u64;
-    let lags = |message: &Message| {
-        let target = leader.term.store.shard_of(message.to.as_str());
-        state.outbox.queued.get(&target).is_some_and(|bytes| *bytes > RESERVED_BYTES.get() as u64)
-    };
-    if is_full && limited().any(lags) {
+    let bytes = outgoing.bytes.values().sum();
+    if limited().any(|message| is_backed_up(leader, state, &message.to, bytes)) {
         host::reached("the outbox is full");
         return Err(Failure::Turn(Error::Overloaded));
     }
     Ok(outgoing)
+}
+
+/// Whether neither the outbox nor the key's inbox is full.
+pub(crate) fn has_room(leader: &Leader, to: &Key) -> bool {
+    let state = leader.state();
+    !state.outbox.full.contains_key(to) && !is_backed_up(leader, &state, to, 0)
+}
+
+/// A shard that is down can fill the outbox. Those that keep up still get their messages.
+fn is_backed_up(leader: &Leader, state: &State, to: &Key, more_bytes: u64) -> bool {
+    let lags = || {
+        let target = leader.term.store.shard_of(to.as_str());
+        state.outbox.queued.get(&target).is_some_and(|bytes| *bytes > RESERVED_BYTES.get() as u64)
+    };
+    state.gate.counters.outbox_bytes + more_bytes > OUTBOX_BYTES_MAX.get() as u64 && lags()
 }
 
 /// Prepares messages whatever room there is.

@@ -96,6 +96,8 @@ pub(crate) struct Begun {
     /// While it runs.
     alive: Option<Arc<StopGuard>>,
     may_be_claimed: bool,
+    /// The turn that has stored its outcome, while that is undecided.
+    turn: Option<Committed>,
 }
 
 pub(crate) fn has_predecessors(execution: &Execution) -> bool {
@@ -112,7 +114,7 @@ pub(crate) fn begin(execution: &Execution, id: &Id, pending: &Pending) -> Option
     let record =
         Arc::new(Record { name: AttemptId::of(tenure.number, id, pending), state, changed: Notify::new() });
     locked(&records.all).insert(record.name.clone(), (Arc::clone(&record), work));
-    Some(Begun { records: Arc::clone(records), record, alive, may_be_claimed: tenure.is_named })
+    Some(Begun { records: Arc::clone(records), record, alive, may_be_claimed: tenure.is_named, turn: None })
 }
 
 /// The execution has lost its server. It goes on only for the attempts that it has begun.
@@ -151,15 +153,6 @@ impl Records {
     /// They end with the node.
     pub(crate) fn tasks(&self) -> &Tasks {
         self.tasks.get_or_init(Tasks::on_current_runtime)
-    }
-
-    /// A turn has stored the outcomes of these attempts.
-    pub(crate) fn settle(&self, mut finished: Vec<Begun>, turn: Committed) {
-        self.tasks().spawn(async move {
-            if turn.await {
-                finished.iter_mut().for_each(|begun| begun.may_be_claimed = false);
-            }
-        });
     }
 
     fn of(&self, execution: u64) -> Vec<Arc<Record>> {
@@ -261,14 +254,31 @@ impl Begun {
         }
         has_server
     }
+
+    /// This turn stores its outcome.
+    pub(crate) fn stored_in(mut self, turn: Committed) -> Self {
+        self.turn = Some(turn);
+        self
+    }
+
+    /// That turn is decided.
+    pub(crate) fn settle(mut self, is_committed: bool) {
+        self.turn = None;
+        self.may_be_claimed &= !is_committed;
+    }
 }
 
 impl Drop for Begun {
     fn drop(&mut self) {
-        match self.may_be_claimed && self.alive.is_none() {
-            true => self.records.lease(self.record()),
-            false => self.records.remove(&self.record),
+        if !self.may_be_claimed || self.alive.is_some() {
+            return self.records.remove(&self.record);
         }
+        let (records, record) = (Arc::clone(&self.records), self.record());
+        let Some(turn) = self.turn.take() else { return records.lease(record) };
+        // Its function has ended first.
+        self.records
+            .tasks()
+            .spawn(async move { if turn.await { records.remove(&record) } else { records.lease(record) } });
     }
 }
 

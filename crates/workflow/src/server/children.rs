@@ -4,12 +4,12 @@ use durable::{DurableAddr, DurableCx};
 use genserver::Cx;
 
 use super::turn::Turn;
-use super::{Server, launch, run_at, stores_checks};
+use super::{Server, run_at, stores_checks};
 use crate::failure::Failure;
 use crate::journal::{Id, Pending};
 use crate::mark::Mode;
 use crate::payload::Payload;
-use crate::wire::{ChildEnded, Control, Origin, Start};
+use crate::wire::{ChildEnded, Control, Launch, Origin, Start};
 
 impl Server {
     /// The function has ended. Returns whether the run must wait for a child.
@@ -26,13 +26,14 @@ impl Server {
         let seen = self.journal.len();
         if self.change(cx, |mut turn| turn.child_ended(ended)) {
             self.wake(seen, cx).await;
+            self.release_held_resume(cx).await;
         }
     }
 
     pub(super) fn terminate_children(&self, cx: &mut Cx<Self>) {
         for pending in self.pending.values().filter(|_| self.checks.mode == Mode::Strict) {
             if let Some(child) = address(pending, cx) {
-                cx.send(&child, Control::Terminate);
+                cx.send_unlimited(&child, Control::Terminate);
             }
         }
     }
@@ -44,7 +45,9 @@ impl Turn<'_> {
         let mut origin = Origin::default();
         if start.parent.is_some() {
             let child = run.key().map(ToString::to_string);
-            self.pending(id).child.clone_from(&child);
+            let pending = self.pending(id);
+            // It may have waited for room, and `set_ms` would now mean that it is being cancelled.
+            (pending.child, pending.set_ms, pending.last_error) = (child.clone(), None, None);
             if let Some(child) = child.filter(|_| stores_checks(self.cx)) {
                 let children = self.run.extras.children.get_or_insert_default();
                 children.push(child);
@@ -55,7 +58,11 @@ impl Turn<'_> {
         } else {
             self.record(id, Ok(Payload::unit()));
         }
-        launch(run, start, (id.nonce(self.run.nonce), origin), self.cx);
+        // Below version 3 of the store it chooses its own nonce, which a restore would not keep.
+        match stores_checks(self.cx) {
+            true => self.cx.send_unlimited(run, Launch { start, nonce: id.nonce(self.run.nonce), origin }),
+            false => self.cx.send_unlimited(run, start),
+        }
     }
 
     /// Returns false if the operation has no running child.
@@ -66,7 +73,7 @@ impl Turn<'_> {
         let Some(child) = address(pending, self.cx) else { return false };
         if !pending.is_cancelling() {
             pending.set_ms = Some(self.now_ms);
-            self.cx.send(&child, Control::Cancel);
+            self.cx.send_unlimited(&child, Control::Cancel);
         }
         true
     }

@@ -161,6 +161,12 @@ impl HandleCall<Resume> for Server {
         reply: ReplyTo<Result<Resumed, Error>>,
         cx: &mut Cx<Self>,
     ) -> Outcome {
+        if self.awaits_children() {
+            if let Some(earlier) = self.held_resume.replace(Box::new((choices, reply))) {
+                earlier.1.send(Err(Error::invalid("a later resume has taken its place")));
+            }
+            return Outcome::Continue;
+        }
         let resumed = self.resume(&choices, cx).await;
         answer(reply, resumed, cx)
     }

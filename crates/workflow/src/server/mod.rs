@@ -11,6 +11,9 @@
 //!
 //! `handlers` receives the messages, `requests` starts and controls a run, and `lifecycle` moves it between these phases. `turn` changes
 //! the state together with the function's view of it. Each other module has the rules for one part of the state.
+//!
+//! A turn that is rolled back takes the function with it, and its steps run again. So no limit may reject a run's messages. Those between
+//! a parent and its children are as few as its stored operations, and a start or signal waits until there is room.
 
 mod children;
 mod deletion;
@@ -50,10 +53,11 @@ use crate::handover::Executor;
 use crate::journal::{Entry, Nonce, Pending, Progress, since_1970_ms, time};
 use crate::mark::{Mode, is_default};
 use crate::payload::{Payload, Recorded};
+use crate::rewind::{Resume, Resumed};
 use crate::summary::{Status, Summary, Warning};
 use crate::ticket::Ticket;
 use crate::timetable::Timetable;
-use crate::wire::{ChildEnded, Launch, Origin, Parent, Start};
+use crate::wire::{ChildEnded, Parent};
 
 /// The reminder that fails while a run is paused, so that the store reports the run with its reason.
 pub const PAUSED_REMINDER: &str = "paused";
@@ -89,6 +93,9 @@ pub(crate) struct Server {
     running: Option<Running>,
     #[serde(skip)]
     waiters: Waiters,
+    /// A resume that waits until the children of a terminated run have ended.
+    #[serde(skip)]
+    held_resume: Option<Box<HeldResume>>,
 }
 
 /// What the checks of a replay keep. Below version 3 of the store it stays empty, and is not written.
@@ -182,6 +189,8 @@ struct Waiters {
     replies: Vec<ReplyTo<Result<Option<Recorded>, Error>>>,
     timer: Option<Timer>,
 }
+
+type HeldResume = (Resume, ReplyTo<Result<Resumed, Error>>);
 
 /// The function has something for its server.
 pub(crate) struct Flush;
@@ -337,15 +346,7 @@ impl Waiters {
 
 fn tell(Parent { run, name }: &Parent, outcome: &Recorded, cx: &mut Cx<Server>) {
     let child = own_key(cx);
-    cx.send(run, ChildEnded { name: name.clone(), child, outcome: outcome.clone() });
-}
-
-/// Starts another run. Below version 3 of the store it chooses its own nonce, which a restore would not keep.
-fn launch(run: &DurableAddr<Server>, start: Start, (nonce, origin): (Nonce, Origin), cx: &mut Cx<Server>) {
-    match stores_checks(cx) {
-        true => cx.send(run, Launch { start, nonce, origin }),
-        false => cx.send(run, start),
-    }
+    cx.send_unlimited(run, ChildEnded { name: name.clone(), child, outcome: outcome.clone() });
 }
 
 /// Whether release 0.1.3 will never lead this run.

@@ -19,7 +19,7 @@ use crate::ticket::Place;
 impl Turn<'_> {
     /// Stores notes before reports, which may follow from them. Returns about how many bytes that takes.
     pub(super) fn store_batch(&mut self) -> usize {
-        let (mut bytes, mut finished) = (0, Vec::new());
+        let mut bytes = 0;
         while let Some(shared) = self.shared.as_mut().filter(|_| bytes < BATCH_BYTES) {
             if let Some(note) = shared.replay.take_note(self.now_ms) {
                 bytes += note.bytes();
@@ -33,15 +33,14 @@ impl Turn<'_> {
                     continue;
                 }
                 bytes += report.bytes();
-                finished.extend(if report.is_interim() { None } else { shared.finished.remove(&id.name) });
+                if !report.is_interim() {
+                    shared.store_outcome(&id.name, || self.cx.committed());
+                }
                 self.store(&id, report);
                 self.run.extras.large.abandon_upload();
             } else {
                 break;
             }
-        }
-        if !finished.is_empty() {
-            definition(self.cx).records.settle(finished, self.cx.committed());
         }
         bytes
     }
@@ -91,16 +90,17 @@ impl Turn<'_> {
                 self.pending(id).attempts.call = Some(SentCall::Sent(ticket));
                 self.cx.send_call(call, ticket);
             }
-            Report::Crowded => {
-                let waited = Duration::from_millis(now_ms.saturating_sub(id.began_ms));
-                let delay = (waited / 2).clamp(Duration::from_secs(1), CROWDED_DELAY_MAX);
-                self.pending(id).delay(Retry::default().backoff(delay, delay).delay(1), now_ms);
+            Report::Crowded => self.postpone(id, CROWDED_DELAY),
+            Report::Start(run, _) | Report::Signal(run, _) if !self.cx.has_room_for(&run) => {
+                host::reached("a message of a run waits for room");
+                self.postpone(id, NO_ROOM_DELAY);
+                self.pending(id).last_error = Some(NO_ROOM.to_owned());
             }
             Report::SleepFor(duration) => self.pending(id).delay(duration, now_ms),
             Report::SleepUntil(due_ms) => self.pending(id).due_ms = Some(due_ms),
             Report::Start(run, start) => self.start(id, &run, start),
             Report::Signal(run, signal) => {
-                self.cx.send(&run, signal);
+                self.cx.send_unlimited(&run, signal);
                 self.record(id, Ok(Payload::unit()));
             }
             Report::Progress(value, turn) => {
@@ -112,6 +112,13 @@ impl Turn<'_> {
             Report::Withdrawn(_) if self.is_sent(id) => {}
             Report::Withdrawn(_) => drop(self.close(id, false)),
         }
+    }
+
+    /// For half as long as it has waited already.
+    fn postpone(&mut self, id: &Id, (least, most): (Duration, Duration)) {
+        let now_ms = self.now_ms;
+        let delay = (Duration::from_millis(now_ms.saturating_sub(id.began_ms)) / 2).clamp(least, most);
+        self.pending(id).delay(Retry::default().backoff(delay, delay).delay(1), now_ms);
     }
 
     fn want(&mut self, id: &Id, place: Place) {
@@ -170,6 +177,8 @@ impl Turn<'_> {
     }
 }
 
-const CROWDED_DELAY_MAX: Duration = Duration::from_secs(600);
+const CROWDED_DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
+const NO_ROOM_DELAY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(10));
+const NO_ROOM: &str = "it waits for room: the other run's inbox is full, or its shard does not keep up";
 const UPGRADE_PAUSE: Duration = Duration::from_secs(10);
 const ERROR_BYTES_MAX: usize = 256;

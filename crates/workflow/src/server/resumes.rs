@@ -43,16 +43,30 @@ impl Server {
         Ok(Resumed::without_repetitions(is_changed))
     }
 
+    /// Whether it was terminated, and a child has not reported its own end. A resumed function would take that for a new failure.
+    pub(super) fn awaits_children(&self) -> bool {
+        matches!(self.phase, Phase::Ended { .. })
+            && self.checks.mode == Mode::Strict
+            && self.pending.values().any(|pending| pending.child.is_some())
+    }
+
+    pub(super) async fn release_held_resume(&mut self, cx: &mut Cx<Self>) {
+        if !self.awaits_children()
+            && let Some((choices, reply)) = self.held_resume.take().map(|held| *held)
+            && !reply.is_cancelled()
+        {
+            reply.send(self.resume(&choices, cx).await);
+        }
+    }
+
     /// A rejection changes nothing.
     async fn resume_ended(&mut self, choices: &Resume, cx: &mut Cx<Self>) -> Result<Resumed, Error> {
         if !stores_checks(cx) {
             return Err(Error::needs_version_3("resumes"));
         } else if self.journal.is_empty() || self.extras.is_deleting {
             return Err(refusal("it was a schedule, or is being deleted"));
-        } else if self.checks.mode == Mode::Strict
-            && self.pending.values().any(|pending| pending.child.is_some())
-        {
-            return Err(refusal("its children have not ended yet"));
+        } else if self.awaits_children() {
+            return Err(refusal("its children have not ended yet, so try again in a moment"));
         }
         let (rewind, resumed) = self.plan(choices).await?;
         if choices.is_dry_run {
@@ -119,7 +133,7 @@ impl Server {
             _ => return,
         };
         let child = own_key(cx);
-        cx.send(&parent.run, ChildRefused { name: parent.name.clone(), child, reason });
+        cx.send_unlimited(&parent.run, ChildRefused { name: parent.name.clone(), child, reason });
     }
 
     /// If the function got this as a failure, it would undo what the resume has just repeated.

@@ -7,7 +7,7 @@ use durable::{DurableCx, Schedule};
 use genserver::Cx;
 use netkernel::host;
 
-use super::{Phase, Server, TIMER, definition, launch, now_ms, own_key, stores_checks};
+use super::{Phase, Server, TIMER, definition, now_ms, own_key, stores_checks};
 use crate::definition::Definition;
 use crate::error::Error;
 use crate::failure::shortened;
@@ -15,7 +15,7 @@ use crate::journal::{derived, since_1970_ms, time};
 use crate::payload::Payload;
 use crate::summary::Status;
 use crate::timetable::{Overlap, PastRun, Timetable};
-use crate::wire::{Alarm, Control, Origin, RunEnded, Start};
+use crate::wire::{Alarm, Control, Launch, Origin, RunEnded, Start};
 
 /// Stores the schedules that a kind declares, however long the store takes to accept them.
 pub(crate) async fn declare_schedules(definition: Arc<Definition>) {
@@ -154,7 +154,12 @@ impl Server {
         }
         let nonce = derived([self.started_ms, self.nonce[0]], &own_key(cx), due_ms);
         let origin = Origin { schedule: Some(runs.key(cx.key())), ..Origin::default() };
-        launch(&runs.key(key), Start::new(input.clone(), None), (nonce, origin), cx);
+        let (run, start) = (runs.key(key), Start::new(input.clone(), None));
+        // No function is lost if this turn is rolled back, and its reminder is tried again.
+        match stores_checks(cx) {
+            true => cx.send(&run, Launch { start, nonce, origin }),
+            false => cx.send(&run, start),
+        }
         true
     }
 

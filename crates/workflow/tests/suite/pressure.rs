@@ -169,3 +169,33 @@ fn a_reply_over_the_limit_commits_nothing_and_is_shown_as_the_error_of_its_call(
         Ok(())
     });
 }
+
+#[test]
+fn a_full_outbox_delays_messages_and_loses_no_function() {
+    async fn relay(wf: Workflow, Outside { flows, ran, .. }: Outside, role: u64) -> Outcome {
+        if role == 1 {
+            return ran.step(&wf, "child").await;
+        }
+        for number in 0..8 {
+            ran.step(&wf, "work").await?;
+            wf.send("note", &flows.key(wf.key()), &number).await?;
+        }
+        let children = wf.map("children", 0..8, 8, |_| wf.child("child", &flows, &1)).await?;
+        let mut notes = Vec::new();
+        for _ in &children {
+            notes.push(wf.signal::<u32>("note").await?);
+        }
+        Ok(format!("{notes:?}"))
+    }
+    on_strict(relay, unchecked, async |site, ran| {
+        site.world.set_limit("bytes of the outbox", 0);
+        site.world.set_limit("bytes of the outbox for each shard", 0);
+        site.world.must_reach("a message of a run waits for room");
+        site.begin("a", 0).await;
+        assert_eq!(site.after(30, "a").await.status, Status::Completed);
+        assert_eq!(site.result("a").await?, "[0, 1, 2, 3, 4, 5, 6, 7]");
+        assert_eq!((ran.count("work"), ran.count("child")), (8, 8));
+        assert_eq!(site.world.reached_by("a workflow is lost with its server"), [""; 0]);
+        Ok(())
+    });
+}

@@ -328,3 +328,25 @@ fn a_failure_converts_into_an_anyhow_error() {
     let failing = || -> anyhow::Result<()> { Ok(Err(Failure::permanent("declined"))?) };
     assert_eq!(failing().unwrap_err().downcast::<Failure>().unwrap().message(), "declined");
 }
+
+#[test]
+fn a_resume_right_after_a_termination_waits_for_the_children() {
+    async fn family(wf: Workflow, Outside { flows, ran, .. }: Outside, depth: u64) -> Outcome {
+        if depth == 0 {
+            return wf.child("child", &flows, &1).await;
+        }
+        wf.sleep("nap", 5 * SECOND).await?;
+        ran.step(&wf, "work").await
+    }
+    on_strict(family, defaults, async |site, ran| {
+        site.begin("a", 0).await;
+        site.world.run_for(SECOND).await;
+        let resumed = site.with(async |store| {
+            run(&store, "a").terminate().await?;
+            run(&store, "a").resume().await
+        });
+        assert!(resumed.await?.is_changed);
+        assert_eq!((site.result("a").await?, ran.count("work")), ("work".to_owned(), 1));
+        Ok(())
+    });
+}
