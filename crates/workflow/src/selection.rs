@@ -351,7 +351,7 @@ impl fmt::Debug for Selection {
 
 const PAGE_RUNS: usize = 1_000;
 /// Few, so that other calls do not wait behind them.
-const RUNS_AT_ONCE: usize = 16;
+const RUNS_AT_ONCE: usize = 8;
 /// It outlasts a change of leader.
 const PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
 const REFUSALS_MAX: usize = 10;
