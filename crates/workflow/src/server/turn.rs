@@ -230,9 +230,12 @@ impl Turn<'_> {
             last_error,
             child,
             mut mark,
+            is_inserted: was_inserted,
             attempts: Attempts { lost, .. },
             ..
         } = self.close(id, result.is_ok()).unwrap_or_else(|| Pending::new(id));
+        // The build that has begun it knew its place, even if this one lacks an operation before it.
+        let is_in_order = !was_inserted && mark.build.is_some() && mark.build != id.mark.build;
         // An earlier attempt may have had an effect.
         mark.is_refused = failures + lost == 0
             && !id.past.is_used
@@ -253,7 +256,7 @@ impl Turn<'_> {
             last_error,
             result: result.map_err(Failure::recorded),
             unread: BTreeMap::new(),
-            is_inserted: self.is_inserted(id),
+            is_inserted: !is_in_order && self.is_inserted(id),
             mark,
         });
     }

@@ -1,7 +1,7 @@
 //! Rollbacks of runs that have tolerated a failure.
 
 use sim::SECOND;
-use workflow::{Failure, Status, Workflow};
+use workflow::{Failure, Retry, Status, Workflow};
 
 use super::builds::Site;
 use super::flows::*;
@@ -103,6 +103,34 @@ fn an_added_step_that_has_not_ended_does_not_hold_the_run_after_the_rollback() {
         site.signal("a", "go").await;
         site.switch_to(declared(&ran, old, defaults)).await;
         assert_eq!(site.after(5, "a").await.status, Status::Completed);
+        Ok(())
+    });
+}
+
+#[test]
+fn an_operation_that_a_rollback_only_finishes_does_not_count_as_added() {
+    async fn order(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
+        if is_new {
+            ran.step(&wf, "audit").await?;
+        }
+        let twice = Retry::default().backoff(30 * SECOND, 30 * SECOND).fail_after(2);
+        wf.step::<(), _>("mail", async |_| Err("down".into())).retry(twice).await.ok();
+        if !is_new {
+            wf.sleep("breath", 60 * SECOND).await?;
+        }
+        ran.step(&wf, "charge").await?;
+        wf.signal("go").await.map(|()| String::new())
+    }
+    let new = |wf, Outside { ran, .. }, _| order(wf, ran, true);
+    let old = |wf, Outside { ran, .. }, _| order(wf, ran, false);
+    on_strict(new, defaults, move |site, ran| async move {
+        site.begin("a", 0).await;
+        deploy(&site, &ran, old).await;
+        deploy(&site, &ran, new).await;
+        deploy(&site, &ran, old).await;
+        site.signal("a", "go").await;
+        assert_eq!(site.after(70, "a").await.status, Status::Completed);
+        assert_eq!(ran.all(), ["audit", "charge"]);
         Ok(())
     });
 }
