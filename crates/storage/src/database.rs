@@ -1,19 +1,23 @@
 //! A redb database in a file that is created atomically, locked, and verified.
 
+mod backend;
+
 use std::io::{self, ErrorKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use redb::{BackendError, CompactionError, CompactionMode, Database, StorageBackend};
+use redb::{CompactionError, CompactionMode, Database};
 use thiserror::Error;
 
+use self::backend::{Backend, Locked};
 use crate::error::{FileError, failed};
-use crate::file_system::{File, Open, current};
+use crate::file_system::{Open, current};
 use crate::files::{discard, fill, rename, sync_parent};
+use crate::kept_hashes::KeptHashes;
 use crate::notes;
-use crate::pages::{ChangedPage, Pages};
+use crate::pages::ChangedPage;
 use crate::scrub::Scrubber;
 
 /// The locked file of a redb [`Database`].
@@ -41,6 +45,7 @@ use crate::scrub::Scrubber;
 ///
 /// redb's checksums are verified when the database is opened. Every later read from the file is compared with a hash in memory,
 /// and fails with a [`ChangedPage`] if it differs. A [`Scrubber`] checks the pages that nothing reads.
+/// [`close`](Self::close) keeps those hashes for the next start, which then needs no verification in advance.
 ///
 /// After an unclean shutdown, damage to the pages of the very last commit looks like a torn write, so redb rolls that commit
 /// back. A two-phase commit prevents that.
@@ -49,6 +54,8 @@ pub struct DatabaseFile {
     path: PathBuf,
     cache_bytes: usize,
     locked: Arc<Locked>,
+    /// From the owner that has closed it, if the file was opened with its kept hashes.
+    live_bytes: Option<u64>,
 }
 
 /// Why a database cannot be used.
@@ -91,7 +98,7 @@ impl DatabaseError {
 }
 
 impl DatabaseFile {
-    /// Locks a database and verifies the checksum of every page. `cache_bytes` limits the memory of redb's page cache.
+    /// Locks a database and verifies the checksum of every page, unless it was [closed](Self::close). `cache_bytes` limits the memory of redb's page cache.
     ///
     /// A missing database is created under a temporary name, with the extension `new`. It gets its final name after
     /// `initialize` has returned, so a crash never leaves a half-initialised database. The directory must exist.
@@ -114,13 +121,46 @@ impl DatabaseFile {
             }
             discard(&temporary.path);
         }
-        let file = Self::lock(path, Open::Write, cache_bytes)?;
+        let mut file = Self::lock(path, Open::Write, cache_bytes)?;
         // A replacement that was never finished.
         discard(&temporary_path(path));
         // The creator may have been killed between its rename and the sync of the directory.
         sync_parent(path)?;
-        let database = file.reopen()?;
+        let database = match file.open_with_kept_hashes() {
+            Some(database) => database,
+            None => file.reopen()?,
+        };
         Ok((file, database))
+    }
+
+    /// Closes this file's database, and stores the hashes of its pages in a file with the extension `hashes`. The next
+    /// [`open`](Self::open) then takes no time in proportion to the data, and finds damage only when a page is read or scrubbed.
+    ///
+    /// `live_bytes` estimates the size of the pages in use, for [`verified_bytes`](Self::verified_bytes).
+    ///
+    /// # Errors
+    ///
+    /// [`DatabaseError`]. No data has changed, and the next `open` verifies the file.
+    pub fn close(&self, database: Database, live_bytes: u64) -> Result<(), DatabaseError> {
+        database.close().map_err(|error| self.classify(error.into()))?;
+        let Locked { file, pages, is_cache_suspect, .. } = &*self.locked;
+        if is_cache_suspect.load(Ordering::SeqCst) || pages.has_changed_page() {
+            return Ok(());
+        }
+        Ok(KeptHashes { live_bytes, hashes: pages.all() }.store(&self.path, &**file)?)
+    }
+
+    /// After any failure the file needs a verification, which also tells what is wrong.
+    fn open_with_kept_hashes(&mut self) -> Option<Database> {
+        let KeptHashes { live_bytes, hashes } = KeptHashes::take(&self.path, &*self.locked.file)?;
+        self.locked.pages.restore(hashes);
+        let opened = self.open_database(false).ok();
+        if opened.is_some() {
+            // All syncs of the process that has closed it have succeeded.
+            self.locked.is_cache_suspect.store(false, Ordering::SeqCst);
+            self.live_bytes = Some(live_bytes);
+        }
+        opened
     }
 
     /// Verifies the file and opens the database again, without releasing the lock. Drop the old [`Database`] first.
@@ -137,6 +177,7 @@ impl DatabaseFile {
         if self.size()? == 0 {
             return Err(self.damaged("the file is empty"));
         }
+        self.locked.read_ahead(&self.path);
         self.verify()
     }
 
@@ -252,9 +293,10 @@ impl DatabaseFile {
     }
 
     /// The size of the pages that were verified or written since [`open`](Self::open). Right after it, those are the pages in use.
+    /// After a [`close`](Self::close) it is the estimate that was given there.
     #[must_use]
     pub fn verified_bytes(&self) -> u64 {
-        self.locked.pages.known_bytes()
+        self.live_bytes.unwrap_or_else(|| self.locked.pages.known_bytes())
     }
 
     /// The path of the file.
@@ -298,8 +340,9 @@ impl DatabaseFile {
             is_cache_suspect: AtomicBool::new(true),
             has_failed_read: AtomicBool::new(false),
             is_sparse: AtomicBool::new(false),
+            unsynced_bytes: 0.into(),
         });
-        Ok(Self { path: path.to_owned(), cache_bytes, locked })
+        Ok(Self { path: path.to_owned(), cache_bytes, locked, live_bytes: None })
     }
 
     /// Creates a database in this temporary file, and renames it to `path`.
@@ -322,16 +365,16 @@ impl DatabaseFile {
 
     /// The hashes outlive a database. So redb cannot take a page that has changed for a torn write, and roll its commit back.
     fn verify(&self) -> Result<Database, DatabaseError> {
-        match self.locked.pages.verifying(|| self.verify_checksums()) {
+        match self.locked.pages.verifying(|| self.open_database(true)) {
             (_, Some(changed)) => Err(self.damaged(&changed.to_string())),
             (verified, None) => verified,
         }
     }
 
-    fn verify_checksums(&self) -> Result<Database, DatabaseError> {
+    fn open_database(&self, verifies_checksums: bool) -> Result<Database, DatabaseError> {
         let open = || {
             let mut builder = Database::builder();
-            builder.set_cache_size(self.cache_bytes).set_check_integrity_on_open(true);
+            builder.set_cache_size(self.cache_bytes).set_check_integrity_on_open(verifies_checksums);
             builder.create_with_backend(Backend(Arc::clone(&self.locked)))
         };
         // Damage can violate an assertion of redb before a checksum reveals it.
@@ -364,77 +407,4 @@ fn is_missing(path: &Path) -> Result<bool, FileError> {
 
 fn temporary_path(path: &Path) -> PathBuf {
     path.with_extension("new")
-}
-
-#[derive(Debug)]
-struct Locked {
-    /// A [`Scrubber`] may share it.
-    file: Arc<dyn File>,
-    pages: Arc<Pages>,
-    /// Whether the page cache may hold data that is not on the disk and will never be written.
-    is_cache_suspect: AtomicBool,
-    /// redb does not say which operation an I/O error comes from.
-    has_failed_read: AtomicBool,
-    is_sparse: AtomicBool,
-}
-
-impl Locked {
-    /// After a failed sync, Linux keeps the unwritten pages in its cache and marks them clean. They would pass
-    /// verification, later commits would build on them, and a power loss would destroy those commits.
-    fn distrust_cache(&self) -> io::Result<()> {
-        // The cache may also hide a page that the scrub has found changed.
-        if self.is_cache_suspect.load(Ordering::SeqCst) || self.pages.has_changed_page() {
-            // Only clean pages can be evicted.
-            self.sync()?;
-            self.file.evict()?;
-            self.is_cache_suspect.store(false, Ordering::SeqCst);
-        }
-        Ok(())
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        self.file.sync().inspect_err(|_| {
-            self.is_cache_suspect.store(true, Ordering::SeqCst);
-            // Any page may have kept its old content.
-            self.pages.truncate(0);
-        })
-    }
-}
-
-impl Drop for Locked {
-    fn drop(&mut self) {
-        self.file.unlock();
-    }
-}
-
-/// The file as redb uses it. redb's own range locks stay unsupported, because the file's lock outlives a [`Database`].
-#[derive(Debug)]
-struct Backend(Arc<Locked>);
-
-impl StorageBackend for Backend {
-    fn len(&self) -> Result<u64, BackendError> {
-        Ok(self.0.file.len()?)
-    }
-
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
-        let filled = fill(&*self.0.file, offset, out);
-        if filled.inspect_err(|_| self.0.has_failed_read.store(true, Ordering::SeqCst))? < out.len() {
-            return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
-        }
-        self.0.pages.check_read(offset, out).map_err(|changed| BackendError::Other(Box::new(changed)))
-    }
-
-    fn set_len(&self, len: u64) -> Result<(), BackendError> {
-        let Locked { file, pages, is_sparse, .. } = &*self.0;
-        pages.truncate(len);
-        Ok(if is_sparse.load(Ordering::SeqCst) { file.set_len_sparsely(len) } else { file.set_len(len) }?)
-    }
-
-    fn sync_data(&self) -> Result<(), BackendError> {
-        Ok(self.0.sync()?)
-    }
-
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
-        Ok(self.0.pages.write(offset, data, || self.0.file.write_all_at(offset, data))?)
-    }
 }

@@ -17,7 +17,7 @@ pub struct ChangedPage {
     pub offset: u64,
 }
 
-/// The hashes exist only in memory, where they take a thousandth of the file's size. No lock is held during I/O.
+/// The hashes take a thousandth of the file's size. No lock is held during I/O.
 ///
 /// redb transfers whole pages, except for its header. That has checksums of its own, and is read only when the file is opened.
 #[derive(Debug, Default)]
@@ -105,6 +105,15 @@ impl Pages {
             *known.slot(page) = UNKNOWN;
         }
         (outcome, known.changed.map(|(page, _)| ChangedPage { offset: offset_of(page) }))
+    }
+
+    pub(crate) fn all(&self) -> Vec<Hash> {
+        self.known().hashes.clone()
+    }
+
+    /// They are [`all`](Self::all) of the process that has closed the file.
+    pub(crate) fn restore(&self, hashes: Vec<Hash>) {
+        self.known().hashes = hashes;
     }
 
     pub(crate) fn has_changed_page(&self) -> bool {
