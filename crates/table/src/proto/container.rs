@@ -38,6 +38,8 @@ pub(super) struct Container {
     bytes: u64,
     /// The highest token that has guarded a key.
     fence: u64,
+    /// How many records have only a fence.
+    lone_fences: usize,
     reading: Option<Reading>,
     rules: Rules,
 }
@@ -76,7 +78,18 @@ impl Container {
     pub(super) fn new(id: CopyId, rules: Rules) -> Self {
         let head = Head { id, ..Head::default() };
         let (records, bare, expiring) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
-        Self { head, records, bare, expiring, live: 0, bytes: 0, fence: 0, reading: None, rules }
+        Self {
+            head,
+            records,
+            bare,
+            expiring,
+            live: 0,
+            bytes: 0,
+            fence: 0,
+            lone_fences: 0,
+            reading: None,
+            rules,
+        }
     }
 
     /// Loads a replica from its stored entries.
@@ -93,6 +106,7 @@ impl Container {
             container.live ^= live(&siblings);
             container.bytes += size(key, record);
             container.fence = container.fence.max(siblings.fence);
+            container.lone_fences += usize::from(is_lone_fence(record));
             if siblings.is_bare() {
                 container.bare.insert(key.clone());
             }
@@ -165,9 +179,14 @@ impl Container {
         self.records.range((from, Bound::Unbounded))
     }
 
-    /// How many keys have values.
+    /// How many keys have values or a fence.
     pub(super) fn len(&self) -> usize {
         self.records.len() - self.bare.len()
+    }
+
+    /// How many claimed keys have no value. Their fences stay, because an earlier holder of the lock may write at any time.
+    pub(super) fn lone_fences(&self) -> usize {
+        self.lone_fences
     }
 
     /// Whether it has no record, not even that of a removal.
@@ -256,6 +275,10 @@ impl Container {
         }
         self.expiring.extend(expiring);
         for (key, record) in records {
+            if fence > 0 {
+                self.lone_fences += usize::from(is_lone_fence(&record));
+                self.lone_fences -= usize::from(self.records.get(&key).is_some_and(is_lone_fence));
+            }
             if record.is_empty() {
                 self.records.remove(&key);
             } else {
@@ -266,6 +289,10 @@ impl Container {
         (self.head.seen, self.head.sum, self.head.holding) = (head.seen, head.sum, head.holding);
         (self.bare, self.live, self.bytes, self.fence, self.reading) = (bare, live, bytes, fence, reading);
     }
+}
+
+fn is_lone_fence(record: &Record) -> bool {
+    record.siblings(&Clock::new()).is_ok_and(|siblings| siblings.values.is_empty() && siblings.fence > 0)
 }
 
 fn size(key: &Key, record: &Record) -> u64 {

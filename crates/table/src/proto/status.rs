@@ -39,6 +39,8 @@ pub struct Counts {
     pub copies: usize,
     /// Keys in them that have values.
     pub keys: usize,
+    /// Claimed keys without a value. Each keeps its token until the table is dropped.
+    pub fences: usize,
     /// Replicas that serve no reads yet, because they have just started or are syncing.
     pub behind: usize,
     /// Replicas that the ring places elsewhere, and that are not fully handed off.
@@ -54,7 +56,8 @@ impl<R> Machine<R> {
     pub fn counts(&self) -> Counts {
         let mut counts = Counts { copies: self.replicas.len(), ..Counts::default() };
         for replica in self.replicas.values() {
-            counts.keys += replica.container.len();
+            counts.keys += replica.container.len() - replica.container.lone_fences();
+            counts.fences += replica.container.lone_fences();
             counts.behind += usize::from(replica.is_in_set() && !replica.answers_reads());
             counts.leaving += usize::from(!replica.is_in_set());
             counts.owed += usize::from(replica.is_in_set() || self.is_owed(replica));
