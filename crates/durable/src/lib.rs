@@ -105,7 +105,7 @@ pub use schedule::{Schedule, ScheduleError};
 pub use service::{Parts, Service};
 pub use shards::{
     DiskStatus, OpenError, Part, Preferences, Recovery, ReplicaStatus, Rule, STORE_VERSION, Settings,
-    ShardStatus, Topology, server_name,
+    ShardStatus, SplitStatus, Topology, server_name,
 };
 pub use status::{Collection, Counts, Failing, Inspected, Pending, Problem, Status, StoredState};
 pub use store::Store;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use genserver::{GenServer, Wire};
-use shards::{FactorError, Host, Recovery};
+use shards::{FactorError, Host, Recovery, SplitError};
 
 use crate::client::address::Durable;
 use crate::client::caller::Caller;
@@ -67,6 +67,25 @@ impl Store {
         })
     }
 
+    /// Begins to split a shard that has this [depth](crate::ShardStatus::depth), while calls go on. It does nothing if the shard is
+    /// beyond that. **A split cannot be undone.** [`status`](Self::status) shows its progress. After a change of leader, call it again.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] without room on a disk, beyond 256 shards, or beside a member of release 0.1.3. The shard goes on serving.
+    pub async fn split(&self, shard: u16, depth: u8) -> Result<(), Error> {
+        self.host.split(shard, depth, self.node.system.time_allowed(None)).await.map_err(not_split)
+    }
+
+    /// Changes whether the shards split by themselves as the cluster or its data grows.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] below version 3 of the store. After [`Error::Unavailable`] some shards may have changed.
+    pub async fn set_growing(&self, grows: bool) -> Result<(), Error> {
+        self.host.set_growing(grows, self.node.system.time_allowed(None)).await.map_err(not_split)
+    }
+
     /// The store as this node sees it. `None` after the node has stopped.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
@@ -94,6 +113,13 @@ impl Store {
     /// As for `lost_shards`. Shards that were recovered before the error stay recovered.
     pub async fn recover_accepting_loss(&self) -> Result<Vec<Recovery>, Error> {
         Ok(self.host.recover_accepting_loss().await?)
+    }
+}
+
+fn not_split(error: SplitError) -> Error {
+    match error {
+        SplitError::Store(error) => error.into(),
+        refusal => Error::invalid(refusal),
     }
 }
 

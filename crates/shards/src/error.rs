@@ -63,6 +63,23 @@ pub enum FactorError {
     Store(#[from] Error),
 }
 
+/// Why a shard does not split, or does not change whether it splits by itself. It goes on serving.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SplitError {
+    /// Its leader has refused. Nothing has changed.
+    #[error("shard {shard} cannot split: {reason}")]
+    Refused {
+        /// The shard.
+        shard: u16,
+        /// The obstacle.
+        reason: String,
+    },
+    /// Its leader has not answered. It is safe to repeat the request.
+    #[error(transparent)]
+    Store(#[from] Error),
+}
+
 /// Why the store cannot be opened on this node. Its files are unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

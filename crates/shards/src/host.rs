@@ -13,8 +13,8 @@ use netkernel::{Dispatch, Net, NodeId, Peer, Refusal, Responder, Role, ServerNam
 use tokio::sync::OnceCell;
 
 use crate::disk::{self, Disk};
-use crate::error::{Error, FactorError, OpenError};
-use crate::format::{Answer, Greeting, ReplicaRequest, Request, Survivor};
+use crate::error::{Error, FactorError, OpenError, SplitError};
+use crate::format::{Answer, Greeting, ReplicaRequest, Request, ShardId, Survivor};
 use crate::leader::Application;
 use crate::rebuild;
 use crate::replica::{Context, Node, Recovery};
@@ -161,6 +161,25 @@ impl Host {
     /// [`FactorError`]
     pub async fn set_replication_factor(&self, copies: u8, within: Duration) -> Result<(), FactorError> {
         self.0.node()?.set_factor(copies, within).await
+    }
+
+    /// Begins to split a shard that has this [depth](crate::ShardStatus::depth), and does nothing if it has a greater one. **A split
+    /// cannot be undone.** The [status](crate::ShardStatus::split) shows its progress. After a change of leader, ask again.
+    ///
+    /// # Errors
+    ///
+    /// [`SplitError`]
+    pub async fn split(&self, shard: ShardId, depth: u8, within: Duration) -> Result<(), SplitError> {
+        self.0.node()?.split(shard, depth, within).await
+    }
+
+    /// Changes whether the shards split by themselves, as those of a [growing](Settings::growing) store do.
+    ///
+    /// # Errors
+    ///
+    /// [`SplitError`]. Some shards may have changed.
+    pub async fn set_growing(&self, grows: bool, within: Duration) -> Result<(), SplitError> {
+        self.0.node()?.set_growing(grows, within).await
     }
 
     /// Hands the leadership of all shards to other voters, and stops campaigning. Returns false if it still leads some after
@@ -377,7 +396,9 @@ impl Dispatch for Inbox {
         let (Some(shared), Ok((request, rest))) = (self.0.upgrade(), postcard::take_from_bytes(&body)) else {
             return responder.refuse(Refusal::NoProc);
         };
-        if !matches!(request, Request::Lead { .. } | Request::Map) && from.role != Role::Node {
+        if !matches!(request, Request::Lead { .. } | Request::LeadAt { .. } | Request::Map)
+            && from.role != Role::Node
+        {
             return responder.refuse(Refusal::NotAllowed);
         }
         match (shared.phase(), request) {

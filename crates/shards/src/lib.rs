@@ -12,7 +12,8 @@
 //! ```
 //!
 //! The log carries rows and never operations. So followers run none of the application's code, and that code need not be
-//! deterministic. There are no writes across shards. The example `key-value` is a whole application.
+//! deterministic. There are no writes across shards. A shard can split online if its application is [`Splitting`].
+//! The example `key-value` is a whole application.
 //!
 //! # Module map
 //!
@@ -22,13 +23,13 @@
 //! |---|---|
 //! | `host` | [`Host`]: opens a node's files, reopens them after a failure, and receives messages |
 //! | `rebuild` | whether damaged files may be set aside |
-//! | `replica` | elections, heartbeats, placement, snapshots and recovery |
+//! | `replica` | elections, heartbeats, placement, snapshots, splits and recovery |
 //! | `leader` | [`Application`], [`Leadership`] and the output [`Gate`] |
 //! | `fixed` | [`FixedMembers`]: a cluster from a list, without gossip |
 //! | `router` | [`Router`]: finds leaders, and retries |
 //! | `clock` | [`Clock`]: the time of day by the majority |
 //! | `disk` | the journal, checkpoints, the scrub, free space, and [`found`] for a restore |
-//! | `format` | [`rows`], and the messages between nodes |
+//! | `format` | [`rows`], the [`ShardMap`], and the messages between nodes |
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod clock;
@@ -46,12 +47,18 @@ mod status;
 mod sync;
 
 pub use clock::{Clock, Time};
-pub use disk::{Broken, Health, NotFounded, Reading, Restoring, found};
-pub use error::{Error, FactorError, OpenError};
+pub use disk::{Broken, Health, Lookup, NotFounded, Reading, Restoring, found};
+pub use error::{Error, FactorError, OpenError, SplitError};
 pub use fixed::FixedMembers;
-pub use format::{Leader, Reply, ShardId, StoreInfo, VERSION as STORE_VERSION, encode, rows, server_name};
+pub use format::{
+    Children, KeyHash, Leader, Reply, Route, SHARDS_MAX, ShardId, ShardMap, SplitStatus, StoreInfo,
+    VERSION as STORE_VERSION, encode, rows, server_name,
+};
 pub use host::Host;
-pub use leader::{Application, Entry, Gate, Leadership, Release, Round, Serving, Snapshot};
+pub use leader::{
+    Addressee, Application, Entry, Gate, Leadership, Owner, Owners, Release, Round, Serving, Snapshot,
+    Splitting,
+};
 pub use replica::Recovery;
 pub use router::{Failed, Members, Router};
 pub use settings::{Preferences, Rule, Settings, Topology};

@@ -9,32 +9,41 @@ use std::time::Duration;
 use netkernel::{Net, NodeId};
 use serde::de::DeserializeOwned;
 
-use crate::format::{Answer, Doubt, Map, ReplicaRequest, Request, Survivor, Trailer, encode, server_name};
+use crate::format::{
+    Answer, Description, Map, ReplicaRequest, Request, SHARDS_MAX, ShardMap, Trailer, encode, server_name,
+};
 use crate::replica::has_quorum;
 
 /// Why the other members cannot rebuild this node now. `None` if they can.
 pub(crate) async fn obstacle(net: &dyn Net, others: &[NodeId]) -> Option<String> {
-    let (mut hosts, mut store) = (Vec::new(), None);
+    let (mut hosts, mut known) = (Vec::new(), None);
     for member in others {
-        if let Some(map) = ask::<Map>(net, member, &Request::Map).await.filter(|map| map.store.is_valid()) {
-            if store.replace(map.store).is_some_and(|other| other.id != map.store.id) {
+        let answer = ask::<(Map, _)>(net, member, &Request::Map).await;
+        if let Some((Map { store, .. }, Trailer(children))) = answer.filter(|(map, _)| map.store.is_valid()) {
+            let map = known.get_or_insert(ShardMap::founding(store));
+            if map.store().id != store.id {
                 return Some("the other members have different stores".to_owned());
             }
+            map.merge(children.unwrap_or_default());
             hosts.push(member);
         }
     }
-    let Some(store) = store else { return Some(ALONE.to_owned()) };
+    let Some(mut map) = known else { return Some(ALONE.to_owned()) };
     let mut silent: BTreeSet<&NodeId> = others.iter().filter(|member| !hosts.contains(member)).collect();
-    for shard in 0..store.shards {
-        let request = Request::Replica { store: store.id, shard, request: ReplicaRequest::Describe };
+    for shard in 0..SHARDS_MAX {
+        if !map.contains(shard) {
+            continue;
+        }
+        let request = Request::Replica { store: map.store().id, shard, request: ReplicaRequest::Describe };
         let (mut survivors, mut doubting) = (BTreeMap::new(), BTreeMap::new());
         for host in &hosts {
-            match ask::<(Option<Survivor>, Trailer<Option<Doubt>>)>(net, host, &request).await {
-                Some((Some(survivor), Trailer(doubt))) => {
+            match ask::<Description>(net, host, &request).await {
+                Some((Some(survivor), Trailer(doubt), Trailer(shape))) => {
+                    shape.flatten().into_iter().for_each(|shape| shape.add_to(&mut map, shard));
                     doubting.extend(doubt.flatten().map(|doubt| (survivor.id, doubt)));
                     survivors.insert(*host, survivor);
                 }
-                Some((None, _)) => {}
+                Some((None, ..)) => {}
                 None => drop(silent.insert(host)),
             }
         }

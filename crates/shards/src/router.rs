@@ -13,7 +13,10 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
 
 use crate::error::Error;
-use crate::format::{Answer, Leader, Map, Reply, Request, ShardId, StoreInfo, encode, server_name};
+use crate::format::{
+    Answer, Children, KeyHash, Leader, Map, Reply, Request, Route, SHARDS_MAX, ShardId, ShardMap, StoreInfo,
+    Trailer, encode, server_name,
+};
 use crate::sync::locked;
 
 /// The members that a [`Router`] asks for the leaders.
@@ -34,7 +37,7 @@ pub struct Router {
     members: Box<dyn Members>,
     layer: ServerName,
     /// Only hints. A node that does not lead says so.
-    map: Mutex<Option<Map>>,
+    map: Mutex<Option<Known>>,
     /// The store that this node is part of. Its callers never follow a member of another.
     own: OnceLock<u64>,
     refresh: tokio::sync::Mutex<Refresh>,
@@ -47,6 +50,20 @@ pub struct Failed<E> {
     pub error: E,
     /// Whether any attempt got no answer, and so may have been executed.
     pub is_unknown: bool,
+}
+
+struct Known {
+    shards: ShardMap,
+    /// By the number of each possible shard.
+    leaders: Vec<Option<Leader>>,
+}
+
+/// Where an operation goes.
+#[derive(Clone, Copy)]
+enum Target {
+    Number(ShardId),
+    Route(Route),
+    Key(KeyHash),
 }
 
 #[derive(Default)]
@@ -76,7 +93,7 @@ impl Router {
 
     pub(crate) fn belong_to(&self, store: u64) {
         let mut map = locked(&self.map);
-        map.take_if(|map| map.store.id != store);
+        map.take_if(|map| map.shards.store().id != store);
         self.own.get_or_init(|| store);
     }
 
@@ -86,10 +103,19 @@ impl Router {
     ///
     /// [`Error::Unavailable`] if none does by the deadline.
     pub async fn store(&self, deadline: std::time::Instant) -> Result<StoreInfo, Error> {
+        Ok(self.shards(deadline).await?.store())
+    }
+
+    /// Like [`store`](Self::store), with the splits that this process knows of.
+    ///
+    /// # Errors
+    ///
+    /// As for `store`.
+    pub async fn shards(&self, deadline: std::time::Instant) -> Result<ShardMap, Error> {
         let deadline = Instant::from_std(deadline);
         loop {
             if let Some(map) = &*locked(&self.map) {
-                return Ok(map.store);
+                return Ok(map.shards);
             }
             let error = self.refresh(MAP_AGE_AFTER_FAILURE, deadline).await;
             if locked(&self.map).is_none() && !pause(PAUSE_MAX, deadline).await {
@@ -99,7 +125,7 @@ impl Router {
     }
 
     /// Sends an operation to the leader of a shard, and retries it until it has an answer. The argument of `operation` is whether
-    /// an earlier attempt may have been executed.
+    /// an earlier attempt may have been executed. If the shard has split, its [`Addressee`](crate::Addressee) decides what happens.
     ///
     /// # Errors
     ///
@@ -112,16 +138,56 @@ impl Router {
         operation: &(dyn Fn(bool) -> O + Sync),
         deadline: std::time::Instant,
     ) -> Result<Bytes, Failed<E>> {
+        self.deliver(store, Target::Number(shard), operation, deadline).await
+    }
+
+    /// Like [`send`](Self::send), to a shard that owns exactly the keys of `route`.
+    ///
+    /// # Errors
+    ///
+    /// Also if the shard has split. The route is then [outdated](Self::is_outdated).
+    pub async fn send_to<O: Serialize, E: From<Error> + DeserializeOwned>(
+        &self,
+        route: Route,
+        operation: &(dyn Fn(bool) -> O + Sync),
+        deadline: std::time::Instant,
+    ) -> Result<Bytes, Failed<E>> {
+        self.deliver(route.store, Target::Route(route), operation, deadline).await
+    }
+
+    /// Like [`send`](Self::send), to the shard that owns a key. It follows splits.
+    ///
+    /// # Errors
+    ///
+    /// As for `send`.
+    pub async fn send_about<O: Serialize, E: From<Error> + DeserializeOwned>(
+        &self,
+        store: u64,
+        key: KeyHash,
+        operation: &(dyn Fn(bool) -> O + Sync),
+        deadline: std::time::Instant,
+    ) -> Result<Bytes, Failed<E>> {
+        self.deliver(store, Target::Key(key), operation, deadline).await
+    }
+
+    async fn deliver<O: Serialize, E: From<Error> + DeserializeOwned>(
+        &self,
+        store: u64,
+        target: Target,
+        operation: &(dyn Fn(bool) -> O + Sync),
+        deadline: std::time::Instant,
+    ) -> Result<Bytes, Failed<E>> {
         let deadline = Instant::from_std(deadline);
         let (mut is_unknown, mut wait, mut lost) = (false, PAUSE_MIN, BTreeSet::new());
         let error = loop {
-            if self.is_replaced(store) {
-                break Error::unavailable("the durable store was replaced by one that was restored").into();
-            }
-            let asked = self.leader(store, shard);
+            let (shard, request, asked) = match self.resolve(store, target) {
+                Ok(resolved) => resolved,
+                Err(error) => break error.into(),
+            };
+            let began = Instant::now();
             let attempt = match &asked {
                 Some(leader) => {
-                    let request = encode(&(Request::Lead { store, shard }, operation(is_unknown)));
+                    let request = encode(&(request, operation(is_unknown)));
                     self.attempt((store, shard), leader, request, deadline).await
                 }
                 None => Attempt::NotExecuted(
@@ -146,16 +212,48 @@ impl Router {
                     Error::Unknown { reason }.into()
                 }
             };
+            // An attempt that the deadline cuts short would turn a refusal into an unknown outcome.
+            let last_start = deadline - (2 * began.elapsed()).min(ANSWER_WITHIN);
             if self.leader(store, shard) == asked {
                 self.refresh(MAP_AGE_AFTER_FAILURE, deadline).await;
             }
-            if !pause(if self.leader(store, shard) == asked { wait } else { Duration::ZERO }, deadline).await
-            {
+            let is_same = self.leader(store, shard) == asked;
+            if !pause(if is_same { wait } else { Duration::ZERO }, last_start).await {
                 break error;
             }
             wait = (wait * 2).min(PAUSE_MAX);
         };
         Err(Failed { error, is_unknown })
+    }
+
+    /// The shard, the request for it, and its leader.
+    fn resolve(&self, store: u64, target: Target) -> Result<(ShardId, Request, Option<Leader>), Error> {
+        let known = locked(&self.map);
+        let known = match (known.as_ref(), target) {
+            (Some(known), _) if known.shards.store().id == store => known,
+            // Without a leader nothing is sent, and the map is fetched.
+            (None, Target::Number(shard) | Target::Route(Route { shard, .. })) => {
+                return Ok((shard, Request::Map, None));
+            }
+            _ => return Err(Error::unavailable("the durable store was replaced by one that was restored")),
+        };
+        let (shard, depth) = match target {
+            Target::Number(shard) => (shard, 0),
+            Target::Route(Route { shard, depth, .. }) if known.shards.route(shard).depth > depth => {
+                return Err(Error::unavailable(format_args!("shard {shard} has split")));
+            }
+            Target::Route(Route { shard, depth, .. }) => (shard, depth),
+            Target::Key(key) => {
+                let Route { shard, depth, .. } = known.shards.owner(key);
+                (shard, depth)
+            }
+        };
+        // Only a store that has split is sure to know the newer request.
+        let request = match depth > known.shards.store().depth() {
+            true => Request::LeadAt { store, shard, depth },
+            false => Request::Lead { store, shard },
+        };
+        Ok((shard, request, known.leaders.get(usize::from(shard)).cloned().flatten()))
     }
 
     /// Waits for a leader's answer, or until another leader is known: one that is cut off never answers.
@@ -183,7 +281,14 @@ impl Router {
             reply = call => reply,
             () = replaced => return Attempt::Unknown(format!("`{node}` was replaced as leader before it answered")),
         };
-        match reply.map(|reply| postcard::from_bytes(&reply)) {
+        let decode = |reply: Bytes| {
+            let (reply, trailer) = postcard::take_from_bytes(&reply)?;
+            if !trailer.is_empty() {
+                self.learn_children(store, postcard::from_bytes(trailer).unwrap_or_default());
+            }
+            Ok::<_, postcard::Error>(reply)
+        };
+        match reply.map(decode) {
             Ok(Ok(Reply::Done(reply))) => Attempt::Final(Ok(reply)),
             Ok(Ok(Reply::Failed(error))) => Attempt::Final(Err(error)),
             Ok(Ok(Reply::Retry { leader, cause })) => {
@@ -202,7 +307,25 @@ impl Router {
     /// Whether the cluster now has another store, which happens to a client when a backup is restored.
     #[must_use]
     pub fn is_replaced(&self, store: u64) -> bool {
-        locked(&self.map).as_ref().is_some_and(|map| map.store.id != store)
+        locked(&self.map).as_ref().is_some_and(|map| map.shards.store().id != store)
+    }
+
+    /// Whether the shard is known to have split since, or its store [was replaced](Self::is_replaced).
+    #[must_use]
+    pub fn is_outdated(&self, route: Route) -> bool {
+        self.resolve(route.store, Target::Route(route)).is_err()
+    }
+
+    /// The [shards](Self::shards) that are known now, without asking a member.
+    #[must_use]
+    pub fn known_shards(&self) -> Option<ShardMap> {
+        locked(&self.map).as_ref().map(|map| map.shards)
+    }
+
+    pub(crate) fn learn_children(&self, store: u64, children: Children) {
+        if let Some(map) = locked(&self.map).as_mut().filter(|map| map.shards.store().id == store) {
+            map.shards.merge(children);
+        }
     }
 
     /// The Raft term of a shard's leader, as far as this caller knows.
@@ -213,12 +336,12 @@ impl Router {
 
     fn leader(&self, store: u64, shard: ShardId) -> Option<Leader> {
         let map = locked(&self.map);
-        map.as_ref().filter(|map| map.store.id == store)?.leaders.get(usize::from(shard))?.clone()
+        map.as_ref().filter(|map| map.shards.store().id == store)?.leaders.get(usize::from(shard))?.clone()
     }
 
     fn learn(&self, store: u64, shard: ShardId, leader: Option<Leader>) {
         let mut map = locked(&self.map);
-        let map = map.as_mut().filter(|map| map.store.id == store);
+        let map = map.as_mut().filter(|map| map.shards.store().id == store);
         if let Some(known) = map.and_then(|map| map.leaders.get_mut(usize::from(shard))) {
             *known = leader.max(known.take());
         }
@@ -245,20 +368,21 @@ impl Router {
     async fn fetch_map(&self, node: &NodeId, deadline: Instant) -> Result<(), Error> {
         let within = deadline.saturating_duration_since(Instant::now()).min(MAP_WITHIN);
         let reply = self.net.call(node, &self.layer, encode(&Request::Map), within).await;
-        let new: Map = Answer::decode(&reply.map_err(|error| unreachable(node, &error))?)?;
+        let (new, Trailer(children)): (Map, _) =
+            Answer::decode(&reply.map_err(|error| unreachable(node, &error))?)?;
         let mut map = locked(&self.map);
         if self.own.get().is_some_and(|own| *own != new.store.id) {
             return Err(Error::unavailable(format_args!("`{node}` has a different durable store")));
         }
-        match &mut *map {
-            Some(map) if map.store == new.store => {
-                map.leaders
-                    .iter_mut()
-                    .zip(new.leaders)
-                    .for_each(|(known, new)| *known = new.max(known.take()));
-            }
-            _ => *map = Some(new),
+        if !new.store.is_valid() {
+            return Err(Error::unavailable(format_args!("`{node}` has sent a malformed map")));
         }
+        map.take_if(|map| map.shards.store() != new.store);
+        let empty =
+            || Known { shards: ShardMap::founding(new.store), leaders: vec![None; SHARDS_MAX.into()] };
+        let map = map.get_or_insert_with(empty);
+        map.shards.merge(children.unwrap_or_default());
+        map.leaders.iter_mut().zip(new.leaders).for_each(|(known, new)| *known = new.max(known.take()));
         Ok(())
     }
 }
@@ -287,6 +411,8 @@ impl fmt::Debug for Router {
     }
 }
 
+/// The most time that is kept free for the answer to a retry.
+const ANSWER_WITHIN: Duration = Duration::from_millis(50);
 /// An operation that ends the process would otherwise be retried at every new leader.
 const LOST_LEADERS_MAX: usize = 3;
 const ENDS_LEADERS: &str =

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use netkernel::NodeId;
 
 use crate::error::OpenError;
-use crate::format::StoreInfo;
+use crate::format::rows::{self, Write};
+use crate::format::{DEPTH_MAX, StoreInfo};
 
 /// The members of the cluster, as this node sees them. A wrong answer costs needless moves, and never safety.
 pub trait Topology: Send + Sync + 'static {
@@ -28,6 +30,7 @@ pub type Preferences = Arc<Vec<Vec<NodeId>>>;
 pub struct Settings {
     pub(crate) is_founder: bool,
     pub(crate) shards: u16,
+    pub(crate) grows: bool,
     pub(crate) copies: u8,
     /// Whether the program has set `shards` or `copies`.
     is_chosen: bool,
@@ -42,6 +45,7 @@ impl Default for Settings {
         Self {
             is_founder: false,
             shards: 16,
+            grows: false,
             copies: 3,
             is_chosen: false,
             journal_bytes: JOURNAL_BYTES,
@@ -60,10 +64,19 @@ impl Settings {
         self
     }
 
-    /// The number of shards: a power of two from 1 to 256. Default 16. Choose 64 for a cluster that will outgrow eight nodes.
+    /// Founds the store with about one shard for each member, and lets its shards split as the cluster or its data grows. It replaces
+    /// [`shards`](Self::shards). The application must be [`Splitting`](crate::Splitting).
+    #[must_use]
+    pub fn growing(mut self) -> Self {
+        self.grows = true;
+        self
+    }
+
+    /// A fixed number of shards: a power of two from 1 to 256. Default 16. Only an operator splits them.
     #[must_use]
     pub fn shards(mut self, shards: u16) -> Self {
         (self.shards, self.is_chosen) = (shards, true);
+        self.grows = false;
         self
     }
 
@@ -108,9 +121,11 @@ impl Settings {
         self
     }
 
-    /// The identity of a new store with these settings.
-    pub(crate) fn new_store(&self) -> StoreInfo {
-        StoreInfo { id: netkernel::host::random(), shards: self.shards, copies: self.copies }
+    /// The identity of a new store with these settings, and the first rows of each shard.
+    pub(crate) fn new_store(&self, members: usize) -> (StoreInfo, Vec<Write>) {
+        let shards = if self.grows { 1 << depth_for(members) } else { self.shards };
+        let rows = Vec::from_iter(self.grows.then(|| (rows::GROWS, Some(Bytes::new()))));
+        (StoreInfo { id: netkernel::host::random(), shards, copies: self.copies }, rows)
     }
 
     /// A second `open` must not seem to have changed what the first has set.
@@ -143,6 +158,12 @@ impl Settings {
     }
 }
 
+/// The depth that gives about one shard to each member, and two beyond four members, where leaders are harder to spread evenly.
+pub(crate) fn depth_for(members: usize) -> u8 {
+    let shards = if members > 4 { 2 * members } else { members.max(1) };
+    u8::try_from(shards.ilog2()).map_or(DEPTH_MAX, |depth| depth.min(DEPTH_MAX))
+}
+
 impl StoreInfo {
     pub(crate) fn is_valid(self) -> bool {
         Settings::default().shards(self.shards).copies(self.copies).check().is_ok()
@@ -151,7 +172,8 @@ impl StoreInfo {
 
 /// A safety rule of the store. Each has a simulation test that fails without it. Those of Raft are in the crate `consensus`.
 ///
-/// This crate applies `ConfirmReads`, `FailedEntryEndsServers`, `BarrierEntry`, `ReplicateFirst` and `AskWhenInDoubt`. The crate
+/// This crate applies `ConfirmReads`, `FailedEntryEndsServers`, `BarrierEntry`, `ReplicateFirst`, `AskWhenInDoubt`, and the first four
+/// rules of splits. The crate
 /// `durable` applies and tests the others, and exports this type under its own name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -188,6 +210,18 @@ pub enum Rule {
     KeepDecisions,
     /// A handler's refusal of a transaction waits at its shard's gate.
     ConfirmRefusals,
+    /// A split sends the rows again that have changed since it copied them.
+    ResendChanges,
+    /// A shard splits only when no other shard waits for anything from it.
+    SplitWhenQuiet,
+    /// A shard hides the rows that it has given away.
+    HideForeignRows,
+    /// A shard refuses a request for another depth.
+    CheckDepth,
+    /// A child gets no message while an older one waits in the queue for its parent.
+    OlderMessagesFirst,
+    /// Readers, consumers and backups skip the events of the other half of a split.
+    SkipForeignEvents,
 }
 
 #[cfg(feature = "sim")]

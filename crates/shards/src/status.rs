@@ -2,6 +2,8 @@
 
 use netkernel::NodeId;
 
+use crate::format::SplitStatus;
+
 /// The store, as one node sees it. Its data about other nodes is up to half a second old.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
@@ -15,7 +17,7 @@ pub struct Status {
     /// The nodes that run an earlier release or hold the version. They keep the version from rising, as do nodes with replicas that
     /// are down. Once it has risen they get no replicas.
     pub outdated: Vec<NodeId>,
-    /// All shards, in order.
+    /// All shards, in the order of their numbers. After a split those may have gaps.
     pub shards: Vec<ShardStatus>,
     /// The pages of snapshots that the running members have received. It changes while a replica is being filled.
     pub pages_copied: u64,
@@ -47,7 +49,13 @@ pub struct DiskStatus {
 pub struct ShardStatus {
     /// Its number.
     pub shard: u16,
-    /// The node that leads it now.
+    /// It owns one in `2^depth` of all keys.
+    pub depth: u8,
+    /// Whether it splits by itself, as the cluster or its data grows.
+    pub grows: bool,
+    /// Its running split.
+    pub split: Option<SplitStatus>,
+    /// The node that leads it now, with a quorum.
     pub leader: Option<NodeId>,
     /// The Raft term of the last known leader.
     pub term: u64,

@@ -15,6 +15,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use shards::StoreInfo;
 
+use crate::client::Target;
 use crate::client::call::{Decode, DurableCall};
 use crate::client::follow::Follower;
 use crate::client::query::Query;
@@ -25,6 +26,7 @@ use crate::format::encoding;
 use crate::format::refusals::Refusals;
 use crate::format::wire::{Delete, Details, Discard, Operation, Retried, Table};
 use crate::status::{Inspected, Pending};
+use shards::KeyHash;
 
 /// A kind of durable servers, with one server for each key. Cloning is cheap.
 pub struct Durable<S> {
@@ -123,7 +125,7 @@ impl<S> Durable<S> {
     pub async fn retry_failing(&self, key: impl AsRef<str>) -> Result<u64, Error> {
         let key = Key::new(&self.kind, key.as_ref())?;
         let store = self.client.store(self.client.deadline(None)).await?;
-        self.retry_in(store.id, store.shard_of(key.as_str()), Some(&key)).await
+        self.retry_in(Target::Key(store.id, KeyHash::of(key.as_str())), Some(&key)).await
     }
 
     /// Like [`retry_failing`](Self::retry_failing), for all keys of the kind.
@@ -132,19 +134,23 @@ impl<S> Durable<S> {
     ///
     /// [`Error::Unavailable`]. The items of some shards may have been retried.
     pub async fn retry_all_failing(&self) -> Result<u64, Error> {
-        let (store, mut count) = (self.client.store(self.client.deadline(None)).await?, 0);
-        for shard in 0..store.shards {
-            count += self.retry_in(store.id, shard, None).await?;
+        loop {
+            let (shards, mut count) = (self.client.shards(self.client.deadline(None)).await?, Ok(0));
+            for route in shards.routes() {
+                let Ok(earlier) = count else { break };
+                count = self.retry_in(route.into(), None).await.map(|items| earlier + items);
+            }
+            if count.is_ok() || !self.client.is_outdated(&shards) {
+                return count;
+            }
         }
-        Ok(count)
     }
 
-    async fn retry_in(&self, store: u64, shard: u16, key: Option<&Key>) -> Result<u64, Error> {
+    async fn retry_in(&self, to: Target, key: Option<&Key>) -> Result<u64, Error> {
         let (mut count, mut from) = (0, Some(Bytes::new()));
         while let Some(first) = from {
             let operation = Operation::Retry { kind: self.kind.to_string(), key: key.cloned(), from: first };
-            let Retried { items, next } =
-                self.client.ask(store, shard, &operation, self.client.deadline(None)).await?;
+            let Retried { items, next } = self.client.ask(to, &operation, self.client.deadline(None)).await?;
             (count, from) = (count + items, next);
         }
         Ok(count)

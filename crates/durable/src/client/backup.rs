@@ -8,7 +8,7 @@ use bytes::Bytes;
 use netkernel::host;
 use serde::de::DeserializeOwned;
 use shards::rows::{COUNTERS, Counters, VERSION};
-use shards::{ShardId, StoreInfo, encode};
+use shards::{KeyHash, ShardId, ShardMap, encode};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -31,15 +31,14 @@ use crate::format::wire::{BackupStep, Message, Operation};
 #[derive(Debug)]
 pub struct Backup {
     source: Source,
-    /// By shard.
-    counters: Vec<Counters>,
+    counters: BTreeMap<ShardId, Counters>,
     /// What each shard has received from each other: the target, and its `H` row.
     received: BTreeMap<(ShardId, Bytes), u64>,
     /// The heads of streams, by shard and name.
     heads: BTreeMap<(ShardId, String), Head>,
     format: u32,
     /// The generation of each shard's leader.
-    generations: Vec<u64>,
+    generations: BTreeMap<ShardId, u64>,
     /// The ranges of rows that are still to be read.
     ranges: VecDeque<(ShardId, Bytes, Bytes)>,
     hasher: blake3::Hasher,
@@ -51,47 +50,64 @@ pub struct Backup {
 #[derive(Debug, Clone)]
 struct Source {
     client: Arc<Client>,
-    store: StoreInfo,
+    /// No shard splits while it has a part of the backup.
+    shards: ShardMap,
     id: u64,
 }
 
 impl Source {
     async fn step<R: DeserializeOwned>(&self, shard: ShardId, step: BackupStep) -> Result<R, Error> {
         self.client
-            .ask(self.store.id, shard, &Operation::Backup(self.id, step), Instant::now() + STEP_WITHIN)
+            .ask(self.shards.route(shard), &Operation::Backup(self.id, step), Instant::now() + STEP_WITHIN)
             .await
     }
 
     /// Has all shards take a step at once. Returns their generations.
-    async fn step_all(&self, step: BackupStep) -> Result<Vec<u64>, Error> {
+    async fn step_all(&self, step: BackupStep) -> Result<BTreeMap<ShardId, u64>, Error> {
         let mut steps = JoinSet::new();
-        for shard in 0..self.store.shards {
+        for shard in self.numbers() {
             let (source, step) = (self.clone(), step.clone());
             steps.spawn(async move { (shard, source.step::<u64>(shard, step).await) });
         }
-        steps.join_all().await.into_iter().collect::<BTreeMap<_, _>>().into_values().collect()
+        let steps = BTreeMap::from_iter(steps.join_all().await);
+        steps.into_iter().map(|(shard, generation)| Ok((shard, generation?))).collect()
+    }
+
+    fn numbers(&self) -> impl Iterator<Item = ShardId> + use<> {
+        self.shards.routes().map(|route| route.shard)
+    }
+
+    fn owner(&self, key: &keyed::Key) -> ShardId {
+        self.shards.owner(KeyHash::of(key.as_str())).shard
     }
 }
 
 impl Backup {
     pub(crate) async fn begin(client: Arc<Client>) -> Result<Self, Error> {
-        let store = client.store(client.deadline(None)).await?;
-        let source = Source { client, store, id: host::random() };
-        let opened = Self::open(source.clone()).await;
-        if opened.is_err() {
-            let _expires_anyway = source.step_all(BackupStep::Close).await;
+        loop {
+            let shards = client.shards(client.deadline(None)).await?;
+            let source = Source { client: Arc::clone(&client), shards, id: host::random() };
+            let opened = Self::open(source.clone()).await;
+            if opened.is_err() {
+                let _expires_anyway = source.step_all(BackupStep::Close).await;
+            }
+            if opened.is_ok() || !client.is_outdated(&shards) {
+                return opened;
+            }
         }
-        opened
     }
 
     async fn open(source: Source) -> Result<Self, Error> {
         source.step_all(BackupStep::Pause).await?;
         let generations = source.step_all(BackupStep::Open).await?;
         source.step_all(BackupStep::Resume).await?;
-        let (mut counters, mut format) = (Vec::new(), FORMAT);
-        for shard in 0..source.store.shards {
+        let (mut counters, mut format) = (BTreeMap::new(), FORMAT);
+        for shard in source.numbers() {
             let page: Page = source.step(shard, BackupStep::Read(COUNTERS, rows::after(&COUNTERS))).await?;
-            counters.push(page.rows.first().map(|(_, value)| decode(value)).transpose()?.unwrap_or_default());
+            counters.insert(
+                shard,
+                page.rows.first().map(|(_, value)| decode(value)).transpose()?.unwrap_or_default(),
+            );
             let page: Page = source.step(shard, BackupStep::Read(VERSION, rows::after(&VERSION))).await?;
             if let Some((_, version)) = page.rows.first() {
                 format = format.max(decode(version)?);
@@ -106,10 +122,9 @@ impl Backup {
         let tables = [&b"H"[..], b"I", b"M", b"S", b"O", b"GK", b"K", b"U", b"V"]
             .map(|table| (Bytes::from_static(table), rows::end_of(table)));
         let tables = &tables[..if format > FORMAT { tables.len() } else { 5 }];
-        let shards = 0..source.store.shards;
         let ranges = tables
             .iter()
-            .flat_map(|(from, until)| shards.clone().map(|shard| (shard, from.clone(), until.clone())));
+            .flat_map(|(from, until)| source.numbers().map(|shard| (shard, from.clone(), until.clone())));
         Ok(Self {
             ranges: ranges.collect(),
             source,
@@ -163,7 +178,7 @@ impl Backup {
     /// How many keys the complete backup has.
     #[must_use]
     pub fn keys(&self) -> u64 {
-        self.counters.iter().map(|counters| counters.keys).sum()
+        self.counters.values().map(|counters| counters.keys).sum()
     }
 
     async fn records(&mut self) -> Result<Vec<Record>, Error> {
@@ -186,12 +201,12 @@ impl Backup {
         }
         let _expires_anyway = self.source.step_all(BackupStep::Close).await;
         Ok(vec![Record::End {
-            next_number: self.counters.iter().map(|counters| counters.next_number).max().unwrap_or(0),
+            next_number: self.counters.values().map(|counters| counters.next_number).max().unwrap_or(0),
         }])
     }
 
     fn record(&mut self, shard: ShardId, row: &Bytes, value: &[u8]) -> Result<Option<Record>, Error> {
-        let time_ms = self.counters[usize::from(shard)].time_ms;
+        let time_ms = self.counters[&shard].time_ms;
         let life = |expires_ms: Option<u64>| expires_ms.map(|expires_ms| expires_ms.saturating_sub(time_ms));
         let record = match row.first() {
             Some(b'H') => {
@@ -220,14 +235,17 @@ impl Backup {
                 let Expiring { expires_ms, value: state } = decode(value)?;
                 parse_state(row).map(|key| Record::State { key, life_ms: life(expires_ms), state })
             }
+            // Both halves of a split keep all earlier events.
+            Some(b'V') if self.source.owner(&decode::<StoredEvent>(value)?.key) != shard => return Ok(None),
             Some(b'G' | b'K' | b'U' | b'V') => self.later_record(shard, row, value)?,
             _ => {
-                let (target, number) = parse_numbered(row).ok_or(Error::UnreadableReply)?;
-                let source = received(shard, self.generations[usize::from(shard)]);
+                let ((_, number), Message { to, message }) =
+                    (parse_numbered(row).ok_or(Error::UnreadableReply)?, decode(value)?);
+                // The shard that it was queued for may have split since.
+                let (target, source) = (self.source.owner(&to), received(shard, self.generations[&shard]));
                 if self.received.get(&(target, source)).is_some_and(|highest| number <= *highest) {
                     return Ok(None);
                 }
-                let Message { to, message } = decode(value)?;
                 Some(Record::Message { key: to, message: Scheduled::once(0, message) })
             }
         };

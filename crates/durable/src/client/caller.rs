@@ -97,7 +97,7 @@ impl Caller {
     /// [`Error::Invalid`] while a leader still runs it, or [`Error::Unavailable`]. Other shards may have forgotten it.
     pub async fn remove_consumer(&self, stream: &str, consumer: &str) -> Result<bool, Error> {
         let remove = Operation::RemoveConsumer { stream: stream.to_owned(), consumer: consumer.to_owned() };
-        Ok(self.0.ask_all(&remove).await?.contains(&true))
+        Ok(self.0.ask_all(&remove, self.0.deadline(None)).await?.iter().any(|(_, was_there)| *was_there))
     }
 
     /// Lets a consumer go on without the event that it keeps rejecting. **It never gets that event.** Other consumers are not affected.
@@ -127,27 +127,24 @@ impl Caller {
     ///
     /// [`Error::Unavailable`] if a shard has no leader, or one of release 0.1.2.
     pub async fn catalog(&self) -> Result<Catalog, Error> {
-        Ok(Catalog::of_shards(&self.0.ask_all(&Operation::Catalog).await?))
+        let catalogs = self.0.ask_all(&Operation::Catalog, self.0.deadline(None)).await?;
+        Ok(Catalog::of_shards(&Vec::from_iter(catalogs.into_iter().map(|(_, catalog)| catalog))))
     }
 
-    /// Waits until every shard has a leader that accepts calls.
+    /// Waits until every shard has a leader that accepts calls. A new store also has its newest version then, and so all features.
     ///
     /// # Errors
     ///
     /// [`Error::Unavailable`], with the reason.
     pub async fn ready(&self, within: Duration) -> Result<(), Error> {
         let deadline = self.0.deadline(Some(within));
-        let store = self.0.store(deadline).await?;
         let nothing = Operation::Scan {
-            prefix: "/".to_owned(),
+            prefix: NO_KIND.to_owned(),
             from: bytes::Bytes::new(),
             limit: 1,
             with_states: false,
         };
-        for shard in 0..store.shards {
-            self.0.ask::<Page>(store.id, shard, &nothing, deadline).await?;
-        }
-        Ok(())
+        self.0.ask_all::<Page>(&nothing, deadline).await.map(drop)
     }
 
     /// Begins an online backup. Calls continue, and messages between servers pause briefly.
@@ -159,3 +156,6 @@ impl Caller {
         Backup::begin(Arc::clone(&self.0)).await
     }
 }
+
+/// The prefix of the scan by which a caller asks whether a shard is ready. No key begins with it.
+pub(crate) const NO_KIND: &str = "/";

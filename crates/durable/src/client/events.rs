@@ -1,6 +1,6 @@
 //! Reading a stream from outside, with a cursor that the reader keeps.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use genserver::System;
 use serde::de::DeserializeOwned;
-use shards::{ShardId, encode};
+use shards::{KeyHash, Route, ShardId, ShardMap, encode};
 use tokio::task::JoinSet;
 
 use crate::client::{Client, POLL_TIMEOUT};
@@ -26,36 +26,45 @@ pub struct Events<E> {
     stream: String,
     /// The cursor to begin at.
     start: Option<String>,
-    /// The store's id, once it is known.
-    store: Option<u64>,
-    /// By shard, the number of its next event. `None` stands for the oldest.
-    positions: Vec<Option<u64>>,
+    /// `None` before the first read.
+    place: Option<Place>,
     /// Events of one shard that were read and not returned.
-    page: (usize, VecDeque<Bytes>),
+    page: (ShardId, VecDeque<Bytes>),
     /// The shards that are being asked.
-    polls: JoinSet<(usize, Result<Entries, Error>)>,
-    is_polled: Vec<bool>,
-    /// The shard that [`next_stored`](Self::next_stored) asks next.
-    turn: usize,
+    polls: JoinSet<(Route, Result<Entries, Error>)>,
+    polled: BTreeSet<ShardId>,
+    /// The shard that [`next_stored`](Self::next_stored) has asked last.
+    turn: Option<ShardId>,
     event: PhantomData<fn() -> E>,
+}
+
+/// How far a reader has come.
+struct Place {
+    shards: ShardMap,
+    /// By the number of a shard, that of its next event. `None` stands for the oldest.
+    positions: Vec<Option<u64>>,
+}
+
+impl Place {
+    /// Both halves of a split keep all earlier events under their numbers, so a child continues where the reader was in its parent.
+    fn follow(&mut self, newer: &ShardMap) -> bool {
+        let before = self.shards;
+        let has_split = self.shards.merge(newer.children());
+        for Route { shard, .. } in self.shards.routes() {
+            let at = usize::from(shard);
+            self.positions.resize(self.positions.len().max(at + 1), None);
+            if let Some(parent) = before.store().parent(shard).filter(|_| !before.contains(shard)) {
+                self.positions[at] = self.positions[usize::from(parent)];
+            }
+        }
+        has_split
+    }
 }
 
 impl<E: DeserializeOwned + 'static> Events<E> {
     pub(crate) fn new(client: Arc<Client>, stream: &str) -> Self {
-        let (positions, page, polls, is_polled) = Default::default();
-        let stream = stream.to_owned();
-        Self {
-            client,
-            stream,
-            start: None,
-            store: None,
-            positions,
-            page,
-            polls,
-            is_polled,
-            turn: 0,
-            event: PhantomData,
-        }
+        let (stream, (page, polls, polled)) = (stream.to_owned(), Default::default());
+        Self { client, stream, start: None, place: None, page, polls, polled, turn: None, event: PhantomData }
     }
 
     /// Begins after the event of a [`cursor`](Self::cursor). That of another stream or store fails as [`Error::Invalid`], also
@@ -67,8 +76,14 @@ impl<E: DeserializeOwned + 'static> Events<E> {
     /// An opaque text for [`after`](Self::after), which is safe in a URL. `None` before the first read.
     #[must_use]
     pub fn cursor(&self) -> Option<String> {
-        let current = self.store.map(|store| cursor::write(&encode(&self.positions), &(store, &self.stream)));
-        current.or_else(|| self.start.clone())
+        let write = |Place { shards, positions }: &Place| {
+            // Release 0.1.3 knows no children.
+            let children =
+                (*shards != ShardMap::founding(shards.store())).then(|| encode(&shards.children()));
+            let place = [encode(positions), children.unwrap_or_default()].concat();
+            cursor::write(&place, &(shards.store().id, &self.stream))
+        };
+        self.place.as_ref().map(write).or_else(|| self.start.clone())
     }
 
     /// Waits for the next event. It is cancel safe.
@@ -83,21 +98,20 @@ impl<E: DeserializeOwned + 'static> Events<E> {
     ///
     /// [`Error::Invalid`] for a wrong cursor, or a stream that does not exist.
     pub async fn next(&mut self) -> Result<Event<E>, Error> {
-        let store = self.begin().await?;
         loop {
             if let Some(event) = self.pop() {
                 return event;
             }
-            for shard in 0..self.positions.len() {
-                if !std::mem::replace(&mut self.is_polled[shard], true) {
-                    let asked = self.ask(store, shard, true);
-                    self.polls.spawn(async move { (shard, asked.await) });
+            for route in self.follow_shards().await?.routes() {
+                if self.polled.insert(route.shard) {
+                    let asked = self.ask(route, true);
+                    self.polls.spawn(async move { (route, asked.await) });
                 }
             }
             let polled = self.polls.join_next().await.and_then(Result::ok);
-            let (shard, answer) = polled.ok_or_else(|| Error::unavailable("the runtime is shutting down"))?;
-            self.is_polled[shard] = false;
-            self.accept(shard, answer)?;
+            let (route, answer) = polled.ok_or_else(|| Error::unavailable("the runtime is shutting down"))?;
+            self.polled.remove(&route.shard);
+            self.accept(route, answer)?;
         }
     }
 
@@ -107,72 +121,100 @@ impl<E: DeserializeOwned + 'static> Events<E> {
     ///
     /// As for `next`.
     pub async fn next_stored(&mut self) -> Result<Option<Event<E>>, Error> {
-        let store = self.begin().await?;
-        if !self.polls.is_empty() {
-            self.polls = JoinSet::new();
-            self.is_polled.fill(false);
-        }
-        for _ in 0..self.positions.len() {
-            if self.page.1.is_empty() {
-                let answer = self.ask(store, self.turn, false).await;
-                self.accept(self.turn, answer)?;
-                self.turn = (self.turn + 1) % self.positions.len();
+        self.end_polls();
+        let mut exhausted = BTreeSet::new();
+        loop {
+            if let Some(event) = self.pop() {
+                return event.map(Some);
             }
+            let shards = self.follow_shards().await?;
+            let left = || shards.routes().filter(|route| !exhausted.contains(route));
+            let Some(route) = left().find(|route| Some(route.shard) > self.turn).or_else(|| left().next())
+            else {
+                return Ok(None);
+            };
+            let answer = self.ask(route, false).await;
+            self.accept(route, answer)?;
+            self.turn = Some(route.shard);
+            exhausted.extend(self.page.1.is_empty().then_some(route));
         }
-        self.pop().transpose()
     }
 
-    /// Returns the store's id.
-    async fn begin(&mut self) -> Result<u64, Error> {
-        let store = self.client.store(self.client.deadline(None)).await?;
-        match self.store {
-            Some(known) if known == store.id => return Ok(known),
+    /// The shards to read. Call it only when the page is used up.
+    async fn follow_shards(&mut self) -> Result<ShardMap, Error> {
+        let newest = self.client.shards(self.client.deadline(None)).await?;
+        let place = match &mut self.place {
+            Some(place) if place.shards.store() == newest.store() => place,
             Some(_) => {
                 return Err(Error::invalid(
                     "the store was restored, so the reader's place is no longer valid",
                 ));
             }
-            None => {}
+            None => {
+                let mut place = Place { shards: ShardMap::founding(newest.store()), positions: Vec::new() };
+                if let Some(start) = &self.start {
+                    let (stored, children);
+                    stored = cursor::parse(start, &(newest.store().id, &self.stream))?;
+                    (place.positions, children) =
+                        postcard::take_from_bytes(&stored).map_err(Error::invalid)?;
+                    place.shards.merge(postcard::from_bytes(children).unwrap_or_default());
+                }
+                self.place.insert(place)
+            }
+        };
+        let (has_split, shards) = (place.follow(&newest), place.shards);
+        if has_split {
+            self.end_polls();
         }
-        if let Some(start) = &self.start {
-            let place = cursor::parse(start, &(store.id, &self.stream))?;
-            self.positions = postcard::from_bytes(&place).map_err(Error::invalid)?;
-        }
-        self.positions.resize(store.shards.into(), None);
-        self.is_polled.resize(store.shards.into(), false);
-        Ok(*self.store.insert(store.id))
+        Ok(shards)
     }
 
-    fn ask(
-        &self,
-        store: u64,
-        shard: usize,
-        waits: bool,
-    ) -> impl Future<Output = Result<Entries, Error>> + use<E> {
-        let (client, from) = (Arc::clone(&self.client), self.positions[shard]);
+    fn end_polls(&mut self) {
+        (self.polls, self.polled) = Default::default();
+    }
+
+    fn position(&mut self, shard: ShardId) -> &mut Option<u64> {
+        &mut self.place.as_mut().expect("it has followed the shards").positions[usize::from(shard)]
+    }
+
+    fn ask(&mut self, route: Route, waits: bool) -> impl Future<Output = Result<Entries, Error>> + use<E> {
+        let (client, from) = (Arc::clone(&self.client), *self.position(route.shard));
         let read = Operation::Events { stream: self.stream.clone(), from, waits };
         let deadline = client.deadline((waits && from.is_some()).then_some(POLL_TIMEOUT));
-        let shard = ShardId::try_from(shard).expect("it is one of the store's");
-        async move { client.ask(store, shard, &read, deadline).await }
+        async move { client.ask(route, &read, deadline).await }
     }
 
-    fn accept(&mut self, shard: usize, answer: Result<Entries, Error>) -> Result<(), Error> {
-        if let Err(Error::Gap { first }) = answer {
-            self.positions[shard] = Some(first);
+    fn accept(&mut self, route: Route, answer: Result<Entries, Error>) -> Result<(), Error> {
+        match answer {
+            Ok(Entries { from, values }) => {
+                *self.position(route.shard) = Some(from.number);
+                self.page = (route.shard, values.into());
+                Ok(())
+            }
+            Err(Error::Gap { first }) => {
+                *self.position(route.shard) = Some(first);
+                Err(Error::Gap { first })
+            }
+            Err(_) if self.client.router.is_outdated(route) => Ok(()),
+            Err(error) => Err(error),
         }
-        let Entries { from, values } = answer?;
-        (self.positions[shard], self.page) = (Some(from.number), (shard, values.into()));
-        Ok(())
     }
 
+    /// The next event of the page that belongs to its shard.
     fn pop(&mut self) -> Option<Result<Event<E>, Error>> {
-        let (shard, value) = (self.page.0, self.page.1.pop_front()?);
-        self.positions[shard] = self.positions[shard].map(|number| number.saturating_add(1));
-        let stored = postcard::from_bytes::<StoredEvent>(&value).map_err(|_| Error::UnreadableReply);
-        let decode = |stored: StoredEvent| {
-            Event::of(stored).decode(&self.client.system).map_err(|_| encoding::unreadable::<E>())
-        };
-        Some(stored.and_then(decode))
+        loop {
+            let (shard, value) = (self.page.0, self.page.1.pop_front()?);
+            let position = self.position(shard);
+            *position = position.map(|number| number.saturating_add(1));
+            let Ok(stored) = postcard::from_bytes::<StoredEvent>(&value) else {
+                return Some(Err(Error::UnreadableReply));
+            };
+            if self.place.as_ref()?.shards.owner(KeyHash::of(stored.key.as_str())).shard == shard {
+                return Some(
+                    Event::of(stored).decode(&self.client.system).map_err(|_| encoding::unreadable::<E>()),
+                );
+            }
+        }
     }
 }
 

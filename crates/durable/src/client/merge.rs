@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use shards::ShardId;
+use shards::Route;
 use shards::rows::{Page, Span};
 use tokio::time::Instant;
 
@@ -19,7 +19,7 @@ pub(super) struct Merge {
 
 #[derive(Debug)]
 struct Shard {
-    number: ShardId,
+    route: Route,
     page: VecDeque<(Bytes, Bytes)>,
     /// What lies beyond `page`.
     rest: Span,
@@ -28,9 +28,9 @@ struct Shard {
 }
 
 impl Merge {
-    pub(super) fn new(numbers: impl IntoIterator<Item = ShardId>, span: &Span) -> Self {
-        let shard = |number| Shard { number, page: VecDeque::new(), rest: span.clone(), pages: 0 };
-        Self { shards: numbers.into_iter().map(shard).collect(), is_reverse: span.is_reverse }
+    pub(super) fn new(routes: impl IntoIterator<Item = Route>, span: &Span) -> Self {
+        let shard = |route| Shard { route, page: VecDeque::new(), rest: span.clone(), pages: 0 };
+        Self { shards: routes.into_iter().map(shard).collect(), is_reverse: span.is_reverse }
     }
 
     pub(super) fn shards(&self) -> usize {
@@ -54,13 +54,13 @@ impl Merge {
     pub(super) async fn fetch(
         &mut self,
         client: &Client,
-        store: u64,
         request: impl Fn(&Span, u32) -> Operation,
         deadline: Instant,
     ) -> Result<(), Error> {
         let unread: Vec<_> = self.shards.iter_mut().filter(|shard| shard.is_unread()).collect();
-        let requests = unread.iter().map(|shard| (shard.number, request(&shard.rest, shard.pages))).collect();
-        let pages: Vec<Page> = client.ask_each(store, requests, deadline).await?;
+        let requests =
+            unread.iter().map(|shard| (shard.route.into(), request(&shard.rest, shard.pages))).collect();
+        let pages: Vec<Page> = client.ask_each(requests, deadline).await?;
         for (shard, page) in unread.into_iter().zip(pages) {
             shard.rest.advance(page.next);
             shard.page = page.rows.into();

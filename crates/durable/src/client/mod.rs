@@ -36,7 +36,7 @@ use netkernel::host::Limit;
 use netkernel::statistics::Subject;
 use netkernel::{Executed, NodeId, host};
 use serde::de::DeserializeOwned;
-use shards::{Failed, Members, Router, ShardId, StoreInfo};
+use shards::{Failed, KeyHash, Members, Route, Router, ShardId, ShardMap, StoreInfo};
 use tokio::time::Instant;
 
 use self::calls::Parts;
@@ -77,6 +77,22 @@ pub(crate) struct Request {
 
 /// The tag of a key's type, if its handle comes from a declared name.
 pub(crate) type DeclaredTag = Option<&'static str>;
+
+/// Where an operation goes. The numbers are the ids of stores.
+#[derive(Clone, Copy)]
+pub(crate) enum Target {
+    /// Whichever keys it owns. Only the steps of a transaction do not care.
+    Number(u64, ShardId),
+    /// It fails if the shard has split.
+    Route(Route),
+    Key(u64, KeyHash),
+}
+
+impl From<Route> for Target {
+    fn from(route: Route) -> Self {
+        Self::Route(route)
+    }
+}
 
 /// The slot of one call. It is free again when the call ends in any way.
 struct Slot<'a> {
@@ -218,7 +234,7 @@ impl Client {
             let store = self.store(deadline).await?;
             match self
                 .router
-                .send(store.id, store.shard_of(key.as_str()), &operation, deadline.into_std())
+                .send_about(store.id, KeyHash::of(key.as_str()), &operation, deadline.into_std())
                 .await
             {
                 Err(Failed { is_unknown: false, .. }) if self.router.is_replaced(store.id) => {}
@@ -237,29 +253,31 @@ impl Client {
     /// Sends an operation that may be executed twice. The outcome of one that fails does not matter.
     pub(crate) async fn ask<R: DeserializeOwned>(
         &self,
-        store: u64,
-        shard: ShardId,
+        to: impl Into<Target>,
         operation: &Operation,
         deadline: Instant,
     ) -> Result<R, Error> {
-        postcard::from_bytes(&self.send(store, shard, operation, deadline).await?)
+        postcard::from_bytes(&self.send_to(to, operation, deadline).await?)
             .map_err(|_| Error::UnreadableReply)
     }
 
     /// Like [`ask`](Self::ask), without decoding the reply.
-    pub(crate) async fn send(
+    pub(crate) async fn send_to(
         &self,
-        store: u64,
-        shard: ShardId,
+        to: impl Into<Target>,
         operation: &Operation,
         deadline: Instant,
     ) -> Result<Bytes, Error> {
+        let (to, router, deadline) = (to.into(), &self.router, deadline.into_std());
         let sent = pin!(async {
             let trailer = matches!(operation, Operation::Backup(..)).then_some(NEWEST_FORMAT);
-            self.router
-                .send(store, shard, &|_| (operation, trailer), deadline.into_std())
-                .await
-                .map_err(|failed| failed.error)
+            let operation = |_| (operation, trailer);
+            let sent = match to {
+                Target::Number(store, shard) => router.send(store, shard, &operation, deadline).await,
+                Target::Route(route) => router.send_to(route, &operation, deadline).await,
+                Target::Key(store, key) => router.send_about(store, key, &operation, deadline).await,
+            };
+            sent.map_err(|failed| failed.error)
         });
         let outcome = match operation {
             Operation::Scan { .. } => self.operations.measure("scan", Error::name, sent).await,
@@ -304,7 +322,7 @@ impl Client {
         let deadline = self.deadline(timeout);
         loop {
             let store = self.store(deadline).await?;
-            match self.send(store.id, store.shard_of(key.as_str()), operation, deadline).await {
+            match self.send_to(Target::Key(store.id, KeyHash::of(key.as_str())), operation, deadline).await {
                 Err(_) if self.router.is_replaced(store.id) => {}
                 answer => return answer,
             }
@@ -314,20 +332,37 @@ impl Client {
     /// Like [`ask`](Self::ask), to several shards at once. The replies are in the order of the operations.
     pub(crate) async fn ask_each<R: DeserializeOwned>(
         &self,
-        store: u64,
-        operations: Vec<(ShardId, Operation)>,
+        operations: Vec<(Target, Operation)>,
         deadline: Instant,
     ) -> Result<Vec<R>, Error> {
-        let asked = operations.iter().map(|(shard, operation)| self.ask(store, *shard, operation, deadline));
+        let asked = operations.iter().map(|(to, operation)| self.ask(*to, operation, deadline));
         join_all(asked).await.into_iter().collect()
     }
 
-    /// Like [`ask`](Self::ask), to all shards at once and with the default timeout.
-    pub(crate) async fn ask_all<R: DeserializeOwned>(&self, operation: &Operation) -> Result<Vec<R>, Error> {
-        let deadline = self.deadline(None);
-        let store = self.store(deadline).await?;
-        self.ask_each(store.id, (0..store.shards).map(|shard| (shard, operation.clone())).collect(), deadline)
-            .await
+    /// Like [`ask`](Self::ask), to all shards at once. After a split it asks all again.
+    pub(crate) async fn ask_all<R: DeserializeOwned>(
+        &self,
+        operation: &Operation,
+        deadline: Instant,
+    ) -> Result<Vec<(Route, R)>, Error> {
+        loop {
+            let shards = self.shards(deadline).await?;
+            let operations = shards.routes().map(|route| (route.into(), operation.clone()));
+            match self.ask_each(operations.collect(), deadline).await {
+                Err(_) if self.is_outdated(&shards) => {}
+                replies => return Ok(shards.routes().zip(replies?).collect()),
+            }
+        }
+    }
+
+    /// The shards of that store, as far as this process knows them.
+    pub(crate) async fn shards(&self, deadline: Instant) -> Result<ShardMap, Error> {
+        Ok(self.router.shards(deadline.into_std()).await?)
+    }
+
+    /// Whether one of the shards has split since, or the store was replaced.
+    pub(crate) fn is_outdated(&self, shards: &ShardMap) -> bool {
+        shards.routes().any(|route| self.router.is_outdated(route))
     }
 
     /// The store that the cluster has, as soon as a member knows it.

@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use shards::StoreInfo;
 use shards::rows::Span;
+use shards::{KeyHash, ShardMap};
 
 use super::merge::Merge;
 use crate::client::Client;
@@ -52,7 +52,7 @@ pub struct Query<K, V> {
     last: Option<Bytes>,
     timeout: Option<Duration>,
     /// The store that `shards` belongs to. After a restore the query continues in the new one.
-    store: Option<StoreInfo>,
+    store: Option<ShardMap>,
     shards: Merge,
     /// Rows that a failed or cancelled `take` has read. The next call returns them.
     taken: VecDeque<(Bytes, Bytes)>,
@@ -127,7 +127,7 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
     /// An opaque text for [`after`](Self::after), which is safe in a URL. `None` before the first row.
     #[must_use]
     pub fn cursor(&self) -> Option<String> {
-        Some(cursor::write(self.last.as_ref()?, &(self.store?.id, self.table.as_ref().ok()?)))
+        Some(cursor::write(self.last.as_ref()?, &(self.store?.store().id, self.table.as_ref().ok()?)))
     }
 
     /// The next row, or `None` at the end. It is cancel safe.
@@ -187,12 +187,15 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
     async fn read(&mut self, needed: usize, expected: usize) -> Result<(), Error> {
         let table = self.table.clone()?;
         loop {
-            let store = self.client.store(self.client.deadline(self.timeout)).await?;
+            let store = self.client.shards(self.client.deadline(self.timeout)).await?;
             if let Some(start) = &self.start {
-                (self.last, self.start) = (Some(cursor::parse(start, &(store.id, &table))?), None);
+                (self.last, self.start) = (Some(cursor::parse(start, &(store.store().id, &table))?), None);
             }
             if self.store != Some(store) {
-                self.begin(store, &table).await?;
+                match self.begin(store, &table).await {
+                    Err(_) if self.client.is_outdated(&store) => continue,
+                    begun => begun?,
+                }
             }
             while self.taken.len() < needed && !self.shards.must_fetch() {
                 let Some(row) = self.shards.pop() else { return Ok(()) };
@@ -202,8 +205,8 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
             if self.taken.len() >= needed {
                 return Ok(());
             }
-            match self.fetch(store, &table, expected.saturating_sub(self.taken.len())).await {
-                Err(error) if !self.client.router.is_replaced(store.id) => return Err(error),
+            match self.fetch(&table, expected.saturating_sub(self.taken.len())).await {
+                Err(error) if !self.client.is_outdated(&store) => return Err(error),
                 _ => {}
             }
         }
@@ -215,7 +218,7 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
         }
     }
 
-    async fn begin(&mut self, store: StoreInfo, table: &Table) -> Result<(), Error> {
+    async fn begin(&mut self, store: ShardMap, table: &Table) -> Result<(), Error> {
         let mut range = self.range.clone();
         if let Some(numbers) = self.numbers.clone() {
             let scanned = Box::pin(self.scan(&numbers)).await?;
@@ -234,7 +237,7 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
     /// The first rows in which a range of numbers may lie.
     async fn scan(&self, numbers: &NumberRange) -> Result<Scanned, Error> {
         let (store, table) =
-            (self.client.store(self.client.deadline(self.timeout)).await?, self.table.clone()?);
+            (self.client.shards(self.client.deadline(self.timeout)).await?, self.table.clone()?);
         let mut range = numbers.scan.clone();
         range.narrow(self.range.from.clone(), self.range.until.clone());
         let mut all =
@@ -243,7 +246,7 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
         let mut scanned = Scanned::default();
         while !scanned.is_full() {
             if all.shards.must_fetch() {
-                all.fetch(store, &table, PAGE_ROWS).await?;
+                all.fetch(&table, PAGE_ROWS).await?;
                 continue;
             }
             let Some(row) = all.shards.pop() else { break };
@@ -252,30 +255,30 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
         Ok(scanned)
     }
 
-    fn begin_in(&mut self, store: StoreInfo, table: &Table, range: &Span) {
+    fn begin_in(&mut self, store: ShardMap, table: &Table, range: &Span) {
         let mut rest = range.clone();
         if let Some(last) = &self.last {
             rest.advance(Some(rest.after(last)));
             rest.narrow(range.from.clone(), range.until.clone());
         }
-        let numbers = match table {
-            Table::Collection { key, .. } => vec![store.shard_of(key.as_str())],
-            Table::Index { .. } => (0..store.shards).collect(),
+        let routes = match table {
+            Table::Collection { key, .. } => vec![store.owner(KeyHash::of(key.as_str()))],
+            Table::Index { .. } => store.routes().collect(),
         };
         self.store = Some(store);
-        self.shards = Merge::new(numbers, &rest);
+        self.shards = Merge::new(routes, &rest);
         self.taken.clear();
     }
 
     /// Reads a page of each shard that has none, from all at once.
-    async fn fetch(&mut self, store: StoreInfo, table: &Table, wanted: usize) -> Result<(), Error> {
+    async fn fetch(&mut self, table: &Table, wanted: usize) -> Result<(), Error> {
         // Twice its share, so that one page of each shard is usually enough.
         let share = wanted.min((wanted.saturating_mul(2) / self.shards.shards()).saturating_add(4));
         let page = |rest: &Span, pages: u32| {
             let limit = u32::try_from(share.saturating_mul(1 << pages.min(8))).unwrap_or(u32::MAX);
             Operation::Page { table: table.clone(), span: rest.clone(), limit }
         };
-        self.shards.fetch(&self.client, store.id, page, self.client.deadline(self.timeout)).await
+        self.shards.fetch(&self.client, page, self.client.deadline(self.timeout)).await
     }
 }
 

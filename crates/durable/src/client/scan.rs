@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use shards::StoreInfo;
+use shards::ShardMap;
 use shards::rows::Span;
 
 use super::merge::Merge;
@@ -57,8 +57,8 @@ pub(crate) struct Scan {
     with_states: bool,
     /// Just above the last row that was returned.
     from: Bytes,
-    /// The store that `shards` belongs to. After a restore the scan continues in the new one.
-    store: Option<StoreInfo>,
+    /// What `shards` was made for. After a split or a restore the scan continues in the new shards.
+    store: Option<ShardMap>,
     shards: Merge,
 }
 
@@ -76,18 +76,18 @@ impl Scan {
     /// The next key, with its row if states were asked for.
     pub(crate) async fn next(&mut self) -> Result<Option<(String, Bytes)>, Error> {
         loop {
-            let store = self.client.store(self.client.deadline(None)).await?;
+            let store = self.client.shards(self.client.deadline(None)).await?;
             match self.next_in(store).await {
-                Err(_) if self.client.router.is_replaced(store.id) => {}
+                Err(_) if self.client.is_outdated(&store) => {}
                 next => return next,
             }
         }
     }
 
-    async fn next_in(&mut self, store: StoreInfo) -> Result<Option<(String, Bytes)>, Error> {
+    async fn next_in(&mut self, store: ShardMap) -> Result<Option<(String, Bytes)>, Error> {
         if self.store.replace(store) != Some(store) {
             let rest = Span::new(self.from.clone(), rows::end_of(&state(&self.prefix)));
-            self.shards = Merge::new(0..store.shards, &rest);
+            self.shards = Merge::new(store.routes(), &rest);
         }
         let page = |rest: &Span, _| Operation::Scan {
             prefix: self.prefix.clone(),
@@ -96,7 +96,7 @@ impl Scan {
             with_states: self.with_states,
         };
         while self.shards.must_fetch() {
-            self.shards.fetch(&self.client, store.id, page, self.client.deadline(None)).await?;
+            self.shards.fetch(&self.client, page, self.client.deadline(None)).await?;
         }
         let Some((row, value)) = self.shards.pop() else { return Ok(None) };
         self.from = rows::after(&row);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use genserver::Wire;
-use shards::ShardId;
+use shards::Route;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -38,7 +38,7 @@ pub enum Change<T> {
         /// Its value and version after the write.
         read: Read<T>,
     },
-    /// Changes may have been missed, because a leader has changed, a backup was restored, or the watcher was slow. Scan the keys again.
+    /// Changes may have been missed, because a leader has changed, a shard has split, a backup was restored, or the watcher was slow. Scan the keys again.
     Missed,
 }
 
@@ -73,7 +73,7 @@ struct Source {
 }
 
 impl Source {
-    /// A restored store may have other shards, so all polls begin again when one finds it.
+    /// A split or a restore makes other shards, so all polls begin again when one finds that.
     async fn follow(self, mut polls: JoinSet<()>) {
         while polls.join_next().await.is_some() {
             polls.shutdown().await;
@@ -92,22 +92,21 @@ impl Source {
 
     /// Returns when every later change will be reported.
     async fn poll_all(&self) -> Result<JoinSet<()>, Error> {
-        let (store, mut polls) = (self.client.store(self.client.deadline(None)).await?, JoinSet::new());
-        for shard in 0..store.shards {
-            let operation = Operation::Changes { prefix: self.prefix.clone(), cursor: None };
-            let Changes { cursor, .. } =
-                self.client.ask(store.id, shard, &operation, self.client.deadline(None)).await?;
-            polls.spawn(self.clone().poll(store.id, shard, cursor));
+        let (first, mut polls) =
+            (Operation::Changes { prefix: self.prefix.clone(), cursor: None }, JoinSet::new());
+        for (route, Changes { cursor, .. }) in self.client.ask_all(&first, self.client.deadline(None)).await?
+        {
+            polls.spawn(self.clone().poll(route, cursor));
         }
         Ok(polls)
     }
 
-    /// Returns when the store is replaced.
-    async fn poll(self, store: u64, shard: ShardId, mut cursor: Cursor) {
-        while !self.client.router.is_replaced(store) {
+    /// Returns when the shard has split, or the store is replaced.
+    async fn poll(self, route: Route, mut cursor: Cursor) {
+        while !self.client.router.is_outdated(route) {
             let operation = Operation::Changes { prefix: self.prefix.clone(), cursor: Some(cursor) };
             let Ok(changes) =
-                self.client.ask::<Changes>(store, shard, &operation, Instant::now() + POLL_WITHIN).await
+                self.client.ask::<Changes>(route, &operation, Instant::now() + POLL_WITHIN).await
             else {
                 tokio::time::sleep(RETRY_PAUSE).await;
                 continue;

@@ -39,7 +39,7 @@ async fn sweep(leader: &Leader, row: Bytes, until: Bytes) -> Result<(), Broken> 
     leader.term.health.parsed((is_ours(b"K") || is_ours(b"E")).then_some(()))?;
     while !span.is_empty() {
         let reading = leader.state().gate.read(span.clone(), PAGE_ROWS.get());
-        let page = reading.page().await?;
+        let page = reading.with_foreign_rows().page().await?;
         span.advance(page.next);
         if !page.rows.is_empty() {
             host::reached("garbage is swept");

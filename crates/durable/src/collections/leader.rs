@@ -93,6 +93,7 @@ pub(crate) fn follow(leader: &Arc<Leader>, key: Key, field: String, from: Positi
     let changed = Arc::clone(leader.state().followers.waiting.entry(key.clone()).or_default());
     let waiting = Arc::clone(leader);
     leader.spawn(async move {
+        reads::prefetch(&waiting, vec![state_row(key.as_str())]).await?;
         let none = Reply::done(&Entries { from, values: Vec::new() });
         let find = |state: &State| entries(&waiting, state, &key, &field, from);
         let result = reads::await_rows(&waiting, &changed, find, none, responder).await;

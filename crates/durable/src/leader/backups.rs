@@ -39,6 +39,11 @@ impl Backups {
         self.0.iter().any(|backup| backup.is_paused)
     }
 
+    pub(super) fn is_any(&mut self) -> bool {
+        self.expire();
+        !self.0.is_empty()
+    }
+
     fn find(&mut self, id: u64) -> Option<&mut Backup> {
         self.expire();
         self.0.iter_mut().find(|backup| backup.id == id)

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use keyed::Key;
 use netkernel::host::{self, Limit};
 use shards::Broken;
+use shards::rows::{Page, Span};
 use tokio::time::Instant;
 
 use super::{Leader, State, mailbox};
@@ -23,10 +24,10 @@ pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
     let (mut from, mut saved) = (rows::expiry(0, &[]), Instant::now());
     loop {
         leader.room().await;
+        let until = rows::expiry(leader.state().gate.time_ms(), &[]);
+        let page = expired(&leader, Span::new(from, until.clone())).await?;
         let next = {
-            let mut state = leader.state();
-            let until = rows::expiry(state.gate.time_ms(), &[]);
-            let (page, mut writes) = (state.gate.scan(&from, &until, PAGE_ROWS.get())?, Vec::new());
+            let (mut state, mut writes) = (leader.state(), Vec::new());
             for (row, _) in page.rows {
                 expire_row(&leader, &mut state, &row, &mut writes)?;
                 writes.push((row, None));
@@ -58,6 +59,20 @@ pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
             }
         }
     }
+}
+
+/// A page of the index, whose rows only this task deletes. What [`expire_row`] reads for them is then in the cache.
+async fn expired(leader: &Leader, span: Span) -> Result<Page, Broken> {
+    let reading = leader.state().gate.read(span, PAGE_ROWS.get());
+    let (page, mut needed) = (reading.page().await?, Vec::new());
+    for (_, row) in page.rows.iter().filter_map(|(index, _)| rows::parse_index(index)) {
+        if let Some(key) = parse_state(&row) {
+            needed.extend([scheduled(&key), rows::indexes::of_key(&key), elements(&key, 0)]);
+        }
+        needed.push(row);
+    }
+    let prefetch = leader.state().gate.prefetch(needed);
+    prefetch.await.map(|()| page)
 }
 
 /// A row is indexed once, and not each time that it is renewed. So the index may be early, and is then moved.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use shards::{Application, Broken, Leadership, Serving, ShardId};
+use shards::{Application, Broken, Leadership, Serving, ShardId, Splitting};
 use tokio::time::Instant;
 
 use super::Leader;
@@ -77,6 +77,10 @@ impl Application for Leaders {
         let leader = Leader::start(Arc::clone(&self.node), term)?;
         locked(&self.shards).insert(leader.term.shard, Arc::downgrade(&leader));
         Ok(leader)
+    }
+
+    fn splitting(&self) -> Option<&dyn Splitting> {
+        Some(self)
     }
 }
 

@@ -19,13 +19,14 @@ use crate::status::{Problem, REPORTED_MAX};
 use crate::turns::key;
 use crate::turns::running::Activity;
 
-#[derive(Default)]
 pub(crate) struct Mailboxes {
     active: HashMap<Key, Mailbox>,
     /// The size of all calls in the mailboxes.
     waiting_bytes: usize,
     /// The mailboxes that are `is_reminded`, by kind.
     reminded: BTreeMap<String, Reminded>,
+    /// The keys that may have a task. Half of them may be reminded, and one kind can take half of those.
+    active_max: usize,
 }
 
 struct Reminded {
@@ -83,9 +84,10 @@ pub(crate) struct Work {
 pub(crate) fn admit(leader: &Arc<Leader>, job: Job) {
     match job.call.identity {
         Identity::Part { is_retry: true, .. } => return Reply::done(&Ran::Unknown).send(job.responder),
-        // Nobody would ever decide it.
-        Identity::Part { attempt, .. } if attempt.home >= leader.term.store.shards => {
-            return Reply::Failed(Error::invalid("the transaction's home is no shard")).send(job.responder);
+        // Nobody would ever decide it, unless a split has just made that shard.
+        Identity::Part { attempt, .. } if !leader.shards().contains(attempt.home) => {
+            let cause = Error::invalid("the transaction's home is no shard");
+            return Reply::Retry { leader: None, cause }.send(job.responder);
         }
         _ => {}
     }
@@ -125,6 +127,11 @@ pub(super) fn reject_abandoned(jobs: Vec<Job>) {
 }
 
 impl Mailboxes {
+    pub(super) fn new(scale: u16) -> Self {
+        let (active, reminded) = Default::default();
+        Self { active, waiting_bytes: 0, reminded, active_max: ACTIVE_MAX * usize::from(scale) }
+    }
+
     fn check(&self, job: &Job, capacity: usize) -> Result<(), Error> {
         let key = &job.call.key;
         let (has_room, own_bytes) = match self.active.get(key) {
@@ -241,7 +248,8 @@ impl Mailboxes {
 
     /// Removes all keys, and returns their calls.
     pub(super) fn clear(&mut self) -> Vec<Job> {
-        host::values(std::mem::take(self).active).flat_map(|mailbox| mailbox.calls).collect()
+        (self.waiting_bytes, self.reminded) = Default::default();
+        host::values(std::mem::take(&mut self.active)).flat_map(|mailbox| mailbox.calls).collect()
     }
 
     pub(crate) fn activity(&self, key: &Key) -> Option<&Activity> {
@@ -262,12 +270,12 @@ impl Mailboxes {
 
     /// Whether calls and messages to further keys are refused.
     pub(crate) fn is_full(&self) -> bool {
-        self.active.len() >= ACTIVE_MAX
+        self.active.len() >= self.active_max
     }
 
     /// A kind gets no more than remains free, as a key does of the waiting calls.
     pub(crate) fn room_to_remind(&self, key: &Key) -> Room {
-        let free = REMINDED_MAX.saturating_sub(self.reminded.values().map(|kind| kind.keys).sum());
+        let free = (self.active_max / 2).saturating_sub(self.reminded.values().map(|kind| kind.keys).sum());
         match self.reminded.get(key.kind()) {
             _ if self.active.get(key).is_some_and(|mailbox| mailbox.is_reminded) => Room::Free,
             Some(kind) if kind.keys >= free && kind.progressed.elapsed() >= STALLED => Room::Stalled,
@@ -277,8 +285,8 @@ impl Mailboxes {
     }
 
     /// Whether idle keys should leave memory at once.
-    pub(crate) fn is_crowded(&self, shards: u16) -> bool {
-        self.active.len() > (RESIDENT_MAX.get() / usize::from(shards)).min(ACTIVE_MAX / 4)
+    pub(crate) fn is_crowded(&self, depth: u8) -> bool {
+        self.active.len() > (RESIDENT_MAX.get() >> depth).min(self.active_max / 4)
     }
 }
 
@@ -308,8 +316,6 @@ impl Job {
 
 /// The keys of one shard that may have a task.
 const ACTIVE_MAX: usize = 16_384;
-/// One kind can take half of it.
-const REMINDED_MAX: usize = ACTIVE_MAX / 2;
 const STALLED: Duration = Duration::from_secs(1);
 /// How many keys of a store stay in memory while they are idle, over all shards. Memory then does not grow with the number of keys.
 const RESIDENT_MAX: Limit = Limit::new("resident keys", 8_192, 1);

@@ -11,6 +11,7 @@ pub(crate) mod mailbox;
 mod operations;
 mod queries;
 pub(crate) mod reads;
+mod splitting;
 #[cfg(test)]
 pub(crate) mod testing;
 mod version;
@@ -20,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use keyed::Key;
 use netkernel::{BoxFuture, Refusal, Responder, Role};
-use shards::{Broken, Gate, Leadership, Serving, ShardId};
+use shards::{Broken, Gate, KeyHash, Leadership, Rule, Serving, ShardId, ShardMap};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -87,6 +88,8 @@ pub(crate) struct State {
     pub(crate) streams: Streams,
     pub(crate) locks: Locks,
     pub(crate) transactions: Running,
+    /// A split waits for the leader to become quiet.
+    is_paused: bool,
     is_over: bool,
 }
 
@@ -125,12 +128,12 @@ impl Leader {
         let gate = term.gate()?;
         let takeover = Takeover::now(&term, &gate);
         let state = State {
-            mailboxes: Mailboxes::default(),
+            mailboxes: Mailboxes::new(scale(&term)),
             timers: Timers::new(&gate)?,
             failing: Failures::default(),
             marks: Marks::default(),
             inboxes: Inboxes::default(),
-            outbox: Outbox::default(),
+            outbox: Outbox::new(term.store),
             feed: None,
             backups: Backups::default(),
             unreadable: Unreadable::default(),
@@ -139,6 +142,7 @@ impl Leader {
             streams: Streams::load(&term, &gate)?,
             locks: Locks::load(&term, &gate)?,
             transactions: Running::default(),
+            is_paused: false,
             is_over: false,
             gate,
         };
@@ -214,11 +218,12 @@ impl Leader {
         }
     }
 
-    /// Waits until the gate takes more.
+    /// Waits until the gate takes more, and no split has paused the leader.
     pub(crate) async fn room(&self) {
         loop {
             let committed = self.committed.notified();
-            if !self.state().gate.is_full() {
+            let has_room = |state: &State| !state.is_paused && !state.gate.is_full();
+            if has_room(&self.state()) {
                 return;
             }
             committed.await;
@@ -233,7 +238,20 @@ impl Leader {
     }
 
     pub(crate) fn owns(&self, key: &Key) -> bool {
-        self.term.store.shard_of(key.as_str()) == self.term.shard
+        self.term.route.owns(KeyHash::of(key.as_str()))
+    }
+
+    /// Both halves of a split keep all earlier events.
+    pub(crate) fn owns_event(&self, key: &Key) -> bool {
+        self.owns(key) || !self.term.keeps(Rule::SkipForeignEvents)
+    }
+
+    /// The shards that this node knows of, with this one at its own depth or beyond.
+    pub(crate) fn shards(&self) -> ShardMap {
+        let known = self.node.client.router.known_shards().filter(|known| known.store() == self.term.store);
+        let mut shards = known.unwrap_or(ShardMap::founding(self.term.store));
+        shards.add(self.term.shard, self.term.route.depth);
+        shards
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
@@ -276,6 +294,20 @@ impl Serving for Leader {
             Reply::retry(LEADER_CHANGED).send(job.responder);
         }
     }
+
+    fn pause(&self, is_paused: bool) {
+        self.state().is_paused = is_paused;
+        self.committed.notify_waiters();
+    }
+
+    fn is_quiet(&self) -> bool {
+        self.state().is_quiet()
+    }
+}
+
+/// A store that grows begins with few shards. Each then has the default limits of as many as it stands for among sixteen.
+pub(crate) fn scale(term: &Leadership) -> u16 {
+    if term.grows { (16 >> term.route.depth).max(1) } else { 1 }
 }
 
 const LEADER_CHANGED: &str = "the shard's leader is changing";

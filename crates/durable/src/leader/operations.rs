@@ -8,6 +8,7 @@ use super::mailbox::{self, Job};
 use super::{Leader, State, backups, catalog, queries, reads};
 use crate::collections::leader as collections;
 use crate::error::Error;
+use crate::format::rows::turns;
 use crate::format::wire::{Operation, Reply, Table, declared_tags};
 use crate::indexes;
 use crate::messages::inbox;
@@ -72,7 +73,7 @@ impl Leader {
             Operation::Scan { prefix, from, limit, with_states } => {
                 queries::scan(self, (&prefix, &from), limit, with_states, responder)
             }
-            Operation::Inspect(key) => queries::inspect(self, &key, responder),
+            Operation::Inspect(key) => return queries::inspect(self, key, responder),
             Operation::Changes { prefix, cursor } => return feed::changes(self, &prefix, cursor, responder),
             Operation::Backup(id, step) => backups::step(self, (id, trailer), step, responder),
             Operation::Inbox(key) => inbox::check(self, &key, responder),
@@ -82,6 +83,10 @@ impl Leader {
             Operation::EndTurn(key) => return running::end_turn(self, &key, responder),
             Operation::Page { table, span, limit } => {
                 let (leader, limit) = (Arc::clone(self), usize::try_from(limit).unwrap_or(usize::MAX));
+                let needs = match &table {
+                    Table::Collection { key, .. } => vec![turns::state(key.as_str())],
+                    Table::Index { .. } => Vec::new(),
+                };
                 let find = move |state: &State| match &table {
                     Table::Collection { key, field } => {
                         collections::page(&leader, state, key, field, span.clone(), limit)
@@ -90,7 +95,7 @@ impl Leader {
                         Ok(indexes::page(&leader, state, (kind, name), &span, limit))
                     }
                 };
-                return reads::answer(self, find, responder);
+                return reads::answer(self, needs, find, responder);
             }
             Operation::Follow { key, field, from } => {
                 return collections::follow(self, key, field, from, responder);

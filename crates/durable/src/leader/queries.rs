@@ -1,5 +1,6 @@
 //! Reads that need no server: listing keys, and showing one to an operator.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -7,8 +8,11 @@ use genserver::{JsonRequest, Tagged};
 use keyed::Key;
 use netkernel::Responder;
 use shards::Broken;
+use shards::rows::{Page, Span};
 
-use super::Leader;
+use super::reads::{self, Found};
+use super::{Leader, State};
+use crate::client::caller::NO_KIND;
 use crate::format::encoding;
 use crate::format::rows::collections::Header;
 use crate::format::rows::reminders::{Scheduled, parse_scheduled, scheduled};
@@ -18,30 +22,44 @@ use crate::format::wire::{Details, Reply};
 use crate::status::{Collection, Inspected, Pending, StoredState};
 
 pub(super) fn scan(
-    leader: &Leader,
+    leader: &Arc<Leader>,
     (prefix, from): (&str, &Bytes),
     limit: u32,
     with_states: bool,
     responder: Responder,
 ) -> Result<(), Broken> {
-    let first = state(prefix);
-    let mut state = leader.state();
-    let limit = usize::try_from(limit).unwrap_or(usize::MAX).min(ROWS_MAX);
-    let mut page = state.gate.scan(from.max(&first), &rows::end_of(&first), limit)?;
-    if !with_states {
-        page.rows.iter_mut().for_each(|(_, value)| value.clear());
+    if prefix == NO_KIND && leader.is_version_rising()? {
+        Reply::retry("the version of a new store is rising").send(responder);
+        return Ok(());
     }
-    leader.reply(&mut state, responder, Reply::done(&page));
+    let (first, limit) = (state(prefix), usize::try_from(limit).unwrap_or(usize::MAX).min(ROWS_MAX));
+    let span = Span::new(from.max(&first).clone(), rows::end_of(&first));
+    let reply = move |mut page: Page| {
+        if !with_states {
+            page.rows.iter_mut().for_each(|(_, value)| value.clear());
+        }
+        Reply::done(&page)
+    };
+    let find = move |state: &State| {
+        Ok(Found::Later(Box::new(state.gate.read(span.clone(), limit)), usize::MAX, Box::new(reply)))
+    };
+    reads::answer(leader, Vec::new(), find, responder);
     Ok(())
 }
 
-pub(super) fn inspect(leader: &Leader, key: &Key, responder: Responder) -> Result<(), Broken> {
+pub(super) fn inspect(leader: &Arc<Leader>, key: Key, responder: Responder) {
+    let (needs, inspecting) = (vec![state(key.as_str()), scheduled(&key)], Arc::clone(leader));
+    let find = move |state: &State| inspected(&inspecting, state, &key).map(Found::Now);
+    reads::answer(leader, needs, find, responder);
+}
+
+fn inspected(leader: &Leader, State { gate, .. }: &State, key: &Key) -> Result<Reply, Broken> {
     let (term, prefix, mut pending) = (&leader.term, scheduled(key), Vec::new());
     let (mut details, mut spare_bytes) = (Details::default(), MESSAGES_BYTES_MAX);
-    let stored = leader.state().gate.get::<Expiring<Tagged>>(&state(key.as_str()))?;
+    let stored = gate.get::<Expiring<Tagged>>(&state(key.as_str()))?;
     let (end, mut next) = (rows::end_of(&prefix), Some(prefix));
     while let Some(from) = next.filter(|_| pending.len() < PENDING_MAX) {
-        let page = leader.state().gate.scan(&from, &end, PENDING_MAX - pending.len())?;
+        let page = gate.scan(&from, &end, PENDING_MAX - pending.len())?;
         for (row, value) in page.rows {
             let Scheduled { due_ms, message, repeat, failures, last_error, .. } =
                 term.health.decode(&value)?;
@@ -65,8 +83,7 @@ pub(super) fn inspect(leader: &Leader, key: &Key, responder: Responder) -> Resul
     let state = stored.map(|stored| shown_state(leader, key, &stored.value, &mut details));
     let (shard, node) = (term.shard, leader.node.system.node().clone());
     let inspected = Inspected { shard, leader: node, state, pending, collections: Vec::new() };
-    leader.reply(&mut leader.state(), responder, Reply::done(&(inspected, details)));
-    Ok(())
+    Ok(Reply::done(&(inspected, details)))
 }
 
 fn shown_state(leader: &Leader, key: &Key, stored: &Tagged, details: &mut Details) -> StoredState {

@@ -52,13 +52,24 @@ impl Found {
     }
 }
 
+/// `needs`: the rows that `find` reads itself.
 pub(crate) fn answer(
     leader: &Arc<Leader>,
+    needs: Vec<Bytes>,
     find: impl Fn(&State) -> Result<Found, Broken> + Send + Sync + 'static,
     responder: Responder,
 ) {
     let reading = Arc::clone(leader);
-    leader.spawn(async move { attempt(&reading, &|state| find(state).map(Some), responder).await.map(drop) });
+    leader.spawn(async move {
+        prefetch(&reading, needs).await?;
+        attempt(&reading, &|state| find(state).map(Some), responder).await.map(drop)
+    });
+}
+
+pub(crate) async fn prefetch(leader: &Leader, rows: Vec<Bytes>) -> Result<(), Broken> {
+    let _place = leader.running_reads.acquire().await;
+    let prefetch = leader.state().gate.prefetch(rows);
+    prefetch.await
 }
 
 /// Replies as soon as something is found. It looks again whenever `changed` notifies. After a while it replies `none`.

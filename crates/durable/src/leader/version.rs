@@ -32,6 +32,12 @@ impl Leader {
         Ok(!self.is_upgraded()? && self.began.elapsed() < IMMINENT && self.term.outdated().is_empty())
     }
 
+    /// Whether the newest version is about to come. A shard that is not there yet may never get there if a replica fails.
+    pub(crate) fn is_version_rising(&self) -> Result<bool, Broken> {
+        let is_new = !self.has_version(shards::STORE_VERSION)? && self.began.elapsed() < RISE_MAX;
+        Ok(is_new && self.term.outdated().is_empty())
+    }
+
     /// A new store begins at version 1, and rises within a second. Its first turns wait for that, so that they get the features.
     pub(crate) async fn await_imminent_version(&self) -> Result<(), Broken> {
         while self.is_version_imminent()? {
@@ -66,5 +72,7 @@ impl Leader {
 }
 
 const IMMINENT: Duration = Duration::from_secs(3);
+/// The version waits for the slowest shard of a new store.
+const RISE_MAX: Duration = Duration::from_secs(10);
 const IMMINENT_CHECK: Duration = Duration::from_millis(10);
 const LATER_CHECK: Duration = Duration::from_secs(1);

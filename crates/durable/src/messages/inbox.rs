@@ -101,7 +101,7 @@ pub(crate) fn receive(
         return Ok(());
     }
     let (mut state, source) = (leader.state(), received(source, generation));
-    if state.backups.is_paused() || state.mailboxes.is_full() {
+    if state.refuses_messages() || state.mailboxes.is_full() {
         drop(state);
         Reply::retry("the shard is temporarily not accepting messages").send(responder);
         return Ok(());

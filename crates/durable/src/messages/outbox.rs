@@ -1,6 +1,9 @@
 //! The sending side: it forwards committed messages, and rejects the turns that would send too many.
+//!
+//! A shard drops a message whose number is not above the last that it has received. So the messages for one shard must leave in the
+//! order of their numbers, although a split leaves the older ones for a child in the queue for its parent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +11,8 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use keyed::Key;
 use netkernel::host::{self, Limit};
-use shards::{Broken, ShardId, encode};
+use shards::rows::Span;
+use shards::{Broken, KeyHash, Route, Rule, ShardId, ShardMap, StoreInfo, encode};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -20,8 +24,11 @@ use crate::leader::{Leader, Release, State};
 use crate::reminders::failing::Failure;
 use crate::status::{Problem, REPORTED_MAX};
 
-#[derive(Default)]
 pub(crate) struct Outbox {
+    /// The shards that earlier leaders have left messages for. No later message is queued for their ancestors.
+    inherited: ShardMap,
+    /// The children for which no message is left in the queue for an ancestor.
+    separate: BTreeSet<ShardId>,
     /// The shards that a task forwards to, each with what makes it look again.
     forwarding: BTreeMap<ShardId, Arc<Notify>>,
     /// At least the bytes that wait for each shard.
@@ -74,6 +81,18 @@ impl Acknowledged {
 }
 
 impl Outbox {
+    pub(crate) fn new(store: StoreInfo) -> Self {
+        let (separate, forwarding, queued, full) = Default::default();
+        Self { inherited: ShardMap::founding(store), separate, forwarding, queued, full }
+    }
+
+    /// It only gains shards while a leader lasts.
+    fn shards(&self, leader: &Leader) -> ShardMap {
+        let mut shards = leader.shards();
+        shards.merge(self.inherited.children());
+        shards
+    }
+
     pub(crate) fn full_inboxes(&self) -> impl Iterator<Item = Problem> {
         self.full.keys().take(REPORTED_MAX).map(|key| Problem::FullInbox { key: key.to_string() })
     }
@@ -117,7 +136,7 @@ pub(crate) fn has_room(leader: &Leader, to: &Key) -> bool {
 /// A shard that is down can fill the outbox. Those that keep up still get their messages.
 fn is_backed_up(leader: &Leader, state: &State, to: &Key, more_bytes: u64) -> bool {
     let lags = || {
-        let target = leader.term.store.shard_of(to.as_str());
+        let target = state.outbox.shards(leader).owner(KeyHash::of(to.as_str())).shard;
         state.outbox.queued.get(&target).is_some_and(|bytes| *bytes > RESERVED_BYTES.get() as u64)
     };
     state.gate.counters.outbox_bytes + more_bytes > OUTBOX_BYTES_MAX.get() as u64 && lags()
@@ -126,8 +145,10 @@ fn is_backed_up(leader: &Leader, state: &State, to: &Key, more_bytes: u64) -> bo
 /// Prepares messages whatever room there is.
 pub(crate) fn number(leader: &Leader, state: &State, messages: &[Message]) -> Outgoing {
     let mut outgoing = Outgoing { writes: Vec::new(), bytes: BTreeMap::new() };
+    let mut shards = None;
     for message in messages {
-        let (target, value) = (leader.term.store.shard_of(message.to.as_str()), encode(message));
+        let shards = shards.get_or_insert_with(|| state.outbox.shards(leader));
+        let (target, value) = (owner(shards, message).shard, encode(message));
         *outgoing.bytes.entry(target).or_default() += value.len() as u64;
         outgoing.writes.push((outbox(target, state.gate.next_number()), Some(value)));
     }
@@ -145,16 +166,22 @@ pub(crate) fn send(state: &mut State, Outgoing { writes, bytes }: Outgoing) -> (
 
 /// Forwards what earlier leaders have left.
 pub(crate) fn resume(leader: &Arc<Leader>) -> Result<(), Broken> {
-    for target in 0..leader.term.store.shards {
-        let mut state = leader.state();
-        if state.gate.first(outbox(target, 0), &outbox(target, u64::MAX))?.is_some() {
-            let bytes = state.gate.counters.outbox_bytes;
-            state.outbox.queued.insert(target, bytes);
-            drop(state);
-            forward(leader, target);
-        }
+    let (mut state, mut from, mut targets) = (leader.state(), outbox(0, 0), Vec::new());
+    while let Some((row, _)) = state.gate.first(from, &rows::end_of(b"O"))? {
+        let (target, bytes) =
+            (leader.term.health.parsed(parse_numbered(&row))?.0, state.gate.counters.outbox_bytes);
+        state.outbox.queued.insert(target, bytes);
+        state.outbox.inherited.add(target, 0);
+        targets.push(target);
+        from = rows::after(&outbox(target, u64::MAX));
     }
+    drop(state);
+    targets.into_iter().for_each(|target| forward(leader, target));
     Ok(())
+}
+
+fn owner(shards: &ShardMap, message: &Message) -> Route {
+    shards.owner(KeyHash::of(message.to.as_str()))
 }
 
 /// Makes sure that a task sends the committed messages for `target`.
@@ -169,6 +196,10 @@ pub(crate) fn forward(leader: &Arc<Leader>, target: ShardId) {
 }
 
 async fn deliver_all(leader: Arc<Leader>, target: ShardId, more: Arc<Notify>) -> Result<(), Broken> {
+    if !leader.state().outbox.separate.contains(&target) && leader.term.keeps(Rule::OlderMessagesFirst) {
+        await_ancestors(&leader, target).await?;
+        leader.state().outbox.separate.insert(target);
+    }
     let (mut from, until) = (outbox(target, 0), outbox(target, u64::MAX));
     let mut acknowledged = Acknowledged::default();
     loop {
@@ -176,7 +207,7 @@ async fn deliver_all(leader: Arc<Leader>, target: ShardId, more: Arc<Notify>) ->
         let Page { rows: found, next } = leader.term.scan_committed(&from, &until, PAGE_ROWS.get())?;
         if let Some((last, _)) = found.last() {
             from = rows::after(last);
-            deliver(&leader, target, &found).await?;
+            deliver(&leader, &found).await?;
             if acknowledged.add(found) {
                 acknowledged.delete(&leader, target)?;
             }
@@ -199,41 +230,74 @@ async fn deliver_all(leader: Arc<Leader>, target: ShardId, more: Arc<Notify>) ->
     }
 }
 
-/// Sends messages until they are acknowledged.
-async fn deliver(leader: &Arc<Leader>, target: ShardId, found: &[(Bytes, Bytes)]) -> Result<(), Broken> {
-    let (term, mut messages) = (&leader.term, Vec::new());
-    for (row, value) in found {
-        messages.push((term.health.parsed(parse_numbered(row))?.1, term.health.decode::<Message>(value)?));
-    }
-    let deliver = Operation::Deliver { source: term.shard, generation: term.generation, messages };
-    let reply = loop {
-        match leader.node.client.send(term.store.id, target, &deliver, Instant::now() + SEND_WITHIN).await {
-            Ok(reply) => break reply,
-            Err(error) => tracing::debug!(
-                shard = term.shard,
-                target,
-                error = error.to_string(),
-                "messages between durable shards are retried"
-            ),
-        }
-        tokio::time::sleep(RETRY_PAUSE).await;
-    };
-    let mut state = leader.state();
-    // The reply of release 0.1.2 is empty.
-    for FullInbox { key, waits_for } in postcard::from_bytes::<Vec<FullInbox>>(&reply).unwrap_or_default() {
-        if state.outbox.full.insert(key.clone(), waits_for).is_none() {
-            leader.spawn(await_room(Arc::clone(leader), target, key));
+/// Waits until the queues for a shard's ancestors have no message for its keys.
+async fn await_ancestors(leader: &Leader, target: ShardId) -> Result<(), Broken> {
+    let (term, keys) = (&leader.term, leader.term.store.birth(target));
+    for ancestor in std::iter::successors(term.store.parent(target), |shard| term.store.parent(*shard)) {
+        let mut span = Span::new(outbox(ancestor, 0), outbox(ancestor, leader.state().gate.next_number()));
+        while !span.is_empty() {
+            let reading = leader.state().gate.read(span.clone(), PAGE_ROWS.get());
+            let page = reading.page().await?;
+            for (row, value) in page.rows {
+                let is_older = keys.owns(KeyHash::of(term.health.decode::<Message>(&value)?.to.as_str()));
+                while is_older && leader.state().gate.bytes(&row)?.is_some() {
+                    host::reached("a message for a child waits for an older one");
+                    tokio::time::sleep(OLDER_CHECK).await;
+                }
+            }
+            span.advance(page.next);
         }
     }
     Ok(())
 }
 
+/// Sends messages to the shards that own their keys now, until all are acknowledged.
+async fn send_all(leader: &Arc<Leader>, mut messages: Vec<(u64, Message)>) {
+    let (term, client) = (&leader.term, &leader.node.client);
+    while let Some((_, first)) = messages.first() {
+        let route = owner(&leader.state().outbox.shards(leader), first);
+        let is_sent = |(_, message): &(u64, Message)| route.owns(KeyHash::of(message.to.as_str()));
+        let sent = messages.iter().filter(|message| is_sent(message)).cloned().collect();
+        let deliver = Operation::Deliver { source: term.shard, generation: term.generation, messages: sent };
+        match client.send_to(route, &deliver, Instant::now() + SEND_WITHIN).await {
+            Ok(reply) => {
+                messages.retain(|message| !is_sent(message));
+                // The reply of release 0.1.2 is empty.
+                for FullInbox { key, waits_for } in
+                    postcard::from_bytes::<Vec<FullInbox>>(&reply).unwrap_or_default()
+                {
+                    if leader.state().outbox.full.insert(key.clone(), waits_for).is_none() {
+                        leader.spawn(await_room(Arc::clone(leader), key));
+                    }
+                }
+            }
+            Err(error) => {
+                let (shard, target, error) = (term.shard, route.shard, error.to_string());
+                tracing::debug!(shard, target, error, "messages between durable shards are retried");
+                if owner(&leader.shards(), first).depth <= route.depth {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+}
+
+/// Sends messages until they are acknowledged.
+async fn deliver(leader: &Arc<Leader>, found: &[(Bytes, Bytes)]) -> Result<(), Broken> {
+    let (health, mut messages) = (&leader.term.health, Vec::new());
+    for (row, value) in found {
+        messages.push((health.parsed(parse_numbered(row))?.1, health.decode::<Message>(value)?));
+    }
+    send_all(leader, messages).await;
+    Ok(())
+}
+
 /// Asks a key's leader until its inbox has room. Without an answer nothing is delivered either, and the outbox has its own limit.
-async fn await_room(leader: Arc<Leader>, target: ShardId, key: Key) -> Result<(), Broken> {
-    let (check, store) = (Operation::Inbox(key.clone()), leader.term.store.id);
+async fn await_room(leader: Arc<Leader>, key: Key) -> Result<(), Broken> {
+    let check = Operation::Inbox(key.clone());
     loop {
         tokio::time::sleep(ROOM_CHECK).await;
-        let full = leader.node.client.ask(store, target, &check, Instant::now() + SEND_WITHIN).await;
+        let full = leader.node.client.ask_within(&key, &check, Some(SEND_WITHIN)).await;
         let Ok(Some(FullInbox { waits_for, .. })) = full else { break };
         leader.state().outbox.full.insert(key.clone(), waits_for);
     }
@@ -251,6 +315,7 @@ const PAGE_ROWS: Limit = Limit::new("rows of a page of the outbox", 256, 1);
 const DELETE_WITHIN: Duration = Duration::from_millis(100);
 const SEND_WITHIN: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const OLDER_CHECK: Duration = Duration::from_millis(20);
 const ROOM_CHECK: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

@@ -88,7 +88,7 @@ async fn next_batch(
     for (_, value) in page.rows {
         let stored: StoredEvent = health.decode(&value)?;
         next = Place { number: next.number + 1, offset: stored.end_offset };
-        if stored.consumed_by.iter().all(|consumer| consumer != name) {
+        if leader.owns_event(&stored.key) && stored.consumed_by.iter().all(|consumer| consumer != name) {
             batch.events.push(Event::of(stored));
         }
     }

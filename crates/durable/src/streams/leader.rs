@@ -142,8 +142,8 @@ impl Planned {
                 continue;
             };
             // A turn that is larger than the limit passes when nothing waits. It would never pass otherwise.
-            let is_over =
-                head.needed() < live.head.end && head.bytes_from(head.needed()) > declared.limit_bytes;
+            let is_over = head.needed() < live.head.end
+                && head.bytes_from(head.needed()) > declared.limit_bytes(&leader.term);
             if is_over && declared.when_full == WhenFull::Refuse {
                 host::reached("a stream is full");
                 live.is_full = true;
@@ -192,16 +192,16 @@ pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
 
 /// Drops the oldest events while the stream is over its limit. Events that no consumer needs go an eighth at a time.
 async fn trim(leader: Arc<Leader>, name: String, declared: Arc<Declared>) -> Result<(), Broken> {
+    let limit_bytes = declared.limit_bytes(&leader.term);
     let may_go = |head: &Head, place: Place| match place < with_consumers(Some(head), &declared).needed() {
-        true => head.bytes_from(place) > declared.limit_bytes - declared.limit_bytes / 8,
-        false => declared.when_full == WhenFull::DropOldest && head.bytes_from(place) > declared.limit_bytes,
+        true => head.bytes_from(place) > limit_bytes - limit_bytes / 8,
+        false => declared.when_full == WhenFull::DropOldest && head.bytes_from(place) > limit_bytes,
     };
     loop {
         let changed = leader.stream_changed.notified();
         let reading = {
             let state = leader.state();
-            let is_due =
-                |head: &&Head| head.bytes_from(head.first) > declared.limit_bytes && may_go(head, head.first);
+            let is_due = |head: &&Head| head.bytes_from(head.first) > limit_bytes && may_go(head, head.first);
             let span =
                 |head: &Head| Span::new(event(&name, head.first.number), event(&name, head.end.number));
             state

@@ -59,7 +59,8 @@ pub struct Batch<E> {
 
 /// A stream of any type.
 pub(crate) struct Declared {
-    limit_bytes: u64,
+    /// `None` for the default.
+    limit_bytes: Option<u64>,
     when_full: WhenFull,
     timeout: Duration,
     pub(crate) consumers: Vec<(String, Consume)>,
@@ -68,6 +69,10 @@ pub(crate) struct Declared {
 }
 
 impl Declared {
+    fn limit_bytes(&self, term: &shards::Leadership) -> u64 {
+        self.limit_bytes.unwrap_or(LIMIT_BYTES * u64::from(crate::leader::scale(term)))
+    }
+
     pub(crate) fn check_consumers(&self) -> Result<(), SpawnError> {
         SpawnError::check_names(self.consumers.iter().map(|(name, _)| name.as_str()))
     }
@@ -83,14 +88,14 @@ impl<E: DeserializeOwned + 'static> Stream<E> {
     pub fn new() -> Self {
         let (when_full, check) = (WhenFull::default(), |event: &[u8]| encoding::decode::<E>(event).map(drop));
         let declared =
-            Declared { limit_bytes: LIMIT_BYTES, when_full, timeout: TIMEOUT, consumers: Vec::new(), check };
+            Declared { limit_bytes: None, when_full, timeout: TIMEOUT, consumers: Vec::new(), check };
         Self { declared, event: PhantomData }
     }
 
-    /// How many bytes of events **each shard** keeps. Default 16 MiB.
+    /// How many bytes of events **each shard** keeps. Default 16 MiB, or a share of 256 MiB while a growing store has fewer than 16 shards.
     #[must_use]
     pub fn limit(mut self, bytes: u64) -> Self {
-        self.declared.limit_bytes = bytes;
+        self.declared.limit_bytes = Some(bytes);
         self
     }
 

@@ -6,10 +6,11 @@ use bytes::Bytes;
 use genserver::{Callers, trace};
 use keyed::Key;
 use netkernel::host;
-use shards::{Failed, Rule, ShardId};
+use shards::{Failed, KeyHash, Route, Rule};
 use tokio::time::Instant;
 
 use super::home::{Held, PAUSE_MAX, Transaction};
+use crate::client::Target;
 use crate::client::conclusion::Conclusion;
 use crate::error::Error;
 use crate::format::wire::{Attempt, Call, Identity, Operation, Part, Ran, Reply, TURN_BYTES_MAX};
@@ -32,10 +33,13 @@ impl Transaction {
     /// Runs and prepares all turns, and returns their replies in the order of the calls.
     pub(super) async fn run_parts(&self, attempt: Attempt, held: &mut Held) -> Result<Vec<Bytes>, Abort> {
         let (term, mut replies) = (&self.leader.term, vec![Bytes::new(); self.parts.len()]);
-        let shard_of = |at: &usize| term.store.shard_of(self.parts[*at].key.as_str());
+        // One map for the whole attempt, so that a key is finished where it was locked.
+        let shards = self.leader.shards();
+        let route_of = |at: &usize| shards.owner(KeyHash::of(self.parts[*at].key.as_str()));
+        let shard_of = |at: &usize| route_of(at).shard;
         let others = self.order.iter().filter(|at| shard_of(at) != term.shard).count();
-        if others > 0 && self.leader.state().backups.is_paused() {
-            return Err(Abort::Again("a backup is beginning".to_owned()));
+        if others > 0 && self.leader.state().refuses_prepares() {
+            return Err(Abort::Again("a backup or a split is beginning".to_owned()));
         }
         // The only key of another shard prepares with its turn, which saves a round trip.
         let prepares = others == 1 && term.keeps(Rule::AwaitPrepares);
@@ -47,7 +51,7 @@ impl Transaction {
             let completed = Conclusion::complete(&self.parts[*at], &replies[..*at]);
             let part = completed.as_ref().unwrap_or(&self.parts[*at]);
             held.entry(shard_of(at)).or_default().push(part.key.clone());
-            let ran = self.run_part((attempt, prepares), part, shard_of(at), callers.clone());
+            let ran = self.run_part((attempt, prepares), part, route_of(at), callers.clone());
             let ran = pin!(trace::span(trace::capture(), "lock", part.key.as_str(), ran));
             replies[*at] = match self.leader.node.client.operations.measure("lock", Error::name, ran).await {
                 Ok(Ran::Locked(reply, server)) => {
@@ -71,11 +75,11 @@ impl Transaction {
         &self,
         (attempt, prepares): (Attempt, bool),
         part: &Part,
-        shard: ShardId,
+        route: Route,
         callers: Callers,
     ) -> Result<Ran, Error> {
         let (leader, Part { key, message, is_cast, refusals }) = (&self.leader, part);
-        let is_local = shard == leader.term.shard;
+        let is_local = route.shard == leader.term.shard;
         let call = |is_retry| {
             let identity =
                 Identity::Part { attempt, refusals: *refusals, prepares: prepares && !is_local, is_retry };
@@ -98,10 +102,10 @@ impl Transaction {
             }
         } else {
             let operation = |is_retry| (Operation::Call(call(is_retry)), &callers);
-            let (router, store) = (&leader.node.client.router, leader.term.store.id);
-            match trace::capture().run(router.send(store, shard, &operation, self.deadline.into_std())).await
-            {
+            let router = &leader.node.client.router;
+            match trace::capture().run(router.send_to(route, &operation, self.deadline.into_std())).await {
                 Err(Failed { error: Error::Unknown { .. }, .. }) => return Ok(Ran::Unknown),
+                Err(_) if router.is_outdated(route) => return Ok(Ran::Again),
                 sent => sent.map_err(|failed| failed.error),
             }
         };
@@ -121,12 +125,13 @@ impl Transaction {
     async fn prepare(&self, attempt: u64, held: &Held) -> Result<(), Abort> {
         let (term, client) = (&self.leader.term, &self.leader.node.client);
         let others = held.iter().filter(|(shard, _)| **shard != term.shard);
-        let operations =
-            others.map(|(shard, keys)| (*shard, Operation::Prepare { attempt, keys: keys.clone() }));
-        match client.ask_each::<bool>(term.store.id, operations.collect(), self.deadline).await {
+        let operations = others.map(|(shard, keys)| {
+            (Target::Number(term.store.id, *shard), Operation::Prepare { attempt, keys: keys.clone() })
+        });
+        match client.ask_each::<bool>(operations.collect(), self.deadline).await {
             _ if !term.keeps(Rule::AwaitPrepares) => Ok(()),
             Ok(votes) if !votes.contains(&false) => Ok(()),
-            Ok(_) => Err(Abort::Again("a leader has changed, or a backup has begun".to_owned())),
+            Ok(_) => Err(Abort::Again("a leader has changed, or a backup or a split has begun".to_owned())),
             Err(error) => Err(Abort::Again(error.to_string())),
         }
     }

@@ -13,11 +13,12 @@ use genserver::Callers;
 use keyed::Key;
 use netkernel::trace::Trace;
 use netkernel::{Responder, host};
-use shards::{Broken, Rule, ShardId, encode};
+use shards::{Broken, KeyHash, Rule, ShardId, encode};
 use tokio::time::Instant;
 
 use super::attempt::Abort;
 use super::locks;
+use crate::client::Target;
 use crate::client::transaction::lock_order;
 use crate::error::Error;
 use crate::format::rows::transactions::{decision, parse_decision};
@@ -130,7 +131,7 @@ impl Transaction {
             };
             if let Err(Abort::Unanswered(key)) = &replies {
                 let (store, router) = (leader.term.store, &leader.node.client.router);
-                let shard = store.shard_of(key.as_str());
+                let shard = leader.shards().owner(KeyHash::of(key.as_str())).shard;
                 let terms = unanswered.entry(shard).or_default();
                 terms.insert(router.term(store.id, shard));
                 if terms.len() >= UNANSWERED_MAX {
@@ -239,7 +240,7 @@ async fn finish(leader: &Leader, shard: ShardId, operation: Operation) -> bool {
     leader
         .node
         .client
-        .send(leader.term.store.id, shard, &operation, Instant::now() + FINISH_WITHIN)
+        .send_to(Target::Number(leader.term.store.id, shard), &operation, Instant::now() + FINISH_WITHIN)
         .await
         .is_ok()
 }

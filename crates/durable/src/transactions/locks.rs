@@ -16,6 +16,7 @@ use shards::{Broken, Gate, Leadership, Rule, encode};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::client::Target;
 use crate::error::Error;
 use crate::format::rows::transactions::{Prepared, TurnRecord, parse_prepared, prepared};
 use crate::format::rows::{self, Write};
@@ -163,10 +164,10 @@ pub(crate) fn lock(
     outcome
 }
 
-/// Submits the prepared turns of keys. Returns false if this leader has not run them, or if a backup needs no key to be prepared.
+/// Submits the prepared turns of keys. Returns false if this leader has not run them, or if a backup or split needs no key to be prepared.
 pub(crate) fn prepare(leader: &Leader, state: &mut State, attempt: u64, keys: &[Key]) -> bool {
     for key in keys {
-        let is_paused = state.backups.is_paused();
+        let is_paused = state.refuses_prepares();
         match state.locks.held(key, attempt) {
             Some(lock) if lock.stage != Stage::Ran => {}
             Some(_) if is_paused => return false,
@@ -279,7 +280,11 @@ async fn resolve(leader: Arc<Leader>, key: Key, attempt: Attempt) -> Result<(), 
     let (term, deadline) = (&leader.term, Instant::now() + ASK_WITHIN);
     let fate = match term.keeps(Rule::AwaitDecision) {
         true => {
-            leader.node.client.ask(term.store.id, attempt.home, &Operation::Resolve(attempt), deadline).await
+            leader
+                .node
+                .client
+                .ask(Target::Number(term.store.id, attempt.home), &Operation::Resolve(attempt), deadline)
+                .await
         }
         false => Ok(Fate::Aborted),
     };

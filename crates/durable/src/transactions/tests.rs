@@ -24,7 +24,7 @@ async fn run(leader: &Leader, key: &Key, (id, home): (u64, u16), is_retry: bool)
     let attempt = Attempt { id, home, generation: leader.term.generation };
     let identity = Identity::Part { attempt, refusals: Refusals::None, prepares: true, is_retry };
     let call = Operation::Call(Call { key: key.clone(), message: read(), is_cast: false, identity });
-    leader.node.client.ask(leader.term.store.id, 0, &call, Instant::now() + Duration::from_secs(5)).await
+    leader.node.client.ask(leader.term.store.birth(0), &call, Instant::now() + Duration::from_secs(5)).await
 }
 
 #[test]

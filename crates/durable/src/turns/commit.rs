@@ -145,7 +145,7 @@ impl Active {
 
     /// Forgets the server, so that the next message finds the state from before the turn. Replies of that turn never leave.
     pub(super) fn unload(&mut self, earlier: Vec<Answer>) {
-        self.loaded = None;
+        (self.loaded, self.found) = (None, None);
         let deferred = std::mem::take(&mut self.deferred).into_iter().map(|waiter| waiter.responder);
         for responder in earlier.into_iter().filter_map(|answer| answer.responder).chain(deferred) {
             self.refuse(responder, Err(Error::NoReply));
@@ -194,6 +194,7 @@ impl Active {
         let leader = Arc::clone(&self.leader);
         let state = &mut *leader.state();
         let (mut writes, mut releases) = (Vec::new(), Vec::new());
+        self.found = None;
         if let Some(answer) = &answer {
             write_receipt(state, answer, &mut writes)?;
         }

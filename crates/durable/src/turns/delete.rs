@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use netkernel::Responder;
+use shards::rows::Span;
 use shards::{Broken, encode};
 
 use super::key::Active;
@@ -43,6 +44,9 @@ impl Active {
         let (end, mut next) = (rows::end_of(&prefix), Some(prefix));
         while let Some(from) = next {
             self.leader.room().await;
+            let reading = self.leader.state().gate.read(Span::new(from.clone(), end.clone()), PAGE_ROWS);
+            let _now_in_the_cache = reading.page().await?;
+            // A receipt may have expired meanwhile.
             let state = &mut *self.leader.state();
             let page = state.gate.scan(&from, &end, PAGE_ROWS)?;
             let mut writes = Vec::new();

@@ -23,8 +23,9 @@ use crate::effects::Effects;
 use crate::error::{Error, unanswered};
 use crate::format::refusals::Refusals;
 use crate::format::registers::KIND_PREFIX;
-use crate::format::rows::Expiring;
+use crate::format::rows::reminders::{mark, message, scheduled};
 use crate::format::rows::turns::{Receipt, state};
+use crate::format::rows::{Expiring, indexes};
 use crate::format::wire::{self, Ask, Call, Delete, Identity};
 use crate::kind::AnyKind;
 use crate::leader::Leader;
@@ -43,6 +44,8 @@ pub(super) struct Active {
     pub(super) activity: Arc<Activity>,
     /// `None` until the first message, and after a turn that has failed or stopped the server.
     pub(super) loaded: Option<Loaded>,
+    /// The state's row as the task has found it, until a server is made of that or it changes.
+    pub(super) found: Option<Found>,
     pub(super) items: Items,
     watch: Watch,
     /// A reminder waits for the loss of the server, which therefore stays in memory.
@@ -50,6 +53,8 @@ pub(super) struct Active {
     /// Calls whose handler has kept its `ReplyTo`.
     pub(super) deferred: Vec<Waiter>,
 }
+
+pub(super) struct Found(Option<Expiring<Tagged>>);
 
 pub(super) struct Loaded {
     pub(super) kind: Arc<dyn AnyKind>,
@@ -80,6 +85,7 @@ pub(crate) async fn run(leader: Arc<Leader>, key: Key, activity: Arc<Activity>) 
         key,
         activity: Arc::clone(&activity),
         loaded: None,
+        found: None,
         items,
         watch,
         stands_by: false,
@@ -88,6 +94,7 @@ pub(crate) async fn run(leader: Arc<Leader>, key: Key, activity: Arc<Activity>) 
     let mut due_ms = None;
     active.leader.await_imminent_version().await?;
     locks::await_inherited(&active.leader, &active.key).await;
+    active.found = Some(active.find().await?);
     loop {
         active.leader.room().await;
         tokio::task::coop::consume_budget().await;
@@ -132,7 +139,7 @@ impl Active {
         let mailboxes = &mut self.leader.state().mailboxes;
         (
             mailboxes.take(&self.key, due_ms, self.stands_by),
-            mailboxes.is_crowded(self.leader.term.store.shards),
+            mailboxes.is_crowded(self.leader.term.route.depth),
         )
     }
 
@@ -253,7 +260,13 @@ impl Active {
         call: &Call,
         request: &mut RequestId,
     ) -> Result<Option<Result<Bytes, Error>>, Broken> {
-        let receipt = self.leader.state().gate.get::<Expiring<Receipt>>(&request.row)?;
+        // The few receipts of callers' slots are in a cache, and the tasks of other keys change them.
+        let receipt: Option<Expiring<Receipt>> = if request.is_named {
+            let lookup = self.leader.state().gate.look_up(request.row.clone());
+            lookup.get().await?
+        } else {
+            self.leader.state().gate.get(&request.row)?
+        };
         let Some(Expiring { value: receipt, .. }) =
             receipt.filter(|_| self.leader.term.keeps(Rule::Receipts))
         else {
@@ -361,13 +374,23 @@ impl Active {
         self.leader.node.failed_turns.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Reads the state, and prefetches the rows that turns read under the leader's lock. Only this task changes the state, and it does
+    /// not expire while the task runs.
+    fn find(&self) -> impl Future<Output = Result<Found, Broken>> + use<> {
+        let key = &self.key;
+        let beside = vec![scheduled(key), message(key, 0), mark(key), indexes::of_key(key)];
+        let lookup = self.leader.state().gate.look_up(state(key.as_str())).prefetching(beside);
+        async { lookup.get().await.map(Found) }
+    }
+
     /// The key's server. If it is not in memory, it is read and its `init` has a turn. `is_retry`: for an item that has failed.
     pub(super) async fn load(&mut self, is_retry: bool) -> Result<Result<&mut dyn Server, Error>, Broken> {
         if self.loaded.is_none() {
-            let (row, numbers) = {
-                let gate = &self.leader.state().gate;
-                (gate.get::<Expiring<Tagged>>(&state(self.key.as_str()))?, gate.numbers())
+            let Found(row) = match self.found.take() {
+                Some(found) => found,
+                None => self.find().await?,
             };
+            let numbers = self.leader.state().gate.numbers();
             let (system, has_names, newest) =
                 (&self.leader.node.system, self.has_names()?, self.leader.form()?);
             let loaded = self.leader.node.kind(self.key.kind()).and_then(|kind| {

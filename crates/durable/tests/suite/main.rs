@@ -23,6 +23,7 @@ mod rules;
 mod shelf;
 mod snapshots;
 mod sorting;
+mod splits;
 mod streams;
 mod transactions;
 mod values;

@@ -9,15 +9,15 @@ use netkernel::{Address, BoxFuture, Kernel, NodeId, Refusal, Responder, Role};
 use serde::{Deserialize, Serialize};
 use shards::rows::BATCH_BYTES_MAX;
 use shards::{
-    Application, Broken, Error, FixedMembers, Gate, Host, Leadership, OpenError, Release, Reply, Router,
-    Serving, Settings,
+    Addressee, Application, Broken, Error, FixedMembers, Gate, Host, KeyHash, Leadership, OpenError, Owner,
+    Owners, Release, Reply, Router, Serving, Settings, Splitting,
 };
 use tokio::time::Instant;
 
 /// One member of the store.
 pub(crate) struct Node {
     pub(crate) host: Host,
-    router: Arc<Router>,
+    pub(crate) router: Arc<Router>,
 }
 
 /// The version of a value counts its writes. A key without a value has version 0.
@@ -29,9 +29,9 @@ pub(crate) struct Versioned {
 
 /// Reads a key, after writing it if `write` has the next version. The router retries, and the version makes that harmless.
 #[derive(Serialize, Deserialize)]
-struct Operation {
-    key: String,
-    write: Option<Versioned>,
+pub(crate) struct Operation {
+    pub(crate) key: String,
+    pub(crate) write: Option<Versioned>,
 }
 
 impl Node {
@@ -64,8 +64,8 @@ impl Node {
     async fn send(&self, operation: Operation) -> Result<Versioned, Error> {
         let deadline = (Instant::now() + TIMEOUT).into_std();
         let store = self.router.store(deadline).await?;
-        let shard = store.shard_of(&operation.key);
-        match self.router.send::<_, Error>(store.id, shard, &|_| &operation, deadline).await {
+        let key = KeyHash::of(&operation.key);
+        match self.router.send_about::<_, Error>(store.id, key, &|_| &operation, deadline).await {
             Ok(reply) => {
                 postcard::from_bytes(&reply).map_err(|error| Error::Unknown { reason: error.to_string() })
             }
@@ -84,6 +84,21 @@ impl Application for KeyValue {
 
     fn lead(&self, leadership: Leadership) -> Result<Arc<dyn Serving>, Broken> {
         Ok(Arc::new(Leader { gate: Mutex::new(leadership.gate()?), leadership }))
+    }
+
+    fn splitting(&self) -> Option<&dyn Splitting> {
+        Some(self)
+    }
+}
+
+impl Splitting for KeyValue {
+    fn owners(&self, _rows: &dyn Fn(&[u8]) -> Result<Vec<(Bytes, Bytes)>, Broken>) -> Result<Owners, Broken> {
+        Ok(Arc::new(|row| Owner::Key(KeyHash::of(&String::from_utf8_lossy(&row[1..])))))
+    }
+
+    fn addressee(&self, operation: &[u8]) -> Addressee {
+        let operation = postcard::from_bytes::<Operation>(operation);
+        operation.map_or(Addressee::AllKeys, |operation| Addressee::Key(KeyHash::of(&operation.key)))
     }
 }
 

@@ -6,12 +6,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadableTable};
+use serde::de::DeserializeOwned;
 
 use super::health::{Broken, Health};
 use crate::format::rows::{BATCH_BYTES_MAX, Page, Span, Write};
 
 /// Changes by row. `None` hides the row in the layers below.
 pub(crate) type Layer = BTreeMap<Bytes, Option<Bytes>>;
+
+/// Whether a row is shown.
+pub(crate) type Filter = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
 /// The rows of one replica in one read transaction.
 pub(crate) type Table = Arc<ReadOnlyTable<&'static [u8], &'static [u8]>>;
@@ -35,11 +39,33 @@ impl View {
     }
 
     pub(crate) fn get(&self, row: &[u8]) -> Result<Option<Bytes>, Broken> {
-        if let Some(value) = self.fresh.get(row).or_else(|| self.frozen.get(row)) {
-            return Ok(value.clone());
+        match self.in_memory(row) {
+            Some(value) => Ok(value),
+            None => stored(&self.table, row, &self.health),
         }
-        let value = self.table.get(row).map_err(|error| unreadable(&self.health, &error))?;
-        Ok(value.map(|value| Bytes::copy_from_slice(value.value())))
+    }
+
+    /// Begins to read a row under several layers. The first is on top.
+    pub(crate) fn look_up<'a>(&self, tops: impl IntoIterator<Item = &'a Layer>, row: Bytes) -> Lookup {
+        let value = tops.into_iter().find_map(|top| top.get(&row)).cloned().or_else(|| self.in_memory(&row));
+        let place = value.map_or_else(|| Place::Disk(Arc::clone(&self.table), row), Place::Memory);
+        Lookup { place, beside: Vec::new(), health: self.health.clone() }
+    }
+
+    /// Brings the pages of these rows into the cache, away from the runtime's workers.
+    pub(crate) fn prefetch(&self, mut rows: Vec<Bytes>) -> impl Future<Output = Result<(), Broken>> + use<> {
+        rows.retain(|row| self.in_memory(row).is_none());
+        let (table, health) = (Arc::clone(&self.table), self.health.clone());
+        async move {
+            if rows.is_empty() {
+                return Ok(());
+            }
+            health.clone().blocking(move || touch(&table, &rows, &health)).await
+        }
+    }
+
+    fn in_memory(&self, row: &[u8]) -> Option<Option<Bytes>> {
+        self.fresh.get(row).or_else(|| self.frozen.get(row)).cloned()
     }
 
     /// The first rows of `from..until` under `top`: at most `limit`, and about a batch's limit in bytes.
@@ -57,8 +83,61 @@ impl View {
     ) -> Reading {
         let mut merge = Merge::new(span, limit);
         tops.into_iter().chain([&self.fresh, &self.frozen]).for_each(|layer| merge.underlay(layer));
-        Reading { merge, table: Arc::clone(&self.table), health: self.health.clone() }
+        Reading { merge, table: Arc::clone(&self.table), health: self.health.clone(), filter: None }
     }
+}
+
+/// One row as it was at one moment. It may have yet to be read from the disk.
+#[must_use = "the row is not read yet"]
+pub struct Lookup {
+    place: Place,
+    beside: Vec<Bytes>,
+    health: Health,
+}
+
+enum Place {
+    Memory(Option<Bytes>),
+    Disk(Table, Bytes),
+}
+
+impl Lookup {
+    /// If the row is on the disk, these are [prefetched](crate::Gate::prefetch) with it.
+    pub fn prefetching(self, rows: Vec<Bytes>) -> Self {
+        Self { beside: rows, ..self }
+    }
+
+    /// Reads the row's value, away from the runtime's workers.
+    ///
+    /// # Errors
+    ///
+    /// The node's files have failed.
+    pub async fn get<T: DeserializeOwned>(self) -> Result<Option<T>, Broken> {
+        let value = match self.place {
+            Place::Memory(value) => value,
+            Place::Disk(table, row) => {
+                let (beside, health) = (self.beside, self.health.clone());
+                let read =
+                    move || touch(&table, &beside, &health).and_then(|()| stored(&table, &row, &health));
+                self.health.blocking(read).await?
+            }
+        };
+        value.map(|value| self.health.decode(&value)).transpose()
+    }
+}
+
+impl fmt::Debug for Lookup {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Lookup").finish_non_exhaustive()
+    }
+}
+
+fn stored(table: &Table, row: &[u8], health: &Health) -> Result<Option<Bytes>, Broken> {
+    let value = table.get(row).map_err(|error| unreadable(health, &error))?;
+    Ok(value.map(|value| Bytes::copy_from_slice(value.value())))
+}
+
+fn touch(table: &Table, rows: &[Bytes], health: &Health) -> Result<(), Broken> {
+    rows.iter().try_for_each(|row| table.get(&row[..]).map(drop).map_err(|error| unreadable(health, &error)))
 }
 
 /// A page of rows as they were at one moment. What is not in memory has yet to be read from the disk.
@@ -67,9 +146,19 @@ pub struct Reading {
     merge: Merge,
     table: Table,
     health: Health,
+    filter: Option<Filter>,
 }
 
 impl Reading {
+    pub(crate) fn filtered(self, filter: Option<&Filter>) -> Self {
+        Self { filter: filter.cloned(), ..self }
+    }
+
+    /// Also reads the rows that a split has given away, and that the shard has not deleted yet.
+    pub fn with_foreign_rows(self) -> Self {
+        self.filtered(None)
+    }
+
     /// Reads the page, away from the runtime's workers.
     ///
     /// # Errors
@@ -86,14 +175,14 @@ impl Reading {
     /// The node's files have failed.
     pub async fn dense_page(self, keys: usize) -> Result<Page, Broken> {
         if self.merge.rows.len() >= keys || self.merge.span.is_empty() {
-            return Ok(self.merge.finish());
+            return Ok(self.merge.finish_with(self.filter.as_ref()));
         }
         self.health.clone().blocking(move || self.finish()).await
     }
 
     /// Reads the page on this thread.
     pub(crate) fn finish(self) -> Result<Page, Broken> {
-        let Self { mut merge, table, health } = self;
+        let Self { mut merge, table, health, filter } = self;
         let span = merge.begin_layer();
         if !span.is_empty() {
             let rows = table.range(&span.from[..]..&span.until[..]);
@@ -104,7 +193,7 @@ impl Reading {
                 }
             }
         }
-        Ok(merge.finish())
+        Ok(merge.finish_with(filter.as_ref()))
     }
 }
 
@@ -162,6 +251,12 @@ impl Merge {
                 break;
             }
         }
+    }
+
+    fn finish_with(self, filter: Option<&Filter>) -> Page {
+        let mut page = self.finish();
+        page.rows.retain(|(row, _)| filter.is_none_or(|is_shown| is_shown(row)));
+        page
     }
 
     fn finish(self) -> Page {

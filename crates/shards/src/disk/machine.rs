@@ -24,6 +24,29 @@ struct Current {
     stored: Head,
     /// The index of the last marker of an audit and the rows at that entry, until they are hashed.
     marked: Option<(u64, View)>,
+    /// While a split copies the rows, what was applied since it last asked, and the size of those entries.
+    changes: Option<(Layer, usize)>,
+}
+
+/// Collects the changes of a replica's rows until it is dropped.
+pub(crate) struct Changes(Arc<Rows>);
+
+impl Changes {
+    pub(crate) fn follow(rows: &Arc<Rows>) -> Self {
+        locked(&rows.0).changes = Some(Default::default());
+        Self(Arc::clone(rows))
+    }
+
+    /// Those since the last call. `None` if they were too many to keep, or a snapshot has replaced the rows.
+    pub(crate) fn take(&self) -> Option<Layer> {
+        locked(&self.0.0).changes.as_mut().map(|changes| std::mem::take(changes).0)
+    }
+}
+
+impl Drop for Changes {
+    fn drop(&mut self) {
+        locked(&self.0.0).changes = None;
+    }
 }
 
 impl Rows {
@@ -33,6 +56,7 @@ impl Rows {
             applied: stored.applied.clone(),
             stored,
             marked: None,
+            changes: None,
         }))
     }
 
@@ -84,7 +108,7 @@ impl Rows {
     pub(super) fn replace(&self, stored: Head, table: Table) {
         let mut current = locked(&self.0);
         let view = View::new(table, current.view.health.clone());
-        *current = Current { view, applied: stored.applied.clone(), stored, marked: None };
+        *current = Current { view, applied: stored.applied.clone(), stored, marked: None, changes: None };
     }
 }
 
@@ -119,12 +143,18 @@ impl StateMachine for Machine {
                 self.disk.health.fail(format_args!("an entry of the log is damaged: {error}"))
             });
             // The log keeps the entry until the next checkpoint anyway, so the rows are slices of it.
+            let Current { view, changes, .. } = &mut *current;
             for (row, value) in writes.unwrap_or_default() {
-                current
-                    .view
-                    .fresh
-                    .insert(command.slice_ref(row), value.map(|value| command.slice_ref(value)));
+                let (row, value) = (command.slice_ref(row), value.map(|value| command.slice_ref(value)));
+                if let Some((changes, _)) = changes {
+                    changes.insert(row.clone(), value.clone());
+                }
+                view.fresh.insert(row, value);
             }
+            changes.take_if(|(_, bytes)| {
+                *bytes += command.len();
+                *bytes > CHANGES_BYTES_MAX
+            });
             self.disk.applied(command.len());
         }
         current.applied.advance(entry);
@@ -156,3 +186,5 @@ impl StateMachine for Machine {
         })
     }
 }
+
+const CHANGES_BYTES_MAX: usize = 64 << 20;

@@ -39,10 +39,10 @@ use storage::Checksums;
 pub(crate) use self::aside::{condemn, set_aside};
 pub use self::health::{Broken, Health};
 use self::journal::Journal;
-pub use self::layers::Reading;
-pub(crate) use self::layers::{Layer, View};
+pub(crate) use self::layers::{Filter, Layer, View};
+pub use self::layers::{Lookup, Reading};
 use self::log::ReplicaLog;
-pub(crate) use self::machine::{Image, Machine, Rows};
+pub(crate) use self::machine::{Changes, Image, Machine, Rows};
 pub(crate) use self::open::{folder_in, has_files};
 pub use self::restore::{NotFounded, Restoring, found};
 use self::room::Room;
@@ -51,6 +51,7 @@ pub(crate) use self::state::{FoldersSeen, Head};
 use self::state::{Growth, Meta};
 pub(crate) use self::state_file::Rewrite;
 use self::state_file::StateFile;
+use crate::format::rows::Write;
 use crate::format::{Folder, ShardId, StoreInfo, VERSION};
 use crate::sync::locked;
 
@@ -128,23 +129,29 @@ impl Disk {
         Ok(is_due)
     }
 
-    /// Makes this node part of a store, with these replicas. It returns none if the node has a store already.
+    /// Makes this node part of a store, with these replicas and the first rows of each. It returns none if the node has a store already.
     pub(crate) fn join(
         self: &Arc<Self>,
         store: StoreInfo,
         heads: BTreeMap<ShardId, Head>,
+        rows: &[Write],
     ) -> Result<Vec<Machine>, Broken> {
         let mut contents = locked(&self.contents);
         if contents.meta.store.is_some() {
             return Ok(Vec::new());
         }
         contents.meta.store = Some(store);
-        self.create_all(&mut contents, heads)
+        self.create_all(&mut contents, heads, rows)
     }
 
     /// Creates a replica of a shard that this node has none of.
-    pub(crate) fn create(self: &Arc<Self>, shard: ShardId, head: Head) -> Result<Machine, Broken> {
-        let created = self.create_all(&mut locked(&self.contents), BTreeMap::from([(shard, head)]))?;
+    pub(crate) fn create(
+        self: &Arc<Self>,
+        shard: ShardId,
+        head: Head,
+        rows: &[Write],
+    ) -> Result<Machine, Broken> {
+        let created = self.create_all(&mut locked(&self.contents), BTreeMap::from([(shard, head)]), rows)?;
         Ok(created.into_iter().next().expect("one head makes one replica"))
     }
 
@@ -152,6 +159,7 @@ impl Disk {
         self: &Arc<Self>,
         contents: &mut Contents,
         heads: BTreeMap<ShardId, Head>,
+        rows: &[Write],
     ) -> Result<Vec<Machine>, Broken> {
         for (shard, head) in &heads {
             assert!(
@@ -159,8 +167,9 @@ impl Disk {
                 "a node has one replica of a shard"
             );
         }
+        let rows = Layer::from_iter(rows.iter().cloned());
         self.commit(contents, |write| {
-            heads.values().map(|head| state::write_rows(write, head.table, [])).sum()
+            heads.values().map(|head| state::write_rows(write, head.table, borrowed(&rows))).sum()
         })?;
         heads.into_iter().map(|(shard, head)| self.load(contents, shard, head)).collect()
     }
@@ -249,6 +258,14 @@ impl Disk {
                 .map(|(_, (head, changes))| state::write_rows(write, head.table, borrowed(changes)))
                 .sum()
         })
+    }
+
+    /// Shortens the next start. All replicas have stopped.
+    pub(crate) fn close(&self) -> Result<(), Broken> {
+        self.checkpoint()?;
+        self.drain_journal(true)?;
+        locked(&self.contents).file.close();
+        Ok(())
     }
 
     /// Stores [`seen`](Self::seen) on an idle node. It does not count as a commit, or two nodes would answer each other's for ever.

@@ -51,7 +51,7 @@ pub fn found<E>(
     fill: impl FnOnce(&mut Restoring<'_>) -> Result<Result<(), E>, Broken>,
 ) -> Result<(), NotFounded<E>> {
     settings.check().map_err(NotFounded::Open)?;
-    let (folder, store) = (folder_in(data_dir), settings.new_store());
+    let (folder, (store, first_rows)) = (folder_in(data_dir), settings.new_store(1));
     if has_files(&folder) {
         return Err(NotFounded::Exists(folder));
     }
@@ -62,7 +62,8 @@ pub fn found<E>(
     // The file gets its name only if this closure succeeds.
     let created = DatabaseFile::open(&folder.join(STATE), STATE_CACHE_BYTES, |database| {
         initialize(database, &meta, node)?;
-        let (heads, unwritten) = (&meta.heads, BTreeMap::new());
+        let heads = &meta.heads;
+        let unwritten = heads.keys().map(|shard| (*shard, Layer::from_iter(first_rows.clone()))).collect();
         let mut files = Restoring {
             database,
             store,

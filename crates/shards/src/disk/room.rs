@@ -164,7 +164,7 @@ impl Usage {
         self.volume.filter(|_| self.is_full).map_or(0, |volume| volume.reserve_bytes() / 8)
     }
 
-    fn live_bytes(self) -> u64 {
+    pub(crate) fn live_bytes(self) -> u64 {
         self.used_bytes - self.reusable_bytes
     }
 

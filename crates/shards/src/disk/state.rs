@@ -21,7 +21,7 @@ const META: TableDefinition<'_, (), &[u8]> = TableDefinition::new("meta");
 const SEEN: TableDefinition<'_, (), &[u8]> = TableDefinition::new("seen");
 const OWNER: TableDefinition<'_, (), &str> = TableDefinition::new("owner");
 const ROWS_PREFIX: &str = "rows ";
-/// How many folders of one member are remembered. They travel in every heartbeat.
+/// How many folders of one member are remembered. They travel in every heartbeat to it.
 const FOLDERS_MAX: usize = 4;
 
 /// The shape of the rows and heads. The *format* of a folder is one above its store's [version](crate::format::VERSION):
@@ -75,8 +75,8 @@ impl FoldersSeen {
         self.folders.retain(|(node, _)| members.contains(node));
     }
 
-    pub(crate) fn folders(&self) -> Vec<Folder> {
-        self.folders.iter().map(|(_, folder)| *folder).collect()
+    pub(crate) fn folders(&self, of: &NodeId) -> Vec<Folder> {
+        self.folders.iter().filter(|(node, _)| node == of).map(|(_, folder)| *folder).collect()
     }
 }
 

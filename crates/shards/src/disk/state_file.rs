@@ -5,6 +5,7 @@
 
 use std::sync::{Arc, Weak};
 
+use netkernel::host::Limit;
 use redb::{Database, ReadOnlyTable, ReadTransaction, ReadableDatabase, WriteTransaction};
 use storage::{DatabaseError, DatabaseFile, FileError, Scrubber};
 
@@ -24,7 +25,8 @@ pub(super) struct StateFile {
 }
 
 struct Opened {
-    database: Database,
+    /// `None` after the node has stopped.
+    database: Option<Database>,
     file: DatabaseFile,
     /// The tables that were handed out.
     readers: Vec<Weak<ReadOnlyTable<&'static [u8], &'static [u8]>>>,
@@ -53,7 +55,7 @@ impl StateFile {
 
     /// It must end before a rewrite does.
     pub(super) fn begin_read(&self) -> Result<ReadTransaction, Broken> {
-        self.current.database.begin_read().map_err(|error| self.fail(error.into()))
+        self.current.begin_read().map_err(|error| self.fail(error))
     }
 
     /// The rows of a table after the last commit. redb reuses no page that is freed later until they are dropped.
@@ -105,14 +107,14 @@ impl StateFile {
 
     fn replace(&mut self) -> Result<Rewrite, Broken> {
         let (next, _) = self.next.as_ref().expect("a rewrite is running");
-        let copied =
-            next.database.begin_read().map_err(redb::Error::from).and_then(|read| state::sizes(&read));
+        let copied = next.begin_read().and_then(|read| state::sizes(&read));
         if copied.ok() != Some(self.read(state::sizes)?) {
             return Ok(self.abandon("the new file lacks rows"));
         }
         let (Opened { database, file, .. }, _) = self.next.take().expect("it was just read");
         let file = file.replace(&self.current.file).map_err(|error| self.fail_io(error))?;
-        self.replaced = Some(std::mem::replace(&mut self.current, Opened::new((file, database))));
+        let next = Opened { database, file, readers: Vec::new() };
+        self.replaced = Some(std::mem::replace(&mut self.current, next));
         let used_bytes = self.used_bytes()?;
         self.room.counted(used_bytes, used_bytes);
         Ok(Rewrite::Done)
@@ -139,6 +141,17 @@ impl StateFile {
         self.replaced.is_none()
     }
 
+    /// Lets the next start skip the verification of a large file. Nothing can be read or written afterwards.
+    pub(super) fn close(&mut self) {
+        let usage = self.room.usage();
+        let Opened { database, file, .. } = &mut self.current;
+        if let Some(database) = database.take_if(|_| usage.used_bytes >= LARGE_BYTES.get() as u64)
+            && let Err(error) = file.close(database, usage.live_bytes())
+        {
+            tracing::warn!(error = describe(&error), "the next start verifies the whole durable store");
+        }
+    }
+
     pub(super) fn scrubber(&self) -> Result<Scrubber, Broken> {
         self.current.file.scrubber().map_err(|error| self.fail_io(error))
     }
@@ -158,14 +171,22 @@ impl StateFile {
 
 impl Opened {
     fn new((file, database): (DatabaseFile, Database)) -> Self {
-        Self { database, file, readers: Vec::new() }
+        Self { database: Some(database), file, readers: Vec::new() }
+    }
+
+    fn database(&self) -> Result<&Database, redb::Error> {
+        self.database.as_ref().ok_or(redb::Error::DatabaseClosed)
+    }
+
+    fn begin_read(&self) -> Result<ReadTransaction, redb::Error> {
+        Ok(self.database()?.begin_read()?)
     }
 
     fn commit<T>(
         &self,
         work: impl Fn(&WriteTransaction) -> Result<T, redb::Error>,
     ) -> Result<T, redb::Error> {
-        let mut write = self.database.begin_write()?;
+        let mut write = self.database()?.begin_write()?;
         // Otherwise redb takes damage to the last commit for a torn write, and returns to rows whose entries the journal has dropped.
         write.set_two_phase_commit(true);
         let outcome = work(&write)?;
@@ -173,3 +194,6 @@ impl Opened {
         Ok(outcome)
     }
 }
+
+/// A smaller file is verified at each start, which finds damage before its replicas vote.
+const LARGE_BYTES: Limit = Limit::new("bytes of a state that keeps its hashes", 64 << 20, 0);

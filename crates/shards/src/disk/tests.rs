@@ -27,7 +27,7 @@ pub(super) fn open_as(node: &str) -> Result<(Arc<Disk>, Vec<Machine>), OpenError
 pub(super) fn found() -> (Arc<Disk>, Machine) {
     let (disk, _) = open_as("a").unwrap();
     let heads = BTreeMap::from([(0, Head::founding(0, &"a".parse().unwrap()))]);
-    let machine = disk.join(STORE, heads).unwrap().remove(0);
+    let machine = disk.join(STORE, heads, &[]).unwrap().remove(0);
     machine.log.write(LogWrite::Vote(Vote { term: TERM, committed: true }), None);
     disk.journal.flush().unwrap();
     (disk, machine)
@@ -190,9 +190,9 @@ fn a_folder_is_remembered_after_its_node_has_shown_an_empty_one() {
     for (id, commits) in [(1, 9), (2, 0), (1, 4), (2, 1)] {
         seen.record(&node, Folder { id, commits });
     }
-    assert_eq!(seen.folders(), [Folder { id: 1, commits: 9 }, Folder { id: 2, commits: 1 }]);
+    assert_eq!(seen.folders(&node), [Folder { id: 1, commits: 9 }, Folder { id: 2, commits: 1 }]);
     (3..100).for_each(|id| seen.record(&node, Folder { id, commits: 0 }));
-    assert_eq!(seen.folders().len(), 4);
+    assert_eq!((seen.folders(&node).len(), seen.folders(&"d".parse().unwrap()).len()), (4, 0));
 }
 
 #[test]
@@ -294,7 +294,7 @@ async fn the_files_pass_the_storage_suite_of_openraft() {
         let _process = Volume::new(6).mount().enter();
         let (disk, _) = open_as("a").unwrap();
         let eager =
-            Arc::new(Eager(disk.join(STORE, BTreeMap::from([(0, Head::empty(0))])).unwrap().remove(0)));
+            Arc::new(Eager(disk.join(STORE, BTreeMap::from([(0, Head::empty(0))]), &[]).unwrap().remove(0)));
         (Arc::clone(&eager) as Arc<dyn Log>, eager)
     })
     .await;

@@ -1,16 +1,19 @@
 //! What is stored and sent: the identity of a store, its rows, and the messages between nodes.
 
+mod map;
 pub mod rows;
 mod wire;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::map::DEPTH_MAX;
+pub use self::map::{Children, KeyHash, Route, SHARDS_MAX, ShardMap};
 pub(crate) use self::wire::{
-    Answer, Claim, Greeting, Heartbeat, HeartbeatTrailer, Hosted, Map, ReplicaRequest, Request, RowsHash,
-    Survivor, Trailer,
+    Answer, Claim, Description, Greeting, Heartbeat, HeartbeatTrailer, Hosted, Led, Map, ReplicaRequest,
+    Request, RowsHash, Splits, Survivor, Trailer, Trailers,
 };
-pub use self::wire::{Leader, Reply, server_name};
+pub use self::wire::{Leader, Reply, SplitStatus, server_name};
 
 /// The number of a shard.
 pub type ShardId = u16;
@@ -23,18 +26,51 @@ pub const VERSION: u32 = 3;
 pub struct StoreInfo {
     /// Random. A store that is restored from a backup has a new one.
     pub id: u64,
-    /// The number of shards.
+    /// The number of shards that it was founded with. A [`ShardMap`] also has those that splits have made.
     pub shards: u16,
     /// The replication factor that it was founded with. An operator may have changed it since.
     pub copies: u8,
 }
 
 impl StoreInfo {
-    /// The shard of a key. Stored data depends on it, so it never changes.
+    /// The shard of a key until that splits. [`ShardMap::owner`] follows the splits.
     #[must_use]
     pub fn shard_of(self, key: &str) -> ShardId {
-        let hash = xxhash_rust::xxh3::xxh3_64(key.as_bytes());
+        self.founding_shard(KeyHash::of(key))
+    }
+
+    fn founding_shard(self, KeyHash(hash): KeyHash) -> ShardId {
         ShardId::try_from(hash % u64::from(self.shards.max(1))).expect("a remainder is below its divisor")
+    }
+}
+
+/// Which keys a shard owns, and how far its split has come. It is a row, so that snapshots carry it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Shape {
+    pub(crate) depth: u8,
+    /// The generation of the child of its latest split. Each attempt has a higher one.
+    pub(crate) attempt: u64,
+    pub(crate) stage: SplitStage,
+    /// It still stores rows that it has given away.
+    pub(crate) has_foreign_rows: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum SplitStage {
+    /// It is a child that owns no keys yet.
+    Closed,
+    Whole,
+    /// It fills a child, which may still be abandoned.
+    Copying,
+    /// It has given half of its keys to a child, which is not known to be open.
+    Decided,
+}
+
+impl Shape {
+    /// That of a shard without the row.
+    pub(crate) fn initial(store: StoreInfo, shard: ShardId) -> Self {
+        let stage = if shard < store.shards { SplitStage::Whole } else { SplitStage::Closed };
+        Self { depth: store.birth(shard).depth, attempt: 0, stage, has_foreign_rows: false }
     }
 }
 

@@ -8,6 +8,8 @@
 //! | `C` | [`Counters`] |
 //! | `Y` | nothing: the shard has been fully replicated once |
 //! | `Y`, `factor` | the replication factor, if an operator has set one |
+//! | `Y`, `grows` | nothing: the shard splits by itself |
+//! | `Y`, `split` | its depth and the stage of its split, if it has had one or was made by one |
 //! | `Y`, `version` | the version of the store that all replicas are committed to, unless it is 1 |
 
 use bytes::Bytes;
@@ -109,6 +111,8 @@ pub(crate) const REPLICATED: Bytes = Bytes::from_static(b"Y");
 /// The entry at which replicas hash their rows. It deletes the row `A`, which never exists, so release 0.1.2 applies it without effect.
 pub(crate) const AUDIT_MARKER: Bytes = Bytes::from_static(b"\x01\x01A\x00");
 pub(crate) const FACTOR: Bytes = Bytes::from_static(b"Yfactor");
+pub(crate) const GROWS: Bytes = Bytes::from_static(b"Ygrows");
+pub(crate) const SHAPE: Bytes = Bytes::from_static(b"Ysplit");
 /// The key of the version of the store, a `u32`.
 pub const VERSION: Bytes = Bytes::from_static(b"Yversion");
 

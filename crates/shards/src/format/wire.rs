@@ -10,7 +10,7 @@ use netkernel::{NodeId, Responder, ServerName};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{Factor, Folder, ShardId, StoreInfo, encode};
+use super::{Children, Doubt, Factor, Folder, Shape, ShardId, StoreInfo, encode};
 use crate::error::Error;
 
 /// The name of this layer on every node.
@@ -22,9 +22,10 @@ pub fn server_name() -> ServerName {
 /// The body of a call. The comments name what [`Reply::Done`] holds.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// For the leader of a shard. The application's operation follows.
+    /// For the leader of a shard. The application's operation follows. The sender may not know of splits, so if the shard has had
+    /// one, the [`Children`] may follow the reply.
     Lead { store: u64, shard: ShardId },
-    /// A [`Map`].
+    /// A [`Map`]. Since 0.1.4 the [`Children`] follow.
     Map,
     /// A [`Greeting`].
     Hello(Heartbeat),
@@ -34,6 +35,12 @@ pub(crate) enum Request {
     SetFactor { store: u64, copies: u8 },
     /// Nothing. The sender's disk is full, which it repeats every few seconds, or it has room again. Only members send it.
     Room { is_full: bool },
+    /// Like `Lead`, for a shard at this depth. It needs version 3 of the store, as do the following.
+    LeadAt { store: u64, shard: ShardId, depth: u8 },
+    /// An `Option` of why the leader does not split its shard from this depth. Only members send it.
+    Split { store: u64, shard: ShardId, depth: u8 },
+    /// Likewise, for whether the shard splits by itself.
+    SetGrowing { store: u64, shard: ShardId, grows: bool },
 }
 
 /// The answer to one attempt of a request. The variants of `E` begin with those of [`Error`].
@@ -69,7 +76,7 @@ pub(crate) struct Map {
 
 /// What each node casts to each other twice a second. It replaces Raft's heartbeats for all shards.
 ///
-/// Since 0.1.3 a [`HeartbeatTrailer`] follows it in every message.
+/// Since 0.1.3 a [`HeartbeatTrailer`] follows it in every message, and since 0.1.4 [`Splits`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Heartbeat {
     pub(crate) store: Option<StoreInfo>,
@@ -78,7 +85,7 @@ pub(crate) struct Heartbeat {
     pub(crate) replicas: Vec<Hosted>,
     pub(crate) claims: Vec<Claim>,
     pub(crate) folder: Folder,
-    /// The folders of the other nodes, as the sender has last seen them.
+    /// The folders of the receiver, as the sender has last seen them. Release 0.1.3 sends those of all nodes.
     pub(crate) folders_seen: Vec<Folder>,
     /// The pages of snapshots that the sender has stored since it opened its files.
     pub(crate) pages_staged: u64,
@@ -97,6 +104,41 @@ pub(crate) struct HeartbeatTrailer {
     /// The shards that it leads, and of which no replica lags.
     pub(crate) caught_up: Vec<ShardId>,
 }
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Splits {
+    /// Those that are known to be open.
+    pub(crate) children: Children,
+    pub(crate) led: Vec<Led>,
+}
+
+/// What belongs to a [`Claim`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Led {
+    pub(crate) shard: ShardId,
+    /// As it is committed.
+    pub(crate) shape: Shape,
+    pub(crate) grows: bool,
+    pub(crate) split: Option<SplitStatus>,
+    /// An idle leader keeps its term without a quorum.
+    pub(crate) lacks_quorum: bool,
+}
+
+/// A split that a shard's leader is running, or waits to run.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SplitStatus {
+    /// What the child has received.
+    pub copied_bytes: u64,
+    /// Why it cannot begin or go on now. The shard serves meanwhile.
+    pub obstacle: Option<String>,
+}
+
+/// What follows a [`Heartbeat`].
+pub(crate) type Trailers = (HeartbeatTrailer, Trailer<Splits>);
+
+/// The answer to [`ReplicaRequest::Describe`].
+pub(crate) type Description = (Option<Survivor>, Trailer<Option<Doubt>>, Trailer<Option<Shape>>);
 
 /// Reads a trailer, which an earlier release does not send.
 pub(crate) struct Trailer<T>(pub(crate) Option<T>);
@@ -144,7 +186,8 @@ pub(crate) enum ReplicaRequest {
     Stage { to: ReplicaId, transfer: u64, page: u64, rows: Vec<(Bytes, Bytes)> },
     /// The receiver's `Vote`.
     Install { to: ReplicaId, transfer: u64, pages: u64, vote: Vote, applied: Applied },
-    /// An `Option` of a [`Survivor`]. Since 0.1.3 a trailer has an `Option` of its [`Doubt`](super::Doubt).
+    /// An `Option` of a [`Survivor`]. Since 0.1.3 a trailer has an `Option` of its [`Doubt`], and since 0.1.4 one of its
+    /// [`Shape`].
     Describe,
     /// Nothing. Founds the shard again from this replica, or empty.
     Refound { from: Option<ReplicaId>, generation: u64 },
@@ -152,6 +195,8 @@ pub(crate) enum ReplicaRequest {
     Hash { to: ReplicaId, index: u64 },
     /// Nothing. A quorum has this hash, so a replica with another one is rebuilt. Since 0.1.3.
     Verdict { to: ReplicaId, agreed: RowsHash },
+    /// Like `Refound`, for a shard that has reached at least this depth by a split. Since 0.1.4.
+    RefoundAt { from: Option<ReplicaId>, generation: u64, depth: u8 },
 }
 
 /// The hash of a replica's rows, as of one entry.

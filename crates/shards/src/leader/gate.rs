@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::disk::{Broken, Health, Layer, Reading, Rows};
+use crate::disk::{Broken, Filter, Health, Layer, Lookup, Reading, Rows, View};
 use crate::format::encode;
 use crate::format::rows::{self, BATCH_BYTES_MAX, Counters, Page, Span, Write};
 
@@ -23,6 +23,7 @@ use crate::format::rows::{self, BATCH_BYTES_MAX, Counters, Page, Span, Write};
 /// Every read fails with [`Broken`] if the node's files have failed.
 pub struct Gate<R> {
     rows: Arc<Rows>,
+    pub(super) filter: Option<Filter>,
     health: Health,
     /// The first may be in flight. Writes join the last.
     batches: VecDeque<Batch<R>>,
@@ -68,6 +69,7 @@ impl<R: Release> Gate<R> {
         let next_number = next_number.max(1 + (generation >> 6));
         Ok(Self {
             rows,
+            filter: None,
             health,
             batches: VecDeque::new(),
             counters,
@@ -90,6 +92,16 @@ impl<R: Release> Gate<R> {
         }
     }
 
+    /// Begins to read a row. Unlike [`get`](Self::get), it does not wait for the disk.
+    pub fn look_up(&self, row: Bytes) -> Lookup {
+        self.rows.read(|view| view.look_up(self.batches.iter().rev().map(|batch| &batch.writes), row))
+    }
+
+    /// Brings the places of these rows into the cache, so that reading them under a lock does not wait for the disk.
+    pub fn prefetch(&self, rows: Vec<Bytes>) -> impl Future<Output = Result<(), Broken>> + use<R> {
+        self.rows.read(|view| view.prefetch(rows))
+    }
+
     /// The first rows of `from..until`, at most `limit`.
     pub fn scan(&self, from: &[u8], until: &[u8], limit: usize) -> Result<Page, Broken> {
         self.read(Span::new(Bytes::copy_from_slice(from), Bytes::copy_from_slice(until)), limit).finish()
@@ -97,7 +109,9 @@ impl<R: Release> Gate<R> {
 
     /// Begins to read the first rows of a span, at most `limit`. Unlike [`scan`](Self::scan), it does not wait for the disk.
     pub fn read(&self, span: Span, limit: usize) -> Reading {
-        self.rows.read(|view| view.begin(self.batches.iter().rev().map(|batch| &batch.writes), span, limit))
+        let begin =
+            |view: &View| view.begin(self.batches.iter().rev().map(|batch| &batch.writes), span, limit);
+        self.rows.read(begin).filtered(self.filter.as_ref())
     }
 
     /// The first row of `from..until`.
@@ -171,6 +185,12 @@ impl<R: Release> Gate<R> {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.batches.is_empty()
+    }
+
+    /// Whether a write is not committed yet.
+    #[must_use]
+    pub fn has_writes(&self) -> bool {
+        self.batches.iter().any(|batch| !batch.writes.is_empty())
     }
 
     /// Whether the leader should wait before it submits more.

@@ -2,6 +2,7 @@
 
 mod gate;
 mod rounds;
+mod splitting;
 mod voters;
 
 use std::fmt;
@@ -17,11 +18,12 @@ use tokio::time::Instant;
 pub use self::gate::{Entry, Gate, Release};
 pub use self::rounds::Round;
 pub(crate) use self::rounds::Rounds;
+pub use self::splitting::{Addressee, Owner, Owners, Splitting};
 pub(crate) use self::voters::Voters;
 use crate::clock::Clock;
-use crate::disk::{Broken, Health, Layer, Machine, Rows, View};
-use crate::format::rows::{self, Page};
-use crate::format::{ShardId, StoreInfo};
+use crate::disk::{Broken, Filter, Health, Machine, Reading, Rows, View};
+use crate::format::rows::{self, Page, Span};
+use crate::format::{Route, ShardId, StoreInfo};
 use crate::settings::{Rule, Rules};
 use crate::sync::locked;
 
@@ -42,6 +44,11 @@ pub trait Application: Send + Sync + 'static {
     ///
     /// The node's files have failed.
     fn lead(&self, leadership: Leadership) -> Result<Arc<dyn Serving>, Broken>;
+
+    /// `None` if its shards cannot split.
+    fn splitting(&self) -> Option<&dyn Splitting> {
+        None
+    }
 }
 
 /// The application on one shard, for one [`Leadership`].
@@ -54,6 +61,16 @@ pub trait Serving: Send + Sync {
 
     /// Drops all that it has in memory, because that may rest on writes that never commit.
     fn end(&self);
+
+    /// Begins no further work while it is paused, so that it becomes [quiet](Self::is_quiet) for a split. A pause lasts a second at most.
+    fn pause(&self, _is_paused: bool) {}
+
+    /// Whether the committed rows may be divided now. If so, it is ended before its next batch.
+    ///
+    /// It must have no [uncommitted writes](Gate::has_writes) that it relies on, and no duty to another shard that would pass to the child.
+    fn is_quiet(&self) -> bool {
+        true
+    }
 }
 
 /// The right to write to a shard. It lasts until the Raft term ends or an entry fails.
@@ -62,6 +79,10 @@ pub struct Leadership {
     pub store: StoreInfo,
     /// The shard.
     pub shard: ShardId,
+    /// The keys that it owns. A split ends the leadership.
+    pub route: Route,
+    /// Whether it splits by itself.
+    pub grows: bool,
     /// Rises when the shard is recovered by force, which may lose its last writes.
     pub generation: u64,
     /// The health of this node's files.
@@ -71,6 +92,8 @@ pub struct Leadership {
     /// The time of day.
     pub clock: Arc<Clock>,
     pub(crate) rows: Arc<Rows>,
+    /// While the shard has rows that it has given away.
+    pub(crate) filter: Option<Filter>,
     pub(crate) replica: Arc<Replica<Machine>>,
     pub(crate) term: Term,
     pub(crate) rules: Rules,
@@ -83,7 +106,7 @@ pub struct Leadership {
 
 /// The committed rows of a shard at one moment. The database cannot reuse their pages until it is dropped.
 #[derive(Clone)]
-pub struct Snapshot(Arc<View>);
+pub struct Snapshot(Arc<View>, Option<Filter>);
 
 impl Leadership {
     /// Opens the gate that all reads and writes of this leadership go through. Call it once.
@@ -92,7 +115,9 @@ impl Leadership {
     ///
     /// The node's files have failed.
     pub fn gate<R: Release>(&self) -> Result<Gate<R>, Broken> {
-        Gate::new(Arc::clone(&self.rows), self.health.clone(), self.generation)
+        let mut gate = Gate::new(Arc::clone(&self.rows), self.health.clone(), self.generation)?;
+        gate.filter.clone_from(&self.filter);
+        Ok(gate)
     }
 
     /// Commits the batches of a [`Gate`] in order, and returns when one fails. That ends the leadership.
@@ -157,13 +182,14 @@ impl Leadership {
     ///
     /// The node's files have failed.
     pub fn scan_committed(&self, from: &[u8], until: &[u8], limit: usize) -> Result<Page, Broken> {
-        self.rows.read(|view| view.scan(&Layer::new(), from, until, limit))
+        let span = Span::new(Bytes::copy_from_slice(from), Bytes::copy_from_slice(until));
+        self.rows.read(|view| begin(view, self.filter.as_ref(), span, limit)).finish()
     }
 
     /// The rows that are committed now.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
-        Snapshot(Arc::new(self.rows.read(View::clone)))
+        Snapshot(Arc::new(self.rows.read(View::clone)), self.filter.clone())
     }
 
     /// The version of the store that this shard has committed. No release below it will ever have a replica of the shard.
@@ -196,9 +222,16 @@ impl Snapshot {
     ///
     /// The node's files have failed.
     pub async fn scan(&self, from: Bytes, until: Bytes, limit: usize) -> Result<Page, Broken> {
-        let view = Arc::clone(&self.0);
-        self.0.health.blocking(move || view.scan(&Layer::new(), &from, &until, limit)).await
+        let Self(view, filter) = self.clone();
+        self.0
+            .health
+            .blocking(move || begin(&view, filter.as_ref(), Span::new(from, until), limit).finish())
+            .await
     }
+}
+
+fn begin(view: &View, filter: Option<&Filter>, span: Span, limit: usize) -> Reading {
+    view.begin([], span, limit).filtered(filter)
 }
 
 impl fmt::Debug for Leadership {

@@ -81,7 +81,7 @@ impl Node {
         let serves =
             |shard| peers.claim(shard).is_some_and(|(claim, is_current)| is_current && claim.is_serving);
         let is_allowed =
-            |version| (0..store.shards).all(serves) && self.below(version, store, &peers).is_empty();
+            |version| self.numbers().all(serves) && self.below(version, store, &peers).is_empty();
         (self.disk.version() + 1..=VERSION).rev().find(|version| has_risen(*version) || is_allowed(*version))
     }
 
@@ -94,7 +94,7 @@ impl Node {
         let open = peers.open().filter(|(_, peer)| peer.store.is_none_or(|other| other == store));
         let mut nodes: BTreeSet<_> = open.map(|(node, _)| node).chain([&self.context.me]).collect();
         if self.disk.version() < version {
-            let claims = (0..store.shards).filter_map(|shard| peers.claim(shard));
+            let claims = self.numbers().filter_map(|shard| peers.claim(shard));
             nodes.extend(claims.flat_map(|(claim, _)| claim.membership.nodes.values()));
         }
         let allowed = |node: &NodeId| match *node == self.context.me {

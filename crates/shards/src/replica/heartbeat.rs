@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use netkernel::{CallError, NodeId, PeerEvent, Refusal};
 
 use super::Node;
@@ -13,7 +14,8 @@ use super::placement::{Layout, Present};
 use crate::clock;
 use crate::disk::{Broken, Head};
 use crate::format::{
-    Answer, Claim, Greeting, Heartbeat, HeartbeatTrailer, Hosted, Request, ShardId, Trailer, encode,
+    Answer, Claim, Greeting, Heartbeat, HeartbeatTrailer, Hosted, Request, SHARDS_MAX, ShardId, Splits,
+    Trailer, Trailers, encode,
 };
 use crate::sync::locked;
 
@@ -27,11 +29,11 @@ pub(super) async fn run(node: Arc<Node>) {
         if let Some(store) = node.disk.store() {
             node.context.router.belong_to(store.id);
         }
-        if node.follow_configuration().is_err() {
+        if node.follow_shapes().and_then(|()| node.follow_configuration()).is_err() {
             return;
         }
-        node.announce(&members);
         node.update_layout(&members);
+        node.announce(&members);
         if tokio::time::timeout(ROUND, node.news.notified()).await.is_ok() {
             // The news of several shards travels together.
             tokio::time::sleep(Duration::from_millis(2)).await;
@@ -73,7 +75,8 @@ impl Node {
         application.kinds().into_iter().chain(versions.into_iter().flatten()).collect()
     }
 
-    pub(super) fn heartbeat(&self) -> (Heartbeat, HeartbeatTrailer) {
+    /// It lacks the folders of its receiver.
+    pub(super) fn heartbeat(&self) -> (Heartbeat, HeartbeatTrailer, Splits) {
         let shards = self.shards();
         let heartbeat = Heartbeat {
             store: self.disk.store(),
@@ -82,7 +85,7 @@ impl Node {
             replicas: shards.iter().map(|shard| shard.hosted()).collect(),
             claims: shards.iter().filter_map(|shard| shard.claim(&self.context.me)).collect(),
             folder: self.disk.folder(),
-            folders_seen: locked(&self.disk.seen).folders(),
+            folders_seen: Vec::new(),
             pages_staged: self.pages_staged.load(Ordering::Relaxed),
         };
         let trailer = HeartbeatTrailer {
@@ -96,33 +99,41 @@ impl Node {
                 .map(|shard| shard.number)
                 .collect(),
         };
-        (heartbeat, trailer)
+        let splits = Splits {
+            children: self.map().map(|map| map.children()).unwrap_or_default(),
+            led: shards.iter().filter_map(|shard| shard.led(self)).collect(),
+        };
+        (heartbeat, trailer, splits)
     }
 
     fn announce(self: &Arc<Self>, members: &[NodeId]) {
         locked(&self.disk.seen).retain(members);
         self.clock.retain(members);
-        let heartbeat = self.heartbeat();
-        let (body, mut peers, mut open) = (encode(&heartbeat), locked(&self.peers), Vec::new());
+        let (mut heartbeat, trailer, splits) = self.heartbeat();
+        let mut peers = locked(&self.peers);
         peers.retain(members);
-        heartbeat.0.claims.iter().for_each(|claim| peers.claimed(claim.clone()));
-        for member in members.iter().filter(|member| **member != self.context.me) {
-            if matches!(peers.standing(member), Some(Standing::Open(_))) {
-                open.push(member);
-            } else if peers.greeting.insert(member.clone()) {
-                self.tasks.spawn(Arc::clone(self).greet(member.clone(), heartbeat.clone()));
-            }
-        }
+        heartbeat.claims.iter().for_each(|claim| peers.claimed(claim.clone(), &splits.led));
+        let others = members.iter().filter(|member| **member != self.context.me);
+        let (open, mut unknown): (Vec<_>, Vec<_>) =
+            others.partition(|member| matches!(peers.standing(member), Some(Standing::Open(_))));
+        unknown.retain(|member| peers.greeting.insert((*member).clone()));
         drop(peers);
+        self.reshaped.notify_waiters();
+        for member in unknown {
+            heartbeat.folders_seen = locked(&self.disk.seen).folders(member);
+            let hello = encode(&(Request::Hello(heartbeat.clone()), &trailer, &splits));
+            self.tasks.spawn(Arc::clone(self).greet(member.clone(), hello));
+        }
         for member in open {
+            heartbeat.folders_seen = locked(&self.disk.seen).folders(member);
+            let body = encode(&(&heartbeat, &trailer, &splits));
             // The next round repeats it.
-            let _lost = self.context.net.try_cast_ahead(member, &self.layer, body.clone());
+            let _lost = self.context.net.try_cast_ahead(member, &self.layer, body);
         }
     }
 
     /// Asks a member that is not known to have the store open. A cast would be refused there, and count as a dropped message.
-    async fn greet(self: Arc<Self>, member: NodeId, (heartbeat, trailer): (Heartbeat, HeartbeatTrailer)) {
-        let hello = encode(&(Request::Hello(heartbeat), trailer));
+    async fn greet(self: Arc<Self>, member: NodeId, hello: Bytes) {
         let greeting = match self.context.net.call(&member, &self.layer, hello, SILENCE).await {
             Ok(reply) => Answer::decode(&reply).ok(),
             Err(CallError::Refused(Refusal::NoProc)) => {
@@ -147,8 +158,10 @@ impl Node {
         self: &Arc<Self>,
         from: &NodeId,
         mut heartbeat: Heartbeat,
-        trailer: Option<HeartbeatTrailer>,
+        trailers: Option<Trailers>,
     ) {
+        let (trailer, splits) = trailers.map(|(trailer, Trailer(splits))| (trailer, splits)).unzip();
+        let Splits { children, led } = splits.flatten().unwrap_or_default();
         trailer.iter().for_each(|trailer| self.clock.heard(from, trailer.time_ms));
         let folder = self.disk.folder();
         if heartbeat.folders_seen.iter().any(|seen| seen.id == folder.id && seen.commits > folder.commits) {
@@ -161,6 +174,7 @@ impl Node {
         let (claims, store) = (std::mem::take(&mut heartbeat.claims), self.disk.store());
         let is_same_store = store.is_some() && heartbeat.store == store;
         if is_same_store {
+            self.learn_children(children);
             self.learn_factor(trailer.as_ref().and_then(|trailer| trailer.factor));
             for shard in self.shards() {
                 let hosted = heartbeat.replicas.iter().find(|hosted| hosted.shard == shard.number);
@@ -184,7 +198,7 @@ impl Node {
         if is_news {
             self.news.notify_one();
         }
-        let is_valid = |claim: &Claim| is_same_store && store.is_some_and(|store| claim.shard < store.shards);
+        let is_valid = |claim: &Claim| is_same_store && claim.shard < SHARDS_MAX;
         for claim in claims.into_iter().filter(is_valid) {
             if let Some(shard) = self.shard(claim.shard) {
                 shard.hear_leader(&claim);
@@ -192,29 +206,28 @@ impl Node {
                     self.spawn(Arc::clone(self).delete_closed(shard));
                 }
             }
-            locked(&self.peers).claimed(claim);
+            locked(&self.peers).claimed(claim, &led);
         }
+        self.reshaped.notify_waiters();
     }
 
     /// Joins the store that another member has, or founds one.
     async fn found_or_join(self: &Arc<Self>) -> Result<(), Broken> {
         let existing = locked(&self.peers).open().find_map(|(_, heartbeat)| heartbeat.store);
-        let (store, heads) = match existing.filter(|store| store.is_valid()) {
-            Some(store) => (store, BTreeMap::new()),
+        let (store, heads, rows) = match existing.filter(|store| store.is_valid()) {
+            Some(store) => (store, BTreeMap::new(), Vec::new()),
             None if self.founding_obstacle().is_none() => {
-                let store = self.settings.new_store();
+                let members = self.context.topology.preferences(1).first().map_or(0, Vec::len);
+                let (store, rows) = self.settings.new_store(members);
                 tracing::info!(shards = store.shards, copies = store.copies, "founding the durable store");
-                (
-                    store,
-                    (0..store.shards)
-                        .map(|shard: ShardId| (shard, Head::founding(0, &self.context.me)))
-                        .collect(),
-                )
+                let heads =
+                    (0..store.shards).map(|shard: ShardId| (shard, Head::founding(0, &self.context.me)));
+                (store, heads.collect(), rows)
             }
             None => return Ok(()),
         };
         let (_hosting, disk) = (self.hosting.lock().await, Arc::clone(&self.disk));
-        for machine in self.disk.health.blocking(move || disk.join(store, heads)).await? {
+        for machine in self.disk.health.blocking(move || disk.join(store, heads, &rows)).await? {
             self.start_replica(machine).await?;
         }
         Ok(())
@@ -255,7 +268,9 @@ impl Node {
         let Some(store) = self.disk.store() else { return };
         let own_kinds: Vec<String> = self.kinds();
         let own_replicas: Vec<Hosted> = self.shards().iter().map(|shard| shard.hosted()).collect();
-        let (preferences, peers) = (self.context.topology.preferences(store.shards), locked(&self.peers));
+        let last_claimed = locked(&self.peers).last_claimed();
+        let last = own_replicas.iter().map(|hosted| hosted.shard).fold(last_claimed, ShardId::max);
+        let (preferences, peers) = (self.preferences(store, last), locked(&self.peers));
         let others: Vec<_> =
             peers.open().filter(|(node, peer)| peer.store == Some(store) && members.contains(node)).collect();
         let kinds: BTreeSet<_> = others.iter().flat_map(|(_, peer)| &peer.kinds).chain(&own_kinds).collect();

@@ -121,6 +121,7 @@ impl Node {
             ReplicaRequest::Describe => Some(Answer::done(&(
                 self.survivor(number),
                 self.shard(number).and_then(|shard| shard.doubt()),
+                self.shard(number).map(|shard| shard.shape()).transpose()?,
             ))),
             ReplicaRequest::Hash { to, index } => {
                 named(to).map(|shard| Answer::done(&self.audits.hash(&shard, index)))
@@ -130,7 +131,10 @@ impl Node {
                 None => None,
             },
             ReplicaRequest::Refound { from, generation } => {
-                Box::pin(self.refound(number, from, generation)).await?.then(|| Answer::done(&()))
+                Box::pin(self.refound(number, from, (generation, 0))).await?.then(|| Answer::done(&()))
+            }
+            ReplicaRequest::RefoundAt { from, generation, depth } => {
+                Box::pin(self.refound(number, from, (generation, depth))).await?.then(|| Answer::done(&()))
             }
         })
     }
@@ -139,7 +143,7 @@ impl Node {
     /// also checked after a replica's creation, which that wait may have missed.
     fn may_host(&self, number: ShardId) -> bool {
         self.disk.store().is_some_and(|store| {
-            let preferences = self.context.topology.preferences(store.shards);
+            let preferences = self.preferences(store, number);
             preferences.get(usize::from(number)).is_some_and(|nodes| nodes.contains(&self.context.me))
         })
     }
@@ -160,12 +164,40 @@ impl Node {
                     self.delete(&shard).await?;
                 }
                 let (disk, head) = (Arc::clone(&self.disk), Head::empty(generation));
-                self.start_replica(self.disk.health.blocking(move || disk.create(number, head)).await?)
+                self.start_replica(self.disk.health.blocking(move || disk.create(number, head, &[])).await?)
                     .await?
             }
         };
         shard.since.fetch_max(since, Ordering::Relaxed);
         Ok(Some(shard.replica.id()))
+    }
+
+    /// Founds the child of a split, in place of a replica of an earlier attempt. `None` if this node has one of a later attempt.
+    ///
+    /// It has a task of its own, because the split may be cancelled while the files are written.
+    pub(super) async fn found_child(
+        self: &Arc<Self>,
+        number: ShardId,
+        generation: u64,
+    ) -> Result<Option<Arc<Shard>>, Broken> {
+        let (node, (sender, founded)) = (Arc::clone(self), tokio::sync::oneshot::channel());
+        self.spawn(async move {
+            let _hosting = node.hosting.lock().await;
+            let child = match node.shard(number) {
+                Some(shard) if shard.generation >= generation || !shard.is_closed() => None,
+                earlier => {
+                    if let Some(shard) = earlier {
+                        node.delete(&shard).await?;
+                    }
+                    let (disk, head) = (Arc::clone(&node.disk), Head::founding(generation, &node.context.me));
+                    let machine = node.disk.health.blocking(move || disk.create(number, head, &[])).await?;
+                    Some(node.start_replica(machine).await?)
+                }
+            };
+            let _unless_cancelled = sender.send(child);
+            Ok(())
+        });
+        founded.await.map_err(|_| Broken)
     }
 
     pub(super) async fn delete_closed(self: Arc<Self>, shard: Arc<Shard>) -> Result<(), Broken> {

@@ -5,6 +5,8 @@ mod catch_up;
 mod checkpoints;
 mod configuration;
 mod doubt;
+mod forwarding;
+mod growth;
 mod heartbeat;
 mod hosting;
 mod moves;
@@ -13,7 +15,9 @@ mod placement;
 mod recovery;
 mod report;
 mod serving;
+mod shapes;
 mod shard;
+mod split;
 mod transport;
 mod upkeep;
 
@@ -25,7 +29,7 @@ use std::time::Duration;
 use consensus::Outages;
 use netkernel::host::Tasks;
 use netkernel::host::watch;
-use netkernel::{Net, NodeId, Peer, Responder, Role, ServerName};
+use netkernel::{Net, NodeId, Peer, Responder, ServerName};
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
@@ -39,7 +43,9 @@ use self::upkeep::FullPeers;
 use crate::clock::Clock;
 use crate::disk::{Broken, Disk, Machine};
 use crate::error::Error;
-use crate::format::{Answer, Factor, Greeting, Map, Request, ShardId, encode, server_name};
+use crate::format::{
+    Answer, Children, Factor, Greeting, Map, Request, SHARDS_MAX, ShardId, encode, server_name,
+};
 use crate::leader::{Application, Rounds};
 use crate::router::{self, Router};
 use crate::settings::{Settings, Topology};
@@ -77,6 +83,12 @@ pub(crate) struct Node {
     news: Notify,
     /// The newest replication factor that an operator is known to have set.
     factor: Mutex<Option<Factor>>,
+    /// The shards that splits have made, and that are known to be open.
+    children: Mutex<Children>,
+    /// Those, or what the leaders say about their splits, may have changed.
+    reshaped: Notify,
+    /// Held while a shard that this node leads splits.
+    splitting: tokio::sync::Mutex<()>,
     is_upgrading: AtomicBool,
     is_stopping: AtomicBool,
     is_restored: AtomicBool,
@@ -107,6 +119,9 @@ impl Node {
             layout: watch::Sender::new(Arc::default()),
             news: Notify::new(),
             factor: Mutex::default(),
+            children: Mutex::default(),
+            reshaped: Notify::new(),
+            splitting: tokio::sync::Mutex::new(()),
             is_upgrading: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             is_restored: AtomicBool::new(false),
@@ -160,11 +175,8 @@ impl Node {
         for shard in shards.into_values() {
             shard.stop().await;
         }
-        // This only shortens the next start. Closing a database writes to it, so that blocks too.
         let health = self.disk.health.clone();
-        let _broken = health
-            .blocking(move || self.disk.checkpoint().and_then(|()| self.disk.drain_journal(true)))
-            .await;
+        let _broken = health.blocking(move || self.disk.close()).await;
     }
 
     /// `rest` is what follows the request in its message.
@@ -173,16 +185,19 @@ impl Node {
         match request {
             Request::Hello(heartbeat) => {
                 self.hear(from, heartbeat, postcard::from_bytes(rest).ok());
-                let (heartbeat, trailer) = self.heartbeat();
-                Answer::done(&(Greeting::Open(heartbeat), trailer)).send(responder);
+                let (mut heartbeat, trailer, splits) = self.heartbeat();
+                heartbeat.folders_seen = locked(&self.disk.seen).folders(from);
+                Answer::done(&(Greeting::Open(heartbeat), trailer, splits)).send(responder);
             }
             Request::Room { is_full } => {
                 self.hear_room(from, is_full);
                 Answer::done(&()).send(responder);
             }
-            Request::Map => match own {
-                Some(store) => {
-                    Answer::done(&Map { store, leaders: locked(&self.peers).leaders(store.shards) })
+            Request::Map => match self.map() {
+                Some(map) => {
+                    let count = map.routes().last().map_or(0, |last| last.shard + 1);
+                    let leaders = locked(&self.peers).leaders(count);
+                    Answer::done(&(Map { store: map.store(), leaders }, map.children()))
                 }
                 None => Answer::retry(format_args!(
                     "the durable store is not founded: {}",
@@ -190,8 +205,12 @@ impl Node {
                 )),
             }
             .send(responder),
-            Request::Lead { store, shard } | Request::Replica { store, shard, .. }
-                if own.is_none_or(|own| own.id != store || shard >= own.shards) =>
+            Request::Lead { store, shard }
+            | Request::LeadAt { store, shard, .. }
+            | Request::Split { store, shard, .. }
+            | Request::SetGrowing { store, shard, .. }
+            | Request::Replica { store, shard, .. }
+                if own.is_none_or(|own| own.id != store || shard >= SHARDS_MAX) =>
             {
                 Answer::retry(format_args!("`{}` is not part of this durable store", self.context.me))
                     .send(responder);
@@ -200,30 +219,20 @@ impl Node {
                 true => self.spawn(Arc::clone(self).commit_factor(copies, responder)),
                 false => Answer::retry("it is not part of this durable store").send(responder),
             },
-            Request::Lead { shard, .. } => self.lead(shard, peer.role, rest, responder),
+            Request::Lead { shard, .. } => self.lead((shard, None), peer.role, rest, responder),
+            Request::LeadAt { shard, depth, .. } => {
+                self.lead((shard, Some(depth)), peer.role, rest, responder);
+            }
+            Request::Split { shard, depth, .. } => self.begin_split(shard, depth).send(responder),
+            Request::SetGrowing { shard, grows, .. } => {
+                self.tasks.spawn(Arc::clone(self).commit_growing(shard, grows, responder));
+            }
             // Pages of snapshots would pile up.
             Request::Replica { .. } if self.disk.pressure().is_stalled => {
                 Answer::retry(format_args!("the disk of `{}` has stalled", self.context.me)).send(responder);
             }
             Request::Replica { shard, request, .. } => self.replicate(from, shard, request, responder),
         }
-    }
-
-    fn lead(&self, number: ShardId, from: Role, operation: &[u8], responder: Responder) {
-        let shard = self.shard(number);
-        if let Some(serving) = shard.as_ref().and_then(|shard| shard.serving()) {
-            return serving.handle(from, operation, responder);
-        }
-        let me = &self.context.me;
-        let cause = match shard.and_then(|shard| shard.awaited_voters()) {
-            Some(voters) => Error::unavailable(format_args!(
-                "shard {number} accepts calls once it has {voters} replicas: open the durable store on every member"
-            )),
-            None => Error::unavailable(format_args!(
-                "`{me}` does not lead shard {number}, and no leader has answered"
-            )),
-        };
-        Answer::Retry { leader: locked(&self.peers).leader(number), cause }.send(responder);
     }
 
     /// Sends one request to a node, which may be this one.

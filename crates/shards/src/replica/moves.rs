@@ -28,6 +28,8 @@ impl Shard {
                     let _never_closed = layouts.changed().await;
                     continue;
                 }
+                // Its parent fills it on this node.
+                Step::HandOver(_) if self.is_closed() => false,
                 Step::HandOver(successors) => {
                     if let Some(to) = successors.into_iter().find(|id| status.is_caught_up(*id, LAG_MAX))
                         && self.replica.hand_over(to).await.is_ok()
@@ -109,6 +111,7 @@ impl Shard {
         };
         // The successor may need this replica's vote, and its first entry.
         (status.role == Role::Leader || status.leader.is_none())
+            && !self.is_closed()
             && status.membership.nodes.iter().any(could_lead)
     }
 }

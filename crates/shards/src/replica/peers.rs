@@ -6,13 +6,15 @@ use std::time::Duration;
 use netkernel::NodeId;
 use tokio::time::Instant;
 
-use crate::format::{Claim, Heartbeat, HeartbeatTrailer, Hosted, Leader, ShardId};
+use crate::format::{Claim, Heartbeat, HeartbeatTrailer, Hosted, Leader, Led, ShardId};
 
 #[derive(Default)]
 pub(super) struct Peers {
     peers: BTreeMap<NodeId, Peer>,
     /// The newest claim of each shard, this node's own included, and when it was last heard.
     claims: BTreeMap<ShardId, (Claim, Instant)>,
+    /// What has come with those claims.
+    led: BTreeMap<ShardId, Led>,
     /// The members that a greeting is on its way to.
     pub(super) greeting: BTreeSet<NodeId>,
 }
@@ -80,8 +82,12 @@ impl Peers {
     }
 
     /// Keeps a claim unless a newer leader is known.
-    pub(super) fn claimed(&mut self, claim: Claim) {
+    pub(super) fn claimed(&mut self, claim: Claim, all_led: &[Led]) {
         if self.claims.get(&claim.shard).is_none_or(|(known, _)| known.leader <= claim.leader) {
+            match all_led.iter().find(|led| led.shard == claim.shard) {
+                Some(led) => self.led.insert(claim.shard, led.clone()),
+                None => self.led.remove(&claim.shard),
+            };
             self.claims.insert(claim.shard, (claim, Instant::now()));
         }
     }
@@ -89,6 +95,16 @@ impl Peers {
     /// The last claim of a shard, and whether its leader still makes it.
     pub(super) fn claim(&self, shard: ShardId) -> Option<(&Claim, bool)> {
         self.claims.get(&shard).map(|(claim, heard)| (claim, heard.elapsed() < SILENCE))
+    }
+
+    /// The rest of a shard's last claim. Release 0.1.3 sends none.
+    pub(super) fn led(&self, shard: ShardId) -> Option<&Led> {
+        self.led.get(&shard)
+    }
+
+    /// The highest shard that was ever claimed, open or not.
+    pub(super) fn last_claimed(&self) -> ShardId {
+        self.claims.keys().next_back().copied().unwrap_or(0)
     }
 
     pub(super) fn leader(&self, shard: ShardId) -> Option<Leader> {

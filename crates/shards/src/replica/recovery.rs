@@ -1,6 +1,6 @@
 //! Founding a shard again after the quorum of its voters is lost for good.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +14,10 @@ use crate::clock;
 use crate::disk::{Broken, Head};
 use crate::error::Error;
 use crate::format::rows::{self, Counters, Write};
-use crate::format::{Doubt, ReplicaRequest, Request, ShardId, Survivor, Trailer, encode};
+use crate::format::{
+    DEPTH_MAX, Description, Doubt, ReplicaRequest, Request, Route, SHARDS_MAX, Shape, ShardId, ShardMap,
+    SplitStage, Survivor, Trailer, encode,
+};
 use crate::sync::locked;
 
 /// A shard that has permanently lost its quorum.
@@ -29,18 +32,28 @@ pub struct Recovery {
 
 impl Node {
     pub(crate) async fn recover(&self, is_dry_run: bool) -> Result<Vec<Recovery>, Error> {
-        let store =
-            self.disk.store().ok_or_else(|| Error::unavailable("this node knows no durable store"))?;
-        let (hosts, mut recoveries) = (self.hosts()?, Vec::new());
-        for shard in 0..store.shards {
-            let ask = |request| Request::Replica { store: store.id, shard, request };
+        let mut map = self.map().ok_or_else(|| Error::unavailable("this node knows no durable store"))?;
+        let (store, hosts, mut recoveries, mut found) = (map.store(), self.hosts()?, Vec::new(), Vec::new());
+        // The survivors of a parent may have missed its split. So any open replica shows that its shard exists.
+        let hosted = self.hosted_anywhere();
+        for shard in 0..SHARDS_MAX {
+            if !map.contains(shard) && !hosted.contains(&shard) {
+                continue;
+            }
             let (mut survivors, mut doubting) = (BTreeMap::new(), BTreeMap::new());
+            let describe = Request::Replica { store: store.id, shard, request: ReplicaRequest::Describe };
             for host in &hosts {
-                let (survivor, Trailer(doubt)): (Option<Survivor>, Trailer<Option<Doubt>>) =
-                    self.ask(host, &ask(ReplicaRequest::Describe), WITHIN).await.map_err(|_| silent(host))?;
+                let (survivor, Trailer(doubt), Trailer(shape)): Description =
+                    self.ask(host, &describe, WITHIN).await.map_err(|_| silent(host))?;
+                shape.flatten().into_iter().for_each(|shape| shape.add_to(&mut map, shard));
                 doubting.extend(survivor.as_ref().map(|survivor| survivor.id).zip(doubt.flatten()));
                 survivors.extend(survivor.map(|survivor| (host, survivor)));
             }
+            found.push((shard, survivors, doubting));
+        }
+        for Route { shard, depth, .. } in map.routes() {
+            let known = found.iter().position(|(number, ..)| *number == shard);
+            let (_, survivors, doubting) = known.map(|at| found.swap_remove(at)).unwrap_or_default();
             if has_quorum(&survivors, &doubting) {
                 continue;
             }
@@ -51,12 +64,22 @@ impl Node {
                 let generation = known.max(clock::own_ms() << 16) + 1 + host::random() % (1 << 16);
                 let (node, from) =
                     best.map_or((&self.context.me, None), |(node, best)| (node, Some(best.id)));
-                self.ask::<()>(node, &ask(ReplicaRequest::Refound { from, generation }), WITHIN).await?;
+                let request = match depth > store.depth() {
+                    true => ReplicaRequest::RefoundAt { from, generation, depth },
+                    false => ReplicaRequest::Refound { from, generation },
+                };
+                self.ask::<()>(node, &Request::Replica { store: store.id, shard, request }, WITHIN).await?;
             }
             let survivor = best.filter(|(_, best)| best.last.is_some()).map(|(node, _)| node.clone());
             recoveries.push(Recovery { shard, survivor });
         }
         Ok(recoveries)
+    }
+
+    fn hosted_anywhere(&self) -> BTreeSet<ShardId> {
+        let own = Vec::from_iter(self.shards().iter().map(|shard| shard.number));
+        let peers = locked(&self.peers);
+        peers.open().flat_map(|(_, peer)| &peer.replicas).map(|hosted| hosted.shard).chain(own).collect()
     }
 
     /// The members that may have replicas. Recovery must hear all of them, because a silent one may hold the newest writes.
@@ -82,21 +105,27 @@ impl Node {
     }
 
     /// Makes this node the only voter of a new generation. False if its replica is not the one that recovery has seen.
+    ///
+    /// The shard has at least `depth` afterwards, because the keys beyond that have other owners.
     pub(super) async fn refound(
         self: &Arc<Self>,
         number: ShardId,
         from: Option<ReplicaId>,
-        generation: u64,
+        (generation, depth): (u64, u8),
     ) -> Result<bool, Broken> {
         let _hosting = self.hosting.lock().await;
         let (shard, health, disk) = (self.shard(number), &self.disk.health, Arc::clone(&self.disk));
-        if shard.as_ref().map(|shard| shard.replica.id()) != from {
+        let store = self.disk.store().expect("the request has named it");
+        if shard.as_ref().map(|shard| shard.replica.id()) != from || depth > DEPTH_MAX {
             return Ok(false);
         }
         tracing::warn!(shard = number, "recovering a durable shard by force; its last writes may be lost");
         let head = Head::founding(generation, &self.context.me);
         let Some(shard) = shard else {
-            self.start_replica(health.blocking(move || disk.create(number, head)).await?).await?;
+            let mut rows = Vec::from_iter(Shape::initial(store, number).recovered(depth));
+            let grew = locked(&self.peers).led(number).is_some_and(|led| led.grows);
+            rows.extend(grew.then(|| (rows::GROWS, Some(bytes::Bytes::new()))));
+            self.start_replica(health.blocking(move || disk.create(number, head, &rows)).await?).await?;
             return Ok(true);
         };
         self.retire(&shard).await?;
@@ -115,8 +144,26 @@ impl Node {
         // The numbers of lost writes are not given out again.
         let counters = Counters { next_number: counters.next_number.saturating_add(1 << 32), ..counters };
         rows.overwrite(vec![(rows::COUNTERS, Some(encode(&counters))), (rows::REPLICATED, None)]);
+        rows.overwrite(Vec::from_iter(shard.shape()?.recovered(depth)));
         self.start_replica(health.blocking(move || disk.refound(number, head)).await?).await?;
         Ok(true)
+    }
+}
+
+impl Shape {
+    /// Adds the shards that a replica with this shape proves, including a child that has yet to open.
+    pub(crate) fn add_to(self, map: &mut ShardMap, shard: ShardId) {
+        if self.stage != SplitStage::Closed {
+            map.add(shard, self.depth);
+        }
+    }
+
+    /// The write that makes a survivor an open shard of at least this depth, if it is none.
+    fn recovered(self, depth: u8) -> Option<Write> {
+        let has_foreign_rows = self.has_foreign_rows || depth > self.depth;
+        let recovered =
+            Self { depth: depth.max(self.depth), stage: SplitStage::Whole, has_foreign_rows, ..self };
+        (depth > self.depth || self.stage == SplitStage::Closed).then(|| recovered.write())
     }
 }
 

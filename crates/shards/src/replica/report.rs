@@ -7,19 +7,20 @@ use super::Node;
 use super::peers::Peers;
 use super::placement::{Layout, Placement};
 use super::shard::Shard;
-use crate::format::{ShardId, StoreInfo};
+use crate::format::{Route, StoreInfo};
 use crate::status::{Part, Problem, ReplicaStatus, ShardStatus, Status};
 use crate::sync::locked;
 
 impl Node {
     pub(crate) fn status(&self) -> Status {
-        let Some(store) = self.disk.store() else {
+        let Some(map) = self.map() else {
             let problem = match self.possible_host() {
                 Some(node) => Problem::StoreUnknown { node },
                 None => Problem::NotFounded { reason: self.founding_waits_for() },
             };
             return Status { problems: vec![problem], ..Status::default() };
         };
+        let store = map.store();
         let mut status = Status { store: Some(store.id), version: self.disk.version(), ..Status::default() };
         status.problems.extend(self.clock.error_ms().map(|ahead_ms| Problem::WrongClock { ahead_ms }));
         status.problems.extend(self.disk.pressure().is_stalled.then_some(Problem::StalledDisk));
@@ -27,16 +28,16 @@ impl Node {
         // A node that has just joined the store must not seem to have nothing to wait for.
         self.update_layout(&self.context.topology.members());
         let (layout, kinds) = (self.layout.borrow().clone(), self.context.application.kinds());
-        let local: Vec<_> = (0..store.shards).map(|number| (number, self.shard(number))).collect();
+        let local: Vec<_> = map.routes().map(|route| (route, self.shard(route.shard))).collect();
         let peers = locked(&self.peers);
-        let shard = |(number, local): &(ShardId, Option<_>)| {
-            self.shard_status((store, *number), local.as_deref(), &peers, &layout)
+        let shard = |(route, local): &(Route, Option<_>)| {
+            self.shard_status((store, *route), local.as_deref(), &peers, &layout)
         };
         status.shards = local.iter().map(shard).collect();
         (status.copies, status.outdated) = (layout.copies(store), self.outdated(store, &peers));
         let doubted =
             local.iter().filter(|(_, local)| local.as_ref().is_some_and(|local| local.replica.is_in_doubt()));
-        let shards: Vec<_> = doubted.map(|(number, _)| *number).collect();
+        let shards: Vec<_> = doubted.map(|(route, _)| route.shard).collect();
         status.problems.extend((!shards.is_empty()).then_some(Problem::InDoubt { shards }));
         let (same, other): (Vec<_>, Vec<_>) =
             peers.open().partition(|(_, peer)| peer.store.is_none_or(|other| other == store));
@@ -56,13 +57,15 @@ impl Node {
 
     fn shard_status(
         &self,
-        (store, shard): (StoreInfo, ShardId),
+        (store, Route { shard, depth, .. }): (StoreInfo, Route),
         local: Option<&Shard>,
         peers: &Peers,
         layout: &Layout,
     ) -> ShardStatus {
         let (me, last) = (&self.context.me, peers.claim(shard));
-        let current = last.filter(|(_, is_current)| *is_current).map(|(claim, _)| claim);
+        let led = peers.led(shard);
+        let has_quorum = led.is_none_or(|led| !led.lacks_quorum);
+        let current = last.filter(|(_, is_current)| *is_current && has_quorum).map(|(claim, _)| claim);
         let own = local.map(|local| local.replica.status().membership).filter(|own| !own.nodes.is_empty());
         let known = current
             .map(|claim| &claim.membership)
@@ -96,6 +99,9 @@ impl Node {
         };
         ShardStatus {
             shard,
+            depth,
+            grows: led.is_some_and(|led| led.grows),
+            split: current.and(led).and_then(|led| led.split.clone()),
             leader: current.map(|claim| claim.leader.node.clone()),
             term: last.map_or(0, |(claim, _)| claim.leader.term.number),
             is_serving: current.is_some_and(|claim| claim.is_serving),

@@ -4,11 +4,12 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use consensus::Term;
+use netkernel::host;
 
 use super::Node;
 use super::shard::{RETRY, Shard};
-use crate::disk::Broken;
-use crate::format::{encode, rows};
+use crate::disk::{Broken, Filter};
+use crate::format::{Route, Shape, encode, rows};
 use crate::leader::{Leadership, Serving, Voters};
 use crate::settings::Rule;
 use crate::sync::locked;
@@ -18,7 +19,7 @@ pub(super) enum Phase {
     Following,
     /// It leads a shard that has never had this many voters.
     Replicating(usize),
-    Serving(Arc<dyn Serving>),
+    Serving(Arc<dyn Serving>, Route),
 }
 
 impl Shard {
@@ -32,39 +33,65 @@ impl Shard {
             }
             // An earlier entry may still commit. Once this one is applied, none can.
             let barrier = encode(&[(rows::REPLICATED, Some(Bytes::new()))].as_slice());
-            if (is_replicated && !rules.keep(Rule::BarrierEntry))
-                || self.replica.propose(term, barrier).await.is_ok()
-            {
-                let (store, weak) = (self.store, Arc::downgrade(node));
-                let outdated = move || weak.upgrade().map(|node| node.outdated(store, &locked(&node.peers)));
-                let leadership = Leadership {
-                    store: self.store,
-                    shard: self.number,
-                    generation: self.generation,
-                    health: node.disk.health.clone(),
-                    tasks: self.tasks.child(),
-                    clock: Arc::clone(&node.clock),
-                    rows: Arc::clone(rows),
-                    replica: Arc::clone(&self.replica),
-                    term,
-                    rules,
-                    rounds: Arc::clone(&node.rounds),
-                    voters: Voters::new(
-                        Arc::clone(&node.context.net),
-                        self.store.id,
-                        Arc::clone(&self.machine),
-                    ),
-                    latency: Mutex::default(),
-                    outdated: Box::new(move || outdated().unwrap_or_default()),
-                };
-                let serving = node.context.application.lead(leadership)?;
-                self.enter(Phase::Serving(Arc::clone(&serving)));
-                node.news.notify_one();
-                serving.commit().await;
-                self.enter(Phase::Following);
+            let needs_barrier = !is_replicated || rules.keep(Rule::BarrierEntry);
+            if needs_barrier && self.replica.propose(term, barrier).await.is_err() {
+                tokio::time::sleep(RETRY).await;
+            } else if let Some(shape) = self.settle(node, term).await? {
+                self.run_application(node, term, shape).await?;
             }
-            tokio::time::sleep(RETRY).await;
         }
+    }
+
+    /// Until an entry fails, or the shard splits.
+    async fn run_application(&self, node: &Arc<Node>, term: Term, shape: Shape) -> Result<(), Broken> {
+        let route = Route { store: self.store.id, shard: self.number, depth: shape.depth };
+        let filter = shape.has_foreign_rows.then(|| self.filter(node, route)).transpose()?;
+        let hidden = filter.clone().filter(|_| node.settings.rules.keep(Rule::HideForeignRows));
+        let serving = node.context.application.lead(self.leadership(node, (term, route), hidden)?)?;
+        self.enter(Phase::Serving(Arc::clone(&serving), route));
+        node.news.notify_one();
+        // In one task, so that no batch is dispatched once the application was found quiet.
+        let split = host::select! {
+            biased;
+            () = Arc::clone(&serving).commit() => None,
+            split = Box::pin(self.prepare_split(node, (term, route), (&*serving, filter.as_ref()))) => Some(split),
+        };
+        self.enter(Phase::Following);
+        match split {
+            Some(split) => Box::pin(split?.decide()).await?,
+            None => tokio::time::sleep(RETRY).await,
+        }
+        *locked(&self.split) = None;
+        Ok(())
+    }
+
+    fn leadership(
+        &self,
+        node: &Arc<Node>,
+        (term, route): (Term, Route),
+        filter: Option<Filter>,
+    ) -> Result<Leadership, Broken> {
+        let (store, weak) = (self.store, Arc::downgrade(node));
+        let outdated = move || weak.upgrade().map(|node| node.outdated(store, &locked(&node.peers)));
+        Ok(Leadership {
+            store,
+            shard: self.number,
+            route,
+            grows: self.grows()?,
+            generation: self.generation,
+            health: node.disk.health.clone(),
+            tasks: self.tasks.child(),
+            clock: Arc::clone(&node.clock),
+            rows: Arc::clone(&self.machine.rows),
+            filter,
+            replica: Arc::clone(&self.replica),
+            term,
+            rules: node.settings.rules,
+            rounds: Arc::clone(&node.rounds),
+            voters: Voters::new(Arc::clone(&node.context.net), store.id, Arc::clone(&self.machine)),
+            latency: Mutex::default(),
+            outdated: Box::new(move || outdated().unwrap_or_default()),
+        })
     }
 
     /// Waits for a voter on each member, up to the replication factor. Otherwise the first writes would be on one disk alone.
@@ -86,14 +113,14 @@ impl Shard {
 
     pub(super) fn enter(&self, phase: Phase) {
         let before = std::mem::replace(&mut *locked(&self.phase), phase);
-        if let Phase::Serving(serving) = before {
+        if let Phase::Serving(serving, _) = before {
             serving.end();
         }
     }
 
-    pub(super) fn serving(&self) -> Option<Arc<dyn Serving>> {
+    pub(super) fn serving(&self) -> Option<(Arc<dyn Serving>, Route)> {
         match &*locked(&self.phase) {
-            Phase::Serving(serving) => Some(Arc::clone(serving)),
+            Phase::Serving(serving, route) => Some((Arc::clone(serving), *route)),
             _ => None,
         }
     }

@@ -16,7 +16,7 @@ use super::peers::SILENCE;
 use super::serving::Phase;
 use crate::disk::Machine;
 use crate::format::rows::{self, Counters};
-use crate::format::{Claim, Hosted, Leader, ShardId, StoreInfo};
+use crate::format::{Claim, Hosted, Leader, ShardId, SplitStatus, StoreInfo};
 use crate::sync::locked;
 
 pub(super) struct Shard {
@@ -36,6 +36,9 @@ pub(super) struct Shard {
     pub(super) store: StoreInfo,
     pub(super) tasks: Tasks,
     pub(super) phase: Mutex<Phase>,
+    /// The split that this leader runs, or has been asked for.
+    pub(super) split: Mutex<Option<SplitStatus>>,
+    pub(super) split_wanted: tokio::sync::Notify,
     state: Mutex<State>,
 }
 
@@ -71,6 +74,8 @@ impl Shard {
             store,
             tasks: node.tasks.child(),
             phase: Mutex::new(Phase::Following),
+            split: Mutex::default(),
+            split_wanted: tokio::sync::Notify::new(),
             state: Mutex::new(State { status, last_claim: None, announced: [0; 2] }),
         });
         shard.tasks.spawn(Arc::clone(&shard).run_timers(Arc::clone(node)));
@@ -112,6 +117,7 @@ impl Shard {
                     _broken = self.serve(&node, term) => return,
                 }
                 self.enter(Phase::Following);
+                *locked(&self.split) = None;
             } else {
                 self.replica.changed(&status).await;
             }

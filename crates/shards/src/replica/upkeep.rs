@@ -98,7 +98,7 @@ impl Node {
                 host::reached("a scrub has read all files");
                 SCRUB_REST.millis()
             } else {
-                TICK
+                scrub_pause(self.disk.room.usage().live_bytes())
             };
         }
     }
@@ -157,6 +157,12 @@ impl Node {
     }
 }
 
+/// A step reads 512 KiB. That is 21 GiB a day, or more if a pass would then take longer than a week.
+fn scrub_pause(live_bytes: u64) -> Duration {
+    let steps = u32::try_from(live_bytes >> 19).unwrap_or(u32::MAX);
+    TICK.min(SCRUB_PASS_MAX / steps.max(1))
+}
+
 /// A shard grows unless a quorum needs a voter that is full. `is_full` is `None` for a node that is absent.
 fn has_room(membership: &Membership, is_full: impl Fn(&NodeId) -> Option<bool>) -> bool {
     membership.voters.iter().all(|voters| {
@@ -165,8 +171,8 @@ fn has_room(membership: &Membership, is_full: impl Fn(&NodeId) -> Option<bool>) 
     })
 }
 
-/// With 512 KiB a step, the scrub reads 21 GiB a day.
 const TICK: Duration = Duration::from_secs(2);
+const SCRUB_PASS_MAX: Duration = Duration::from_secs(7 * 86_400);
 const SCRUB_REST: Limit = Limit::new("ms between scrubs", 60_000, 1_000);
 const NOTICE_LIFE: Duration = TICK.saturating_mul(4);
 const MEASURE_PAUSE: Duration = Duration::from_millis(5);
@@ -193,6 +199,11 @@ mod tests {
         has_room(&membership, |node| {
             (node.as_str() != "x").then(|| node.as_str().starts_with(char::is_uppercase))
         })
+    }
+
+    #[test]
+    fn the_scrub_is_faster_on_a_large_store() {
+        assert_eq!([0, 100 << 30, 1 << 40].map(|bytes| scrub_pause(bytes).as_millis()), [2_000, 2_000, 288]);
     }
 
     #[test]

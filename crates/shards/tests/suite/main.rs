@@ -5,5 +5,6 @@ mod last_record;
 mod members;
 mod rules;
 mod site;
+mod splits;
 #[path = "../../examples/key-value/store.rs"]
 mod store;

@@ -35,6 +35,11 @@ pub(crate) fn decode<K: DeserializeOwned>(bytes: &[u8]) -> Result<(K, &[u8]), St
     Ok((typed(elements)?, rest))
 }
 
+/// The bytes that follow a key.
+pub(crate) fn rest(bytes: &[u8]) -> Option<&[u8]> {
+    Some(split(bytes)?.1)
+}
+
 /// The elements of a key, and the bytes that follow it.
 pub(super) fn split(mut bytes: &[u8]) -> Option<(Vec<Tree>, &[u8])> {
     Some((read_list(&mut bytes, 0)?, bytes))

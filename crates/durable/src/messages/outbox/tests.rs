@@ -44,7 +44,7 @@ async fn received(caller: &Caller, key: &Key) -> u64 {
 /// Shard 1 accepts no messages between `Pause` and `Resume`.
 async fn backup(leader: &Leader, step: BackupStep) {
     let (client, step) = (&leader.node.client, Operation::Backup(1, step));
-    client.send(leader.term.store.id, 1, &step, Instant::now() + SEND_WITHIN).await.unwrap();
+    client.send_to(leader.term.store.birth(1), &step, Instant::now() + SEND_WITHIN).await.unwrap();
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn a_new_leader_forwards_what_the_last_one_has_left() {
         turn(leader, &[message(&to, 9)], false);
         sleep(SEND_WITHIN).await;
         let before = queued(leader);
-        leader.state().outbox = Outbox::default();
+        leader.state().outbox = Outbox::new(leader.term.store);
         resume(leader).unwrap();
         assert_eq!(queued(leader), before);
         sleep(SEND_WITHIN).await;

@@ -26,7 +26,7 @@ fn with_gate(test: impl AsyncFnOnce(Gate<Waits>)) {
     let node = "a".parse().unwrap();
     let (disk, _) = Disk::open(Path::new("/durable"), &node).unwrap();
     let heads = BTreeMap::from([(0, Head::founding(0, &node))]);
-    let machine = disk.join(StoreInfo { id: 7, shards: 1, copies: 1 }, heads).unwrap().remove(0);
+    let machine = disk.join(StoreInfo { id: 7, shards: 1, copies: 1 }, heads, &[]).unwrap().remove(0);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.unwrap().block_on(async { test(successor(&machine.rows, &disk.health, 0)).await });
 }

@@ -1,0 +1,129 @@
+//! What a split needs from durable servers: whose rows and operations are whose, and when a leader has no open duties.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use keyed::Key;
+use shards::{Addressee, Broken, KeyHash, Owner, Owners, Splitting};
+
+use super::{Leaders, State};
+use crate::client::transaction::lock_order;
+use crate::format::encoding::ordered;
+use crate::format::rows::indexes::{Registered, parse_registration};
+use crate::format::rows::parse_keyed;
+use crate::format::wire::{Operation, Table};
+
+impl Splitting for Leaders {
+    fn owners(&self, rows: &dyn Fn(&[u8]) -> Result<Vec<(Bytes, Bytes)>, Broken>) -> Result<Owners, Broken> {
+        let kind_of_index = |(row, value): (Bytes, Bytes)| {
+            let id = postcard::from_bytes::<Registered>(&value).ok()?.id;
+            Some((id, parse_registration(&row)?.0.to_owned()))
+        };
+        let kinds = BTreeMap::from_iter(rows(b"B")?.into_iter().filter_map(kind_of_index));
+        // A row without a key, such as an entry of a dropped index, is deleted by both halves.
+        Ok(Arc::new(move |row| owner(row, &kinds).unwrap_or(Owner::Both)))
+    }
+
+    fn addressee(&self, operation: &[u8]) -> Addressee {
+        let Ok(operation) = postcard::from_bytes::<Operation>(operation) else { return Addressee::AllKeys };
+        let of = |key: &Key| Addressee::Key(KeyHash::of(key.as_str()));
+        match &operation {
+            Operation::Prepare { .. } | Operation::Finish { .. } | Operation::Resolve(_) => Addressee::Number,
+            // A forwarded operation counts as a member's.
+            _ if operation.is_internal() => Addressee::AllKeys,
+            Operation::Call(call) => of(&call.key),
+            Operation::Transact { parts, .. } => {
+                let last = lock_order(parts).ok().and_then(|order| order.last().copied());
+                last.map_or(Addressee::Number, |last| of(&parts[last].key))
+            }
+            Operation::Inspect(key)
+            | Operation::Inbox(key)
+            | Operation::EndTurn(key)
+            | Operation::Retry { key: Some(key), .. }
+            | Operation::Page { table: Table::Collection { key, .. }, .. }
+            | Operation::Follow { key, .. }
+            | Operation::Settle { key, .. } => of(key),
+            // So that an earlier release finds the store ready.
+            Operation::Scan { prefix, .. } if prefix == crate::client::caller::NO_KIND => Addressee::Number,
+            _ => Addressee::AllKeys,
+        }
+    }
+}
+
+/// `kinds` has the kind of each index, by its id.
+fn owner(row: &[u8], kinds: &BTreeMap<u64, String>) -> Option<Owner> {
+    let (letter, rest) = row.split_first()?;
+    let hash = |key| str::from_utf8(key).ok().map(KeyHash::of);
+    let pointing_at = |row: &[u8]| match row.first()? {
+        b'D' | b'F' | b'G' | b'T' | b'X' => None,
+        _ => owner(row, kinds)
+            .map(|owner| if let Owner::CountedKey(key) = owner { Owner::Key(key) } else { owner }),
+    };
+    match letter {
+        b'S' => hash(rest).map(Owner::CountedKey),
+        b'J' => hash(rest).map(Owner::Key),
+        b'I' | b'K' | b'M' | b'W' => Some(Owner::Key(KeyHash::of(parse_keyed(row)?.0.as_str()))),
+        b'D' | b'T' | b'X' => pointing_at(rest.get(size_of::<u64>()..)?),
+        b'F' | b'G' => pointing_at(rest),
+        b'E' => {
+            let (id, entry) = rest.split_first_chunk()?;
+            let (kind, name) = (kinds.get(&u64::from_be_bytes(*id))?, ordered::rest(entry)?);
+            Some(Owner::Key(KeyHash::of(&format!("{kind}/{}", str::from_utf8(name).ok()?))))
+        }
+        // A quiet shard has neither of the first two, and a home keeps its number.
+        b'O' | b'P' | b'Q' => Some(Owner::Parent),
+        // Indexes, received numbers, the time of reminders, the receipts of slots, and streams.
+        _ => Some(Owner::Both),
+    }
+}
+
+impl State {
+    /// A message in the outbox would be overtaken by the child's. A prepared turn would be finished at the wrong shard.
+    pub(super) fn is_quiet(&mut self) -> bool {
+        let has_duties = self.gate.counters.outbox_bytes > 0 || self.locks.any_prepared().is_some();
+        !has_duties && !self.gate.has_writes() && !self.backups.is_any()
+    }
+
+    /// Whether a backup or a split needs no further key to be prepared.
+    pub(crate) fn refuses_prepares(&mut self) -> bool {
+        self.is_paused || self.backups.is_paused()
+    }
+
+    /// A paused shard still takes messages while it has some to deliver, because the other shard may be paused too.
+    pub(crate) fn refuses_messages(&mut self) -> bool {
+        (self.is_paused && self.gate.counters.outbox_bytes == 0) || self.backups.is_paused()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::rows::{collections, expiry, indexes, reminders, turns};
+
+    #[test]
+    fn every_row_of_a_key_follows_it() {
+        let (key, kinds) = (Key::new("carts", "é/\0").unwrap(), BTreeMap::from([(7, "carts".to_owned())]));
+        let (state, item) = (turns::state(key.as_str()), reminders::reminder(&key, "x"));
+        let entry = |id| indexes::entry(id, &ordered::encode(&("a", 1)).unwrap(), &key);
+        let garbage = |from: &[u8]| collections::garbage(from, Bytes::new()).0;
+        let hash = KeyHash::of(key.as_str());
+        assert_eq!(owner(&state, &kinds), Some(Owner::CountedKey(hash)));
+        for row in [
+            expiry(1, &state),
+            expiry(1, &turns::named_receipt(&key, "i")),
+            reminders::due(1, &item),
+            reminders::fallback(1, &item),
+            reminders::failing(&item),
+            reminders::mark(&key),
+            garbage(&collections::elements(&key, 0)),
+            indexes::of_key(&key),
+            entry(7),
+        ] {
+            assert_eq!(owner(&row, &kinds), Some(Owner::Key(hash)), "{row:?}");
+        }
+        for row in [entry(8), garbage(&indexes::entries(7)), expiry(1, &turns::slot_receipt((1, 2)))] {
+            assert_eq!(owner(&row, &kinds).unwrap_or(Owner::Both), Owner::Both, "{row:?}");
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! What a split keeps of keys, events and messages, and the rule that each needs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use durable::macros::Wire;
+use durable::{DurableAddr, DurableCx, Kind, Rule, Store};
+use genserver::Cx;
+use serde::{Deserialize, Serialize};
+use sim::SECOND;
+use tokio::time::timeout;
+
+use super::builds::{Build, Site, shards};
+use super::one_seed::in_a_world;
+
+#[derive(Default, Serialize, Deserialize, Wire)]
+struct Diary(Vec<u32>);
+
+#[durable::macros::server]
+impl Diary {
+    #[cast]
+    async fn note(&mut self, number: u32, cx: &mut Cx<Self>) {
+        self.0.push(number);
+        cx.emit(NOTES, &number);
+    }
+
+    async fn pass_on(&mut self, to: DurableAddr<Diary>, number: u32, cx: &mut Cx<Self>) {
+        cx.send(&to, DiaryNote { number });
+    }
+
+    async fn keep(&mut self, takes: Duration) {
+        tokio::time::sleep(takes).await;
+        self.0.push(0);
+    }
+
+    /// Fails until the diary has a first note.
+    async fn export(&mut self, numbers: Vec<u32>) -> bool {
+        let is_open = !self.0.is_empty();
+        self.0.extend(numbers.into_iter().filter(|_| is_open));
+        is_open
+    }
+
+    async fn read(&self) -> Vec<u32> {
+        self.0.clone()
+    }
+}
+
+const DIARIES: &str = "diaries";
+const NOTES: &str = "notes";
+const KEYS: u32 = 16;
+/// The diary that the consumer writes to.
+const EXPORT: u32 = 999;
+
+fn diary(store: &Store, number: u32) -> DurableAddr<Diary> {
+    store.kind::<Diary>(DIARIES).key(number.to_string())
+}
+
+fn build() -> Build {
+    Arc::new(|store| {
+        let export = diary(store, EXPORT);
+        let consume = move |batch: durable::Batch<u32>| {
+            let events = batch.events.iter().filter(|event| !event.key.ends_with(&EXPORT.to_string()));
+            let exported = export.export(events.map(|event| event.value).collect());
+            async { if exported.await? { Ok(()) } else { Err(sim::Error::from("it is not open yet")) } }
+        };
+        store.stream(NOTES, durable::Stream::<u32>::new().consumer("export", consume))?;
+        store.spawn(DIARIES, Kind::<Diary>::default())?;
+        Ok(())
+    })
+}
+
+/// Checks that a promise holds on three nodes with two shards, and is broken without the rule.
+fn needs<F: Future<Output = bool> + Send + 'static>(rule: Rule, holds: fn(Site) -> F) {
+    for without in [None, Some(rule)] {
+        in_a_world(move |world| async move {
+            let site = Site::start(&world, 3, (build(), shards(2).without(without)), None).await?;
+            assert_eq!(holds(site).await, without.is_none(), "without {without:?}");
+            Ok(())
+        });
+    }
+}
+
+/// Repeats the request, as an operator does.
+async fn split(store: &Store, shard: u16) {
+    while store.status().unwrap().shards[usize::from(shard)].depth == 1 {
+        let _it_is_repeated = store.split(shard, 1).await;
+        tokio::time::sleep(SECOND / 100).await;
+    }
+}
+
+/// Each key gets its own number.
+async fn fill(store: &Store) {
+    for number in 0..KEYS {
+        diary(store, number).note(number).await.unwrap();
+        diary(store, number).read().await.unwrap();
+    }
+}
+
+#[test]
+fn a_listing_has_each_key_once() {
+    needs(Rule::HideForeignRows, |site| async move {
+        let listed = site.with(async |store| {
+            fill(&store).await;
+            let lists = async {
+                while store.kind::<Diary>(DIARIES).keys("").take(99).await.unwrap().len() == KEYS as usize {}
+            };
+            timeout(10 * SECOND, async { tokio::join!(split(&store, 0), lists) }).await.is_err()
+        });
+        listed.await
+    });
+}
+
+#[test]
+fn a_cursor_from_before_a_split_gets_each_later_event_once() {
+    in_a_world(|world| async move {
+        let site = Site::start(&world, 3, (build(), shards(2)), None).await?;
+        let read = site.with(async |store| {
+            fill(&store).await;
+            let mut events = store.events::<u32>(NOTES);
+            let mut numbers = vec![events.next().await.unwrap().value];
+            split(&store, 0).await;
+            let mut events = store.events::<u32>(NOTES).after(&events.cursor().unwrap());
+            while let Ok(event) = timeout(2 * SECOND, events.next()).await {
+                numbers.push(event.unwrap().value);
+            }
+            numbers.sort_unstable();
+            numbers
+        });
+        assert_eq!(read.await, Vec::from_iter(0..KEYS));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_consumer_that_lags_at_a_split_gets_each_event_once() {
+    needs(Rule::SkipForeignEvents, |site| async move {
+        let consumed = site.with(async |store| {
+            fill(&store).await;
+            split(&store, 0).await;
+            diary(&store, EXPORT).note(0).await.unwrap();
+            tokio::time::sleep(30 * SECOND).await;
+            diary(&store, EXPORT).read().await.unwrap()
+        });
+        consumed.await.len() == 1 + KEYS as usize
+    });
+}
+
+#[test]
+fn a_transaction_that_is_prepared_at_a_split_commits_whole() {
+    needs(Rule::SplitWhenQuiet, |site| async move {
+        let is_whole = site.with(async |store| {
+            // The last key in their order decides, while the first is prepared.
+            let pair = |number| (diary(&store, 100 + number), diary(&store, 200 + number));
+            let transact = async |number| {
+                let calls = (pair(number).0.keep(Duration::ZERO), pair(number).1.keep(3 * SECOND));
+                store.atomically(calls).timeout(60 * SECOND).await.unwrap().unwrap();
+            };
+            tokio::join!(futures_util::future::join_all((0..KEYS).map(transact)), split(&store, 0));
+            tokio::time::sleep(5 * SECOND).await;
+            let firsts = (0..KEYS).map(|number| pair(number).0.read().into_future());
+            futures_util::future::join_all(firsts).await.into_iter().all(|notes| notes.unwrap() == [0])
+        });
+        is_whole.await
+    });
+}
+
+/// Every key sends numbers to the next one while both shards split. Returns whether all arrive in order.
+async fn messages_arrive_in_order(site: Site) -> bool {
+    let arrived = site.with(async |store| {
+        let send = async |from: u32| {
+            for number in 0..SENT {
+                let sent = diary(&store, from).pass_on(diary(&store, (from + 1) % KEYS), number);
+                sent.timeout(30 * SECOND).await.unwrap();
+            }
+        };
+        let senders = futures_util::future::join_all((0..KEYS).map(send));
+        tokio::join!(senders, split(&store, 0), split(&store, 1));
+        tokio::time::sleep(5 * SECOND).await;
+        let diaries =
+            futures_util::future::join_all((0..KEYS).map(|key| diary(&store, key).read().into_future()));
+        diaries.await.into_iter().all(|notes| notes.unwrap().into_iter().eq(0..SENT))
+    });
+    arrived.await
+}
+
+const SENT: u32 = 150;
+
+#[test]
+fn a_message_for_a_child_does_not_overtake_one_for_its_parent() {
+    needs(Rule::OlderMessagesFirst, messages_arrive_in_order);
+}

@@ -1,0 +1,101 @@
+//! Passes an operation to the application, if its caller expects the keys that the shard owns now.
+
+use std::sync::Arc;
+
+use netkernel::trace::Trace;
+use netkernel::{Executed, Responder, Role};
+
+use super::Node;
+use crate::error::Error;
+use crate::format::{Answer, KeyHash, Leader, Reply, Request, ShardId, ShardMap, encode};
+use crate::leader::Addressee;
+use crate::settings::Rule;
+use crate::sync::locked;
+
+impl Node {
+    /// `depth` is `None` from a caller that knows of no split of this shard, or of none at all.
+    pub(super) fn lead(
+        self: &Arc<Self>,
+        (number, depth): (ShardId, Option<u8>),
+        from: Role,
+        operation: &[u8],
+        responder: Responder,
+    ) {
+        let shard = self.shard(number);
+        let Some((shard, (serving, route))) =
+            shard.as_ref().and_then(|shard| Some((shard, shard.serving()?)))
+        else {
+            return self.refuse(number, shard.and_then(|shard| shard.awaited_voters()), responder);
+        };
+        if depth.unwrap_or(shard.store.depth()) == route.depth || !self.settings.rules.keep(Rule::CheckDepth)
+        {
+            return serving.handle(from, operation, responder);
+        }
+        let mut map = self.map().expect("a node with a replica has a store");
+        map.add(number, route.depth);
+        let splitting = self.context.application.splitting().filter(|_| depth.is_none());
+        match splitting.map_or(Addressee::AllKeys, |splitting| splitting.addressee(operation)) {
+            Addressee::Key(key) if !route.owns(key) => self.forward(map, key, operation, responder),
+            Addressee::Key(_) | Addressee::Number => serving.handle(from, operation, responder),
+            Addressee::AllKeys => {
+                let reason =
+                    format!("shard {number} has split, which needs a caller of release 0.1.4 or later");
+                responder.reply(encode(&(Answer::retry(reason), map.children())));
+            }
+        }
+    }
+
+    fn refuse(&self, number: ShardId, awaited_voters: Option<usize>, responder: Responder) {
+        let me = &self.context.me;
+        let cause = match awaited_voters {
+            Some(voters) => Error::unavailable(format_args!(
+                "shard {number} accepts calls once it has {voters} replicas: open the durable store on every member"
+            )),
+            None => Error::unavailable(format_args!(
+                "`{me}` does not lead shard {number}, and no leader has answered"
+            )),
+        };
+        Answer::Retry { leader: locked(&self.peers).leader(number), cause }.send(responder);
+    }
+
+    /// It makes one attempt, because only the caller can mark a retry as one.
+    fn forward(self: &Arc<Self>, map: ShardMap, key: KeyHash, operation: &[u8], responder: Responder) {
+        let (owner, children) = (map.owner(key), encode(&map.children()));
+        let retry =
+            encode(&Answer::retry(format_args!("the leader of shard {} has not answered", owner.shard)));
+        let Some(leader) = locked(&self.peers).leader(owner.shard) else {
+            return responder.reply([retry, children].concat().into());
+        };
+        let request = Request::LeadAt { store: owner.store, shard: owner.shard, depth: owner.depth };
+        let (node, request) = (Arc::clone(self), [&encode(&request), operation].concat());
+        netkernel::host::reached("a split shard forwards a call");
+        self.tasks.spawn(Trace::current().run(async move {
+            let call =
+                node.context.net.call(&leader.node, &node.layer, request.into(), responder.remaining());
+            let reply = netkernel::host::select! {
+                biased;
+                reply = call => reply,
+                () = responder.cancelled() => return,
+            };
+            match reply {
+                // The caller would take that shard's leader for this one's.
+                Ok(reply) => responder.reply([&without_leader(&reply)[..], &children].concat().into()),
+                Err(error) if error.executed() == Executed::No => {
+                    responder.reply([retry, children].concat().into());
+                }
+                // Its outcome is unknown.
+                Err(_) => drop(responder),
+            }
+        }));
+    }
+}
+
+/// The same reply, without a hint at a leader. Its cause is of the application's type, and is copied.
+fn without_leader(reply: &[u8]) -> Vec<u8> {
+    match postcard::take_from_bytes::<Reply<()>>(reply) {
+        Ok((Reply::Retry { leader: Some(Leader { .. }), .. }, cause)) => {
+            [&encode(&Reply::Retry { leader: None, cause: () }), cause].concat()
+        }
+        _ => reply.to_vec(),
+    }
+}

@@ -1,0 +1,168 @@
+//! When a shard splits: on an operator's command, or by itself as the cluster or its data grows.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use netkernel::Responder;
+use netkernel::host::{self, Limit};
+use tokio::time::Instant;
+
+use super::Node;
+use super::peers::SILENCE;
+use super::shard::{RETRY, Shard};
+use crate::disk::Broken;
+use crate::error::{Error, SplitError};
+use crate::format::{Answer, Request, Route, SHARDS_MAX, ShardId, SplitStatus, encode, rows};
+use crate::settings::depth_for;
+use crate::sync::locked;
+
+impl Node {
+    /// Has the leader of a shard begin its split from this depth, unless the shard is beyond that.
+    pub(crate) async fn split(&self, shard: ShardId, depth: u8, within: Duration) -> Result<(), SplitError> {
+        self.ask_leader(shard, |store| Request::Split { store, shard, depth }, Instant::now() + within).await
+    }
+
+    /// Has every shard commit whether it splits by itself.
+    pub(crate) async fn set_growing(&self, grows: bool, within: Duration) -> Result<(), SplitError> {
+        let (deadline, mut done) = (Instant::now() + within, Vec::new());
+        let map = || self.map().ok_or_else(|| Error::unavailable(NO_STORE));
+        // A child that is born meanwhile may have inherited the old choice.
+        while let Some(Route { shard, .. }) = map()?.routes().find(|route| !done.contains(&route.shard)) {
+            self.ask_leader(shard, |store| Request::SetGrowing { store, shard, grows }, deadline).await?;
+            done.push(shard);
+        }
+        Ok(())
+    }
+
+    async fn ask_leader(
+        &self,
+        shard: ShardId,
+        request: impl Fn(u64) -> Request,
+        deadline: Instant,
+    ) -> Result<(), SplitError> {
+        let map = self.map().ok_or_else(|| Error::unavailable(NO_STORE))?;
+        let unknown = (!map.contains(shard)).then(|| "the store has no such shard".to_owned());
+        if let Some(reason) = unknown.or_else(|| self.version_obstacle()) {
+            return Err(SplitError::Refused { shard, reason });
+        }
+        loop {
+            let leader = locked(&self.peers).leader(shard);
+            let answer = match leader {
+                Some(leader) => {
+                    self.ask::<Option<String>>(&leader.node, &request(map.store().id), SILENCE).await
+                }
+                None => Err(Error::unavailable(format_args!("shard {shard} has no leader"))),
+            };
+            match answer {
+                Ok(refusal) => {
+                    return refusal.map_or(Ok(()), |reason| Err(SplitError::Refused { shard, reason }));
+                }
+                Err(error) if Instant::now() >= deadline => return Err(error.into()),
+                Err(_) => tokio::time::sleep(RETRY).await,
+            }
+        }
+    }
+
+    /// Answers [`Request::Split`].
+    pub(super) fn begin_split(&self, number: ShardId, depth: u8) -> Answer {
+        let Some((route, shard)) = self.shard(number).and_then(|shard| Some((shard.serving()?.1, shard)))
+        else {
+            return Answer::retry(format_args!("`{}` does not lead shard {number}", self.context.me));
+        };
+        let obstacle = (route.depth <= depth).then(|| shard.split_obstacle(self, route)).flatten();
+        if route.depth <= depth && obstacle.is_none() {
+            locked(&shard.split).get_or_insert_default();
+            shard.split_wanted.notify_one();
+        }
+        Answer::done(&obstacle)
+    }
+
+    /// Answers [`Request::SetGrowing`].
+    pub(super) async fn commit_growing(self: Arc<Self>, number: ShardId, grows: bool, responder: Responder) {
+        let shard = self.shard(number).filter(|shard| shard.serving().is_some());
+        let write = encode(&[(rows::GROWS, grows.then(Bytes::new))].as_slice());
+        match shard.and_then(|shard| Some((shard.replica.leading()?, shard))) {
+            Some((term, shard)) if shard.replica.propose(term, write).await.is_ok() => {
+                self.news.notify_one();
+                Answer::done(&None::<String>)
+            }
+            _ => Answer::retry(format_args!("`{}` does not lead shard {number}", self.context.me)),
+        }
+        .send(responder);
+    }
+
+    /// A member of an earlier release would send to the shards as they were founded.
+    fn version_obstacle(&self) -> Option<String> {
+        let outdated = self.outdated(self.disk.store()?, &locked(&self.peers));
+        let names = Vec::from_iter(outdated.iter().map(|node| format!("`{node}`"))).join(", ");
+        match outdated.is_empty() {
+            true => (self.disk.version() < SPLIT_VERSION).then(|| VERSION_RISES.to_owned()),
+            false => {
+                Some(format!("these members run an earlier release, hold the version or are down: {names}"))
+            }
+        }
+    }
+}
+
+impl Shard {
+    /// Returns when an operator has asked for a split, or the shard has been due for one for a while.
+    pub(super) async fn await_wish(&self, node: &Node, route: Route) -> Result<(), Broken> {
+        let mut due_since = None;
+        while locked(&self.split).is_none() {
+            let is_due = self.grows()? && route.child().is_some() && self.is_due(node, route);
+            due_since = is_due.then(|| due_since.unwrap_or_else(Instant::now));
+            // A split cannot be undone, so a member counts only when it has stayed.
+            if due_since.is_some_and(|since| since.elapsed() >= PATIENCE.millis()) {
+                host::reached("a shard splits by itself");
+                *locked(&self.split) = Some(SplitStatus::default());
+                break;
+            }
+            let _unless_asked = tokio::time::timeout(CHECK, self.split_wanted.notified()).await;
+        }
+        Ok(())
+    }
+
+    fn is_due(&self, node: &Node, route: Route) -> bool {
+        let layout = Arc::clone(&node.layout.borrow());
+        let members = layout.preferences.first().into_iter().flatten();
+        let staying = members.filter(|member| layout.present.get(*member).is_some_and(|at| !at.is_stopping));
+        route.depth < depth_for(staying.count()) || Self::bytes(node, route) > BYTES_MAX
+    }
+
+    /// An estimate: keys are spread evenly, so a shard has its share of this node's rows.
+    fn bytes(node: &Node, route: Route) -> u64 {
+        let share = |depth: u8| u64::from(SHARDS_MAX >> depth);
+        let shards = node.shards();
+        let all: u64 =
+            shards.iter().filter_map(|shard| shard.shape().ok()).map(|shape| share(shape.depth)).sum();
+        node.disk.room.usage().live_bytes() / all.max(1) * share(route.depth)
+    }
+
+    /// Why it cannot begin a split now.
+    pub(super) fn split_obstacle(&self, node: &Node, route: Route) -> Option<String> {
+        let (layout, bytes) = (Arc::clone(&node.layout.borrow()), Self::bytes(node, route) / 2);
+        let full = layout.present.iter().find(|(_, present)| present.is_full).map(|(member, _)| member);
+        let cramped = (!node.disk.room.usage().takes_snapshot_page(bytes)).then_some(&node.context.me);
+        if node.context.application.splitting().is_none() {
+            Some("its application does not support that".to_owned())
+        } else if route.child().is_none() {
+            Some(format!("it has one of {SHARDS_MAX} parts of the keys, and no shard can have less"))
+        } else if let Some(obstacle) = node.version_obstacle() {
+            Some(obstacle)
+        } else if self.read_row(&rows::VERSION).ok()? < Some(SPLIT_VERSION) {
+            Some(VERSION_RISES.to_owned())
+        } else {
+            let member = full.or(cramped)?;
+            Some(format!("the disk of `{member}` has no room for a copy of about {} MiB", bytes >> 20))
+        }
+    }
+}
+
+const SPLIT_VERSION: u32 = 3;
+const NO_STORE: &str = "this node knows no durable store";
+const VERSION_RISES: &str = "that needs version 3 of the store, which it reaches when all replicas are up";
+/// A replica of this size is rebuilt within minutes.
+const BYTES_MAX: u64 = 4 << 30;
+const PATIENCE: Limit = Limit::new("ms before a shard splits by itself", 60_000, 1_000);
+const CHECK: Duration = Duration::from_secs(1);

@@ -1,0 +1,131 @@
+//! What a node knows about the shards that splits have made, and where their replicas belong.
+
+use std::sync::Arc;
+
+use super::Node;
+use super::shard::Shard;
+use crate::disk::Broken;
+use crate::format::{Children, Led, Shape, ShardId, ShardMap, SplitStage, StoreInfo, rows};
+use crate::settings::Preferences;
+use crate::sync::locked;
+
+impl Node {
+    /// The shards that are known to be open. `None` while this node knows no store.
+    pub(super) fn map(&self) -> Option<ShardMap> {
+        let mut map = ShardMap::founding(self.disk.store()?);
+        map.merge(*locked(&self.children));
+        Some(map)
+    }
+
+    pub(super) fn numbers(&self) -> impl Iterator<Item = ShardId> + use<> {
+        self.map().into_iter().flat_map(|map| map.routes()).map(|route| route.shard)
+    }
+
+    pub(super) fn learn_children(&self, children: Children) {
+        let Some(store) = self.disk.store() else { return };
+        let (mut known, mut map) = (locked(&self.children), ShardMap::founding(store));
+        map.merge(*known);
+        if map.merge(children) {
+            *known = map.children();
+            self.news.notify_one();
+            self.reshaped.notify_waiters();
+        }
+        drop(known);
+        self.context.router.learn_children(store.id, map.children());
+    }
+
+    /// Learns from this node's replicas, and deletes those of abandoned children. It runs before each heartbeat.
+    pub(super) fn follow_shapes(self: &Arc<Self>) -> Result<(), Broken> {
+        let Some(mut map) = self.map() else { return Ok(()) };
+        for shard in self.shards() {
+            let shape = shard.shape()?;
+            match shape.stage {
+                SplitStage::Closed if shard.is_abandoned(self) && !shard.machine.log.is_closed() => {
+                    netkernel::host::reached("the child of an abandoned split is deleted");
+                    shard.machine.log.close();
+                    self.spawn(Arc::clone(self).delete_closed(shard));
+                }
+                SplitStage::Closed => {}
+                SplitStage::Decided => map.add(shard.number, shape.depth - 1),
+                SplitStage::Whole | SplitStage::Copying => map.add(shard.number, shape.depth),
+            }
+        }
+        self.learn_children(map.children());
+        Ok(())
+    }
+
+    /// For all shards up to `last`, whether or not they exist. A split moves no replica of an older shard.
+    pub(super) fn preferences(&self, store: StoreInfo, last: ShardId) -> Preferences {
+        let founding = self.context.topology.preferences(store.shards);
+        if last < store.shards {
+            return founding;
+        }
+        let mut all = Vec::clone(&founding);
+        while all.len() <= usize::from(last) && !all.is_empty() {
+            let count = ShardId::try_from(2 * all.len()).expect("a store has few shards");
+            for nodes in self.context.topology.preferences(count).iter().skip(all.len()) {
+                // The topology spreads only the leaders of one depth. This changes the leader, and not the replicas.
+                let led = |at: &usize| all.iter().filter(|older| older.first() == nodes.get(*at)).count();
+                let leader = (0..nodes.len().min(store.copies.into())).min_by_key(led);
+                let mut nodes = nodes.clone();
+                leader.into_iter().for_each(|leader| nodes[..=leader].rotate_right(1));
+                all.push(nodes);
+            }
+            all.resize(count.into(), Vec::new());
+        }
+        Arc::new(all)
+    }
+}
+
+impl Shard {
+    /// As it is applied.
+    pub(super) fn shape(&self) -> Result<Shape, Broken> {
+        let shape = self.read_row(&rows::SHAPE)?.unwrap_or(Shape::initial(self.store, self.number));
+        let birth = self.store.birth(self.number).depth + u8::from(shape.stage == SplitStage::Decided);
+        self.machine
+            .disk
+            .health
+            .parsed((birth..=crate::format::DEPTH_MAX).contains(&shape.depth).then_some(shape))
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.shape().is_ok_and(|shape| shape.stage == SplitStage::Closed)
+    }
+
+    pub(super) fn grows(&self) -> Result<bool, Broken> {
+        Ok(self.read_row::<()>(&rows::GROWS)?.is_some())
+    }
+
+    /// What its parent has committed, at some time.
+    pub(super) fn shape_of_parent(&self, node: &Node) -> Option<Shape> {
+        Some(locked(&node.peers).led(self.store.parent(self.number)?)?.shape)
+    }
+
+    /// Whether its parent has begun a later attempt without having decided this one.
+    fn is_abandoned(&self, node: &Node) -> bool {
+        let birth = self.store.birth(self.number).depth;
+        self.shape_of_parent(node)
+            .is_some_and(|parent| parent.depth < birth && parent.attempt > self.generation)
+    }
+
+    /// `None` unless it leads.
+    pub(super) fn led(&self, node: &Node) -> Option<Led> {
+        self.replica.leading()?;
+        let (layout, status) = (Arc::clone(&node.layout.borrow()), self.replica.status());
+        let placement = self.placement(&layout, &status);
+        let is_alive = |id| id == self.replica.id() || placement.is_alive(id);
+        let lacks_quorum = status
+            .membership
+            .voters
+            .iter()
+            .any(|voters| voters.iter().filter(|id| is_alive(**id)).count() <= voters.len() / 2);
+        let split = locked(&self.split).clone();
+        Some(Led {
+            shard: self.number,
+            shape: self.shape().ok()?,
+            grows: self.grows().ok()?,
+            split,
+            lacks_quorum,
+        })
+    }
+}

@@ -1,0 +1,230 @@
+//! A shard splits while it serves, and no write is lost, whatever fails meanwhile.
+
+use std::collections::BTreeMap;
+
+use shards::{Error, Rule, Settings, SplitError};
+use sim::SECOND;
+use tokio::time::Instant;
+
+use super::site::{Site, in_a_world, member};
+use crate::store::{Operation, Versioned};
+
+const KEYS: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
+
+impl Site {
+    async fn split(&self, node: &str, shard: u16, depth: u8) -> Result<(), SplitError> {
+        self.nodes
+            .on(node, move |node| async move { node.host.split(shard, depth, 5 * SECOND).await })
+            .await
+            .unwrap()
+    }
+
+    /// Repeats the request, as an operator does.
+    async fn split_fully(&self, node: &str, shard: u16, depth: u8) {
+        for _ in 0..120 {
+            if self.depths(node).await.get(&shard).is_some_and(|reached| *reached > depth) {
+                return;
+            }
+            let _it_is_repeated = self.split(node, shard, depth).await;
+            self.world.run_for(SECOND / 2).await;
+        }
+        panic!("shard {shard} has not split: {:?}", self.status(node).await);
+    }
+
+    async fn depths(&self, node: &str) -> BTreeMap<u16, u8> {
+        self.status(node).await.shards.iter().map(|shard| (shard.shard, shard.depth)).collect()
+    }
+
+    /// Writes the versions `from..=until` of every key, each key by itself. Returns whether each write has followed the last.
+    async fn write_all(&self, node: &str, from: u64, until: u64) -> bool {
+        let write = move |node: std::sync::Arc<crate::store::Node>| async move {
+            let mut writers = tokio::task::JoinSet::new();
+            for key in KEYS {
+                let node = node.clone();
+                writers.spawn(async move {
+                    for version in from..=until {
+                        if node.put(key, version, key).await.unwrap().version != version {
+                            return false;
+                        }
+                    }
+                    true
+                });
+            }
+            !writers.join_all().await.contains(&false)
+        };
+        self.nodes.on(node, write).await.unwrap()
+    }
+
+    async fn has_all(&self, node: &str, version: u64) -> bool {
+        for key in KEYS {
+            if self.read(node, key).await.unwrap() != (Versioned { version, value: key.to_owned() }) {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+#[test]
+fn shards_split_under_load_and_each_rule_is_needed() {
+    for rule in [None, Some(Rule::ResendChanges), Some(Rule::CheckDepth)] {
+        in_a_world(move |world| async move {
+            let site = Site::start(&world, Settings::default().without(rule)).await?;
+            let splits = async {
+                for (shard, depth) in [(0, 0), (1, 1), (0, 1)] {
+                    site.split_fully("n1", shard, depth).await;
+                }
+            };
+            let (is_ordered, ()) = tokio::join!(site.write_all("n2", 1, 300), splits);
+            assert_eq!(site.depths("n1").await, [(0, 2), (1, 2), (2, 2), (3, 2)].into());
+            // The members learn of a split within moments, so only a caller of an earlier release stays with the parent.
+            let is_current = founding_shard_has_all(&site, 300).await;
+            assert_eq!(is_ordered && is_current && site.has_all("n3", 300).await, rule.is_none(), "{rule:?}");
+            Ok(())
+        });
+    }
+}
+
+/// Reads as release 0.1.3 does.
+async fn founding_shard_has_all(site: &Site, version: u64) -> bool {
+    let read = move |node: std::sync::Arc<crate::store::Node>| async move {
+        let deadline = (Instant::now() + 20 * SECOND).into_std();
+        let store = node.router.store(deadline).await.unwrap();
+        for key in KEYS {
+            let operation = Operation { key: key.to_owned(), write: None };
+            let reply =
+                node.router.send::<_, Error>(store.id, store.shard_of(key), &|_| &operation, deadline).await;
+            if postcard::from_bytes::<Versioned>(&reply.unwrap()).unwrap().version != version {
+                return false;
+            }
+        }
+        true
+    };
+    site.nodes.on("n3", read).await.unwrap()
+}
+
+#[test]
+fn a_crash_of_the_leader_at_any_moment_loses_nothing() {
+    for delay_ms in [1, 10, 20, 40, 60, 80, 100, 120, 140, 160, 200, 300] {
+        in_a_world(move |world| async move {
+            let site = Site::start(&world, Settings::default()).await?;
+            assert!(site.write_all("n1", 1, 1).await);
+            let (leader, follower) = site.leader().await;
+            site.split(&follower, 0, 0).await?;
+            world.run_for(SECOND / 1_000 * delay_ms).await;
+            world.crash(&leader);
+            assert!(site.write_all(&follower, 2, 2).await, "{delay_ms}");
+            world.restart(&leader);
+            site.split_fully(&follower, 0, 0).await;
+            assert!(site.has_all(&follower, 2).await, "{delay_ms}");
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_growing_store_begins_with_a_shard_for_about_each_member() {
+    in_a_world(|world| async move {
+        let nodes = world.start(3, |node| member(node, Settings::default().growing())).await?;
+        let site = Site { world, nodes };
+        assert!(site.write_all("n1", 1, 1).await);
+        let shards = site.status("n1").await.shards;
+        assert_eq!(Vec::from_iter(shards.iter().map(|shard| (shard.depth, shard.grows))), [(1, true); 2]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_fixed_store_grows_only_when_an_operator_lets_it() {
+    in_a_world(|world| async move {
+        let site = Site::start(&world, Settings::default()).await?;
+        world.run_for(90 * SECOND).await;
+        assert_eq!(site.depths("n1").await.len(), 1);
+        site.nodes.on("n2", |node| async move { node.host.set_growing(true, 5 * SECOND).await }).await??;
+        world.run_for(150 * SECOND).await;
+        let shards = site.status("n1").await.shards;
+        assert_eq!(Vec::from_iter(shards.iter().map(|shard| (shard.depth, shard.grows))), [(1, true); 2]);
+        assert_ne!(shards[0].leader, shards[1].leader);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_split_is_refused_with_its_reason() {
+    in_a_world(|world| async move {
+        let site = Site::start(&world, Settings::default().hold_version(true)).await?;
+        for (shard, reason) in [(0, "hold the version"), (7, "no such shard")] {
+            let refusal = site.split("n1", shard, 0).await.unwrap_err().to_string();
+            assert!(refusal.contains(reason), "{refusal}");
+        }
+        assert!(site.write_all("n1", 1, 1).await);
+        Ok(())
+    });
+}
+
+#[test]
+fn an_idle_leader_without_a_quorum_is_not_shown_as_serving() {
+    in_a_world(|world| async move {
+        let site = Site::start(&world, Settings::default()).await?;
+        let (leader, _) = site.leader().await;
+        world.members().iter().filter(|member| **member != leader).for_each(|member| world.crash(member));
+        world.run_for(5 * SECOND).await;
+        let shard = site.status(&leader).await.shards.remove(0);
+        assert_eq!((shard.leader, shard.is_serving), (None, false));
+        Ok(())
+    });
+}
+
+/// The other two members lose their disks, and an operator recovers the store.
+async fn recover_on(site: &Site, survivor: &str) {
+    for member in site.world.members().iter().filter(|member| *member != survivor) {
+        site.world.lose_disk(member);
+    }
+    site.world.heal();
+    site.world
+        .members()
+        .iter()
+        .filter(|member| *member != survivor)
+        .for_each(|member| site.world.restart(member));
+    site.world.run_for(5 * SECOND).await;
+    let recover =
+        |node: std::sync::Arc<crate::store::Node>| async move { node.host.recover_accepting_loss().await };
+    site.nodes.on(survivor, recover).await.unwrap().unwrap();
+    site.world.run_for(5 * SECOND).await;
+}
+
+#[test]
+fn a_forced_recovery_at_any_moment_of_a_split_keeps_every_key_and_can_split_again() {
+    for (delay_ms, keeps_leader) in
+        [10, 40, 80, 120, 160, 200, 300, 1_000].into_iter().flat_map(|ms| [(ms, true), (ms, false)])
+    {
+        in_a_world(move |world| async move {
+            let site = Site::start(&world, Settings::default()).await?;
+            assert!(site.write_all("n1", 1, 1).await);
+            let (leader, follower) = site.leader().await;
+            site.split(&follower, 0, 0).await?;
+            world.run_for(SECOND / 1_000 * delay_ms).await;
+            let survivor = if keeps_leader { leader } else { follower };
+            recover_on(&site, &survivor).await;
+            assert!(site.write_all(&survivor, 2, 2).await, "{delay_ms} {survivor}");
+            site.split_fully(&survivor, 0, 0).await;
+            assert!(site.has_all(&survivor, 2).await, "{delay_ms} {survivor}");
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn shards_split_up_to_256() {
+    in_a_world(|world| async move {
+        let site = Site::start(&world, Settings::default()).await?;
+        assert!(site.write_all("n1", 1, 1).await);
+        for depth in 0..8 {
+            site.split_fully("n1", 0, depth).await;
+        }
+        let refusal = site.split("n1", 0, 8).await.unwrap_err().to_string();
+        assert!(refusal.contains("256"), "{refusal}");
+        assert!(site.has_all("n2", 1).await);
+        Ok(())
+    });
+}
