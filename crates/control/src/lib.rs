@@ -51,7 +51,8 @@ pub use protocol::calls::{Call, CallKey, Cast, JsonMessage, MessageInfo, Message
 pub use protocol::depart::{Depart, Departed};
 pub use protocol::durable::{
     BackUpStore, BackupPart, CollectionInfo, DiscardFailing, EndTurn, InspectKey, LostShard, PendingInfo,
-    RecoverStore, RetryFailing, SetReplicationFactor, ShardInfo, ShardReplica, Shards, StoreInfo, StoredKey,
+    RecoverStore, RetryFailing, SetGrowing, SetReplicationFactor, ShardInfo, ShardReplica, Shards,
+    SplitShard, StoreInfo, StoredKey,
 };
 pub use protocol::durable_data::{
     ConsumerInfo, DeleteKeys, DurableKindInfo, EventInfo, EventPage, FollowLog, IndexInfo, KeyPage,

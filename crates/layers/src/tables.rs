@@ -180,22 +180,23 @@ impl Layer for TableLayer {
     }
 
     fn metrics(&self) -> Vec<Metric> {
-        let tables = self.infos();
+        let tables = self.tables.infos();
         if tables.is_empty() {
             return Vec::new();
         }
-        let each = |name, help, value: fn(&TableInfo) -> u64| Metric {
+        let each = |name, help, value: fn(&table::Counts) -> usize| Metric {
             samples: tables
                 .iter()
                 .map(|table| Sample {
                     labels: vec![("table".to_owned(), table.name.clone())],
-                    value: count(value(table)),
+                    value: count(value(&table.counts) as u64),
                 })
                 .collect(),
             ..metric(Kind::Gauge, name, help)
         };
         vec![
             each("table_keys", "Keys of the table that the node holds", |table| table.keys),
+            each("table_fences", "Claimed keys without a value that the node holds", |table| table.fences),
             each("table_behind", "Table partitions on the node that serve no reads yet", |table| {
                 table.behind
             }),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use clusterluck::control::{self, Departure, NodeInfo, Risks};
 use clusterluck::hashring::WEIGHT_MAX;
@@ -168,9 +168,19 @@ async fn remove(session: &Session, ids: Vec<String>, how: How) -> Result<Answer>
     let others = ids.iter().filter(|id| *id != session.node_id()).cloned().collect();
     let losses =
         session.ask_within(&Risks { ids: others, departure: Departure::ForcedRemove }, CENSUS_TIME).await;
-    session.change(&control::Remove { ids, force, wait_ms: session.wait_ms(wait) }, wait).await?;
+    session
+        .change(&control::Remove { ids: ids.clone(), force, wait_ms: session.wait_ms(wait) }, wait)
+        .await?;
     for loss in losses.iter().flatten() {
         output::warn(&loss.message);
+    }
+    if wait
+        && super::durable::await_replacements(session, &ids).await.context("the removal has taken effect")?
+            > 0
+    {
+        output::warn(
+            "no member has taken over its replicas of the durable store: add one, to restore the redundancy",
+        );
     }
     Ok(Answer::done(format!("removed {listed}{}", spread(wait))))
 }

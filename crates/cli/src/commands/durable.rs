@@ -6,6 +6,7 @@ mod delete;
 pub(crate) mod documents;
 mod factor;
 pub(super) mod follow;
+mod growth;
 mod transactions;
 
 use std::path::PathBuf;
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use clusterluck::control::{self, CollectionInfo, LostShard, ShardReplica, StoreInfo, StoredKey};
+use clusterluck::control::{self, CollectionInfo, LostShard, ShardInfo, ShardReplica, StoreInfo, StoredKey};
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -22,7 +23,9 @@ use self::data::Data;
 pub(super) use self::data::{ask, continuation};
 use self::delete::Delete;
 use self::factor::ReplicationFactor;
+pub(super) use self::factor::await_replacements;
 use self::follow::{Events, Follow};
+use self::growth::{Grow, Split};
 use self::transactions::{Atomically, Resolve};
 use super::call::check;
 use crate::args::Options;
@@ -100,6 +103,10 @@ enum Online {
     },
     /// Change the number of replicas of every shard, and wait until they are in place
     ReplicationFactor(ReplicationFactor),
+    /// Give half of a shard's keys to a new shard, while it serves
+    Split(Split),
+    /// Let shards split by themselves as the cluster or its data grows, or stop that
+    Grow(Grow),
     /// List the shards that have permanently lost their quorum, and recreate them
     Recover {
         /// Recreate them from their most advanced replicas; their last writes may be lost, and a shard without a replica is emptied
@@ -150,6 +157,8 @@ impl Durable {
             Some(Online::EndTurn { kind, key }) => end_turn(&session, control::EndTurn { kind, key }).await,
             Some(Online::Backup { file }) => back_up(&session, &file, format).await,
             Some(Online::ReplicationFactor(factor)) => factor.run(&session).await,
+            Some(Online::Split(split)) => split.run(&session).await,
+            Some(Online::Grow(grow)) => grow.run(&session).await,
             Some(Online::Recover { accept_loss }) => recover(&session, accept_loss, format).await,
         };
         session.close().await;
@@ -187,6 +196,18 @@ fn shards(store: &StoreInfo) -> Answer {
         "{table}\nstore {}, version {version}, replication factor {}, {keys}\n",
         store.id, store.copies
     );
+    text.extend(
+        store
+            .shards
+            .iter()
+            .any(|shard| shard.grows)
+            .then_some("shards split as the cluster or its data grows\n"),
+    );
+    for ShardInfo { shard, split_bytes, split_obstacle, .. } in &store.shards {
+        let copied = split_bytes.map(|bytes| format!("{} MiB are copied", count(bytes >> 20)));
+        let state = split_obstacle.as_deref().map(printable).or(copied);
+        text.extend(state.map(|state| format!("shard {shard} is splitting: {state}\n")));
+    }
     text.extend((!outdated.is_empty()).then(|| match version {
         ..clusterluck::durable::STORE_VERSION => {
             format!("a rollback is still possible: the version waits for {outdated}\n")
@@ -315,7 +336,7 @@ async fn await_replication(session: &Session, lost: &[LostShard], mut progress: 
     let (mut shown, mut changed) = (None, Instant::now());
     while let Ok(store) = session.ask(&control::Shards {}).await {
         let is_serving = |lost: &&LostShard| {
-            store.shards.get(usize::from(lost.shard)).is_some_and(|shard| shard.is_serving)
+            store.shards.iter().any(|shard| shard.shard == lost.shard && shard.is_serving)
         };
         let serving = lost.iter().filter(is_serving).count();
         if shown.replace(serving) != Some(serving) {

@@ -9,7 +9,7 @@ use crate::render::text::listed;
 use crate::survey::Survey;
 
 /// The codes that only nodes report. A code of a later release is shown as `other`.
-pub(super) const CODES: [&str; 40] = [
+pub(super) const CODES: [&str; 41] = [
     "cannot-open",
     "opening",
     "unresponsive",
@@ -23,6 +23,7 @@ pub(super) const CODES: [&str; 40] = [
     "not-joined",
     "not-founded",
     "not-replicated",
+    "split-waits",
     "two-stores",
     "restored-folder",
     "kind-missing",

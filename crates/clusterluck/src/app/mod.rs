@@ -57,7 +57,6 @@ use crate::start_error::StartError;
 /// The durable servers, streams and workflows of a service. Every node of its cluster declares the same.
 ///
 /// The order of the declarations does not matter. They are checked at the start, and need no other node.
-#[derive(Default)]
 #[must_use = "nothing runs until `open` or `start` is awaited"]
 pub struct App {
     declarations: Declarations,
@@ -66,6 +65,19 @@ pub struct App {
     founder: Option<String>,
     #[cfg(feature = "workflow")]
     flows: Vec<(&'static str, Box<workflows::CheckRuns>)>,
+}
+
+impl Default for App {
+    fn default() -> Self {
+        Self {
+            declarations: Declarations::default(),
+            resources: Resources::default(),
+            settings: Settings::default().growing(),
+            founder: None,
+            #[cfg(feature = "workflow")]
+            flows: Vec::new(),
+        }
+    }
 }
 
 impl App {
@@ -140,7 +152,8 @@ impl App {
         self
     }
 
-    /// The number of shards of a new store: a power of two from 1 to 256. Default 16. Choose 64 to grow beyond eight nodes.
+    /// Gives a new store a fixed number of shards: a power of two from 1 to 256. By default it has about one for each member, and
+    /// they split as the cluster or its data grows.
     pub fn shards(self, shards: u16) -> Self {
         self.settings(|settings| settings.shards(shards))
     }

@@ -16,6 +16,8 @@ use crate::cluster::Cluster;
 pub struct OpenDurable {
     layer: Arc<DurableLayer>,
     settings: Settings,
+    #[cfg(feature = "service")]
+    probes: Option<netkernel::Address>,
 }
 
 impl OpenDurable {
@@ -58,7 +60,10 @@ impl OpenDurable {
     /// For the command line and the Python package, which learn of a store after their node has started.
     #[doc(hidden)]
     pub async fn open_late(self) -> Result<Store, OpenError> {
-        self.layer.service.open(self.settings).await
+        let opening = self.layer.service.open(self.settings);
+        #[cfg(feature = "service")]
+        let opening = crate::service::Exporter::during(self.probes, opening);
+        opening.await
     }
 
     /// Calls the store without opening it here, from a member that keeps no replicas. Give such a member the weight 0.
@@ -74,13 +79,18 @@ impl Cluster {
     /// An [`App`](crate::app::App) opens it. A member that keeps no replicas calls it through [`OpenDurable::caller`].
     pub fn durable(&self) -> OpenDurable {
         let layer = Arc::clone(&self.layers().durable);
-        OpenDurable { settings: layer.settings(), layer }
+        OpenDurable {
+            settings: layer.settings(),
+            layer,
+            #[cfg(feature = "service")]
+            probes: self.run_settings().2,
+        }
     }
 
     /// Opens the store for `clusterluck start`. Unless the arguments are invalid, a failure is retried in the background.
     #[doc(hidden)]
     pub async fn open_durable_or_retry(&self, founder: &str) -> Result<(), OpenError> {
-        let OpenDurable { layer, settings } = self.durable().founder(founder);
+        let OpenDurable { layer, settings, .. } = self.durable().founder(founder);
         if let Some(retry) = layer.open_or_retry(settings).await? {
             self.run(retry);
         }

@@ -45,17 +45,38 @@ impl Exporter {
     ///
     /// Dropping the future closes all connections.
     pub async fn serve(&mut self, cluster: &Cluster) {
-        self.0.serve(|connection| serve_boxed(connection, cluster.clone())).await;
+        self.0.serve(|connection| serve_boxed(connection, Some(cluster.clone()))).await;
+    }
+
+    /// Answers the probes while a large store verifies its files, so that an orchestrator does not take the node for dead. The address is
+    /// free again afterwards. If it is taken, whoever has it answers.
+    #[cfg(feature = "durable")]
+    pub(crate) async fn during<T>(address: Option<Address>, opening: impl Future<Output = T>) -> T {
+        let probes = async {
+            if let Some(address) = address
+                && let Ok(Self(mut acceptor)) = Self::bind(&address).await
+            {
+                acceptor.serve(|connection| serve_boxed(connection, None)).await;
+            }
+            std::future::pending().await
+        };
+        netkernel::host::select! {
+            biased;
+            opened = opening => opened,
+            never = probes => never,
+        }
     }
 }
 
 /// An `async fn` is compiled in the crate that awaits it. The box keeps hyper out of each program's build.
-fn serve_boxed(connection: Connection, cluster: Cluster) -> BoxFuture<'static, ()> {
+fn serve_boxed(connection: Connection, cluster: Option<Cluster>) -> BoxFuture<'static, ()> {
     Box::pin(serve(connection, cluster))
 }
 
-async fn serve(Connection { read, write, .. }: Connection, cluster: Cluster) {
-    let service = service_fn(|request| async { Ok::<_, Infallible>(respond(request, &cluster).await) });
+/// `cluster` is `None` while the node starts.
+async fn serve(Connection { read, write, .. }: Connection, cluster: Option<Cluster>) {
+    let service =
+        service_fn(|request| async { Ok::<_, Infallible>(respond(request, cluster.as_ref()).await) });
     let mut http = http1::Builder::new();
     let http = http.keep_alive(false).max_buf_size(HEAD_BYTES_MAX);
     if let Err(error) = http.serve_connection(TokioIo::new(tokio::io::join(read, write)), service).await {
@@ -63,18 +84,23 @@ async fn serve(Connection { read, write, .. }: Connection, cluster: Cluster) {
     }
 }
 
-async fn respond(request: Request<Incoming>, cluster: &Cluster) -> Response<Full<Bytes>> {
-    let (status, content_type, body) = match request.uri().path() {
+async fn respond(request: Request<Incoming>, cluster: Option<&Cluster>) -> Response<Full<Bytes>> {
+    let (status, content_type, body) = match (request.uri().path(), cluster) {
         // For a HEAD request, hyper omits the body.
-        "/metrics" | "/ready" | "/live" if ![Method::GET, Method::HEAD].contains(request.method()) => {
+        ("/metrics" | "/ready" | "/live", _) if ![Method::GET, Method::HEAD].contains(request.method()) => {
             let mut response = response_of(StatusCode::METHOD_NOT_ALLOWED, "");
             response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return response;
         }
-        "/metrics" => (StatusCode::OK, OPEN_METRICS, open_metrics(&cluster.checked_metrics().await)),
+        ("/metrics" | "/ready", None) => {
+            (StatusCode::SERVICE_UNAVAILABLE, TEXT, "the durable store is verifying its files\n".to_owned())
+        }
+        ("/metrics", Some(cluster)) => {
+            (StatusCode::OK, OPEN_METRICS, open_metrics(&cluster.checked_metrics().await))
+        }
         // The node shares this runtime, so an answer proves that it is running. A restart fixes no other fault.
-        "/live" => (StatusCode::OK, TEXT, "live\n".to_owned()),
-        "/ready" => match cluster.health().await {
+        ("/live", _) => (StatusCode::OK, TEXT, "live\n".to_owned()),
+        ("/ready", Some(cluster)) => match cluster.health().await {
             health if health.is_ready() => (StatusCode::OK, TEXT, "ready\n".to_owned()),
             health => (StatusCode::SERVICE_UNAVAILABLE, TEXT, health.obstacles.join("\n") + "\n"),
         },

@@ -38,6 +38,24 @@ pub struct SetReplicationFactor {
     pub copies: u8,
 }
 
+/// Begins to split a shard, unless it is beyond this depth. [`Shards`] shows the progress.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct SplitShard {
+    /// Its number.
+    pub shard: u16,
+    /// Its depth before the split.
+    pub depth: u8,
+}
+
+/// Changes whether the shards split by themselves.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct SetGrowing {
+    /// Whether they do.
+    pub grows: bool,
+}
+
 /// One shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
@@ -55,6 +73,14 @@ pub struct ShardInfo {
     pub keys: u64,
     /// Its replicas, ordered by node.
     pub replicas: Vec<ShardReplica>,
+    /// It owns one in `2^depth` of all keys. `None` from release 0.1.3.
+    pub depth: Option<u8>,
+    /// Whether it splits by itself.
+    pub grows: bool,
+    /// While it splits, what its child has received.
+    pub split_bytes: Option<u64>,
+    /// Why its split cannot go on now.
+    pub split_obstacle: Option<String>,
 }
 
 /// One replica of a shard.
@@ -228,4 +254,5 @@ growing!(
     PendingInfo,
     SetReplicationFactor
 );
+growing!(SplitShard, SetGrowing);
 growing!(DiscardFailing, RetryFailing, EndTurn, BackUpStore, BackupPart, RecoverStore, LostShard);

@@ -45,7 +45,7 @@ use self::calls::{Call, CallKey, Cast, MessageInfo, Messages};
 use self::depart::{Depart, Departed};
 use self::durable::{
     BackUpStore, BackupPart, DiscardFailing, EndTurn, InspectKey, LostShard, RecoverStore, RetryFailing,
-    SetReplicationFactor, Shards, StoreInfo, StoredKey,
+    SetGrowing, SetReplicationFactor, Shards, SplitShard, StoreInfo, StoredKey,
 };
 use self::durable_data::{
     DeleteKeys, EventPage, FollowLog, KeyPage, ListDurableKeys, LogPage, QueryIndex, ReadCatalog, ReadRows,
@@ -181,6 +181,8 @@ commands! {
     "durable-backup" BackUpStore => BackupPart,
     "durable-recover" RecoverStore => Vec<LostShard>,
     "durable-replication-factor" SetReplicationFactor => (),
+    "durable-split" SplitShard => (),
+    "durable-grow" SetGrowing => (),
     "durable-catalog" ReadCatalog => StoreCatalog,
     "durable-keys" ListDurableKeys => KeyPage,
     "durable-rows" ReadRows => RowPage,

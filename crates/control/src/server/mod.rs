@@ -263,6 +263,8 @@ fn built_in() -> Commands {
     commands.lacks::<crate::BackUpStore>("durable");
     commands.lacks::<crate::RecoverStore>("durable");
     commands.lacks::<crate::SetReplicationFactor>("durable");
+    commands.lacks::<crate::SplitShard>("durable");
+    commands.lacks::<crate::SetGrowing>("durable");
     commands.lacks::<crate::ReadCatalog>("durable");
     commands.lacks::<crate::ListDurableKeys>("durable");
     commands.lacks::<crate::ReadRows>("durable");

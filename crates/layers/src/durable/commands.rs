@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 use control::server::Commands;
 use control::{
     BackUpStore, BackupPart, CallKey, CollectionInfo, DeleteKeys, DiscardFailing, EndTurn, Failure,
-    InspectKey, JsonMessage, LostShard, PendingInfo, RecoverStore, RetryFailing, SetReplicationFactor,
-    ShardInfo, ShardReplica, Shards, StoreInfo, StoredKey,
+    InspectKey, JsonMessage, LostShard, PendingInfo, RecoverStore, RetryFailing, SetGrowing,
+    SetReplicationFactor, ShardInfo, ShardReplica, Shards, SplitShard, StoreInfo, StoredKey,
 };
 use durable::{Collection, DurableCall, Pending, Recovery, ReplicaStatus, ShardStatus};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -28,6 +28,12 @@ impl DurableLayer {
         commands.add(self, Self::end_turn);
         commands.add(self, Self::back_up);
         commands.add(self, Self::recover);
+        commands.add(self, |layer, SplitShard { shard, depth }| async move {
+            layer.service.store().ok_or_else(not_open)?.split(shard, depth).await.map_err(failure)
+        });
+        commands.add(self, |layer, SetGrowing { grows }| async move {
+            layer.service.store().ok_or_else(not_open)?.set_growing(grows).await.map_err(failure)
+        });
         commands.add(self, |layer, SetReplicationFactor { copies }| async move {
             layer.service.store().ok_or_else(not_open)?.set_replication_factor(copies).await.map_err(failed)
         });
@@ -163,6 +169,9 @@ fn shard_info(shard: ShardStatus) -> ShardInfo {
     (info.shard, info.term, info.is_serving, info.keys) =
         (shard.shard, shard.term, shard.is_serving, shard.keys);
     info.leader = shard.leader.map(String::from);
+    (info.depth, info.grows) = (Some(shard.depth), shard.grows);
+    info.split_bytes = shard.split.as_ref().map(|split| split.copied_bytes);
+    info.split_obstacle = shard.split.and_then(|split| split.obstacle);
     info.replicas = shard.replicas.into_iter().map(replica).collect();
     info.replicas.sort_by(|one, other| one.id.cmp(&other.id));
     info

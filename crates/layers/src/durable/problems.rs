@@ -165,7 +165,7 @@ fn of_data(problem: &Problem, shards: &[ShardStatus]) -> Option<Described> {
         ),
         Problem::Locked { key, home, locked, is_prepared, .. } => {
             let problem = format!("has kept {key:?} locked for {} s", locked.as_secs());
-            let has_leader = shards.get(usize::from(*home)).is_some_and(|shard| shard.is_serving);
+            let has_leader = shards.iter().any(|shard| shard.shard == *home && shard.is_serving);
             if *is_prepared && !has_leader {
                 let cause = format!("its transaction is prepared, and its home, shard {home}, has no leader");
                 ("locked-key", format!("{problem}: {cause}"), HOME_DOWN)

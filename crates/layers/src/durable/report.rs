@@ -42,6 +42,18 @@ pub(super) fn open(store: &Status, is_retried: bool, status: &mut NodeStatus) {
             NOT_REPLICATED,
         ));
     }
+    for shard in &store.shards {
+        if let Some(obstacle) = shard.split.as_ref().and_then(|split| split.obstacle.as_ref()) {
+            let problem = format!("cannot split shard {} now: {obstacle}", shard.shard);
+            status.findings.push(Finding::new(
+                "split-waits",
+                Severity::Warning,
+                SUBJECT,
+                problem,
+                SPLIT_WAITS,
+            ));
+        }
+    }
     // While a new store forms, members are outdated until their first heartbeat.
     if store.shards.iter().all(|shard| shard.is_serving) {
         status.findings.extend(outdated(store));
@@ -114,6 +126,7 @@ fn dataset(store: &Status) -> Option<Dataset> {
 const NO_LEADER: &str = "start a quorum of their replicas and check connectivity; if they are permanently lost, see `clusterluck durable recover`";
 const NOT_REPLICATED: &str =
     "a new shard waits for a replica on each member, up to the replication factor: open the store on all";
+const SPLIT_WAITS: &str = "the shard goes on serving: remove the obstacle, or stop the attempts with `clusterluck durable grow off`";
 const NOT_RETRIED: &str = "fix the cause, and open the store again or restart the node";
 const VERSION_WAITS: &str = "a rollback is still possible; to finish the upgrade, run these members with this release, and without `--hold-store-version`";
 const VERSION_ROSE: &str = "run these members with this release, and without `--hold-store-version`; the store can no longer be rolled back";

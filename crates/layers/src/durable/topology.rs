@@ -1,5 +1,6 @@
 //! The preferred placement of each shard's replicas, derived from the ring.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use durable::{Preferences, Topology};
@@ -16,8 +17,8 @@ pub(super) struct Ring {
     gossip: Gossip,
     kernel: Kernel,
     search: watch::Receiver<Progress>,
-    /// The last answer, and the ring that it is for.
-    preferences: Mutex<Option<(Fingerprint, Preferences)>>,
+    /// The last answer for each number of shards, and the ring that it is for.
+    preferences: Mutex<BTreeMap<u16, (Fingerprint, Preferences)>>,
 }
 
 impl Ring {
@@ -35,12 +36,9 @@ impl Topology for Ring {
     fn preferences(&self, shards: u16) -> Preferences {
         let (view, mut last) =
             (self.gossip.view(), self.preferences.lock().unwrap_or_else(PoisonError::into_inner));
-        last.take_if(|(ring, preferences)| {
-            ring != view.fingerprint() || preferences.len() != usize::from(shards)
-        });
-        Arc::clone(
-            &last.get_or_insert_with(|| (*view.fingerprint(), Arc::new(preferences(view.ring(), shards)))).1,
-        )
+        last.retain(|_, (ring, _)| ring == view.fingerprint());
+        let new = || (*view.fingerprint(), Arc::new(preferences(view.ring(), shards)));
+        Arc::clone(&last.entry(shards).or_insert_with(new).1)
     }
 
     fn has_met_seeds(&self) -> bool {

@@ -31,7 +31,21 @@ document! {
         serving: bool = shard.is_serving,
         keys: u64,
         replicas: Vec<Replica> = each(&shard.replicas, Replica::new),
+        /// It owns one in 2^depth of all keys; null from release 0.1.3.
+        depth: Option<u8>,
+        /// Whether it splits by itself.
+        grows: bool,
+        /// What its child has received; null: it is not splitting.
+        split_bytes: Option<u64>,
+        /// Why its split cannot go on now.
+        split_obstacle: Option<String>,
     }
+
+    /// durable split
+    struct WasSplit { shard: u16, child: u16 }
+
+    /// durable grow
+    struct Growing { grows: bool }
 
     struct Replica(replica: &ShardReplica) {
         id: String,

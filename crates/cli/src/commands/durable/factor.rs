@@ -1,4 +1,4 @@
-//! `durable replication-factor`.
+//! `durable replication-factor`, and waiting for replicas to move.
 
 use std::time::Duration;
 
@@ -74,5 +74,32 @@ async fn await_replicas(session: &Session, copies: u8) -> Result<()> {
     }
 }
 
+/// Waits until no shard has a replica on these removed members. Returns how many replicas are left because no other member takes them.
+pub(crate) async fn await_replacements(session: &Session, removed: &[String]) -> Result<usize> {
+    let (mut progress, mut reached, mut changed) = (Progress::new(session.format), None, Instant::now());
+    // A node without the store has nothing to wait for.
+    while let Ok(store) = session.ask(&control::Shards {}).await {
+        let replicas = || store.shards.iter().flat_map(|shard| &shard.replicas);
+        let left = replicas().filter(|replica| removed.contains(&replica.id)).count();
+        if reached.replace((left, store.pages_copied)) != Some((left, store.pages_copied)) {
+            changed = Instant::now();
+        }
+        let is_copying = replicas().any(|replica| !replica.is_voter);
+        if left == 0 || (!is_copying && changed.elapsed() >= BEGINS_WITHIN) {
+            return Ok(left);
+        }
+        let state = format!("{} of the durable store to replace", counted(left as u64, "replica"));
+        ensure!(
+            changed.elapsed() < STALLED_AFTER,
+            "{state}, and nothing has moved for {STALLED_AFTER:?}: see `clusterluck doctor`"
+        );
+        progress.show(state);
+        tokio::time::sleep(POLL_PAUSE).await;
+    }
+    Ok(0)
+}
+
+/// A leader adds a replica within two heartbeats, if a member can take it.
+const BEGINS_WITHIN: Duration = Duration::from_secs(3);
 /// A member that is down, or that has not opened the store, stalls the change until it returns.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
