@@ -100,6 +100,11 @@ impl Stage {
             world.start(1, |builder: client::Builder| async { Ok(builder.connect().await?) }).await?;
         // A founder that loses its disk before it has a second replica takes the store with it, though no write.
         nodes.on("n1", |store| async move { store.ready(30 * SECOND).await }).await??;
+        if has_splits(world) {
+            world.must_reach("a shard splits");
+            let world = world.clone();
+            nodes.each(move |store| split_shards(world.clone(), store));
+        }
         Ok(Self { nodes, clients })
     }
 
@@ -135,6 +140,24 @@ impl Stage {
     }
 }
 
+/// Every other million of seeds has splits.
+fn has_splits(world: &World) -> bool {
+    world.seed() / SPLITTING_SEED % 2 == 1
+}
+
+/// An operator on each node, who asks for splits at any moment.
+async fn split_shards(world: World, store: Arc<Store>) {
+    loop {
+        tokio::time::sleep(Duration::from_millis(500 + world.random().below(8_000))).await;
+        let shards = store.status().map(|status| status.shards).unwrap_or_default();
+        if (1..SHARDS_MAX).contains(&shards.len()) {
+            let shard =
+                &shards[usize::try_from(world.random().below(shards.len() as u64)).expect("it is an index")];
+            let _it_may_be_refused = store.split(shard.shard, shard.depth).await;
+        }
+    }
+}
+
 /// The journal is tiny, so that replicas which lag need snapshots, and replicas compare their rows often.
 pub fn app(shards: u16) -> App {
     App::new().shards(shards).settings(|store| store.journal_bytes(16 << 10).audit_period(10 * SECOND))
@@ -160,3 +183,6 @@ pub(crate) const COMPARED: &str = "a quorum of replicas has one hash";
 pub(crate) const TURN_TIMEOUT: Duration = Duration::from_millis(500);
 /// The scrub may find damage just as the run ends.
 pub(crate) const HEALING: Duration = Duration::from_secs(60);
+/// The first seed that has splits.
+pub const SPLITTING_SEED: u64 = 1_000_000;
+const SHARDS_MAX: usize = 6;
