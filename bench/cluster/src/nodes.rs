@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use clusterluck::durable::Settings;
 use clusterluck::netkernel::Cookie;
 use clusterluck::{Builder, Client, Cluster};
 use tempfile::TempDir;
@@ -19,6 +20,11 @@ use crate::{Failure, PATIENCE, flows, shelf};
 
 pub const TABLE: &str = "values";
 pub const VOTERS: [&str; 3] = ["n0", "n1", "n2"];
+
+/// In place of a number of shards: the default of a new store, which grows with the cluster.
+pub const GROWING: u16 = 0;
+/// The default of the latest release.
+pub const RELEASED_SHARDS: u16 = 16;
 
 /// What the nodes run.
 #[derive(Clone, Copy)]
@@ -66,6 +72,21 @@ impl Nodes {
         }
         block_in_place(|| nodes.processes.iter_mut().try_for_each(|process| process.line().map(drop)))?;
         Ok(nodes)
+    }
+
+    /// Waits until a growing store of three nodes has its second shard. With one it would be faster than users find it.
+    pub async fn await_growth(&self) -> Result<(), Failure> {
+        let (counters, deadline) =
+            (self.client().await?.durable::<()>(KIND), Instant::now() + 2 * GROWN_WITHIN);
+        for number in 0_u64.. {
+            if counters.key(number.to_string()).inspect().await?.shard > 0 {
+                break;
+            } else if Instant::now() > deadline {
+                return Err("the store has not grown".into());
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        Ok(())
     }
 
     pub async fn client(&self) -> Result<Client, Failure> {
@@ -134,6 +155,10 @@ fn builder(id: &str, folder: &Path) -> Builder {
     Cluster::builder(id).cookie_file(folder.join("cookie")).data_dir(folder.join(id))
 }
 
+fn with_shards(shards: u16) -> impl FnOnce(Settings) -> Settings {
+    move |settings| if shards == GROWING { settings.growing() } else { settings.shards(shards) }
+}
+
 /// Runs a node and exits, if this process was started as one. Each benchmark calls it first.
 ///
 /// A node prints its address, then an empty line when it is ready. It stops when its input ends.
@@ -146,7 +171,8 @@ pub async fn serve_if_node() -> Result<(), Failure> {
     let builder = seed.iter().fold(builder(id, Path::new(folder)), Builder::meet);
     let cluster = match layer.strip_prefix("workflows ") {
         Some(shards) => {
-            Cluster::clone(&*flows::app().founder(VOTERS[0]).shards(shards.parse()?).start(builder).await?)
+            let app = flows::app().founder(VOTERS[0]).settings(with_shards(shards.parse()?));
+            Cluster::clone(&*app.start(builder).await?)
         }
         None => builder.start().await?,
     };
@@ -163,19 +189,20 @@ pub async fn serve_if_node() -> Result<(), Failure> {
             store.ready(PATIENCE).await?;
         }
         "accounts" => {
-            let store = cluster.durable().founder(VOTERS[0]).open().await?;
+            let store = cluster.durable().founder(VOTERS[0]).settings(with_shards(GROWING)).open().await?;
             store.spawn(account::KIND, |_: &str| Account::default())?;
             store.spawn(account::PLAIN_KIND, |_: &str| Account::default())?;
             store.ready(PATIENCE).await?;
         }
         layer if layer.starts_with("workflows ") => {
             let shards = layer.trim_start_matches("workflows ").parse()?;
-            let store = cluster.durable().founder(VOTERS[0]).shards(shards).open().await?;
+            let store = cluster.durable().founder(VOTERS[0]).settings(with_shards(shards)).open().await?;
             store.spawn(KIND, |_: &str| Counter::default())?;
             store.ready(PATIENCE).await?;
         }
         shards => {
-            let store = cluster.durable().founder(VOTERS[0]).shards(shards.parse()?).open().await?;
+            let store =
+                cluster.durable().founder(VOTERS[0]).settings(with_shards(shards.parse()?)).open().await?;
             store.spawn(KIND, |_: &str| Counter::default())?;
             store.ready(PATIENCE).await?;
         }
@@ -188,3 +215,5 @@ pub async fn serve_if_node() -> Result<(), Failure> {
     cluster.shutdown(PATIENCE).await;
     std::process::exit(0)
 }
+
+const GROWN_WITHIN: Duration = Duration::from_secs(60);

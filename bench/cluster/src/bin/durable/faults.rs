@@ -5,7 +5,7 @@ use std::time::Duration;
 use clusterluck_bench_cluster::Failure;
 use clusterluck_bench_cluster::counter::{Command, call, random_key};
 use clusterluck_bench_cluster::load::{Call, ROUND, Until, run};
-use clusterluck_bench_cluster::nodes::Nodes;
+use clusterluck_bench_cluster::nodes::{Nodes, RELEASED_SHARDS};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -14,12 +14,14 @@ use crate::{KEYS, Options, SHARDS};
 
 /// Each round has a new store. The builds take turns.
 pub async fn in_rounds(options: &Options) -> Result<(), Failure> {
-    let mut builds = vec![("this build", std::env::current_exe()?, Vec::new())];
-    builds.extend(options.released.clone().map(|program| ("the release", program, Vec::new())));
+    let mut builds = vec![("this build", (std::env::current_exe()?, SHARDS), Vec::new())];
+    builds.extend(
+        options.released.clone().map(|program| ("the release", (program, RELEASED_SHARDS), Vec::new())),
+    );
     for _ in 0..options.rounds {
-        for (_, program, rounds) in &mut builds {
+        for (_, (program, shards), rounds) in &mut builds {
             rounds
-                .push(kill_and_restart(&mut Store::start_program(program.clone(), 3, SHARDS).await?).await?);
+                .push(kill_and_restart(&mut Store::start_program(program.clone(), 3, *shards).await?).await?);
         }
     }
     for (name, _, rounds) in builds {
@@ -92,7 +94,7 @@ pub async fn empty_disks(store: &mut Store) -> Result<(), Failure> {
 }
 
 /// 16 callers write during the fault. A call that fails ends the benchmark.
-async fn slowest_call_during(
+pub async fn slowest_call_during(
     store: &mut Store,
     fault: impl AsyncFnOnce(&mut Nodes) -> Result<(), Failure>,
 ) -> Result<Duration, Failure> {

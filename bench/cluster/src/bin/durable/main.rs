@@ -5,7 +5,7 @@
 //!
 //! | row | measures |
 //! |---|---|
-//! | `one`, `64`, `512` | writes by that many callers, beside etcd. `64` also has a store of 4 shards |
+//! | `one`, `64`, `512` | writes by that many callers, beside etcd. `64` also has a store of one shard |
 //! | `reads` | reads by 64 callers, beside etcd |
 //! | `state` | writes of a state of 100 kB |
 //! | `idle` | the CPU time and memory of an idle node |
@@ -15,6 +15,10 @@
 //! | `nodes` | 32 nodes with 64 shards: the idle cost, and the CPU time of a write |
 //! | `large` | `million`, then `faults` with those keys, then 100,000 reminders |
 //! | `snapshot` | a node loses a shard of more than 1 GiB, and gets it back under load |
+//! | `four-million` | writes to 4,000,000 keys, beside etcd with as many |
+//! | `split` | a shard of 1 GB splits under load |
+//! | `restart` | a node with 5 GB becomes ready after a graceful stop, and after a crash |
+//! | `chatter` | the bytes that an idle node sends to one peer, with 3 nodes and with 32 |
 //! | `peers` | Restate and workerd. See [`clusterluck_bench_cluster::objects`] |
 //! | `collections` | the five rows below, in rounds of half the time. Each is beside a plain write or read |
 //! | `log` | appends to a log of 1,000 and of 1,000,000 entries, pages of 20 rows, and 64 callers beside workerd |
@@ -28,6 +32,7 @@
 mod collections;
 mod faults;
 mod followers;
+mod growth;
 mod rates;
 mod scale;
 mod store;
@@ -68,6 +73,10 @@ async fn main() -> Result<(), Failure> {
                 scale::reminders(&store).await?;
             }
             "snapshot" => faults::empty_disks(&mut Store::start(3, 1).await?).await?,
+            "four-million" => rates::many_keys(&options).await?,
+            "split" => growth::split().await?,
+            "restart" => growth::restart().await?,
+            "chatter" => growth::chatter().await?,
             "peers" => rates::beside_objects().await?,
             "log" => collections::log(&options).await?,
             "gigabyte" => collections::gigabyte().await?,
@@ -114,8 +123,19 @@ impl Options {
 }
 
 const DEFAULT_ROWS: [&str; 7] = ["one", "64", "512", "reads", "state", "idle", "faults"];
-const OTHER_ROWS: [&str; 6] = ["million", "ten-million", "nodes", "large", "snapshot", "peers"];
+const OTHER_ROWS: [&str; 10] = [
+    "million",
+    "four-million",
+    "ten-million",
+    "nodes",
+    "large",
+    "snapshot",
+    "split",
+    "restart",
+    "chatter",
+    "peers",
+];
 const COLLECTION_ROWS: [&str; 5] = ["log", "gigabyte", "index", "follow", "encoding"];
 /// The store's default.
-const SHARDS: u16 = 16;
+const SHARDS: u16 = nodes::GROWING;
 const KEYS: usize = 4_096;

@@ -5,10 +5,11 @@ use std::time::Duration;
 use clusterluck_bench_cluster::counter::{Command, random_key};
 use clusterluck_bench_cluster::etcd::Etcd;
 use clusterluck_bench_cluster::load::{self, Call, Figures, Until, row, run};
+use clusterluck_bench_cluster::nodes::RELEASED_SHARDS;
 use clusterluck_bench_cluster::objects::Objects;
 use clusterluck_bench_cluster::{CALLERS, Failure};
 
-use crate::store::{Load, Store};
+use crate::store::{FILLERS, Load, Store};
 use crate::{KEYS, Options, SHARDS};
 
 enum Contender {
@@ -23,44 +24,78 @@ pub async fn beside_etcd(options: &Options) -> Result<(), Failure> {
     if rows.is_empty() {
         return Ok(());
     }
-    let (ours, peers) = (start_ours(options).await?, start_peers(options).await?);
+    let (ours, peers) = (start_ours(options).await?, start_peers(options, KEYS).await?);
     for (row, title, callers, command) in rows {
         let ours = if row == "64" { &ours[..] } else { &ours[..1] };
-        let mut rounds = vec![Vec::new(); ours.len() + peers.len()];
-        for _ in 0..options.rounds {
-            for ((_, contender), rounds) in ours.iter().chain(&peers).zip(&mut rounds) {
-                rounds.push(contender.round(Load { callers, keys: KEYS, command }, options.round).await?);
-            }
+        compare(
+            title,
+            (ours, &peers),
+            Load { callers, keys: KEYS, command },
+            (options.rounds, options.round),
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+pub async fn many_keys(options: &Options) -> Result<(), Failure> {
+    let ours = [("the default", Contender::store(Store::start(3, SHARDS).await?, MANY_KEYS).await?)];
+    let (peers, load) = (
+        start_peers(options, MANY_KEYS).await?,
+        Load { callers: CALLERS, keys: MANY_KEYS, command: Command::Add },
+    );
+    // Each round has whole checkpoints.
+    compare(
+        "4,000,000 keys",
+        (&ours, &peers),
+        load,
+        (options.rounds, options.round.max(Duration::from_secs(10))),
+    )
+    .await
+}
+
+async fn compare(
+    title: &str,
+    (ours, peers): (&[(&str, Contender)], &[(&str, Contender)]),
+    load: Load,
+    (count, time): (usize, Duration),
+) -> Result<(), Failure> {
+    let mut rounds = vec![Vec::new(); ours.len() + peers.len()];
+    for _ in 0..count {
+        for ((_, contender), rounds) in ours.iter().chain(peers).zip(&mut rounds) {
+            rounds.push(contender.round(load, time).await?);
         }
-        let print = |(name, rounds)| (name, load::print_median(&format!("{title}: {name}"), rounds));
-        let medians: Vec<_> =
-            ours.iter().chain(&peers).map(|(name, _)| *name).zip(rounds).map(print).collect();
-        let (ours, peers) = medians.split_at(ours.len());
-        for (name, ours) in ours {
-            for (peer, theirs) in peers {
-                let time = ours.median.div_duration_f64(theirs.median);
-                let rate = ours.per_second / theirs.per_second;
-                println!("  {name} beside {peer}: {rate:.2} × its rate, {time:.2} × its time");
-            }
+    }
+    let print = |(name, rounds)| (name, load::print_median(&format!("{title}: {name}"), rounds));
+    let medians: Vec<_> = ours.iter().chain(peers).map(|(name, _)| *name).zip(rounds).map(print).collect();
+    let (ours, peers) = medians.split_at(ours.len());
+    for (name, ours) in ours {
+        for (peer, theirs) in peers {
+            let time = ours.median.div_duration_f64(theirs.median);
+            let rate = ours.per_second / theirs.per_second;
+            println!("  {name} beside {peer}: {rate:.2} × its rate, {time:.2} × its time");
         }
     }
     Ok(())
 }
 
 async fn start_ours(options: &Options) -> Result<Vec<(&'static str, Contender)>, Failure> {
-    let mut ours = vec![("16 shards", Contender::store(Store::start(3, SHARDS).await?).await?)];
+    let mut ours = vec![("the default", Contender::store(Store::start(3, SHARDS).await?, KEYS).await?)];
     if options.has("64") {
-        ours.push(("4 shards", Contender::store(Store::start(3, 4).await?).await?));
+        ours.push(("one shard", Contender::store(Store::start(3, 1).await?, KEYS).await?));
     }
     Ok(ours)
 }
 
-async fn start_peers(options: &Options) -> Result<Vec<(&'static str, Contender)>, Failure> {
+async fn start_peers(options: &Options, keys: usize) -> Result<Vec<(&'static str, Contender)>, Failure> {
     let mut peers = Vec::new();
     if let Some(program) = options.released.clone() {
-        peers.push(("the release", Contender::store(Store::start_program(program, 3, SHARDS).await?).await?));
+        peers.push((
+            "the release",
+            Contender::store(Store::start_program(program, 3, RELEASED_SHARDS).await?, keys).await?,
+        ));
     }
-    match Contender::etcd().await {
+    match Contender::etcd(keys).await {
         Ok(etcd) => peers.push(("etcd", etcd)),
         Err(why) => println!("  etcd is not measured: {why}"),
     }
@@ -68,15 +103,15 @@ async fn start_peers(options: &Options) -> Result<Vec<(&'static str, Contender)>
 }
 
 impl Contender {
-    async fn store(store: Store) -> Result<Self, Failure> {
-        store.create(0..KEYS).await?;
+    async fn store(store: Store, keys: usize) -> Result<Self, Failure> {
+        store.create(0..keys).await?;
         Ok(Self::Store(Box::new(store)))
     }
 
-    async fn etcd() -> Result<Self, Failure> {
+    async fn etcd(keys: usize) -> Result<Self, Failure> {
         let etcd = Etcd::start().await?;
         let client = etcd.client.clone();
-        run(CALLERS, Until::Calls(KEYS), move |call| client.clone().put(call.number.to_string())).await?;
+        run(FILLERS, Until::Calls(keys), move |call| client.clone().put(call.number.to_string())).await?;
         Ok(Self::Etcd(etcd))
     }
 
@@ -133,3 +168,4 @@ const ROWS: [(&str, &str, usize, Command); 4] = [
     ("reads", "reads, 64 callers", CALLERS, Command::Read),
 ];
 const OBJECTS: usize = 256;
+const MANY_KEYS: usize = 4_000_000;

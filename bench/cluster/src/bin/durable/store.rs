@@ -9,7 +9,7 @@ use clusterluck::durable::Durable;
 use clusterluck_bench_cluster::Failure;
 use clusterluck_bench_cluster::counter::{Command, Counter, KIND, call, random_key};
 use clusterluck_bench_cluster::load::{self, Call, Figures, Until, run};
-use clusterluck_bench_cluster::nodes::{Layer, Nodes};
+use clusterluck_bench_cluster::nodes::{GROWING, Layer, Nodes};
 use testkit::Process;
 use tokio::time::{Instant, sleep};
 
@@ -35,7 +35,11 @@ impl Store {
     }
 
     pub async fn start_program(program: PathBuf, count: usize, shards: u16) -> Result<Self, Failure> {
-        Self::connect(Nodes::start_program(program, count, Layer::Durable { shards })?).await
+        let nodes = Nodes::start_program(program, count, Layer::Durable { shards })?;
+        if shards == GROWING && count > 1 {
+            nodes.await_growth().await?;
+        }
+        Self::connect(nodes).await
     }
 
     pub async fn connect(nodes: Nodes) -> Result<Self, Failure> {

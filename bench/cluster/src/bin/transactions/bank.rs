@@ -55,6 +55,7 @@ impl Work {
 impl Bank {
     pub async fn start() -> Result<Self, Failure> {
         let nodes = Nodes::start(3, Layer::Accounts)?;
+        nodes.await_growth().await?;
         let client = nodes.client().await?;
         // Replicas and leaders move to their places.
         sleep(Duration::from_secs(3)).await;

@@ -18,6 +18,7 @@
 //! | `bulk` | resuming and deleting as many runs, and the latency of other calls meanwhile |
 //!
 //! The default is all rows. `--released` compares runs of 3 and of 100 steps with those of the latest release, in place of the default.
+//! The release has 16 shards, and this build has those of a new store, unless `--shards` is given.
 
 mod dbos;
 mod operating;
@@ -90,7 +91,7 @@ impl Options {
             round: ROUND,
             sleepers: 1_000_000,
             runs: 100_000,
-            shards: 16,
+            shards: nodes::GROWING,
             released: None,
         };
         while let Some(argument) = arguments.next() {

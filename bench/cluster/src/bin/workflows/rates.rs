@@ -72,7 +72,10 @@ pub async fn busy(options: &Options) -> Result<(), Failure> {
 
 /// The ratios are the medians of those of paired rounds, because both stores grow and the machine's speed drifts.
 pub async fn beside_release(program: PathBuf, options: &Options) -> Result<(), Failure> {
-    let stores = [Store::start(options.shards).await?, Store::start_program(program, options.shards).await?];
+    let stores = [
+        Store::start(options.shards).await?,
+        Store::start_program(program, clusterluck_bench_cluster::nodes::RELEASED_SHARDS).await?,
+    ];
     for steps in [3, STEPS] {
         println!("64 callers, runs of {steps} empty steps");
         let mut rounds = [Vec::new(), Vec::new()];

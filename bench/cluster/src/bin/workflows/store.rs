@@ -40,6 +40,9 @@ impl Store {
     /// With the nodes of another build of this benchmark.
     pub async fn start_program(program: PathBuf, shards: u16) -> Result<Self, Failure> {
         let nodes = Nodes::start_program(program, 3, Layer::Workflows { shards })?;
+        if shards == clusterluck_bench_cluster::nodes::GROWING {
+            nodes.await_growth().await?;
+        }
         let client = nodes.client().await?;
         // Replicas and leaders move to their places.
         sleep(Duration::from_secs(3)).await;

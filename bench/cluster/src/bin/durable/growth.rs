@@ -1,0 +1,99 @@
+//! What grows with a store: its splits, its restarts, and the messages of its idle nodes. These rows need Linux.
+
+use std::fs::File;
+use std::path::Path;
+use std::time::Duration;
+
+use clusterluck_bench_cluster::counter::{Command, call};
+use clusterluck_bench_cluster::load::{Call, Until, run};
+use clusterluck_bench_cluster::nodes::VOTERS;
+use clusterluck_bench_cluster::{CALLERS, Failure};
+use testkit::Process;
+use tokio::time::{Instant, sleep};
+
+use crate::faults::slowest_call_during;
+use crate::store::Store;
+
+pub async fn split() -> Result<(), Failure> {
+    let mut store = Store::start(3, 1).await?;
+    fill(&store, 1).await?;
+    let operator = store.nodes.caller().await?;
+    #[expect(deprecated, reason = "it stores nothing, and runs no servers")]
+    let handle = operator.durable().founder(VOTERS[0]).open().await?;
+    handle.ready(clusterluck_bench_cluster::PATIENCE).await?;
+    let slowest = slowest_call_during(&mut store, async |_| {
+        let began = Instant::now();
+        while handle.status().is_none_or(|status| status.shards.len() < 2) {
+            handle.split(0, 0).await?;
+            sleep(Duration::from_millis(200)).await;
+        }
+        print!("a shard of 1 GB splits in {:.1?}", began.elapsed());
+        // The parent deletes the other half meanwhile.
+        sleep(began.elapsed()).await;
+        Ok(())
+    });
+    let slowest = slowest.await?;
+    let peaks = Vec::from_iter(store.nodes.processes.iter().map(Process::peak_resident_mb));
+    println!("; no call fails, and the slowest takes {slowest:.0?}; at most {peaks:?} MB resident");
+    Ok(())
+}
+
+/// Each start finds nothing in the page cache.
+pub async fn restart() -> Result<(), Failure> {
+    let mut store = Store::start(1, 1).await?;
+    fill(&store, 5).await?;
+    let (nodes, file) = (&mut store.nodes, Path::new("durable/state.redb"));
+    let file = nodes.data_dir(0).join(file);
+    nodes.stop(0)?;
+    evict(&file)?;
+    println!("a node with 5 GB is ready {:.1?} after a graceful stop", nodes.restart(0)?);
+    nodes.processes[0].kill();
+    evict(&file)?;
+    let began = Instant::now();
+    std::io::copy(&mut std::io::BufReader::with_capacity(4 << 20, File::open(&file)?), &mut std::io::sink())?;
+    let read = began.elapsed();
+    evict(&file)?;
+    let ready = nodes.restart(0)?;
+    println!(
+        "  {ready:.1?} after a crash: {:.1} × a sequential read of its file",
+        ready.div_duration_f64(read)
+    );
+    Ok(())
+}
+
+/// It counts all bytes on the loopback interface, with their headers.
+pub async fn chatter() -> Result<(), Failure> {
+    let mut rates = Vec::new();
+    for (count, shards) in [(3_u32, 2), (32, 64)] {
+        let store = Store::start(count as usize, shards).await?;
+        drop((store.client, store.counters));
+        sleep(Duration::from_secs(20)).await;
+        let (began, before) = (Instant::now(), loopback_bytes()?);
+        sleep(Duration::from_secs(10)).await;
+        let rate =
+            (loopback_bytes()? - before) / began.elapsed().as_secs_f64() / f64::from(count * (count - 1));
+        println!("an idle node of {count} sends {rate:.0} bytes a second to each peer");
+        rates.push(rate);
+    }
+    println!("  {:.2} × as many", rates[1] / rates[0]);
+    Ok(())
+}
+
+async fn fill(store: &Store, gigabytes: usize) -> Result<(), Failure> {
+    let counters = store.counters.clone();
+    let fill = move |Call { number, .. }| call(&counters, format!("l{number}"), Command::Fill(STATE_BYTES));
+    run(CALLERS, Until::Calls(gigabytes * 1_000_000_000 / STATE_BYTES), fill).await.map(drop)
+}
+
+fn evict(file: &Path) -> Result<(), Failure> {
+    File::open(file)?.sync_all()?;
+    let mut command = std::process::Command::new("dd");
+    command.arg(format!("if={}", file.display())).args(["iflag=nocache", "count=0", "status=none"]);
+    if command.status()?.success() { Ok(()) } else { Err("`dd` cannot empty the page cache".into()) }
+}
+
+fn loopback_bytes() -> Result<f64, Failure> {
+    Ok(std::fs::read_to_string("/sys/class/net/lo/statistics/tx_bytes")?.trim().parse()?)
+}
+
+const STATE_BYTES: usize = 3_900;
