@@ -283,3 +283,19 @@ async fn a_scan_that_is_cut_short_is_in_order() {
     let TableAnswer::Entries { entries, more: true } = answer else { unreachable!() };
     assert!(entries.len() == 10 && entries.is_sorted_by_key(|entry| &entry.key.row), "{entries:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_claimed_key_is_counted_as_a_fence_and_not_as_a_key() {
+    let nodes = ring_of(&MemoryNetwork::new(), 1).await;
+    let table = people(&nodes[0]).await;
+    let counts = async || {
+        tokio::time::sleep(3 * SECOND).await;
+        (table.counts().keys, table.counts().fences)
+    };
+    let mut claimed = table.claim("ada", 7).await.unwrap();
+    claimed.set("countess".to_owned()).await.unwrap();
+    assert_eq!(counts().await, (1, 0));
+    claimed.remove().await.unwrap();
+    assert_eq!(counts().await, (0, 1));
+    assert!(table.claim("ada", 6).await.is_err());
+}

@@ -292,7 +292,10 @@ impl Container {
 }
 
 fn is_lone_fence(record: &Record) -> bool {
-    record.siblings(&Clock::new()).is_ok_and(|siblings| siblings.values.is_empty() && siblings.fence > 0)
+    let is_removal = |sibling: &Sibling| sibling.value.order.is_some_and(|order| order.is_removed);
+    record
+        .siblings(&Clock::new())
+        .is_ok_and(|siblings| siblings.fence > 0 && siblings.values.iter().all(is_removal))
 }
 
 fn size(key: &Key, record: &Record) -> u64 {
