@@ -27,6 +27,7 @@ impl From<Broken> for io::Error {
 #[derive(Debug, Clone)]
 pub struct Health {
     pub(super) jobs: Arc<Jobs>,
+    pub(super) reads: Arc<Jobs>,
     failure: watch::Sender<Option<Failure>>,
     /// By shard. Every write reads it, so it takes no lock.
     is_full: Arc<[AtomicBool; SHARDS_MAX]>,
@@ -42,6 +43,7 @@ impl Health {
     pub(crate) fn new() -> Self {
         Self {
             jobs: Arc::default(),
+            reads: Arc::default(),
             failure: watch::Sender::new(None),
             is_full: Arc::new([const { AtomicBool::new(false) }; SHARDS_MAX]),
         }
@@ -123,6 +125,15 @@ impl Health {
         work: impl FnOnce() -> Result<T, Broken> + Send + 'static,
     ) -> Result<T, Broken> {
         let _job = self.jobs.begin();
+        netkernel::host::blocking(work).await.map_err(|error| self.fail(error))?
+    }
+
+    /// Like [`blocking`](Self::blocking), for a few rows that a caller may be waiting for.
+    pub(super) async fn read<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, Broken> + Send + 'static,
+    ) -> Result<T, Broken> {
+        let _read = self.reads.begin();
         netkernel::host::blocking(work).await.map_err(|error| self.fail(error))?
     }
 }

@@ -60,7 +60,7 @@ impl View {
             if rows.is_empty() {
                 return Ok(());
             }
-            health.clone().blocking(move || touch(&table, &rows, &health)).await
+            health.clone().read(move || touch(&table, &rows, &health)).await
         }
     }
 
@@ -118,7 +118,7 @@ impl Lookup {
                 let (beside, health) = (self.beside, self.health.clone());
                 let read =
                     move || touch(&table, &beside, &health).and_then(|()| stored(&table, &row, &health));
-                self.health.blocking(read).await?
+                self.health.read(read).await?
             }
         };
         value.map(|value| self.health.decode(&value)).transpose()
@@ -177,7 +177,7 @@ impl Reading {
         if self.merge.rows.len() >= keys || self.merge.span.is_empty() {
             return Ok(self.merge.finish_with(self.filter.as_ref()));
         }
-        self.health.clone().blocking(move || self.finish()).await
+        self.health.clone().read(move || self.finish()).await
     }
 
     /// Reads the page on this thread.

@@ -42,7 +42,10 @@ impl Drop for Job<'_> {
 impl Disk {
     /// It reads only memory.
     pub(crate) fn pressure(&self) -> Pressure {
-        pressure(self.journal.backlog(), self.unsaved.load(Ordering::Relaxed), self.health.jobs.longest())
+        let mut backlog = self.journal.backlog();
+        // A read that hangs keeps a key from its turn, so no write would show the stall.
+        backlog.waited = backlog.waited.max(self.health.reads.longest().unwrap_or_default());
+        pressure(backlog, self.unsaved.load(Ordering::Relaxed), self.health.jobs.longest())
     }
 }
 

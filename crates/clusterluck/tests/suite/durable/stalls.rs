@@ -24,6 +24,8 @@ fn a_leader_whose_disk_stalls_hands_over_and_is_not_ready_until_the_disk_answers
     on_nodes(3, |site| async move {
         let (leader, other) = site.leader("n1", "ada").await;
         let (.., led) = condition(&site, &leader).await;
+        // The key is then in memory, and its turns need no read.
+        assert!(site.lines(&other, "ada").await.is_empty());
         site.world.stall_disk(&leader);
         for second in 0..12 {
             site.call(&other, "ada", [Write(second.to_string())]).await?;
@@ -38,6 +40,19 @@ fn a_leader_whose_disk_stalls_hands_over_and_is_not_ready_until_the_disk_answers
         site.world.run_for(3 * SECOND).await;
         assert_eq!(condition(&site, &leader).await, (false, true, led));
         assert_eq!(site.lines(&other, "ada").await.len(), 12);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_leader_whose_reads_stall_hands_over_although_it_writes_nothing() {
+    on_nodes(3, |site| async move {
+        let (leader, other) = site.leader("n1", "ada").await;
+        site.world.run_for(20 * SECOND).await;
+        site.world.stall_disk(&leader);
+        site.call(&other, "ada", []).await.unwrap_err();
+        assert!(site.lines(&other, "ada").await.is_empty());
+        assert_ne!(site.leader(&other, "ada").await.0, leader);
         Ok(())
     });
 }
