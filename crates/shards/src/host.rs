@@ -12,9 +12,10 @@ use netkernel::host::Tasks;
 use netkernel::{Dispatch, Net, NodeId, Peer, Refusal, Responder, Role, ServerName};
 use tokio::sync::OnceCell;
 
+use crate::archive::Archive;
 use crate::disk::{self, Disk};
 use crate::error::{Error, FactorError, OpenError, SplitError};
-use crate::format::{Answer, Greeting, ReplicaRequest, Request, ShardId, Survivor};
+use crate::format::{Answer, Flag, Greeting, ReplicaRequest, Request, ShardId, Survivor};
 use crate::leader::Application;
 use crate::rebuild;
 use crate::replica::{Context, Node, Recovery};
@@ -122,6 +123,7 @@ impl Host {
             Phase::Running(node) => {
                 let mut status = node.status();
                 node.describe_disk(&mut status);
+                node.describe_archive(&mut status);
                 status
             }
             Phase::Failed(problem) => Status { problems: vec![problem], ..Status::default() },
@@ -179,7 +181,25 @@ impl Host {
     ///
     /// [`SplitError`]. Some shards may have changed.
     pub async fn set_growing(&self, grows: bool, within: Duration) -> Result<(), SplitError> {
-        self.0.node()?.set_growing(grows, within).await
+        self.0.node()?.set_flag(Flag::Grows, grows, within).await
+    }
+
+    /// Ends the [read-only](Settings::read_only) state of a restored store. **All that is due then runs.**
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`]. Some shards may have changed, and it is safe to repeat.
+    pub async fn make_writable(&self, within: Duration) -> Result<(), Error> {
+        self.0.node()?.set_flag(Flag::ReadOnly, false, within).await.map_err(|error| match error {
+            SplitError::Refused { reason, .. } => Error::Unavailable { reason },
+            SplitError::Store(error) => error,
+        })
+    }
+
+    /// The archive that this node has opened the store with.
+    #[must_use]
+    pub fn archive(&self) -> Option<&Archive> {
+        self.0.settings.get()?.archive.as_ref()
     }
 
     /// Hands the leadership of all shards to other voters, and stops campaigning. Returns false if it still leads some after

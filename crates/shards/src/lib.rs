@@ -23,15 +23,17 @@
 //! |---|---|
 //! | `host` | [`Host`]: opens a node's files, reopens them after a failure, and receives messages |
 //! | `rebuild` | whether damaged files may be set aside |
-//! | `replica` | elections, heartbeats, placement, snapshots, splits and recovery |
+//! | `replica` | elections, heartbeats, placement, snapshots, splits, recovery, and uploads to the archive |
 //! | `leader` | [`Application`], [`Leadership`] and the output [`Gate`] |
 //! | `fixed` | [`FixedMembers`]: a cluster from a list, without gossip |
 //! | `router` | [`Router`]: finds leaders, and retries |
-//! | `clock` | [`Clock`]: the time of day by the majority |
+//! | `archive` | [`Archive`]: continuous backup to a folder or S3, and restoring to a time |
+//! | `clock`, `stamps` | [`Clock`]: the time of day by the majority; the order of entries across shards |
 //! | `disk` | the journal, checkpoints, the scrub, free space, and [`found`] for a restore |
 //! | `format` | [`rows`], the [`ShardMap`], and the messages between nodes |
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod archive;
 mod clock;
 mod disk;
 mod error;
@@ -43,9 +45,13 @@ mod rebuild;
 mod replica;
 mod router;
 mod settings;
+mod stamps;
 mod status;
 mod sync;
 
+#[cfg(feature = "sim")]
+pub use archive::MemoryObjects;
+pub use archive::{Archive, ArchiveError, History, Objects, PastRows, Period, Restored, Transfer, Verified};
 pub use clock::{Clock, Time};
 pub use disk::{Broken, Health, Lookup, NotFounded, Reading, Restoring, found};
 pub use error::{Error, FactorError, OpenError, SplitError};
@@ -62,4 +68,4 @@ pub use leader::{
 pub use replica::Recovery;
 pub use router::{Failed, Members, Router};
 pub use settings::{Preferences, Rule, Settings, Topology};
-pub use status::{DiskStatus, Part, Problem, ReplicaStatus, ShardStatus, Status};
+pub use status::{ArchiveStatus, DiskStatus, Part, Problem, ReplicaStatus, ShardStatus, Status};

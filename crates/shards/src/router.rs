@@ -14,9 +14,10 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::error::Error;
 use crate::format::{
-    Answer, Children, KeyHash, Leader, Map, Reply, Request, Route, SHARDS_MAX, ShardId, ShardMap, StoreInfo,
-    Trailer, encode, server_name,
+    Answer, Children, KeyHash, Leader, Map, Note, Reply, Request, Route, SHARDS_MAX, ShardId, ShardMap,
+    StoreInfo, Trailer, encode, server_name,
 };
+use crate::stamps::Stamps;
 use crate::sync::locked;
 
 /// The members that a [`Router`] asks for the leaders.
@@ -41,6 +42,7 @@ pub struct Router {
     /// The store that this node is part of. Its callers never follow a member of another.
     own: OnceLock<u64>,
     refresh: tokio::sync::Mutex<Refresh>,
+    pub(crate) stamps: Arc<Stamps>,
 }
 
 /// An operation that has failed.
@@ -87,13 +89,15 @@ enum Attempt<E> {
 impl Router {
     /// A router that knows no store yet.
     pub fn new(net: Arc<dyn Net>, members: impl Members) -> Self {
-        let (map, own, refresh) = Default::default();
-        Self { net, members: Box::new(members), layer: server_name(), map, own, refresh }
+        let (map, own, refresh, stamps) = Default::default();
+        Self { net, members: Box::new(members), layer: server_name(), map, own, refresh, stamps }
     }
 
     pub(crate) fn belong_to(&self, store: u64) {
         let mut map = locked(&self.map);
-        map.take_if(|map| map.shards.store().id != store);
+        if map.take_if(|map| map.shards.store().id != store).is_some() {
+            self.stamps.forget();
+        }
         self.own.get_or_init(|| store);
     }
 
@@ -248,11 +252,12 @@ impl Router {
                 (shard, depth)
             }
         };
-        // Only a store that has split is sure to know the newer request.
-        let request = match depth > known.shards.store().depth() {
-            true => Request::LeadAt { store, shard, depth },
-            false => Request::Lead { store, shard },
-        };
+        // Only a store that has split or has stamps is sure to know the newer request.
+        let request =
+            match (Some(depth).filter(|depth| *depth > known.shards.store().depth()), self.stamps.latest()) {
+                (None, 0) => Request::Lead { store, shard },
+                (depth, stamp) => Request::LeadAt { store, shard, depth, stamp },
+            };
         Ok((shard, request, known.leaders.get(usize::from(shard)).cloned().flatten()))
     }
 
@@ -282,9 +287,10 @@ impl Router {
             () = replaced => return Attempt::Unknown(format!("`{node}` was replaced as leader before it answered")),
         };
         let decode = |reply: Bytes| {
-            let (reply, trailer) = postcard::take_from_bytes(&reply)?;
-            if !trailer.is_empty() {
-                self.learn_children(store, postcard::from_bytes(trailer).unwrap_or_default());
+            let (reply, mut notes) = postcard::take_from_bytes(&reply)?;
+            while let Ok((note, rest)) = postcard::take_from_bytes(notes) {
+                self.learn_note(store, &note);
+                notes = rest;
             }
             Ok::<_, postcard::Error>(reply)
         };
@@ -323,8 +329,15 @@ impl Router {
     }
 
     pub(crate) fn learn_children(&self, store: u64, children: Children) {
+        self.learn_note(store, &Note::Children(children));
+    }
+
+    fn learn_note(&self, store: u64, note: &Note) {
         if let Some(map) = locked(&self.map).as_mut().filter(|map| map.shards.store().id == store) {
-            map.shards.merge(children);
+            match note {
+                Note::Children(children) => drop(map.shards.merge(*children)),
+                Note::Stamp(stamp) => self.stamps.hear(*stamp),
+            }
         }
     }
 
@@ -377,7 +390,9 @@ impl Router {
         if !new.store.is_valid() {
             return Err(Error::unavailable(format_args!("`{node}` has sent a malformed map")));
         }
-        map.take_if(|map| map.shards.store() != new.store);
+        if map.take_if(|map| map.shards.store() != new.store).is_some() {
+            self.stamps.forget();
+        }
         let empty =
             || Known { shards: ShardMap::founding(new.store), leaders: vec![None; SHARDS_MAX.into()] };
         let map = map.get_or_insert_with(empty);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use netkernel::NodeId;
 
+use crate::archive::Archive;
 use crate::error::OpenError;
 use crate::format::rows::{self, Write};
 use crate::format::{DEPTH_MAX, StoreInfo};
@@ -34,6 +35,10 @@ pub struct Settings {
     pub(crate) copies: u8,
     /// Whether the program has set `shards` or `copies`.
     is_chosen: bool,
+    /// Whether it has set `copies`. Otherwise a restored store keeps its own.
+    pub(crate) has_copies: bool,
+    pub(crate) archive: Option<Archive>,
+    pub(crate) is_read_only: bool,
     pub(crate) journal_bytes: u64,
     pub(crate) audit_period: Duration,
     pub(crate) holds_version: bool,
@@ -48,6 +53,9 @@ impl Default for Settings {
             grows: false,
             copies: 3,
             is_chosen: false,
+            has_copies: false,
+            archive: None,
+            is_read_only: false,
             journal_bytes: JOURNAL_BYTES,
             audit_period: AUDIT_PERIOD,
             holds_version: false,
@@ -80,10 +88,28 @@ impl Settings {
         self
     }
 
-    /// The replication factor of a new store: 1, 3 or 5. Default 3.
+    /// The replication factor of a new store: 1, 3 or 5. Default 3, or that of the backup that it is restored from.
     #[must_use]
     pub fn copies(mut self, copies: u8) -> Self {
         (self.copies, self.is_chosen) = (copies, true);
+        self.has_copies = true;
+        self
+    }
+
+    /// Backs the store up continuously, so that it can be restored to any time. Give every node the same archive.
+    ///
+    /// It needs version 3 of the store. An archive that is slow or away never delays a write.
+    #[must_use]
+    pub fn archive(mut self, archive: Archive) -> Self {
+        self.archive = Some(archive);
+        self
+    }
+
+    /// Restores a store for reading only: it rejects changes, and runs no reminder, message, consumer or workflow. It counts only in
+    /// a restore. The store keeps it, on whichever node it is opened, until an operator [makes it writable](crate::Host::make_writable).
+    #[must_use]
+    pub fn read_only(mut self, is_read_only: bool) -> Self {
+        self.is_read_only = is_read_only;
         self
     }
 
@@ -172,9 +198,8 @@ impl StoreInfo {
 
 /// A safety rule of the store. Each has a simulation test that fails without it. Those of Raft are in the crate `consensus`.
 ///
-/// This crate applies `ConfirmReads`, `FailedEntryEndsServers`, `BarrierEntry`, `ReplicateFirst`, `AskWhenInDoubt`, and the first four
-/// rules of splits. The crate
-/// `durable` applies and tests the others, and exports this type under its own name.
+/// This crate applies `ConfirmReads`, `FailedEntryEndsServers`, `BarrierEntry`, `ReplicateFirst`, `AskWhenInDoubt`, the first four
+/// rules of splits, and those of the archive. The crate `durable` applies and tests the others, and exports this type under its own name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Rule {
@@ -222,6 +247,16 @@ pub enum Rule {
     OlderMessagesFirst,
     /// Readers, consumers and backups skip the events of the other half of a split.
     SkipForeignEvents,
+    /// A new leader's stamps are above that of its log's last entry.
+    StampsRise,
+    /// A leader's stamps are above those of the requests that it has received.
+    StampRequests,
+    /// A caller's stamps are above those of the replies that it has received.
+    StampReplies,
+    /// Only committed entries are uploaded.
+    ArchiveOnlyCommitted,
+    /// An idle shard commits and uploads stamps, so that the writes of the others can be restored.
+    IdleShardsTick,
 }
 
 #[cfg(feature = "sim")]

@@ -1,5 +1,7 @@
 //! The store as one node sees it, for readiness and operators.
 
+use std::time::Duration;
+
 use netkernel::NodeId;
 
 use crate::format::SplitStatus;
@@ -23,8 +25,22 @@ pub struct Status {
     pub pages_copied: u64,
     /// This node's files.
     pub disk: DiskStatus,
+    /// This node's uploads. `None` if it has no archive.
+    pub archive: Option<ArchiveStatus>,
     /// The store's problems.
     pub problems: Vec<Problem>,
+}
+
+/// The uploads of one node to the [archive](crate::Archive).
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct ArchiveStatus {
+    /// How long ago all shards that it leads had archived all that a restore needs. It is 0 to 5 s if all is well.
+    pub lag: Duration,
+    /// The objects that it has uploaded since it opened its files.
+    pub uploads: u64,
+    /// Their size.
+    pub uploaded_bytes: u64,
 }
 
 /// The files of one node.
@@ -53,6 +69,8 @@ pub struct ShardStatus {
     pub depth: u8,
     /// Whether it splits by itself, as the cluster or its data grows.
     pub grows: bool,
+    /// Whether it was [restored for reading only](crate::Settings::read_only).
+    pub is_read_only: bool,
     /// Its running split.
     pub split: Option<SplitStatus>,
     /// The node that leads it now, with a quorum.
@@ -156,6 +174,18 @@ pub enum Problem {
     WrongClock {
         /// How far it is ahead. Negative if it is behind.
         ahead_ms: i64,
+    },
+    /// The archive does not get all writes, or is not pruned. The store goes on, and the node keeps trying.
+    ArchiveFailing {
+        /// The shard and the cause.
+        reason: String,
+    },
+    /// The archive cannot restore some times. The leader of shard 0 reports the latest gap, until it is older than the history.
+    ArchiveGap {
+        /// Which, as in "a time after 2026-01-31T09:00:00.000Z".
+        times: String,
+        /// Whether it lasts until now.
+        is_open: bool,
     },
     /// The replicas of shards that this node leads have different rows, and no quorum of them agrees. Nothing was deleted.
     ReplicasDiffer {

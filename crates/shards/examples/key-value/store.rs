@@ -119,12 +119,14 @@ impl Release for Answer {
 
 impl Serving for Leader {
     fn commit(self: Arc<Self>) -> BoxFuture<'static, ()> {
-        let send = |answers: Vec<Answer>| {
-            for Answer(responder, reply) in answers {
-                Reply::<Error>::Done(reply).send(responder);
-            }
-        };
-        Box::pin(async move { self.leadership.commit(&self.gate, send).await })
+        Box::pin(async move {
+            let send = |answers: Vec<Answer>| {
+                for Answer(responder, reply) in answers {
+                    self.leadership.reply(&Reply::<Error>::Done(reply), responder);
+                }
+            };
+            self.leadership.commit(&self.gate, send).await;
+        })
     }
 
     fn handle(self: Arc<Self>, _from: Role, operation: &[u8], responder: Responder) {

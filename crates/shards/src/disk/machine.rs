@@ -2,16 +2,18 @@
 
 use std::io;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{Applied, BoxFuture, Entry, Payload, Pressure, Snapshot, StateMachine};
+use tokio::time::Instant;
 
 use super::layers::{Layer, Table, View};
 use super::log::ReplicaLog;
 use super::state::Head;
-use super::{Disk, Health};
+use super::{Broken, Disk, Health};
 use crate::format::ShardId;
-use crate::format::rows::{AUDIT_MARKER, Write};
+use crate::format::rows::{AUDIT_MARKER, PIN, Write};
 use crate::sync::locked;
 
 /// The rows of one replica.
@@ -26,6 +28,14 @@ struct Current {
     marked: Option<(u64, View)>,
     /// While a split copies the rows, what was applied since it last asked, and the size of those entries.
     changes: Option<(Layer, usize)>,
+    pins: Vec<Pin>,
+}
+
+/// The rows at one entry, for a backup.
+struct Pin {
+    id: u64,
+    view: Arc<View>,
+    used: Instant,
 }
 
 /// Collects the changes of a replica's rows until it is dropped.
@@ -57,6 +67,7 @@ impl Rows {
             stored,
             marked: None,
             changes: None,
+            pins: Vec::new(),
         }))
     }
 
@@ -67,6 +78,28 @@ impl Rows {
 
     pub(crate) fn applied_index(&self) -> Option<u64> {
         locked(&self.0).applied.position.map(|position| position.index)
+    }
+
+    /// The index of the last applied entry, and some rows as of that entry.
+    pub(crate) fn get_with_index(
+        &self,
+        [one, other]: [&[u8]; 2],
+    ) -> Result<(u64, [Option<Bytes>; 2]), Broken> {
+        let Current { view, applied, .. } = &*locked(&self.0);
+        Ok((applied.position.map_or(0, |position| position.index), [view.get(one)?, view.get(other)?]))
+    }
+
+    /// Renews a pin, and returns its rows.
+    pub(crate) fn pinned(&self, id: u64) -> Option<Arc<View>> {
+        let pins = &mut locked(&self.0).pins;
+        let pin = pins.iter_mut().find(|pin| pin.id == id)?;
+        pin.used = Instant::now();
+        Some(Arc::clone(&pin.view))
+    }
+
+    /// Drops this pin, and those whose reader has vanished. They keep redb from reusing pages.
+    pub(crate) fn unpin(&self, id: Option<u64>) {
+        locked(&self.0).pins.retain(|pin| Some(pin.id) != id && pin.used.elapsed() < PIN_LIFE);
     }
 
     pub(crate) fn stored(&self) -> Head {
@@ -108,7 +141,14 @@ impl Rows {
     pub(super) fn replace(&self, stored: Head, table: Table) {
         let mut current = locked(&self.0);
         let view = View::new(table, current.view.health.clone());
-        *current = Current { view, applied: stored.applied.clone(), stored, marked: None, changes: None };
+        *current = Current {
+            view,
+            applied: stored.applied.clone(),
+            stored,
+            marked: None,
+            changes: None,
+            pins: Vec::new(),
+        };
     }
 }
 
@@ -143,8 +183,10 @@ impl StateMachine for Machine {
                 self.disk.health.fail(format_args!("an entry of the log is damaged: {error}"))
             });
             // The log keeps the entry until the next checkpoint anyway, so the rows are slices of it.
-            let Current { view, changes, .. } = &mut *current;
+            let (Current { view, changes, pins, .. }, mut pinned) = (&mut *current, Vec::new());
             for (row, value) in writes.unwrap_or_default() {
+                pinned
+                    .extend(row.strip_prefix(PIN).and_then(|id| id.try_into().ok()).map(u64::from_be_bytes));
                 let (row, value) = (command.slice_ref(row), value.map(|value| command.slice_ref(value)));
                 if let Some((changes, _)) = changes {
                     changes.insert(row.clone(), value.clone());
@@ -155,6 +197,11 @@ impl StateMachine for Machine {
                 *bytes += command.len();
                 *bytes > CHANGES_BYTES_MAX
             });
+            for id in pinned {
+                pins.sort_by_key(|pin| std::cmp::Reverse(pin.used));
+                pins.truncate(PINS_MAX - 1);
+                pins.push(Pin { id, view: Arc::new(view.clone()), used: Instant::now() });
+            }
             self.disk.applied(command.len());
         }
         current.applied.advance(entry);
@@ -188,3 +235,5 @@ impl StateMachine for Machine {
 }
 
 const CHANGES_BYTES_MAX: usize = 64 << 20;
+const PINS_MAX: usize = 4;
+const PIN_LIFE: Duration = Duration::from_secs(120);

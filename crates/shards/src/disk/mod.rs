@@ -44,6 +44,7 @@ pub use self::layers::{Lookup, Reading};
 use self::log::ReplicaLog;
 pub(crate) use self::machine::{Changes, Image, Machine, Rows};
 pub(crate) use self::open::{folder_in, has_files};
+pub(crate) use self::restore::NewFiles;
 pub use self::restore::{NotFounded, Restoring, found};
 use self::room::Room;
 use self::scrub::Scrub;

@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use netkernel::NodeId;
 use redb::Database;
-use storage::DatabaseFile;
+use storage::{DatabaseFile, FileError};
 
 use super::open::{JournalFile, STATE, STATE_CACHE_BYTES, folder_in, has_files, initialize, unusable};
 use super::state::{self, Head, Meta};
 use super::{Broken, Layer, borrowed};
 use crate::error::OpenError;
+use crate::format::rows::Write;
 use crate::format::{Folder, ShardId, StoreInfo, VERSION, encode, rows};
-use crate::settings::Settings;
+use crate::settings::{COPIES, Settings};
 
 /// Why [`found`] has created no store.
 #[derive(Debug)]
@@ -30,14 +30,27 @@ pub enum NotFounded<E> {
 
 /// The files of a new store while they are being filled.
 pub struct Restoring<'a> {
-    database: &'a Database,
-    store: StoreInfo,
-    heads: &'a BTreeMap<ShardId, Head>,
+    files: &'a mut NewFiles,
+    settings: &'a Settings,
+    failure: Option<OpenError>,
+}
+
+/// The state has a temporary name until it is [finished](Self::finish). Its methods block.
+pub(crate) struct NewFiles {
+    folder: PathBuf,
+    database: Database,
+    file: DatabaseFile,
+    _unfinished: Unfinished,
+    /// Its lock protects the folder.
+    _journal: JournalFile,
+    meta: Meta,
     unwritten: BTreeMap<ShardId, Layer>,
     bytes: usize,
-    format: u32,
-    failure: Option<redb::Error>,
+    version: u32,
 }
+
+/// Removes the state unless it has got its name.
+struct Unfinished(PathBuf);
 
 /// Founds a new store in the data directory of a node that is not running, with the rows that `fill` inserts. It blocks.
 ///
@@ -51,44 +64,33 @@ pub fn found<E>(
     fill: impl FnOnce(&mut Restoring<'_>) -> Result<Result<(), E>, Broken>,
 ) -> Result<(), NotFounded<E>> {
     settings.check().map_err(NotFounded::Open)?;
-    let (folder, (store, first_rows)) = (folder_in(data_dir), settings.new_store(1));
-    if has_files(&folder) {
-        return Err(NotFounded::Exists(folder));
+    let (store, first_rows) = settings.new_store(1);
+    let generations = Vec::from_iter((0..store.shards).map(|shard| (shard, 0)));
+    let mut files = NewFiles::create(data_dir, node, store, &generations)?;
+    for shard in 0..store.shards {
+        files.write(shard, first_rows.clone()).map_err(NotFounded::Open)?;
     }
-    let journal = JournalFile::open(&folder).map_err(NotFounded::Open)?;
-    let heads = (0..store.shards).map(|shard| (shard, Head::founding(0, node))).collect();
-    let meta = Meta { folder: Folder { id: journal.id, commits: 0 }, store: Some(store), heads };
-    let mut refusal = None;
-    // The file gets its name only if this closure succeeds.
-    let created = DatabaseFile::open(&folder.join(STATE), STATE_CACHE_BYTES, |database| {
-        initialize(database, &meta, node)?;
-        let heads = &meta.heads;
-        let unwritten = heads.keys().map(|shard| (*shard, Layer::from_iter(first_rows.clone()))).collect();
-        let mut files = Restoring {
-            database,
-            store,
-            heads,
-            unwritten,
-            bytes: 0,
-            format: state::CURRENT_FORMAT,
-            failure: None,
-        };
-        match fill(&mut files) {
-            Ok(Ok(())) => return files.write(),
-            Ok(Err(error)) => refusal = Some(error),
-            Err(Broken) => {}
+    let mut restoring = Restoring { files: &mut files, settings, failure: None };
+    match fill(&mut restoring) {
+        Ok(filled) => filled.map_err(NotFounded::Rows)?,
+        Err(Broken) => {
+            let interrupted = || OpenError::Disk { reason: "the restore was interrupted".to_owned() };
+            return Err(NotFounded::Open(restoring.failure.unwrap_or_else(interrupted)));
         }
-        Err(files.failure.unwrap_or_else(|| redb::Error::Io(ErrorKind::Interrupted.into())))
-    });
-    refusal.map_or(Ok(()), |error| Err(NotFounded::Rows(error)))?;
-    created.map(drop).map_err(|error| NotFounded::Open(unusable(&folder, &error)))
+    }
+    files.finish(settings.is_read_only).map_err(NotFounded::Open)
 }
 
 impl Restoring<'_> {
     /// The new store.
     #[must_use]
     pub fn store(&self) -> StoreInfo {
-        self.store
+        self.files.store()
+    }
+
+    /// Gives it the replication factor of the old store, unless its settings have chosen one.
+    pub fn inherit_copies(&mut self, copies: u8) {
+        self.files.inherit_copies(copies, self.settings);
     }
 
     /// Adds a row to one of the store's shards.
@@ -97,15 +99,10 @@ impl Restoring<'_> {
     ///
     /// The files cannot be written. [`found`] reports the cause.
     pub fn insert(&mut self, shard: ShardId, row: Bytes, value: Bytes) -> Result<(), Broken> {
-        self.bytes += row.len() + value.len();
-        self.unwritten.entry(shard).or_default().insert(row, Some(value));
-        if self.bytes >= COMMIT_BYTES
-            && let Err(error) = self.write()
-        {
+        self.files.write(shard, [(row, Some(value))]).map_err(|error| {
             self.failure = Some(error);
-            return Err(Broken);
-        }
-        Ok(())
+            Broken
+        })
     }
 
     /// Gives the store the newest version, for rows that an earlier release would misread.
@@ -128,25 +125,130 @@ impl Restoring<'_> {
     /// Unless the version is between 2 and the newest.
     pub fn upgrade_to(&mut self, version: u32) -> Result<(), Broken> {
         assert!((2..=VERSION).contains(&version), "this release has no version {version} to upgrade to");
-        self.format = version + 1;
-        (0..self.store.shards).try_for_each(|shard| self.insert(shard, rows::VERSION, encode(&version)))
+        self.files.upgrade_to(version);
+        Ok(())
+    }
+}
+
+impl NewFiles {
+    /// With the generation of each shard.
+    pub(crate) fn create<E>(
+        data_dir: &Path,
+        node: &NodeId,
+        store: StoreInfo,
+        shards: &[(ShardId, u64)],
+    ) -> Result<Self, NotFounded<E>> {
+        let folder = folder_in(data_dir);
+        if has_files(&folder) {
+            return Err(NotFounded::Exists(folder));
+        }
+        let journal = JournalFile::open(&folder).map_err(NotFounded::Open)?;
+        let heads =
+            shards.iter().map(|&(shard, generation)| (shard, Head::founding(generation, node))).collect();
+        let meta = Meta { folder: Folder { id: journal.id, commits: 0 }, store: Some(store), heads };
+        let unfinished = Unfinished(folder.join(UNFINISHED));
+        let created = unfinished.remove().map_err(Into::into).and_then(|()| {
+            DatabaseFile::open(&unfinished.0, STATE_CACHE_BYTES, |database| initialize(database, &meta, node))
+        });
+        let (file, database) = created.map_err(|error| NotFounded::Open(unusable(&folder, &error)))?;
+        let unwritten = BTreeMap::new();
+        Ok(Self {
+            folder,
+            database,
+            file,
+            _unfinished: unfinished,
+            _journal: journal,
+            meta,
+            unwritten,
+            bytes: 0,
+            version: 1,
+        })
     }
 
-    fn write(&mut self) -> Result<(), redb::Error> {
-        let write = self.database.begin_write()?;
-        for (shard, rows) in std::mem::take(&mut self.unwritten) {
-            state::write_rows(&write, self.heads[&shard].table, borrowed(&rows))?;
+    pub(crate) fn store(&self) -> StoreInfo {
+        self.meta.store.expect("it is created with one")
+    }
+
+    pub(crate) fn inherit_copies(&mut self, copies: u8, settings: &Settings) {
+        let is_inherited = !settings.has_copies && COPIES.contains(&copies);
+        self.meta.store =
+            Some(StoreInfo { copies: if is_inherited { copies } else { settings.copies }, ..self.store() });
+    }
+
+    pub(crate) fn upgrade_to(&mut self, version: u32) {
+        self.version = version;
+    }
+
+    pub(crate) fn write(
+        &mut self,
+        shard: ShardId,
+        writes: impl IntoIterator<Item = Write>,
+    ) -> Result<(), OpenError> {
+        let unwritten = self.unwritten.entry(shard).or_default();
+        for write in writes {
+            let bytes = ROW_BYTES + rows::size(std::slice::from_ref(&write));
+            if let Some(replaced) = unwritten.insert(write.0, write.1) {
+                self.bytes = self.bytes.saturating_sub(ROW_BYTES + replaced.map_or(0, |value| value.len()));
+            }
+            self.bytes += bytes;
         }
-        state::write_format(&write, self.format)?;
+        if self.bytes >= COMMIT_BYTES { self.commit() } else { Ok(()) }
+    }
+
+    pub(crate) fn finish(mut self, is_read_only: bool) -> Result<(), OpenError> {
+        if is_read_only {
+            // An earlier release would run it.
+            self.upgrade_to(VERSION);
+        }
+        let version = (self.version > 1).then(|| (rows::VERSION, Some(encode(&self.version))));
+        let own = Vec::from_iter(
+            version.into_iter().chain(is_read_only.then(|| (rows::READ_ONLY, Some(Bytes::new())))),
+        );
+        for shard in Vec::from_iter(self.meta.heads.keys().copied()) {
+            self.write(shard, own.clone())?;
+        }
+        self.commit()?;
+        let Self { folder, database, file, _unfinished, _journal, .. } = self;
+        drop((database, file));
+        storage::rename(&folder.join(UNFINISHED), &folder.join(STATE))
+            .map_err(|error| unusable(&folder, &error.into()))
+    }
+
+    fn commit(&mut self) -> Result<(), OpenError> {
+        let unwritten = std::mem::take(&mut self.unwritten);
         self.bytes = 0;
-        Ok(write.commit()?)
+        let commit = || {
+            let write = self.database.begin_write()?;
+            for (shard, rows) in &unwritten {
+                state::write_rows(&write, self.meta.heads[shard].table, borrowed(rows))?;
+            }
+            state::write_meta(&write, &self.meta)?;
+            state::write_format(&write, self.version + 1)?;
+            Ok(write.commit()?)
+        };
+        commit().map_err(|error| unusable(&self.folder, &self.file.classify(error)))
+    }
+}
+
+impl Unfinished {
+    fn remove(&self) -> Result<(), FileError> {
+        if storage::exists(&self.0) { storage::remove(&self.0) } else { Ok(()) }
+    }
+}
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        let _or_by_the_next_restore = self.remove();
     }
 }
 
 impl fmt::Debug for Restoring<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Restoring").field("store", &self.store).finish_non_exhaustive()
+        formatter.debug_struct("Restoring").field("store", &self.store()).finish_non_exhaustive()
     }
 }
 
-const COMMIT_BYTES: usize = 8 << 20;
+const UNFINISHED: &str = "restoring.redb";
+const COMMIT_BYTES: usize = 32 << 20;
+/// What a row takes in memory besides its key and value.
+const ROW_BYTES: usize = 128;

@@ -105,7 +105,7 @@ fn a_power_loss_while_files_are_set_aside_leaves_a_folder_that_is_damaged_or_emp
             let _process = image.mount().enter();
             match has_files(Path::new(FOLDER)) {
                 true => assert!(matches!(reopened(&image), Err(OpenError::Damaged { .. }))),
-                false => assert_eq!(reopened(&image).unwrap(), []),
+                false => assert_eq!(reopened(&image).unwrap(), [0; 0]),
             }
         }
     }

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::map::DEPTH_MAX;
 pub use self::map::{Children, KeyHash, Route, SHARDS_MAX, ShardMap};
 pub(crate) use self::wire::{
-    Answer, Claim, Description, Greeting, Heartbeat, HeartbeatTrailer, Hosted, Led, Map, ReplicaRequest,
-    Request, RowsHash, Splits, Survivor, Trailer, Trailers,
+    Answer, Archived, Claim, Description, Flag, Greeting, Heartbeat, HeartbeatTrailer, Hosted, Led, Map,
+    Note, ReplicaRequest, Request, RowsHash, Splits, Survivor, Trailer, Trailers,
 };
 pub use self::wire::{Leader, Reply, SplitStatus, server_name};
 
@@ -37,6 +37,15 @@ impl StoreInfo {
     #[must_use]
     pub fn shard_of(self, key: &str) -> ShardId {
         self.founding_shard(KeyHash::of(key))
+    }
+
+    /// How many numbers a store skips that is restored with this id.
+    ///
+    /// The old store has given out higher numbers since its backup, and so has each store that was restored from that before.
+    #[must_use]
+    pub fn skipped_numbers(self) -> u64 {
+        // JSON numbers are exact up to 2^53, which leaves room for dozens of restores in a row.
+        (1 << 32) + self.id % (1 << 48)
     }
 
     fn founding_shard(self, KeyHash(hash): KeyHash) -> ShardId {

@@ -5,11 +5,15 @@
 //! | key | value |
 //! |---|---|
 //! | `A` | never stored: its deletion marks an audit |
+//! | `A`, number | never stored: its deletion pins the rows |
 //! | `C` | [`Counters`] |
 //! | `Y` | nothing: the shard has been fully replicated once |
+//! | `Y`, `born` | the store and generation in which a split has made it |
 //! | `Y`, `factor` | the replication factor, if an operator has set one |
 //! | `Y`, `grows` | nothing: the shard splits by itself |
+//! | `Y`, `read-only` | nothing: the store was restored for reading only |
 //! | `Y`, `split` | its depth and the stage of its split, if it has had one or was made by one |
+//! | `Y`, `stamp` | the stamp of its last entry, if the store has had an archive |
 //! | `Y`, `version` | the version of the store that all replicas are committed to, unless it is 1 |
 
 use bytes::Bytes;
@@ -110,11 +114,24 @@ pub const COUNTERS: Bytes = Bytes::from_static(b"C");
 pub(crate) const REPLICATED: Bytes = Bytes::from_static(b"Y");
 /// The entry at which replicas hash their rows. It deletes the row `A`, which never exists, so release 0.1.2 applies it without effect.
 pub(crate) const AUDIT_MARKER: Bytes = Bytes::from_static(b"\x01\x01A\x00");
-pub(crate) const FACTOR: Bytes = Bytes::from_static(b"Yfactor");
+pub(crate) const PIN: &[u8] = b"A";
+pub(crate) const BORN: Bytes = Bytes::from_static(b"Yborn");
+/// The key of the replication factor, which [`replication_factor`] reads.
+pub const FACTOR: Bytes = Bytes::from_static(b"Yfactor");
+pub(crate) const READ_ONLY: Bytes = Bytes::from_static(b"Yread-only");
+pub(crate) const STAMP: Bytes = Bytes::from_static(b"Ystamp");
+/// Above every row.
+pub(crate) const END: Bytes = Bytes::from_static(&[u8::MAX]);
 pub(crate) const GROWS: Bytes = Bytes::from_static(b"Ygrows");
 pub(crate) const SHAPE: Bytes = Bytes::from_static(b"Ysplit");
 /// The key of the version of the store, a `u32`.
 pub const VERSION: Bytes = Bytes::from_static(b"Yversion");
+
+/// The replication factor in the row [`FACTOR`]. `None` if that is malformed.
+#[must_use]
+pub fn replication_factor(value: &[u8]) -> Option<u8> {
+    postcard::from_bytes::<super::Factor>(value).ok().map(|factor| factor.copies)
+}
 
 /// The lowest key above `row`.
 #[must_use]

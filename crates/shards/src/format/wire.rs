@@ -10,6 +10,7 @@ use netkernel::{NodeId, Responder, ServerName};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::rows::Span;
 use super::{Children, Doubt, Factor, Folder, Shape, ShardId, StoreInfo, encode};
 use crate::error::Error;
 
@@ -22,8 +23,7 @@ pub fn server_name() -> ServerName {
 /// The body of a call. The comments name what [`Reply::Done`] holds.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// For the leader of a shard. The application's operation follows. The sender may not know of splits, so if the shard has had
-    /// one, the [`Children`] may follow the reply.
+    /// For the leader of a shard. The application's operation follows. Since 0.1.4 any [`Note`]s follow the reply.
     Lead { store: u64, shard: ShardId },
     /// A [`Map`]. Since 0.1.4 the [`Children`] follow.
     Map,
@@ -35,12 +35,25 @@ pub(crate) enum Request {
     SetFactor { store: u64, copies: u8 },
     /// Nothing. The sender's disk is full, which it repeats every few seconds, or it has room again. Only members send it.
     Room { is_full: bool },
-    /// Like `Lead`, for a shard at this depth. It needs version 3 of the store, as do the following.
-    LeadAt { store: u64, shard: ShardId, depth: u8 },
+    /// Like `Lead`, with the depth that the sender expects and its stamp. It needs version 3 of the store, as do the following.
+    LeadAt { store: u64, shard: ShardId, depth: Option<u8>, stamp: u64 },
     /// An `Option` of why the leader does not split its shard from this depth. Only members send it.
     Split { store: u64, shard: ShardId, depth: u8 },
-    /// Likewise, for whether the shard splits by itself.
-    SetGrowing { store: u64, shard: ShardId, grows: bool },
+    /// Likewise, for a flag of the shard.
+    SetFlag { store: u64, shard: ShardId, flag: Flag, is_set: bool },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Flag {
+    Grows,
+    ReadOnly,
+}
+
+/// What a router learns from a reply.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Note {
+    Children(Children),
+    Stamp(u64),
 }
 
 /// The answer to one attempt of a request. The variants of `E` begin with those of [`Error`].
@@ -110,6 +123,8 @@ pub(crate) struct Splits {
     /// Those that are known to be open.
     pub(crate) children: Children,
     pub(crate) led: Vec<Led>,
+    /// The latest known stamp of an entry with data.
+    pub(crate) written: u64,
 }
 
 /// What belongs to a [`Claim`].
@@ -122,6 +137,19 @@ pub(crate) struct Led {
     pub(crate) split: Option<SplitStatus>,
     /// An idle leader keeps its term without a quorum.
     pub(crate) lacks_quorum: bool,
+    /// The version of the store in its log.
+    pub(crate) version: u32,
+    pub(crate) is_read_only: bool,
+    /// `None` if the leader has no archive.
+    pub(crate) archived: Option<Archived>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Archived {
+    /// The last entry that is uploaded.
+    pub(crate) index: u64,
+    /// The id of the newest image.
+    pub(crate) image: u64,
 }
 
 /// A split that a shard's leader is running, or waits to run.
@@ -197,6 +225,10 @@ pub(crate) enum ReplicaRequest {
     Verdict { to: ReplicaId, agreed: RowsHash },
     /// Like `Refound`, for a shard that has reached at least this depth by a split. Since 0.1.4.
     RefoundAt { from: Option<ReplicaId>, generation: u64, depth: u8 },
+    /// An `Option` of a `Page` of pinned rows. Since 0.1.4.
+    ReadPinned { pin: u64, span: Span, limit: u32 },
+    /// Nothing. Renews a pin, or drops it. Since 0.1.4.
+    KeepPinned { pin: u64, keeps: bool },
 }
 
 /// The hash of a replica's rows, as of one entry.

@@ -11,9 +11,11 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::clock::Clock;
 use crate::disk::{Broken, Filter, Health, Layer, Lookup, Reading, Rows, View};
 use crate::format::encode;
 use crate::format::rows::{self, BATCH_BYTES_MAX, Counters, Page, Span, Write};
+use crate::stamps::Stamps;
 
 /// A leader's writes that are not committed yet, and the *releases* `R` that wait for them, such as replies.
 ///
@@ -24,6 +26,8 @@ use crate::format::rows::{self, BATCH_BYTES_MAX, Counters, Page, Span, Write};
 pub struct Gate<R> {
     rows: Arc<Rows>,
     pub(super) filter: Option<Filter>,
+    pub(super) stamps: Arc<Stamps>,
+    pub(super) clock: Arc<Clock>,
     health: Health,
     /// The first may be in flight. Writes join the last.
     batches: VecDeque<Batch<R>>,
@@ -70,6 +74,8 @@ impl<R: Release> Gate<R> {
         Ok(Self {
             rows,
             filter: None,
+            stamps: Arc::default(),
+            clock: Arc::default(),
             health,
             batches: VecDeque::new(),
             counters,
@@ -174,6 +180,12 @@ impl<R: Release> Gate<R> {
         batch.map(|batch| batch.releases.push(release())).is_some()
     }
 
+    /// Has every replica keep its rows as they are after this batch, for [`read_pinned`](crate::Leadership::read_pinned). `pin` is a
+    /// random number, which must be submitted only once.
+    pub fn pin(&mut self, pin: u64) {
+        self.submit(vec![([rows::PIN, &pin.to_be_bytes()].concat().into(), None)], []);
+    }
+
     /// Stores the shard time, which otherwise only an entry with writes does.
     pub fn save_time(&mut self) {
         self.submit(Vec::new(), []);
@@ -219,6 +231,9 @@ impl<R: Release> Gate<R> {
         assert!(next_number >= batch.counters.next_number, "no number is given out twice");
         let counters = Counters { time_ms, next_number, ..batch.counters };
         batch.writes.insert(rows::COUNTERS, Some(encode(&counters)));
+        if let Some(stamp) = self.stamps.next(&self.clock, batch.writes.len() > 1) {
+            batch.writes.insert(rows::STAMP, Some(encode(&stamp)));
+        }
         // postcard encodes a map as it does a list of pairs.
         Some(Entry(Some(encode(&batch.writes))))
     }

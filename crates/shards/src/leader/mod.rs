@@ -1,18 +1,22 @@
 //! The leader's side of a shard, and the traits through which an application runs on it.
 
 mod gate;
+mod pins;
 mod rounds;
 mod splitting;
 mod voters;
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{Replica, Term};
-use netkernel::host::Tasks;
-use netkernel::{BoxFuture, NodeId, Responder, Role};
+use netkernel::host::{self, Tasks};
+use netkernel::{BoxFuture, Net, NodeId, Responder, Role};
+use serde::Serialize;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 pub use self::gate::{Entry, Gate, Release};
@@ -23,8 +27,9 @@ pub(crate) use self::voters::Voters;
 use crate::clock::Clock;
 use crate::disk::{Broken, Filter, Health, Machine, Reading, Rows, View};
 use crate::format::rows::{self, Page, Span};
-use crate::format::{Route, ShardId, StoreInfo};
+use crate::format::{Note, Reply, Route, ShardId, StoreInfo, encode};
 use crate::settings::{Rule, Rules};
+use crate::stamps::Stamps;
 use crate::sync::locked;
 
 /// What runs on the leaders of a store's shards.
@@ -83,6 +88,9 @@ pub struct Leadership {
     pub route: Route,
     /// Whether it splits by itself.
     pub grows: bool,
+    /// Whether the store was [restored for reading only](crate::Settings::read_only). The application must see to that. A change ends
+    /// the leadership.
+    pub is_read_only: bool,
     /// Rises when the shard is recovered by force, which may lose its last writes.
     pub generation: u64,
     /// The health of this node's files.
@@ -91,6 +99,9 @@ pub struct Leadership {
     pub tasks: Tasks,
     /// The time of day.
     pub clock: Arc<Clock>,
+    pub(crate) net: Arc<dyn Net>,
+    pub(crate) stamps: Arc<Stamps>,
+    pub(crate) ticks: Arc<Ticks>,
     pub(crate) rows: Arc<Rows>,
     /// While the shard has rows that it has given away.
     pub(crate) filter: Option<Filter>,
@@ -102,6 +113,20 @@ pub struct Leadership {
     /// How long the last batch took.
     pub(crate) latency: Mutex<Duration>,
     pub(crate) outdated: Box<dyn Fn() -> Vec<NodeId> + Send + Sync>,
+}
+
+/// The archive asks for an entry with a stamp. It passes the gate, so that stamps rise in the order of the log.
+#[derive(Default)]
+pub(crate) struct Ticks {
+    is_requested: AtomicBool,
+    requested: Notify,
+}
+
+impl Ticks {
+    pub(crate) fn request(&self) {
+        self.is_requested.store(true, Ordering::Relaxed);
+        self.requested.notify_one();
+    }
 }
 
 /// The committed rows of a shard at one moment. The database cannot reuse their pages until it is dropped.
@@ -117,6 +142,8 @@ impl Leadership {
     pub fn gate<R: Release>(&self) -> Result<Gate<R>, Broken> {
         let mut gate = Gate::new(Arc::clone(&self.rows), self.health.clone(), self.generation)?;
         gate.filter.clone_from(&self.filter);
+        gate.stamps = Arc::clone(&self.stamps);
+        gate.clock = Arc::clone(&self.clock);
         Ok(gate)
     }
 
@@ -132,9 +159,16 @@ impl Leadership {
         let submitted = Arc::clone(&locked(state).as_mut().submitted);
         let mut round = None;
         loop {
+            if self.ticks.is_requested.swap(false, Ordering::Relaxed) {
+                locked(state).as_mut().save_time();
+            }
             if locked(state).as_mut().is_empty() {
                 round = None;
-                submitted.notified().await;
+                host::select! {
+                    biased;
+                    () = submitted.notified() => {}
+                    () = self.ticks.requested.notified() => {}
+                }
                 // Operations that arrived together run first, and share the entry.
                 tokio::task::yield_now().await;
                 continue;
@@ -149,6 +183,16 @@ impl Leadership {
             if is_committed {
                 release(releases);
             }
+        }
+    }
+
+    /// Sends a reply that has passed the gate. A restore then never has what its caller writes next without what the reply rests on.
+    pub fn reply<E: Serialize>(&self, reply: &Reply<E>, responder: Responder) {
+        match self.stamps.latest() {
+            stamp if stamp > 0 && self.keeps(Rule::StampReplies) => {
+                responder.reply(encode(&(reply, Note::Stamp(stamp))));
+            }
+            _ => responder.reply(encode(reply)),
         }
     }
 

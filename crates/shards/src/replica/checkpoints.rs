@@ -28,12 +28,13 @@ pub(super) async fn run(node: Arc<Node>) -> Result<(), Broken> {
         }
         let (mut stored, mut is_purging) = (Vec::new(), false);
         for shard in &shards {
+            shard.machine.rows.unpin(None);
             let Some(position) = shard.machine.rows.stored().applied.position else { continue };
             stored.push((shard, position.index));
             if shard.machine.log.state().purged < Some(position)
                 && let Some(index) = replicated(&node, shard)
             {
-                shard.replica.compact(index.min(position.index)).await;
+                shard.replica.compact(index.min(position.index).min(node.archived(shard))).await;
                 is_purging = true;
             }
         }

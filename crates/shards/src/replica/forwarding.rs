@@ -7,7 +7,7 @@ use netkernel::{Executed, Responder, Role};
 
 use super::Node;
 use crate::error::Error;
-use crate::format::{Answer, KeyHash, Leader, Reply, Request, ShardId, ShardMap, encode};
+use crate::format::{Answer, KeyHash, Leader, Note, Reply, Request, ShardId, ShardMap, encode};
 use crate::leader::Addressee;
 use crate::settings::Rule;
 use crate::sync::locked;
@@ -40,7 +40,7 @@ impl Node {
             Addressee::AllKeys => {
                 let reason =
                     format!("shard {number} has split, which needs a caller of release 0.1.4 or later");
-                responder.reply(encode(&(Answer::retry(reason), map.children())));
+                responder.reply(encode(&(Answer::retry(reason), Note::Children(map.children()))));
             }
         }
     }
@@ -60,13 +60,14 @@ impl Node {
 
     /// It makes one attempt, because only the caller can mark a retry as one.
     fn forward(self: &Arc<Self>, map: ShardMap, key: KeyHash, operation: &[u8], responder: Responder) {
-        let (owner, children) = (map.owner(key), encode(&map.children()));
+        let (owner, children) = (map.owner(key), encode(&Note::Children(map.children())));
         let retry =
             encode(&Answer::retry(format_args!("the leader of shard {} has not answered", owner.shard)));
         let Some(leader) = locked(&self.peers).leader(owner.shard) else {
             return responder.reply([retry, children].concat().into());
         };
-        let request = Request::LeadAt { store: owner.store, shard: owner.shard, depth: owner.depth };
+        let (depth, stamp) = (Some(owner.depth), self.stamps().latest());
+        let request = Request::LeadAt { store: owner.store, shard: owner.shard, depth, stamp };
         let (node, request) = (Arc::clone(self), [&encode(&request), operation].concat());
         netkernel::host::reached("a split shard forwards a call");
         self.tasks.spawn(Trace::current().run(async move {

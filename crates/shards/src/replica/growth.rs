@@ -13,7 +13,7 @@ use super::peers::SILENCE;
 use super::shard::{RETRY, Shard};
 use crate::disk::Broken;
 use crate::error::{Error, SplitError};
-use crate::format::{Answer, Request, Route, SHARDS_MAX, ShardId, SplitStatus, encode, rows};
+use crate::format::{Answer, Flag, Request, Route, SHARDS_MAX, ShardId, SplitStatus, encode, rows};
 use crate::settings::depth_for;
 use crate::sync::locked;
 
@@ -23,13 +23,18 @@ impl Node {
         self.ask_leader(shard, |store| Request::Split { store, shard, depth }, Instant::now() + within).await
     }
 
-    /// Has every shard commit whether it splits by itself.
-    pub(crate) async fn set_growing(&self, grows: bool, within: Duration) -> Result<(), SplitError> {
+    /// Has every shard commit a flag.
+    pub(crate) async fn set_flag(
+        &self,
+        flag: Flag,
+        is_set: bool,
+        within: Duration,
+    ) -> Result<(), SplitError> {
         let (deadline, mut done) = (Instant::now() + within, Vec::new());
         let map = || self.map().ok_or_else(|| Error::unavailable(NO_STORE));
         // A child that is born meanwhile may have inherited the old choice.
         while let Some(Route { shard, .. }) = map()?.routes().find(|route| !done.contains(&route.shard)) {
-            self.ask_leader(shard, |store| Request::SetGrowing { store, shard, grows }, deadline).await?;
+            self.ask_leader(shard, |store| Request::SetFlag { store, shard, flag, is_set }, deadline).await?;
             done.push(shard);
         }
         Ok(())
@@ -78,10 +83,19 @@ impl Node {
         Answer::done(&obstacle)
     }
 
-    /// Answers [`Request::SetGrowing`].
-    pub(super) async fn commit_growing(self: Arc<Self>, number: ShardId, grows: bool, responder: Responder) {
+    /// Answers [`Request::SetFlag`].
+    pub(super) async fn commit_flag(
+        self: Arc<Self>,
+        number: ShardId,
+        (flag, is_set): (Flag, bool),
+        responder: Responder,
+    ) {
         let shard = self.shard(number).filter(|shard| shard.serving().is_some());
-        let write = encode(&[(rows::GROWS, grows.then(Bytes::new))].as_slice());
+        let row = match flag {
+            Flag::Grows => rows::GROWS,
+            Flag::ReadOnly => rows::READ_ONLY,
+        };
+        let write = encode(&[(row, is_set.then(Bytes::new))].as_slice());
         match shard.and_then(|shard| Some((shard.replica.leading()?, shard))) {
             Some((term, shard)) if shard.replica.propose(term, write).await.is_ok() => {
                 self.news.notify_one();

@@ -102,6 +102,7 @@ impl Node {
         let splits = Splits {
             children: self.map().map(|map| map.children()).unwrap_or_default(),
             led: shards.iter().filter_map(|shard| shard.led(self)).collect(),
+            written: self.stamps().written(),
         };
         (heartbeat, trailer, splits)
     }
@@ -161,7 +162,7 @@ impl Node {
         trailers: Option<Trailers>,
     ) {
         let (trailer, splits) = trailers.map(|(trailer, Trailer(splits))| (trailer, splits)).unzip();
-        let Splits { children, led } = splits.flatten().unwrap_or_default();
+        let Splits { children, led, written } = splits.flatten().unwrap_or_default();
         trailer.iter().for_each(|trailer| self.clock.heard(from, trailer.time_ms));
         let folder = self.disk.folder();
         if heartbeat.folders_seen.iter().any(|seen| seen.id == folder.id && seen.commits > folder.commits) {
@@ -175,6 +176,7 @@ impl Node {
         let is_same_store = store.is_some() && heartbeat.store == store;
         if is_same_store {
             self.learn_children(children);
+            self.stamps().hear_written(written);
             self.learn_factor(trailer.as_ref().and_then(|trailer| trailer.factor));
             for shard in self.shards() {
                 let hosted = heartbeat.replicas.iter().find(|hosted| hosted.shard == shard.number);

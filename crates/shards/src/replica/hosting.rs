@@ -13,7 +13,8 @@ use super::shard::Shard;
 use super::transport::Link;
 use super::{Node, doubt};
 use crate::disk::{Broken, Head, Image, Machine};
-use crate::format::{Answer, ReplicaRequest, ShardId, rows};
+use crate::format::rows::{Page, Span};
+use crate::format::{Answer, ReplicaRequest, Route, Shape, ShardId, rows};
 use crate::rebuild;
 use crate::sync::locked;
 
@@ -136,7 +137,39 @@ impl Node {
             ReplicaRequest::RefoundAt { from, generation, depth } => {
                 Box::pin(self.refound(number, from, (generation, depth))).await?.then(|| Answer::done(&()))
             }
+            ReplicaRequest::ReadPinned { pin, span, limit } => {
+                Some(Answer::done(&Box::pin(self.read_pinned(number, pin, span, limit)).await?))
+            }
+            ReplicaRequest::KeepPinned { pin, keeps } => self.shard(number).map(|shard| {
+                match keeps {
+                    true => drop(shard.machine.rows.pinned(pin)),
+                    false => shard.machine.rows.unpin(Some(pin)),
+                }
+                Answer::done(&())
+            }),
         })
+    }
+
+    async fn read_pinned(
+        &self,
+        number: ShardId,
+        pin: u64,
+        span: Span,
+        limit: u32,
+    ) -> Result<Option<Page>, Broken> {
+        let Some((view, shard)) =
+            self.shard(number).and_then(|shard| Some((shard.machine.rows.pinned(pin)?, shard)))
+        else {
+            return Ok(None);
+        };
+        let shape =
+            view.get(&rows::SHAPE)?.map(|shape| self.disk.health.decode::<Shape>(&shape)).transpose()?;
+        let route = |shape: Shape| Route { store: shard.store.id, shard: number, depth: shape.depth };
+        let filter = shape
+            .filter(|shape| shape.has_foreign_rows)
+            .map(|shape| shard.filter(self, route(shape)))
+            .transpose()?;
+        view.begin([], span, limit as usize).filtered(filter.as_ref()).page().await.map(Some)
     }
 
     /// A node that leaves gives up its weight, and then waits until it has no replica. The leader may not know that yet. So this is

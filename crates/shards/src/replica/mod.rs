@@ -1,5 +1,6 @@
 //! The open store on one node: its replicas, and its view of the other nodes.
 
+mod archiving;
 mod audit;
 mod catch_up;
 mod checkpoints;
@@ -14,6 +15,7 @@ mod peers;
 mod placement;
 mod recovery;
 mod report;
+mod retention;
 mod serving;
 mod shapes;
 mod shard;
@@ -38,6 +40,7 @@ use self::peers::Peers;
 use self::placement::Layout;
 pub use self::recovery::Recovery;
 pub(crate) use self::recovery::has_quorum;
+use self::retention::Uploaded;
 use self::shard::Shard;
 use self::upkeep::FullPeers;
 use crate::clock::Clock;
@@ -48,7 +51,7 @@ use crate::format::{
 };
 use crate::leader::{Application, Rounds};
 use crate::router::{self, Router};
-use crate::settings::{Settings, Topology};
+use crate::settings::{Rule, Settings, Topology};
 use crate::status::Problem;
 use crate::sync::locked;
 
@@ -93,6 +96,7 @@ pub(crate) struct Node {
     is_stopping: AtomicBool,
     is_restored: AtomicBool,
     pages_staged: AtomicU64,
+    uploaded: Uploaded,
 }
 
 impl Node {
@@ -126,6 +130,7 @@ impl Node {
             is_stopping: AtomicBool::new(false),
             is_restored: AtomicBool::new(false),
             pages_staged: AtomicU64::new(0),
+            uploaded: Uploaded::default(),
         });
         // A start that is cancelled must leave no replica running, and no file locked.
         let unfinished = node.tasks.guard();
@@ -208,7 +213,7 @@ impl Node {
             Request::Lead { store, shard }
             | Request::LeadAt { store, shard, .. }
             | Request::Split { store, shard, .. }
-            | Request::SetGrowing { store, shard, .. }
+            | Request::SetFlag { store, shard, .. }
             | Request::Replica { store, shard, .. }
                 if own.is_none_or(|own| own.id != store || shard >= SHARDS_MAX) =>
             {
@@ -220,12 +225,15 @@ impl Node {
                 false => Answer::retry("it is not part of this durable store").send(responder),
             },
             Request::Lead { shard, .. } => self.lead((shard, None), peer.role, rest, responder),
-            Request::LeadAt { shard, depth, .. } => {
-                self.lead((shard, Some(depth)), peer.role, rest, responder);
+            Request::LeadAt { shard, depth, stamp, .. } => {
+                if self.settings.rules.keep(Rule::StampRequests) {
+                    self.stamps().hear(stamp);
+                }
+                self.lead((shard, depth), peer.role, rest, responder);
             }
             Request::Split { shard, depth, .. } => self.begin_split(shard, depth).send(responder),
-            Request::SetGrowing { shard, grows, .. } => {
-                self.tasks.spawn(Arc::clone(self).commit_growing(shard, grows, responder));
+            Request::SetFlag { shard, flag, is_set, .. } => {
+                self.tasks.spawn(Arc::clone(self).commit_flag(shard, (flag, is_set), responder));
             }
             // Pages of snapshots would pile up.
             Request::Replica { .. } if self.disk.pressure().is_stalled => {

@@ -101,6 +101,7 @@ impl Node {
             shard,
             depth,
             grows: led.is_some_and(|led| led.grows),
+            is_read_only: led.is_some_and(|led| led.is_read_only),
             split: current.and(led).and_then(|led| led.split.clone()),
             leader: current.map(|claim| claim.leader.node.clone()),
             term: last.map_or(0, |(claim, _)| claim.leader.term.number),

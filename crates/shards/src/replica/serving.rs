@@ -47,13 +47,20 @@ impl Shard {
         let route = Route { store: self.store.id, shard: self.number, depth: shape.depth };
         let filter = shape.has_foreign_rows.then(|| self.filter(node, route)).transpose()?;
         let hidden = filter.clone().filter(|_| node.settings.rules.keep(Rule::HideForeignRows));
-        let serving = node.context.application.lead(self.leadership(node, (term, route), hidden)?)?;
+        if node.settings.rules.keep(Rule::StampsRise) {
+            // The last leader may have left entries, which the other shards must catch up with.
+            node.stamps().hear_written(self.read_row(&rows::STAMP)?.unwrap_or(0));
+        }
+        let leadership = self.leadership(node, (term, route), hidden)?;
+        let is_read_only = leadership.is_read_only;
+        let serving = node.context.application.lead(leadership)?;
         self.enter(Phase::Serving(Arc::clone(&serving), route));
         node.news.notify_one();
         // In one task, so that no batch is dispatched once the application was found quiet.
         let split = host::select! {
             biased;
             () = Arc::clone(&serving).commit() => None,
+            () = self.await_writable(), if is_read_only => None,
             split = Box::pin(self.prepare_split(node, (term, route), (&*serving, filter.as_ref()))) => Some(split),
         };
         self.enter(Phase::Following);
@@ -63,6 +70,12 @@ impl Shard {
         }
         *locked(&self.split) = None;
         Ok(())
+    }
+
+    async fn await_writable(&self) {
+        while self.is_read_only().unwrap_or(false) {
+            tokio::time::sleep(RETRY).await;
+        }
     }
 
     fn leadership(
@@ -78,10 +91,14 @@ impl Shard {
             shard: self.number,
             route,
             grows: self.grows()?,
+            is_read_only: self.is_read_only()?,
             generation: self.generation,
             health: node.disk.health.clone(),
             tasks: self.tasks.child(),
             clock: Arc::clone(&node.clock),
+            net: Arc::clone(&node.context.net),
+            stamps: Arc::clone(node.stamps()),
+            ticks: Arc::clone(&self.ticks),
             rows: Arc::clone(&self.machine.rows),
             filter,
             replica: Arc::clone(&self.replica),
@@ -99,7 +116,8 @@ impl Shard {
         loop {
             let members = node.layout.borrow().preferences.get(usize::from(self.number)).map_or(0, Vec::len);
             // A restored node may be alone only because it has not met the others. After a recovery its seeds may be gone.
-            let knows_members = members > 0 && (self.generation > 0 || node.context.topology.has_met_seeds());
+            let is_recovered = self.generation >= RECOVERED_GENERATION;
+            let knows_members = members > 0 && (is_recovered || node.context.topology.has_met_seeds());
             let needed = if knows_members { members } else { usize::MAX }
                 .min(node.layout.borrow().copies(self.store).into());
             let membership = self.replica.status().committed_membership;
@@ -132,3 +150,6 @@ impl Shard {
         }
     }
 }
+
+/// A forced recovery takes its generation from the clock, and splits count theirs up from 0.
+const RECOVERED_GENERATION: u64 = 1 << 16;

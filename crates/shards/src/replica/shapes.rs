@@ -96,6 +96,10 @@ impl Shard {
         Ok(self.read_row::<()>(&rows::GROWS)?.is_some())
     }
 
+    pub(super) fn is_read_only(&self) -> Result<bool, Broken> {
+        Ok(self.read_row::<()>(&rows::READ_ONLY)?.is_some())
+    }
+
     /// What its parent has committed, at some time.
     pub(super) fn shape_of_parent(&self, node: &Node) -> Option<Shape> {
         Some(locked(&node.peers).led(self.store.parent(self.number)?)?.shape)
@@ -120,12 +124,16 @@ impl Shard {
             .iter()
             .any(|voters| voters.iter().filter(|id| is_alive(**id)).count() <= voters.len() / 2);
         let split = locked(&self.split).clone();
+        let archived = locked(&self.uploads).as_ref().map(|uploads| uploads.archived);
         Some(Led {
             shard: self.number,
             shape: self.shape().ok()?,
             grows: self.grows().ok()?,
             split,
             lacks_quorum,
+            version: self.read_row(&rows::VERSION).ok()?.unwrap_or(1),
+            is_read_only: self.is_read_only().ok()?,
+            archived: node.settings.archive.as_ref().map(|_| archived.unwrap_or_default()),
         })
     }
 }

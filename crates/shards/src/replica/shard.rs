@@ -10,6 +10,7 @@ use netkernel::{NodeId, host};
 use tokio::time::Instant;
 
 use super::Node;
+use super::archiving::Uploads;
 use super::catch_up::CatchUps;
 use super::hosting::{Shortage, Staging};
 use super::peers::SILENCE;
@@ -17,6 +18,8 @@ use super::serving::Phase;
 use crate::disk::Machine;
 use crate::format::rows::{self, Counters};
 use crate::format::{Claim, Hosted, Leader, ShardId, SplitStatus, StoreInfo};
+use crate::leader::Ticks;
+use crate::status::Problem;
 use crate::sync::locked;
 
 pub(super) struct Shard {
@@ -39,6 +42,11 @@ pub(super) struct Shard {
     /// The split that this leader runs, or has been asked for.
     pub(super) split: Mutex<Option<SplitStatus>>,
     pub(super) split_wanted: tokio::sync::Notify,
+    /// While it leads, and has an archive.
+    pub(super) uploads: Mutex<Option<Uploads>>,
+    /// What this leader has last found wrong with the archive as a whole.
+    pub(super) survey: Mutex<Option<Problem>>,
+    pub(super) ticks: Arc<Ticks>,
     state: Mutex<State>,
 }
 
@@ -76,6 +84,9 @@ impl Shard {
             phase: Mutex::new(Phase::Following),
             split: Mutex::default(),
             split_wanted: tokio::sync::Notify::new(),
+            uploads: Mutex::default(),
+            survey: Mutex::default(),
+            ticks: Arc::default(),
             state: Mutex::new(State { status, last_claim: None, announced: [0; 2] }),
         });
         shard.tasks.spawn(Arc::clone(&shard).run_timers(Arc::clone(node)));
@@ -115,9 +126,13 @@ impl Shard {
                     () = self.stay_leader(term) => {}
                     () = self.place(&node) => {}
                     _broken = self.serve(&node, term) => return,
+                    _broken = Box::pin(self.archive(&node)) => return,
+                    never = Box::pin(self.keep_archive(&node)) => match never {},
                 }
                 self.enter(Phase::Following);
                 *locked(&self.split) = None;
+                *locked(&self.uploads) = None;
+                *locked(&self.survey) = None;
             } else {
                 self.replica.changed(&status).await;
             }

@@ -81,7 +81,11 @@ impl Shard {
                 Shape { stage: SplitStage::Whole, ..shape }
             }
         };
-        if self.propose(term, &[settled.write()]).await {
+        let mut writes = vec![settled.write()];
+        if shape.stage == SplitStage::Closed {
+            writes.push((rows::BORN, Some(encode(&(self.store.id, self.generation)))));
+        }
+        if self.propose(term, &writes).await {
             node.news.notify_one();
         } else {
             tokio::time::sleep(RETRY).await;
@@ -187,7 +191,7 @@ impl Shard {
     }
 
     async fn page(&self, from: Bytes) -> Result<Page, Broken> {
-        let span = Span::new(from, Bytes::from_static(&[u8::MAX]));
+        let span = Span::new(from, rows::END);
         self.machine.rows.read(|view| view.begin([], span, PAGE_ROWS.get())).page().await
     }
 
@@ -208,7 +212,12 @@ impl Shard {
         let splitting = node.context.application.splitting();
         let of_application = splitting.map(|splitting| splitting.owners(&with_prefix)).transpose()?;
         Ok(Arc::new(move |row| match (row.first(), &of_application) {
-            _ if [rows::FACTOR, rows::GROWS, rows::VERSION].iter().any(|shared| shared == row) => Owner::Both,
+            _ if [rows::FACTOR, rows::GROWS, rows::READ_ONLY, rows::VERSION]
+                .iter()
+                .any(|shared| shared == row) =>
+            {
+                Owner::Both
+            }
             (Some(b'A' | b'C' | b'Y'), _) | (_, None) => Owner::Parent,
             (_, Some(owners)) => owners(row),
         }))
@@ -340,16 +349,22 @@ impl Split<'_> {
         self.copy_changes().await?;
         let all: Counters = parent.read_row(&rows::COUNTERS)?.unwrap_or_default();
         let counters = |counters: Counters| (rows::COUNTERS, Some(encode(&counters)));
-        let of_child = counters(Counters { keys: self.keys, outbox_bytes: 0, ..all });
-        self.child.0.propose(self.child.1, &[of_child]).await.then_some(()).ok_or(LEADER_CHANGED)?;
+        // With one stamp, a restore has either both halves or the whole.
+        let stamp =
+            self.node.stamps().next(&self.node.clock, true).map(|stamp| (rows::STAMP, Some(encode(&stamp))));
+        let mut of_child = vec![counters(Counters { keys: self.keys, outbox_bytes: 0, ..all })];
+        of_child.extend(stamp.clone());
+        self.child.0.propose(self.child.1, &of_child).await.then_some(()).ok_or(LEADER_CHANGED)?;
         let shape = Shape {
             depth: self.route.depth,
             stage: SplitStage::Decided,
             has_foreign_rows: true,
             ..self.shape
         };
-        let of_parent = counters(Counters { keys: all.keys.saturating_sub(self.keys), ..all });
-        Ok(parent.propose(term, &[of_parent, shape.write()]).await.then_some(()).ok_or(LEADER_CHANGED)?)
+        let mut of_parent =
+            vec![counters(Counters { keys: all.keys.saturating_sub(self.keys), ..all }), shape.write()];
+        of_parent.extend(stamp);
+        Ok(parent.propose(term, &of_parent).await.then_some(()).ok_or(LEADER_CHANGED)?)
     }
 }
 
@@ -377,7 +392,7 @@ impl Node {
 }
 
 const LEADER_CHANGED: &str = "a leader has changed";
-const NOT_QUIET: &str = "it waits for other shards, or a backup is running";
+const NOT_QUIET: &str = "it waits for other shards, or a backup is beginning";
 /// Turns wait behind one page of deletions.
 const PAGE_ROWS: Limit = Limit::new("rows of a page of a split", 4_096, 4);
 const REPLICAS_WITHIN: Duration = Duration::from_secs(30);

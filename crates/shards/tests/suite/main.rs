@@ -1,6 +1,7 @@
 //! The example's key-value store, in the simulation.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod archive;
 mod last_record;
 mod members;
 mod rules;

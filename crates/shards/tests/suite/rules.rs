@@ -11,7 +11,10 @@ use tokio::time::timeout;
 use crate::site::{Site, in_a_world, member, register};
 
 /// The schedule returns whether the promise has held.
-fn needs<F: Future<Output = sim::Result<bool>> + 'static>(rule: Rule, schedule: fn(World, Settings) -> F) {
+pub(crate) fn needs<F: Future<Output = sim::Result<bool>> + 'static>(
+    rule: Rule,
+    schedule: fn(World, Settings) -> F,
+) {
     for without in [None, Some(rule)] {
         in_a_world(move |world| async move {
             let holds = schedule(world, Settings::default().without(without)).await?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use shards::{Error, Rule, Settings, SplitError};
+use shards::{Error, Problem, Rule, Settings, SplitError};
 use sim::SECOND;
 use tokio::time::Instant;
 
@@ -158,6 +158,34 @@ fn a_split_is_refused_with_its_reason() {
             assert!(refusal.contains(reason), "{refusal}");
         }
         assert!(site.write_all("n1", 1, 1).await);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_split_is_refused_while_a_disk_has_no_room() {
+    in_a_world(|world| async move {
+        let site = Site::start(&world, Settings::default()).await?;
+        world.run_for(5 * SECOND).await;
+        assert!(site.write_all("n1", 1, 1).await);
+        for capacity in (1..16).rev().map(|part| part << 18) {
+            world.limit_disk("n3", capacity);
+            world.run_for(11 * SECOND).await;
+            if site
+                .status("n3")
+                .await
+                .problems
+                .iter()
+                .any(|problem| matches!(problem, Problem::DiskFull { .. }))
+            {
+                break;
+            }
+        }
+        let refusal = site.split("n1", 0, 0).await.unwrap_err().to_string();
+        assert!(refusal.contains("the disk of `n3` has no room"), "{refusal}");
+        assert!(site.write_all("n1", 2, 1).await);
+        world.repair_disk("n3");
+        site.split_fully("n1", 0, 0).await;
         Ok(())
     });
 }
