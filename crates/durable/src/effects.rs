@@ -72,6 +72,10 @@ pub trait DurableCx<S: GenServer>: sealed::Sealed {
     /// Whether this key's shard has reached a [version of the store](crate::STORE_VERSION). If so, no earlier release will lead it.
     fn has_store_version(&mut self, version: u32) -> bool;
 
+    /// Whether the store was [restored for reading only](crate::Settings::read_only). A turn that changes anything then fails, and
+    /// `init` should start no task that calls another system.
+    fn is_read_only(&mut self) -> bool;
+
     /// Leaves the idempotency key of this call unused, so that a repetition gets another turn. It is for a reply such as "not yet".
     ///
     /// The key is used regardless if the turn changes anything. A delayed copy of the call may take effect in place of the repetition.
@@ -193,6 +197,10 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
     fn has_store_version(&mut self, version: u32) -> bool {
         // Without its leader or its files, the turn does not commit.
         Effects::of(self).leader.upgrade().is_some_and(|leader| leader.has_version(version).unwrap_or(false))
+    }
+
+    fn is_read_only(&mut self) -> bool {
+        Effects::of(self).leader.upgrade().is_some_and(|leader| leader.term.is_read_only)
     }
 
     fn keep_idempotency_key_unused(&mut self) {

@@ -142,6 +142,10 @@ impl Error {
         Self::unavailable(format_args!("{DISK_FULL}: delete data, or enlarge the volumes"))
     }
 
+    pub(crate) fn read_only() -> Self {
+        Self::invalid("the store was restored for reading only, until `clusterluck durable writable`")
+    }
+
     pub(crate) fn invalid(reason: impl fmt::Display) -> Self {
         Self::Invalid { reason: netkernel::input::quote::shortened(&reason.to_string()) }
     }

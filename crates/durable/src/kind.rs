@@ -69,6 +69,8 @@ pub(crate) struct Options {
     pub(crate) retry: Retry,
     /// Also outside a transaction.
     pub(crate) rolls_back_on_err: bool,
+    /// Its states agree with those of other keys and with messages, so an older one alone would be wrong.
+    pub(crate) forbids_put_back: bool,
     resources: Resources,
     check_cast: Option<Box<CheckCast>>,
 }
@@ -103,6 +105,7 @@ impl<S: GenServer + Wire> Kind<S> {
                 turn_timeout: TIMEOUT_MAX,
                 retry: Retry::default(),
                 rolls_back_on_err: false,
+                forbids_put_back: false,
                 resources: Resources::default(),
                 check_cast: None,
             },
@@ -214,6 +217,13 @@ impl<S: GenServer + Wire> Kind<S> {
     #[must_use]
     pub fn resources(mut self, resources: &Resources) -> Self {
         self.options.resources = self.options.resources.or(resources);
+        self
+    }
+
+    /// Refuses to [put back](crate::PastKey::put_back) an older state of a key. It is for a kind that would repeat or lose work then.
+    #[must_use]
+    pub fn forbid_put_back(mut self) -> Self {
+        self.options.forbids_put_back = true;
         self
     }
 

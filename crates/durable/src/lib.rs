@@ -20,7 +20,8 @@
 //! - For programs: one of the [`names`] declares a [`Kind`], and a [`Caller`] reaches it through [`Durable`] and [`DurableAddr`]. Handlers use
 //!   [`DurableCx`]. A state may hold a [`Map`] or a [`Log`], have [indexes](Kind::index), and emit to a [`Stream`].
 //!   [`Registers`] are a kind that is built in.
-//! - For a node: [`Service`], [`Topology`], [`Status`], [`Backup`] and [`restore`].
+//! - For a node: [`Service`], [`Topology`], [`Status`], [`Backup`] and [`restore`]. An [`Archive`] is a continuous backup, from
+//!   which [`Store::read_past`] reads keys as they were.
 //! - Inside there are three layers, and each uses only those before it. `format` has the rows, the messages and the encoding of
 //!   values. `client` sends requests. `leader` serves one shard, with the features `turns`, `reminders`, `messages`, `registers`,
 //!   `collections`, `indexes`, `streams` and `transactions`. The crate [`shards`] replicates the rows.
@@ -48,6 +49,7 @@ mod member;
 mod messages;
 pub mod names;
 mod node;
+mod past;
 mod registers;
 mod reminders;
 mod restore;
@@ -99,13 +101,17 @@ pub use genserver;
 pub use kind::Kind;
 pub use member::Member;
 pub use netkernel;
+pub use past::{Chosen, Difference, Past, PastError, PastKey};
 pub use reminders::Retry;
 pub use restore::{RestoreError, restore};
 pub use schedule::{Schedule, ScheduleError};
 pub use service::{Parts, Service};
+#[cfg(feature = "sim")]
+pub use shards::MemoryObjects;
 pub use shards::{
-    DiskStatus, OpenError, Part, Preferences, Recovery, ReplicaStatus, Rule, STORE_VERSION, Settings,
-    ShardStatus, SplitStatus, Topology, server_name,
+    Archive, ArchiveError, ArchiveStatus, DiskStatus, History, Objects, OpenError, Part, Period, Preferences,
+    Recovery, ReplicaStatus, Restored, Rule, STORE_VERSION, Settings, ShardStatus, SplitStatus, Topology,
+    Transfer, Verified, server_name,
 };
 pub use status::{Collection, Counts, Failing, Inspected, Pending, Problem, Status, StoredState};
 pub use store::Store;

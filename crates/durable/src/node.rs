@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use genserver::System;
+use genserver::{System, Tagged};
 use groups::Groups;
 use keyed::Key;
 use netkernel::Net;
@@ -14,9 +14,11 @@ use tokio::sync::{Mutex, mpsc};
 use crate::client::Client;
 use crate::effects::Publication;
 use crate::error::{Error, SpawnError};
+use crate::format::encoding;
 use crate::format::registers::{KIND_PREFIX, Register};
+use crate::format::rows::collections::Header;
 use crate::kind::{AnyKind, Kind};
-use crate::status::Counts;
+use crate::status::{Collection, Counts, StoredState};
 use crate::streams::Declared;
 use crate::sync::locked;
 
@@ -78,6 +80,23 @@ impl Node {
         }
         let unknown = || Error::UnknownKind { kind: kind.to_owned(), node: self.system.node().clone() };
         self.kinds.borrow().get(kind).cloned().ok_or_else(unknown)
+    }
+
+    /// A stored state and its collections, for an operator.
+    pub(crate) fn show(&self, key: &Key, stored: &Tagged) -> (StoredState, Vec<Collection>) {
+        let tree = encoding::tree_of(stored);
+        let headers = tree.iter().flat_map(Header::all_in).take(COLLECTIONS_MAX);
+        let collections = headers.map(|(field, header)| Collection::of(field, header)).collect();
+        let typed = self.kind(key.kind()).ok().and_then(|kind| kind.to_json(&self.system, stored));
+        let state = StoredState {
+            tag: encoding::tag_of(stored).to_owned(),
+            version: stored.version,
+            bytes: stored.body.len(),
+            json: typed
+                .or_else(|| tree.map(|tree| tree.to_string()))
+                .filter(|json| json.len() <= JSON_BYTES_MAX),
+        };
+        (state, collections)
     }
 
     pub(crate) fn add_registers(&self, name: &'static str, tag: &'static str) {
@@ -168,3 +187,6 @@ impl Node {
 /// They travel in every heartbeat. Beyond this, no build has all versions, and leadership prefers none.
 const VERSIONS_MAX: usize = 32;
 const PUBLICATIONS_MAX: usize = 16_384;
+/// A reply with a state has to fit into one message of the mesh.
+const JSON_BYTES_MAX: usize = 3 << 20;
+const COLLECTIONS_MAX: usize = 1_000;

@@ -53,7 +53,8 @@ pub enum RestoreError {
 
 /// Founds a new store from a backup, in the data directory of the node `node`, which must not be running. It blocks.
 ///
-/// Start that node, and the others without a store. The shards then grow to their replication factor, and accept calls.
+/// Start that node, and the others without a store. The shards then grow to their replication factor, and accept calls. That
+/// is the backup's, unless the settings have chosen one.
 ///
 /// # Errors
 ///
@@ -77,6 +78,10 @@ pub fn restore(
                 Ok(records) => records.into_iter().try_for_each(|record| rebuilt.add(files, record))?,
                 Err(error) => return Ok(Err(error)),
             }
+            if let Some(copies) = frames.copies.take() {
+                files.inherit_copies(copies);
+                rebuilt.contents.copies = Some(copies);
+            }
             if rebuilt.is_complete || frames.offset >= reported + PROGRESS_BYTES {
                 reported = frames.offset;
                 progress(rebuilt.contents);
@@ -99,11 +104,13 @@ struct Frames<R> {
     /// The end of the last frame that was sound.
     offset: u64,
     format: u32,
+    /// The replication factor, if the last frame had it.
+    copies: Option<u8>,
 }
 
 impl<R: Read> Frames<R> {
     fn begin(input: R) -> Result<Self, RestoreError> {
-        let mut frames = Self { input, hasher: blake3::Hasher::new(), offset: 0, format: 0 };
+        let mut frames = Self { input, hasher: blake3::Hasher::new(), offset: 0, format: 0, copies: None };
         match frames.read(MAGIC.len()) {
             Ok(magic) if magic == MAGIC => {}
             Ok(_) | Err(RestoreError::Damaged { .. }) => return Err(RestoreError::Foreign),
@@ -122,8 +129,9 @@ impl<R: Read> Frames<R> {
         if self.read(blake3::OUT_LEN)? != hash.as_bytes() {
             return Err(self.damaged("a checksum does not match"));
         }
-        let records: Vec<Record> =
-            postcard::from_bytes(&frame).map_err(|_| self.damaged("a record is malformed"))?;
+        let (records, trailer): (Vec<Record>, _) =
+            postcard::take_from_bytes(&frame).map_err(|_| self.damaged("a record is malformed"))?;
+        self.copies = postcard::from_bytes(trailer).unwrap_or_default();
         let mut later = records.iter().rev().enumerate();
         if later.any(|(after, record)| matches!(record, Record::End { next_number } if after > 0 || *next_number > NUMBER_MAX)) {
             return Err(self.damaged("its end is malformed"));
@@ -220,10 +228,8 @@ impl Rebuilt {
     }
 
     fn end(&mut self, files: &mut Restoring<'_>, next_number: u64) -> Result<(), Broken> {
-        // The old store has given out higher numbers since, and so has each store that was restored from this backup before. They are
-        // the versions of registers, and in the ids of events. The store's id is random.
-        let skipped = (1 << 32) + files.store().id % SKIPPED_MAX;
-        let next_number = next_number.max(self.contents.messages + 1).saturating_add(skipped);
+        let next_number =
+            next_number.max(self.contents.messages + 1).saturating_add(files.store().skipped_numbers());
         for shard in 0..files.store().shards {
             let counters = Counters {
                 next_number,
@@ -246,6 +252,4 @@ impl Rebuilt {
 const FRAME_BYTES_MAX: usize = 8 * TURN_BYTES_MAX;
 /// The restored store must have room to count on.
 const NUMBER_MAX: u64 = 1 << 62;
-/// JSON numbers are exact up to 2^53, which leaves room for dozens of restores in a row.
-const SKIPPED_MAX: u64 = 1 << 48;
 const PROGRESS_BYTES: u64 = 8 << 20;

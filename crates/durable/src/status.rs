@@ -4,9 +4,10 @@ use std::time::{Duration, SystemTime};
 
 use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
-use shards::{DiskStatus, ShardStatus};
+use shards::{ArchiveStatus, DiskStatus, ShardStatus};
 
 use crate::catalog::StreamInfo;
+use crate::format::rows::collections::Header;
 use crate::format::rows::reminders::{NEVER_MS, SET_ASIDE, STANDBY_MS};
 use crate::schedule::since_1970;
 
@@ -29,6 +30,8 @@ pub struct Status {
     pub pages_copied: u64,
     /// This node's files.
     pub disk: DiskStatus,
+    /// This node's uploads. `None` if it has no archive.
+    pub archive: Option<ArchiveStatus>,
     /// The store's problems.
     pub problems: Vec<Problem>,
     /// This node's counters since it started.
@@ -167,6 +170,18 @@ pub enum Problem {
         /// Whether a forced recovery may have lost the decision. Only [an operator](crate::Durable::resolve_prepared) can free it.
         is_orphaned: bool,
     },
+    /// The archive does not get all writes, or is not pruned. The store goes on, and the node keeps trying.
+    ArchiveFailing {
+        /// The shard and the cause.
+        reason: String,
+    },
+    /// The archive cannot restore some times. The leader of shard 0 reports the latest gap, until it is older than the history.
+    ArchiveGap {
+        /// Which, as in "a time after 2026-01-31T09:00:00.000Z".
+        times: String,
+        /// Whether it lasts until now.
+        is_open: bool,
+    },
     /// This process has read the keys of a map or an index in an order that is not that of their values.
     UnsortedKeys {
         /// The type of the keys.
@@ -193,8 +208,18 @@ impl Status {
     }
 
     pub(crate) fn new(status: shards::Status, counts: Counts) -> Self {
-        let shards::Status { store, copies, version, outdated, shards, pages_copied, disk, problems, .. } =
-            status;
+        let shards::Status {
+            store,
+            copies,
+            version,
+            outdated,
+            shards,
+            pages_copied,
+            disk,
+            archive,
+            problems,
+            ..
+        } = status;
         let problem = |problem| match problem {
             shards::Problem::Disk { reason } => Some(Problem::Disk { reason }),
             shards::Problem::Damaged { reason, obstacle } => Some(Problem::Damaged { reason, obstacle }),
@@ -209,6 +234,8 @@ impl Status {
             shards::Problem::InDoubt { shards } => Some(Problem::InDoubt { shards }),
             shards::Problem::ReplicasDiffer { shards } => Some(Problem::ReplicasDiffer { shards }),
             shards::Problem::WrongClock { ahead_ms } => Some(Problem::WrongClock { ahead_ms }),
+            shards::Problem::ArchiveFailing { reason } => Some(Problem::ArchiveFailing { reason }),
+            shards::Problem::ArchiveGap { times, is_open } => Some(Problem::ArchiveGap { times, is_open }),
             _ => None,
         };
         let problems = problems.into_iter().filter_map(problem).collect();
@@ -220,6 +247,7 @@ impl Status {
             shards,
             pages_copied,
             disk,
+            archive,
             problems,
             counts,
             streams: Vec::new(),
@@ -290,6 +318,17 @@ pub struct Collection {
     pub len: u64,
     /// The number of a log's oldest entry. 0 for a map.
     pub first: u64,
+}
+
+impl Collection {
+    pub(crate) fn of(field: String, header: Header) -> Self {
+        match header {
+            Header::Log { first, next, .. } => {
+                Self { field, is_log: true, len: next.saturating_sub(first), first }
+            }
+            Header::Map { len, .. } => Self { field, is_log: false, len, first: 0 },
+        }
+    }
 }
 
 /// The state of a key.

@@ -1,9 +1,10 @@
 //! The store on a node that keeps replicas.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use genserver::{GenServer, Wire};
-use shards::{FactorError, Host, Recovery, SplitError};
+use shards::{ArchiveError, FactorError, Host, Recovery, SplitError};
 
 use crate::client::address::Durable;
 use crate::client::caller::Caller;
@@ -11,6 +12,7 @@ use crate::error::{Error, SpawnError};
 use crate::kind::Kind;
 use crate::leader::Leaders;
 use crate::node::Node;
+use crate::past::{self, Chosen, Past, PastError};
 use crate::status::Status;
 use crate::streams::Stream;
 
@@ -84,6 +86,45 @@ impl Store {
     /// [`Error::Invalid`] below version 3 of the store. After [`Error::Unavailable`] some shards may have changed.
     pub async fn set_growing(&self, grows: bool) -> Result<(), Error> {
         self.host.set_growing(grows, self.node.system.time_allowed(None)).await.map_err(not_split)
+    }
+
+    /// Reads keys of a kind from the [archive](crate::Settings::archive), as they were at a time. Nothing changes until they are
+    /// [put back](crate::PastKey::put_back).
+    ///
+    /// ```
+    /// # use std::time::SystemTime;
+    /// use durable::{Chosen, PastError, Store};
+    ///
+    /// async fn undo(store: &Store, before_the_deploy: SystemTime) -> Result<(), PastError> {
+    ///     let past = store.read_past("prices", Chosen::Prefix("acme/"), before_the_deploy).await?;
+    ///     for key in &past.keys {
+    ///         if !key.compare(1).await?.is_empty() {
+    ///             key.put_back().await?;
+    ///         }
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// It waits for the archive to get a time of the last seconds. It reads each shard's log since its last image before that time.
+    ///
+    /// # Errors
+    ///
+    /// [`PastError`], also if the keys have more than 128 MiB.
+    pub async fn read_past(&self, kind: &str, keys: Chosen<'_>, time: SystemTime) -> Result<Past, PastError> {
+        let unset =
+            || ArchiveError::Setting { reason: "this node has none: set `CLUSTERLUCK_ARCHIVE`".to_owned() };
+        past::read(&self.node, self.host.archive().ok_or_else(unset)?, (kind, keys), time).await
+    }
+
+    /// Ends the [read-only](crate::Settings::read_only) state of a restored store. **All reminders, messages and workflows that are
+    /// due then run.**
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`]. Some shards may have changed, and it is safe to repeat.
+    pub async fn make_writable(&self) -> Result<(), Error> {
+        Ok(self.host.make_writable(self.node.system.time_allowed(None)).await?)
     }
 
     /// The store as this node sees it. `None` after the node has stopped.

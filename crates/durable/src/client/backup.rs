@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use netkernel::host;
 use serde::de::DeserializeOwned;
-use shards::rows::{COUNTERS, Counters, VERSION};
+use shards::rows::{COUNTERS, Counters, FACTOR, VERSION, replication_factor};
 use shards::{KeyHash, ShardId, ShardMap, encode};
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::client::Client;
+use crate::client::{Client, Target};
 use crate::error::Error;
 use crate::format::backup::{Contents, FORMAT, MAGIC, NEWEST_FORMAT, Record};
 use crate::format::rows::messages::{parse_numbered, received};
@@ -26,8 +26,8 @@ use crate::format::wire::{BackupStep, Message, Operation};
 ///
 /// It has every write that was acknowledged before it began, each message between servers exactly once, and each
 /// transaction wholly or not at all. It is a
-/// point-in-time snapshot of each shard, but not across shards. If it is dropped early, the leaders keep their snapshots for two
-/// minutes. Up to four backups can run at once, and a fifth ends the one that has been idle longest.
+/// point-in-time snapshot of each shard, but not across shards. Every replica keeps its snapshot, so the backup outlasts
+/// changes of leader and splits. If it is dropped early, they keep them for two minutes. Up to four backups can run at once, and a fifth ends the one that has been idle longest.
 #[derive(Debug)]
 pub struct Backup {
     source: Source,
@@ -47,30 +47,39 @@ pub struct Backup {
     is_complete: bool,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 struct Source {
     client: Arc<Client>,
-    /// No shard splits while it has a part of the backup.
+    /// As they were at its beginning.
     shards: ShardMap,
     id: u64,
 }
 
 impl Source {
     async fn step<R: DeserializeOwned>(&self, shard: ShardId, step: BackupStep) -> Result<R, Error> {
-        self.client
-            .ask(self.shards.route(shard), &Operation::Backup(self.id, step), Instant::now() + STEP_WITHIN)
-            .await
+        let (to, within) = match step {
+            BackupStep::Read(..) => (Target::Number(self.shards.store().id, shard), READ_WITHIN),
+            BackupStep::Close => (Target::Number(self.shards.store().id, shard), STEP_WITHIN),
+            _ => (self.shards.route(shard).into(), STEP_WITHIN),
+        };
+        self.client.ask(to, &Operation::Backup(self.id, step), Instant::now() + within).await
     }
 
     /// Has all shards take a step at once. Returns their generations.
     async fn step_all(&self, step: BackupStep) -> Result<BTreeMap<ShardId, u64>, Error> {
-        let mut steps = JoinSet::new();
-        for shard in self.numbers() {
-            let (source, step) = (self.clone(), step.clone());
-            steps.spawn(async move { (shard, source.step::<u64>(shard, step).await) });
-        }
-        let steps = BTreeMap::from_iter(steps.join_all().await);
-        steps.into_iter().map(|(shard, generation)| Ok((shard, generation?))).collect()
+        let generations = join_all(self.numbers().map(|shard| self.step(shard, step.clone()))).await;
+        self.numbers().zip(generations).map(|(shard, generation)| Ok((shard, generation?))).collect()
+    }
+
+    /// Has the replicas keep their snapshots. If one is lost, reading it fails later.
+    async fn renew(&self) {
+        let nothing = || BackupStep::Read(Bytes::new(), Bytes::new());
+        join_all(self.numbers().map(|shard| self.step::<Page>(shard, nothing()))).await;
+    }
+
+    async fn row(&self, shard: ShardId, row: Bytes) -> Result<Option<Bytes>, Error> {
+        let page: Page = self.step(shard, BackupStep::Read(row.clone(), rows::after(&row))).await?;
+        Ok(page.rows.into_iter().next().map(|(_, value)| value))
     }
 
     fn numbers(&self) -> impl Iterator<Item = ShardId> + use<> {
@@ -84,35 +93,43 @@ impl Source {
 
 impl Backup {
     pub(crate) async fn begin(client: Arc<Client>) -> Result<Self, Error> {
+        let began = Instant::now();
         loop {
             let shards = client.shards(client.deadline(None)).await?;
             let source = Source { client: Arc::clone(&client), shards, id: host::random() };
-            let opened = Self::open(source.clone()).await;
-            if opened.is_err() {
-                let _expires_anyway = source.step_all(BackupStep::Close).await;
+            let error = match Self::open(&source).await {
+                Ok(generations) => return Self::after_pause(source, generations).await,
+                Err(error) => error,
+            };
+            let _expires_anyway = source.step_all(BackupStep::Close).await;
+            // Each attempt pauses the messages between shards, so one that has timed out is not repeated.
+            if !client.is_outdated(&shards) && began.elapsed() >= STEP_WITHIN {
+                return Err(error);
             }
-            if opened.is_ok() || !client.is_outdated(&shards) {
-                return opened;
-            }
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 
-    async fn open(source: Source) -> Result<Self, Error> {
+    /// Takes the snapshots. Returns the generation of each shard.
+    async fn open(source: &Source) -> Result<BTreeMap<ShardId, u64>, Error> {
         source.step_all(BackupStep::Pause).await?;
         let generations = source.step_all(BackupStep::Open).await?;
         source.step_all(BackupStep::Resume).await?;
+        Ok(generations)
+    }
+
+    async fn after_pause(source: Source, generations: BTreeMap<ShardId, u64>) -> Result<Self, Error> {
         let (mut counters, mut format) = (BTreeMap::new(), FORMAT);
         for shard in source.numbers() {
-            let page: Page = source.step(shard, BackupStep::Read(COUNTERS, rows::after(&COUNTERS))).await?;
-            counters.insert(
-                shard,
-                page.rows.first().map(|(_, value)| decode(value)).transpose()?.unwrap_or_default(),
-            );
-            let page: Page = source.step(shard, BackupStep::Read(VERSION, rows::after(&VERSION))).await?;
-            if let Some((_, version)) = page.rows.first() {
-                format = format.max(decode(version)?);
+            let stored = source.row(shard, COUNTERS).await?;
+            counters.insert(shard, stored.map(|value| decode(&value)).transpose()?.unwrap_or_default());
+            if let Some(version) = source.row(shard, VERSION).await? {
+                format = format.max(decode(&version)?);
             }
         }
+        let changed = source.row(0, FACTOR).await?.and_then(|factor| replication_factor(&factor));
+        let contents =
+            Contents { copies: changed.or(Some(source.shards.store().copies)), ..Contents::default() };
         if format > NEWEST_FORMAT {
             return Err(Error::invalid(format_args!(
                 "the store has version {format}, which a newer release wrote: back it up with that release"
@@ -134,7 +151,7 @@ impl Backup {
             format,
             generations,
             hasher: blake3::Hasher::new(),
-            contents: Contents::default(),
+            contents,
             renewed: Instant::now(),
             is_complete: false,
         })
@@ -144,7 +161,7 @@ impl Backup {
     ///
     /// # Errors
     ///
-    /// [`Error::Unavailable`] if a leader has changed. The partial output is not a valid backup, and `restore` rejects it.
+    /// [`Error::Unavailable`] if a shard has no leader, or all of its replicas have restarted. The partial output is not a valid backup, and `restore` rejects it.
     pub async fn chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
         if self.is_complete {
             return Ok(None);
@@ -158,9 +175,10 @@ impl Backup {
         };
         records.iter().for_each(|record| self.contents.count(record));
         self.is_complete = matches!(records.last(), Some(Record::End { .. }));
-        let mut chunk =
-            if self.hasher.count() == 0 { [MAGIC, &self.format.to_le_bytes()].concat() } else { Vec::new() };
-        let frame = encode(&records);
+        let (mut chunk, frame) = match self.hasher.count() {
+            0 => ([MAGIC, &self.format.to_le_bytes()].concat(), encode(&(records, self.contents.copies))),
+            _ => (Vec::new(), encode(&records)),
+        };
         chunk.extend(u32::try_from(frame.len()).expect("a page has a few MiB").to_le_bytes());
         chunk.extend(frame);
         let hash = self.hasher.update(&chunk).finalize();
@@ -184,7 +202,7 @@ impl Backup {
     async fn records(&mut self) -> Result<Vec<Record>, Error> {
         while let Some((shard, from, until)) = self.ranges.front().cloned() {
             if self.renewed.elapsed() >= RENEW_EVERY {
-                self.source.step_all(BackupStep::Resume).await?;
+                self.source.renew().await;
                 self.renewed = Instant::now();
             }
             let page: Page = self.source.step(shard, BackupStep::Read(from, until)).await?;
@@ -292,5 +310,8 @@ fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, Error> {
 }
 
 const STEP_WITHIN: Duration = Duration::from_secs(5);
-/// Well within the time after which a leader gives up its snapshot.
+/// Long enough for an election.
+const READ_WITHIN: Duration = Duration::from_secs(15);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Well within the time after which a replica gives up its snapshot.
 const RENEW_EVERY: Duration = Duration::from_secs(30);

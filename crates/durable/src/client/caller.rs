@@ -151,7 +151,7 @@ impl Caller {
     ///
     /// # Errors
     ///
-    /// [`Error::Unavailable`] if a shard has no leader, or a leader changes.
+    /// [`Error::Unavailable`] if a shard has no leader.
     pub async fn backup(&self) -> Result<Backup, Error> {
         Backup::begin(Arc::clone(&self.0)).await
     }

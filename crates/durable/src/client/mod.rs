@@ -185,6 +185,14 @@ impl Client {
         }
     }
 
+    /// Like [`call`](Self::call), for a message of this crate that carries stored values. With their field names they may be over
+    /// the limit of a call.
+    pub(crate) async fn repair(&self, key: &Key, message: Tagged) -> Result<Bytes, Error> {
+        let call = |identity| Call { key: key.clone(), message: message.clone(), is_cast: false, identity };
+        let operation = |identity| Operation::Call(call(identity));
+        self.send_once(key, operation, (None, &Callers::default()), &[None], self.deadline(None)).await
+    }
+
     /// Sends a transaction to its home, so that it takes effect at most once.
     pub(crate) async fn transact(
         &self,

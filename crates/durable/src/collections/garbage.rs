@@ -17,6 +17,11 @@ pub(crate) fn of_key(state: &State, key: &Key) -> Write {
     garbage(&elements(key, 0), elements(key, state.gate.next_number()))
 }
 
+/// Like [`of_key`], if the key has a row in any collection.
+pub(crate) fn if_any_of_key(state: &State, key: &Key) -> Result<Option<Write>, Broken> {
+    Ok(state.gate.first(elements(key, 0), &elements(key, u64::MAX))?.map(|_| of_key(state, key)))
+}
+
 pub(crate) fn is_garbage(row: &[u8]) -> bool {
     row.starts_with(GARBAGE)
 }

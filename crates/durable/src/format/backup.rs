@@ -2,6 +2,7 @@
 //!
 //! A backup is [`MAGIC`], a format number in four bytes, and frames. A frame is its length in four bytes, a list of [`Record`]s in
 //! postcard, and the BLAKE3 hash of all bytes of the backup so far. The last record is `End`. Numbers are little-endian.
+//! Since 0.1.4 the replication factor follows the records of the first frame, where earlier releases ignore it.
 //!
 //! Records name keys and no shards, so a backup restores into any number of shards.
 
@@ -89,6 +90,8 @@ pub struct Contents {
     pub rows: u64,
     /// Events of streams.
     pub events: u64,
+    /// The replication factor of its store. `None` if release 0.1.3 or an earlier one has written it.
+    pub copies: Option<u8>,
 }
 
 impl Contents {

@@ -7,7 +7,7 @@ use keyed::Key;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use shards::encode;
 
-use super::encoding::{self, forms};
+use super::encoding::{self, Tree, forms};
 use super::wire::Message;
 use crate::error::Error;
 use crate::version::Version;
@@ -58,6 +58,15 @@ impl Serialize for Names {
 impl<'de> Deserialize<'de> for Names {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Ok(Self(Bytes::deserialize(deserializer).unwrap_or_default()))
+    }
+}
+
+impl Register {
+    /// Its value without its type. Without field names that is a list of bytes.
+    pub(crate) fn tree(&self) -> Option<Tree> {
+        let body = &self.value.as_ref()?.body;
+        let named = encoding::decode(cbor::in_body(body).unwrap_or(&self.names.0));
+        Some(named.unwrap_or_else(|_| Tree::Bytes(body.to_vec())))
     }
 }
 

@@ -58,6 +58,19 @@ pub(crate) enum Operation {
 }
 
 impl Operation {
+    /// Whether it changes the store, whatever a handler does.
+    pub(crate) fn is_change(&self) -> bool {
+        match self {
+            Self::Call(Call { identity: Identity::Part { .. }, .. }) => false,
+            Self::Call(Call { message, is_cast, .. }) => {
+                *is_cast || message.is::<Discard>() || message.is::<Delete>() || message.is::<PutBack>()
+            }
+            other => {
+                matches!(other, Self::Retry { .. } | Self::RemoveConsumer { .. } | Self::SkipEvent { .. })
+            }
+        }
+    }
+
     /// Whether only the leader of another shard may send it.
     pub(crate) fn is_internal(&self) -> bool {
         matches!(
@@ -183,6 +196,29 @@ impl Wire for Delete {
     const TAG: &'static str = "clusterluck.durable.delete";
 }
 
+/// A call that no handler gets. It is one step of replacing the key's state and collections, and returns its `staging`. It needs
+/// version 3 of the store.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct PutBack {
+    /// What the first step has returned. The collections get the ids that follow this number.
+    pub(crate) staging: Option<u64>,
+    /// The ids that the collections have in `state`, in ascending order.
+    pub(crate) ids: Vec<u64>,
+    /// Some of their rows: the id, the ordered key and the value.
+    pub(crate) rows: Vec<(u64, Bytes, Bytes)>,
+    /// In the last step.
+    pub(crate) state: Option<Tagged>,
+}
+
+impl PutBack {
+    /// In one step. Each row repeats the key.
+    pub(crate) const ROWS_MAX: usize = 1_024;
+}
+
+impl Wire for PutBack {
+    const TAG: &'static str = "clusterluck.durable.put-back";
+}
+
 /// A call in a key's inbox. Its turn commits with a message to `from`, which is an [`Answered`]. It needs version 3 of the store.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Ask {
@@ -272,7 +308,7 @@ pub(crate) enum BackupStep {
     Open,
     /// Accept messages again. It fails if the pause was interrupted.
     Resume,
-    /// A [`Page`](crate::format::rows::Page) of the snapshot, from the first key up to the second.
+    /// A [`Page`](crate::format::rows::Page) of the snapshot, from the first key up to the second. An empty range renews the snapshot.
     Read(Bytes, Bytes),
     Close,
 }

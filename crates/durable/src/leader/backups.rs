@@ -4,6 +4,8 @@
 //! received was also sent in one, and a message that has left an outbox was also received. So each is in the backup exactly once.
 //!
 //! For that time they also prepare no turns, and a pause begins only when the prepared ones are finished. So no transaction is partly there.
+//!
+//! A snapshot is a [pin](shards::Gate::pin), which every replica keeps. So after the pause any leader can go on with the backup.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -12,7 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use netkernel::Responder;
 use netkernel::host::Limit;
-use shards::{Broken, Snapshot};
+use shards::Broken;
+use shards::rows::{Page, Span};
 use tokio::time::Instant;
 
 use crate::error::Error;
@@ -20,14 +23,14 @@ use crate::format::rows::end_of;
 use crate::format::wire::{BackupStep, Reply};
 use crate::leader::Leader;
 
-/// The running backups. Several may run, because the reader of one may have vanished without closing it.
+/// The backups that have begun under this leader. Several may, because the reader of one may have vanished without closing it.
 #[derive(Default)]
 pub(crate) struct Backups(Vec<Backup>);
 
 struct Backup {
     id: u64,
     is_paused: bool,
-    snapshot: Option<Snapshot>,
+    is_pinned: bool,
     /// When the backup is abandoned, unless its next step arrives before.
     deadline: Instant,
 }
@@ -39,11 +42,6 @@ impl Backups {
         self.0.iter().any(|backup| backup.is_paused)
     }
 
-    pub(super) fn is_any(&mut self) -> bool {
-        self.expire();
-        !self.0.is_empty()
-    }
-
     fn find(&mut self, id: u64) -> Option<&mut Backup> {
         self.expire();
         self.0.iter_mut().find(|backup| backup.id == id)
@@ -53,7 +51,7 @@ impl Backups {
     fn begin(&mut self, id: u64) {
         self.0.sort_by_key(|backup| Reverse(backup.deadline));
         self.0.truncate(BACKUPS_MAX - 1);
-        self.0.push(Backup { id, is_paused: true, snapshot: None, deadline: Instant::now() + PAUSE_MAX });
+        self.0.push(Backup { id, is_paused: true, is_pinned: false, deadline: Instant::now() + PAUSE_MAX });
     }
 
     fn expire(&mut self) {
@@ -78,57 +76,72 @@ pub(crate) fn step(
         Reply::Failed(Error::invalid(reason)).send(responder);
         return Ok(());
     }
-    take_step(leader, id, step, responder);
+    match step {
+        BackupStep::Read(from, until) => read(leader, id, Span::new(from, until), responder),
+        step => take_step(leader, id, &step, responder),
+    }
     Ok(())
 }
 
-fn take_step(leader: &Arc<Leader>, id: u64, step: BackupStep, responder: Responder) {
-    let mut state = leader.state();
-    if state.backups.find(id).is_none() && matches!(step, BackupStep::Pause) {
-        state.backups.begin(id);
-        leader.spawn(release_when_abandoned(Arc::clone(leader), id));
-    }
-    if let Some(key) = state.locks.any_prepared().filter(|_| matches!(step, BackupStep::Pause)) {
-        return Reply::retry(format_args!("`{key}` waits for the outcome of a transaction")).send(responder);
-    }
-    let Some(backup) = state.backups.find(id) else {
-        drop(state);
-        return Reply::Failed(Error::unavailable(INTERRUPTED)).send(responder);
-    };
-    match (step, backup.snapshot.clone()) {
-        (BackupStep::Pause, _) | (BackupStep::Open, Some(_)) => {}
-        (BackupStep::Open, None) => backup.snapshot = Some(leader.term.snapshot()),
-        (BackupStep::Resume, _) => (backup.is_paused, backup.deadline) = (false, Instant::now() + IDLE_MAX),
-        (BackupStep::Close, _) => state.backups.0.retain(|backup| backup.id != id),
-        (BackupStep::Read(from, until), snapshot) => {
-            backup.deadline = Instant::now() + IDLE_MAX;
-            drop(state);
-            leader.spawn(async move {
-                let reply = match snapshot {
-                    Some(snapshot) => Reply::done(&snapshot.scan(from, until, PAGE_ROWS.get()).await?),
-                    None => Reply::Failed(Error::unavailable(INTERRUPTED)),
-                };
-                reply.send(responder);
-                Ok(())
-            });
-            return;
+fn take_step(leader: &Arc<Leader>, id: u64, step: &BackupStep, responder: Responder) {
+    let state = &mut *leader.state();
+    if matches!(step, BackupStep::Pause) {
+        if state.backups.find(id).is_none() {
+            state.backups.begin(id);
+        }
+        if let Some(key) = state.locks.any_prepared() {
+            return Reply::retry(format_args!("`{key}` waits for the outcome of a transaction"))
+                .send(responder);
         }
     }
+    match (step, state.backups.find(id)) {
+        (BackupStep::Close, _) => {
+            state.backups.0.retain(|backup| backup.id != id);
+            keep(leader, id, false);
+        }
+        (_, None) => return Reply::Failed(Error::unavailable(INTERRUPTED)).send(responder),
+        (BackupStep::Open, Some(backup)) if !backup.is_pinned => {
+            backup.is_pinned = true;
+            state.gate.pin(id);
+        }
+        // A reader of release 0.1.3 repeats it to renew its snapshots.
+        (BackupStep::Resume, Some(backup)) => {
+            (backup.is_paused, backup.deadline) = (false, Instant::now() + IDLE_MAX);
+            keep(leader, id, true);
+        }
+        _ => {}
+    }
     // Through the gate: earlier messages are then committed, and no other leader has accepted any.
-    leader.reply(&mut state, responder, Reply::done(&leader.term.generation));
+    leader.reply(state, responder, Reply::done(&leader.term.generation));
 }
 
-/// A snapshot keeps redb from reusing pages, so it must not outlive its reader.
-async fn release_when_abandoned(leader: Arc<Leader>, id: u64) -> Result<(), Broken> {
-    loop {
-        let deadline = leader.state().backups.find(id).map(|backup| backup.deadline);
-        let Some(deadline) = deadline else { return Ok(()) };
-        tokio::time::sleep_until(deadline).await;
+fn read(leader: &Arc<Leader>, id: u64, span: Span, responder: Responder) {
+    if span.is_empty() {
+        keep(leader, id, true);
+        return Reply::done(&Page::default()).send(responder);
     }
+    let reading = Arc::clone(leader);
+    leader.spawn(async move {
+        let page = reading.term.read_pinned(id, span, PAGE_ROWS.get()).await;
+        // A replica that has it may answer next time.
+        page.map_or_else(|| Reply::retry(LOST), |page| Reply::done(&page)).send(responder);
+        Ok(())
+    });
+}
+
+/// Renews the snapshot on all replicas, or drops it.
+fn keep(leader: &Arc<Leader>, id: u64, keeps: bool) {
+    let asking = Arc::clone(leader);
+    leader.spawn(async move {
+        asking.term.keep_pinned(id, keeps).await;
+        Ok(())
+    });
 }
 
 const INTERRUPTED: &str =
-    "the backup was interrupted by a change of leader, a long pause or newer backups; start it again";
+    "the beginning of the backup was interrupted by a change of leader or a long pause; start it again";
+const LOST: &str =
+    "the backup was interrupted by restarts of all replicas, a long pause or newer backups; start it again";
 const BACKUPS_MAX: usize = 4;
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// A reader takes the shards in turn, and renews them all meanwhile.

@@ -118,9 +118,7 @@ fn expire_row(
 
 fn remove_key(state: &mut State, key: &Key, writes: &mut Vec<Write>) -> Result<(), Broken> {
     indexes::remove(state, key, writes)?;
-    if state.gate.first(elements(key, 0), &elements(key, u64::MAX))?.is_some() {
-        writes.push(garbage::of_key(state, key));
-    }
+    writes.extend(garbage::if_any_of_key(state, key)?);
     state.unreadable.forget(key);
     state.followers.wake(key);
     Ok(())

@@ -163,20 +163,22 @@ impl Leader {
             began: Instant::now(),
         });
         outbox::resume(&leader).and_then(|()| home::resume(&leader)).inspect_err(|Broken| leader.end())?;
-        leader.spawn(timers::run(Arc::clone(&leader)));
-        leader.spawn(failing::retry_once(Arc::clone(&leader)));
-        leader.spawn(standby::take_over(Arc::clone(&leader)));
-        leader.spawn(expiry::run(Arc::clone(&leader)));
+        if !leader.term.is_read_only {
+            leader.spawn(timers::run(Arc::clone(&leader)));
+            leader.spawn(failing::retry_once(Arc::clone(&leader)));
+            leader.spawn(standby::take_over(Arc::clone(&leader)));
+            leader.spawn(expiry::run(Arc::clone(&leader)));
+            leader.spawn(streams::run(Arc::clone(&leader)));
+        }
         leader.spawn(garbage::run(Arc::clone(&leader)));
         leader.spawn(indexes::build::run(Arc::clone(&leader)));
-        leader.spawn(streams::run(Arc::clone(&leader)));
         leader.spawn(locks::watch(Arc::clone(&leader)));
         Ok(leader)
     }
 
     fn release(self: &Arc<Self>, release: Release) {
         match release {
-            Release::Reply(responder, reply) => reply.send(responder),
+            Release::Reply(responder, reply) => self.term.reply(&reply, responder),
             Release::Publish(publication) => self.node.publish(publication),
             Release::Forward(target) => outbox::forward(self, target),
             Release::Change(change) => self.state().feed.iter_mut().for_each(|feed| feed.record(&change)),

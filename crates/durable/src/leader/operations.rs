@@ -64,6 +64,9 @@ impl Leader {
         if let Err(error) = self.check_types(&operation, trailer) {
             return Reply::Failed(error).send(responder);
         }
+        if self.term.is_read_only && operation.is_change() {
+            return Reply::Failed(Error::read_only()).send(responder);
+        }
         // A failed disk drops the responder, so the caller retries.
         let _broken = match operation {
             Operation::Call(call) => return mailbox::admit(self, Job::new(call, trailer, responder)),

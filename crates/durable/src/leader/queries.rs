@@ -14,12 +14,11 @@ use super::reads::{self, Found};
 use super::{Leader, State};
 use crate::client::caller::NO_KIND;
 use crate::format::encoding;
-use crate::format::rows::collections::Header;
 use crate::format::rows::reminders::{Scheduled, parse_scheduled, scheduled};
 use crate::format::rows::turns::state;
 use crate::format::rows::{self, Expiring};
 use crate::format::wire::{Details, Reply};
-use crate::status::{Collection, Inspected, Pending, StoredState};
+use crate::status::{Inspected, Pending};
 
 pub(super) fn scan(
     leader: &Arc<Leader>,
@@ -80,29 +79,11 @@ fn inspected(leader: &Leader, State { gate, .. }: &State, key: &Key) -> Result<R
         }
         next = page.next;
     }
-    let state = stored.map(|stored| shown_state(leader, key, &stored.value, &mut details));
+    let (state, collections) = stored.map(|stored| leader.node.show(key, &stored.value)).unzip();
+    details.collections = collections.unwrap_or_default();
     let (shard, node) = (term.shard, leader.node.system.node().clone());
     let inspected = Inspected { shard, leader: node, state, pending, collections: Vec::new() };
     Ok(Reply::done(&(inspected, details)))
-}
-
-fn shown_state(leader: &Leader, key: &Key, stored: &Tagged, details: &mut Details) -> StoredState {
-    let tree = encoding::tree_of(stored);
-    for (field, header) in tree.iter().flat_map(Header::all_in).take(COLLECTIONS_MAX) {
-        details.collections.push(match header {
-            Header::Log { first, next, .. } => {
-                Collection { field, is_log: true, len: next.saturating_sub(first), first }
-            }
-            Header::Map { len, .. } => Collection { field, is_log: false, len, first: 0 },
-        });
-    }
-    let typed = leader.node.kind(key.kind()).ok().and_then(|kind| kind.to_json(&leader.node.system, stored));
-    StoredState {
-        tag: encoding::tag_of(stored).to_owned(),
-        version: stored.version,
-        bytes: stored.body.len(),
-        json: typed.or_else(|| tree.map(|tree| tree.to_string())).filter(|json| json.len() <= JSON_BYTES_MAX),
-    }
 }
 
 /// The tag and the JSON of a stored message. A server in another language stores JSON, with its own tag inside.
@@ -122,7 +103,4 @@ fn shown(message: &Tagged) -> (String, Option<String>) {
 const ROWS_MAX: usize = 1_000;
 /// More than the reminders of a key, so that the first of its messages show too.
 const PENDING_MAX: usize = 300;
-/// The reply has to fit into one message of the mesh.
-const JSON_BYTES_MAX: usize = 3 << 20;
 const MESSAGES_BYTES_MAX: usize = 256 << 10;
-const COLLECTIONS_MAX: usize = 1_000;

@@ -12,7 +12,7 @@ use crate::client::transaction::lock_order;
 use crate::format::encoding::ordered;
 use crate::format::rows::indexes::{Registered, parse_registration};
 use crate::format::rows::parse_keyed;
-use crate::format::wire::{Operation, Table};
+use crate::format::wire::{BackupStep, Operation, Table};
 
 impl Splitting for Leaders {
     fn owners(&self, rows: &dyn Fn(&[u8]) -> Result<Vec<(Bytes, Bytes)>, Broken>) -> Result<Owners, Broken> {
@@ -29,7 +29,11 @@ impl Splitting for Leaders {
         let Ok(operation) = postcard::from_bytes::<Operation>(operation) else { return Addressee::AllKeys };
         let of = |key: &Key| Addressee::Key(KeyHash::of(key.as_str()));
         match &operation {
-            Operation::Prepare { .. } | Operation::Finish { .. } | Operation::Resolve(_) => Addressee::Number,
+            // The snapshot of a backup may be older than the split.
+            Operation::Prepare { .. }
+            | Operation::Finish { .. }
+            | Operation::Resolve(_)
+            | Operation::Backup(_, BackupStep::Read(..) | BackupStep::Close) => Addressee::Number,
             // A forwarded operation counts as a member's.
             _ if operation.is_internal() => Addressee::AllKeys,
             Operation::Call(call) => of(&call.key),
@@ -82,7 +86,7 @@ impl State {
     /// A message in the outbox would be overtaken by the child's. A prepared turn would be finished at the wrong shard.
     pub(super) fn is_quiet(&mut self) -> bool {
         let has_duties = self.gate.counters.outbox_bytes > 0 || self.locks.any_prepared().is_some();
-        !has_duties && !self.gate.has_writes() && !self.backups.is_any()
+        !has_duties && !self.gate.has_writes() && !self.backups.is_paused()
     }
 
     /// Whether a backup or a split needs no further key to be prepared.

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use genserver::Outcome;
 use genserver::cbor::Form;
 
+use super::commit::Remainder;
 use super::key::{Active, Loaded};
 use super::stored::{After, Change, Codec, NAME_BYTES_MAX};
 use crate::effects::Effect;
 use crate::error::Error;
 use crate::format::encoding::forms;
 use crate::format::rows::reminders::STANDBY_MS;
-use crate::format::rows::transactions::Emitted;
+use crate::format::rows::transactions::{Emitted, TurnRecord};
 use crate::format::wire::Message;
 use crate::leader::Release;
 use crate::reminders::items::Wanted;
@@ -44,6 +45,17 @@ impl Changes {
         is_silent
             && self.reminders.is_empty()
             && self.state.as_ref().is_some_and(|after| after.change.is_none())
+    }
+
+    /// The turn in a read-only store. What `init` has changed stays in memory, so that the server can still be read.
+    pub(super) fn without_writes(self, is_init: bool) -> Result<(TurnRecord, Remainder), Error> {
+        let writes_rows = self.change().is_some_and(|change| !change.collections.writes.is_empty());
+        match self.is_empty() || (is_init && self.state.is_some() && !writes_rows) {
+            true => {
+                Ok((TurnRecord::default(), Remainder { after: self.state, row: None, releases: Vec::new() }))
+            }
+            false => Err(Error::read_only()),
+        }
     }
 
     /// Whether it stores an element of a collection, or an event.

@@ -219,6 +219,9 @@ impl Active {
         is_init: bool,
         due: Option<&Item>,
     ) -> Result<Result<(TurnRecord, Remainder), Error>, Broken> {
+        if self.leader.term.is_read_only {
+            return Ok(changes.without_writes(is_init));
+        }
         if self.lacks_room(&changes, is_init) {
             return Ok(Err(Error::disk_full()));
         }

@@ -28,8 +28,10 @@ impl Active {
         let mut record = TurnRecord { items: self.items.plan_deletion()?, ..TurnRecord::default() };
         let row = state(self.key.as_str());
         let has_state = self.leader.state().gate.bytes(&row)?.is_some();
+        // Without a state it may still have rows that were being put back.
+        record.writes.extend(garbage::if_any_of_key(&self.leader.state(), &self.key)?);
         if has_state {
-            record.writes = vec![(row, None), garbage::of_key(&self.leader.state(), &self.key)];
+            record.writes.push((row, None));
             record.fate = StateFate::Deleted;
         }
         self.commit_record(

@@ -26,7 +26,7 @@ use crate::format::registers::KIND_PREFIX;
 use crate::format::rows::reminders::{mark, message, scheduled};
 use crate::format::rows::turns::{Receipt, state};
 use crate::format::rows::{Expiring, indexes};
-use crate::format::wire::{self, Ask, Call, Delete, Identity};
+use crate::format::wire::{self, Ask, Call, Delete, Identity, PutBack};
 use crate::kind::AnyKind;
 use crate::leader::Leader;
 use crate::leader::mailbox::{Job, Work};
@@ -222,6 +222,9 @@ impl Active {
         if call.message.is::<Delete>() {
             return Box::pin(self.delete(request, responder)).await;
         }
+        if call.message.is::<PutBack>() {
+            return self.put_back(&call.message.body, request, responder);
+        }
         let (server, timeout) = (self.load(false).await?, responder.remaining());
         request.meaning = server.as_ref().ok().and_then(|server| meaning(&**server, &call, &request));
         let error = match server {
@@ -304,6 +307,9 @@ impl Active {
 
     /// Gives one reminder or message its turn. Returns false if none is due.
     async fn handle_due(&mut self, woken_ms: u64) -> Result<bool, Broken> {
+        if self.leader.term.is_read_only {
+            return Ok(false);
+        }
         // The clock may have gone back since the key was woken.
         let until_ms = if woken_ms > 0 { woken_ms.min(self.leader.term.clock.now().earliest_ms) } else { 0 };
         if until_ms < woken_ms {

@@ -7,6 +7,7 @@ mod delete;
 pub(crate) mod key;
 mod naming;
 mod part;
+mod put_back;
 pub(crate) mod receipts;
 pub(crate) mod record;
 pub(crate) mod running;

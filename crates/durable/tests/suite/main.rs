@@ -1,6 +1,7 @@
 //! Durable servers on a fixed list of members, in the simulation.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod backups;
 mod builds;
 mod calls;
 mod clocks;
@@ -17,6 +18,7 @@ mod node;
 #[expect(dead_code, reason = "the umbrella's tests use the rest")]
 mod notebook;
 mod one_seed;
+mod past;
 mod registers;
 mod reminders;
 mod rules;

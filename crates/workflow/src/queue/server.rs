@@ -94,7 +94,7 @@ enum Alarm {
 }
 
 pub(crate) fn kind(limits: Limits) -> durable::Kind<QueueServer> {
-    durable::Kind::<QueueServer>::default().resource(limits)
+    durable::Kind::<QueueServer>::default().forbid_put_back().resource(limits)
 }
 
 impl QueueServer {

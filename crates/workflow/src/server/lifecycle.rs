@@ -85,7 +85,7 @@ impl Server {
     }
 
     fn execute(&mut self, entries: Vec<Entry>, unseen: usize, cx: &mut Cx<Self>) {
-        if !self.is_admitted(cx) {
+        if cx.is_read_only() || !self.is_admitted(cx) {
             return;
         }
         let (definition, key) = (definition(cx), cx.key().to_owned());

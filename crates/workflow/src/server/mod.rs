@@ -206,6 +206,7 @@ pub(crate) fn kind(definition: Arc<Definition>) -> durable::Kind<Server> {
             run.checks.warning.clone().map(|warning| (time(warning.at_ms), warning.text))
         })
         .idle(IDLE)
+        .forbid_put_back()
         .resource(definition)
 }
 

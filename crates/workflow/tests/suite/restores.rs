@@ -72,3 +72,39 @@ fn children_started_runs_restarts_and_schedules_keep_their_idempotency_keys() {
         Ok(())
     });
 }
+
+async fn slow_charge(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+    let charge = async |_| {
+        ran.note("charge");
+        pass(20).await;
+        Ok(String::new())
+    };
+    wf.step("charge", charge).await
+}
+
+#[test]
+fn a_store_that_is_restored_for_reading_shows_a_run_and_executes_no_step() {
+    in_a_world(|world| async move {
+        let ran = Ran::default();
+        let (program, backup) =
+            (declared(&ran, slow_charge, defaults), Arc::new(std::sync::Mutex::new(None)));
+        let site = Site::restoring(&world, 1, (Arc::clone(&program), shards(2)), Arc::clone(&backup)).await?;
+        site.begin("order", 0).await;
+        world.run_for(SECOND).await;
+        let (file, _) = site.backup().await;
+
+        *backup.lock().unwrap() = Some(Arc::new(file));
+        site.prepare(program, |settings| settings.read_only(true));
+        world.crash("n1");
+        world.lose_disk("n1");
+        world.restart("n1");
+        assert_eq!(site.after(60, "order").await.status, workflow::Status::Running);
+        assert_eq!((site.after(60, "order").await.entries, ran.count("charge")), (1, 1));
+        site.with(async |store| store.make_writable().await).await?;
+        assert_eq!(
+            (site.after(60, "order").await.status, ran.count("charge")),
+            (workflow::Status::Completed, 2)
+        );
+        Ok(())
+    });
+}

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use clusterluck::Builder;
 use clusterluck::durable::{self, Caller, Error, RestoreError, Settings};
 use clusterluck::sim::SECOND;
+use clusterluck::{Builder, Client, client};
 
 use super::notebook::Step::{Remind, Write};
 use super::notebook::{App, Site, on_nodes, write};
@@ -80,18 +80,22 @@ fn a_damaged_backup_creates_no_store_and_a_sound_one_keeps_reminders_and_idempot
 }
 
 #[test]
-fn a_backup_fails_when_a_leader_changes_and_the_next_one_succeeds() {
-    on_nodes(3, |site| async move {
+fn a_backup_fails_when_every_replica_of_a_shard_has_restarted_and_the_next_one_succeeds() {
+    on_nodes(1, |site| async move {
         let world = site.world.clone();
-        let test = |app: Arc<App>| async move {
-            let mut backup = app.store.backup().await?;
-            world.kill("n2");
-            assert!(
-                backup.chunk().await.unwrap_err().to_string().contains("interrupted by a change of leader")
-            );
-            back_up(&app.store).await.map(drop)
+        let clients =
+            world.start(1, |builder: client::Builder| async { Ok(builder.connect().await?) }).await?;
+        let test = |client: Arc<Client>| async move {
+            let mut backup = client.durable_store().backup().await?;
+            // Until a checkpoint, a restart replays the entry that takes the snapshot.
+            world.run_for(30 * SECOND).await;
+            world.kill("n1");
+            world.restart("n1");
+            let error = backup.chunk().await.unwrap_err().to_string();
+            assert!(error.contains("interrupted by restarts of all replicas"), "{error}");
+            client.durable_store().backup().await?.chunk().await.map(drop)
         };
-        Ok(site.on("n1", test).await??)
+        Ok(clients.on("c1", test).await??)
     });
 }
 

@@ -79,7 +79,7 @@ impl Value {
 
 impl Tree {
     /// `None` if an integer has more than 128 bits.
-    pub(super) fn of_json(json: &RawValue) -> Option<Self> {
+    pub(crate) fn of_json(json: &RawValue) -> Option<Self> {
         let text = json.get();
         if !has_long_integer(text) {
             return serde_json::from_str(text).ok();

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `G` first key of a range to delete | the end of that range |
 //! | `K` key, id of the collection, [ordered](crate::format::encoding::ordered) key or number | an element, in CBOR |
+//! | `K` key, a number that is no collection's id | nothing: the collections with the next ids are being put back |
 
 use bytes::Bytes;
 use keyed::Key;
@@ -36,6 +37,29 @@ impl Header {
         }
     }
 
+    /// Gives the collections of a stored state other ids.
+    pub(crate) fn renumber(state: &mut Tree, new_id: &impl Fn(u64) -> u64) {
+        match (Self::of(state), state) {
+            (Some(mut header), state) => {
+                let (Self::Log { id, .. } | Self::Map { id, .. }) = &mut header;
+                *id = new_id(*id);
+                let tree = encoding::encode(&header).and_then(|header| encoding::decode(&header));
+                *state = tree.expect("a header has only numbers");
+            }
+            (None, Tree::List(items)) => items.iter_mut().for_each(|item| Self::renumber(item, new_id)),
+            (None, Tree::Map(entries)) => {
+                entries.iter_mut().for_each(|(_, value)| Self::renumber(value, new_id));
+            }
+            (None, _) => {}
+        }
+    }
+
+    fn of(tree: &Tree) -> Option<Self> {
+        let Tree::Map(entries) = tree else { return None };
+        let [(Tree::Text(name), _)] = &entries[..] else { return None };
+        name.starts_with('$').then(|| encoding::decode(&tree.encode()).ok())?
+    }
+
     /// A quick test that is true of every state with a collection.
     pub(crate) fn may_be_in(state: &[u8]) -> bool {
         state.windows(4).any(|name| name == b"$log" || name == b"$map")
@@ -43,11 +67,7 @@ impl Header {
 
     /// The collections of a stored state, each with the dotted path of its field.
     pub(crate) fn all_in(state: &Tree) -> Vec<(String, Self)> {
-        if let Tree::Map(entries) = state
-            && let [(Tree::Text(name), _)] = &entries[..]
-            && name.starts_with('$')
-            && let Ok(header) = encoding::decode(&state.encode())
-        {
+        if let Some(header) = Self::of(state) {
             return vec![(String::new(), header)];
         }
         let within = |(step, child): (String, &Tree)| {

@@ -1,0 +1,171 @@
+//! Finds the rows of some keys in the archive.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use genserver::Tagged;
+use keyed::Key;
+use serde::de::DeserializeOwned;
+use shards::rows::Span;
+use shards::{Archive, ArchiveError, History, KeyHash, PastRows, Route};
+use tokio::time::{Instant, sleep};
+
+use super::{Chosen, Past, PastError, PastKey, headers};
+use crate::error::Error;
+use crate::format::encoding::ordered;
+use crate::format::rows::collections::elements;
+use crate::format::rows::transactions::{Prepared, decision, parse_prepared, prepared};
+use crate::format::rows::{self, Expiring, turns};
+use crate::node::Node;
+
+pub(crate) async fn read(
+    node: &Arc<Node>,
+    archive: &Archive,
+    (kind, chosen): (&str, Chosen<'_>),
+    time: SystemTime,
+) -> Result<Past, PastError> {
+    let spans = spans(kind, chosen)?;
+    let history = history_until(archive, time).await?;
+    if history.store() != node.client.store(node.client.deadline(None)).await?.id {
+        return Err(ArchiveError::OtherStore { location: archive.to_string(), store: history.store() }.into());
+    }
+    let in_shard = |route: Route| {
+        let own = spans.iter().filter(|(key, _)| key.is_none_or(|key| route.owns(key)));
+        own.map(|(_, span)| span.clone()).collect()
+    };
+    let mut past = history.rows(time, &in_shard).await?;
+    finish_prepared(&history, time, &mut past).await?;
+    let mut keys = Vec::new();
+    for (route, rows) in &past.shards {
+        for (row, value) in rows.iter().filter(|(row, _)| row.starts_with(b"S")) {
+            let key = turns::parse_state(row).ok_or_else(malformed)?;
+            if route.owns(KeyHash::of(key.as_str())) {
+                let state = decode::<Expiring<Tagged>>(value)?.value;
+                keys.push(PastKey {
+                    node: Arc::clone(node),
+                    rows: collections(&key, &state, rows),
+                    key,
+                    state,
+                });
+            }
+        }
+    }
+    keys.sort_by(|one, other| one.key.cmp(&other.key));
+    Ok(Past { time: past.time, keys })
+}
+
+/// Lists the archive. A time just after its end may be on its way there.
+async fn history_until(archive: &Archive, time: SystemTime) -> Result<History, ArchiveError> {
+    let began = Instant::now();
+    loop {
+        let history = archive.history().await?;
+        let is_on_its_way = match history.periods().last() {
+            Some(last) => time > last.until && time <= last.until + IDLE_LAG && began.elapsed() < IDLE_LAG,
+            None => began.elapsed() < FIRST_POINT_WITHIN,
+        };
+        if !is_on_its_way {
+            return Ok(history);
+        }
+        sleep(Duration::from_secs(1).max(began.elapsed() / 8)).await;
+    }
+}
+
+/// Where the states, prepared turns and collections are, each with the hash of its key if it is for one key.
+fn spans(kind: &str, chosen: Chosen<'_>) -> Result<Vec<(Option<KeyHash>, Span)>, Error> {
+    let under = |prefix: Bytes| Span::new(prefix.clone(), rows::end_of(&prefix));
+    let mut spans = Vec::new();
+    match chosen {
+        Chosen::Keys(names) => {
+            for name in names {
+                let key = Key::new(kind, name)?;
+                let own = [
+                    only(turns::state(key.as_str())),
+                    only(prepared(&key)),
+                    under(rows::of_key(b'K', &key, &[])),
+                ];
+                spans.extend(own.map(|span| (Some(KeyHash::of(key.as_str())), span)));
+            }
+        }
+        Chosen::Prefix(prefix) => {
+            Key::new(kind, "any")?;
+            let prefix = format!("{kind}/{prefix}");
+            // The length of a key comes first in the rows of its collections.
+            let of_elements = (0..=KEY_BYTES_MAX).map(|length| [&b"K"[..], &length.to_be_bytes()].concat());
+            for first in of_elements.chain([b"S".to_vec(), b"P".to_vec()]) {
+                spans.push((None, under(ordered::joined(&first, prefix.as_bytes()))));
+            }
+        }
+    }
+    Ok(spans)
+}
+
+/// Applies the prepared turns whose transactions had committed, as a restored store would.
+async fn finish_prepared(history: &History, time: SystemTime, past: &mut PastRows) -> Result<(), PastError> {
+    let mut turns = Vec::new();
+    for (route, rows) in &past.shards {
+        for (_, value) in rows.iter().filter(|(row, _)| parse_prepared(row).is_some()) {
+            turns.push((*route, decode::<Prepared>(value)?));
+        }
+    }
+    let of_home = |route: Route| {
+        let attempts =
+            turns.iter().map(|(_, turn)| turn.attempt).filter(|attempt| attempt.home == route.shard);
+        attempts.map(|attempt| only(decision(attempt.id))).collect()
+    };
+    let homes = history.rows(time, &of_home).await?.shards;
+    let decisions = BTreeSet::from_iter(homes.into_values().flat_map(BTreeMap::into_keys));
+    for (route, turn) in turns.into_iter().filter(|(_, turn)| decisions.contains(&decision(turn.attempt.id)))
+    {
+        netkernel::host::reached("a past key was in a committed transaction");
+        let rows = past.shards.entry(route).or_default();
+        for (row, value) in turn.record.writes {
+            match value {
+                Some(value) => rows.insert(row, value),
+                None => rows.remove(&row),
+            };
+        }
+    }
+    Ok(())
+}
+
+/// The rows of a state's collections, without any that were waiting to be deleted.
+fn collections(
+    key: &Key,
+    state: &Tagged,
+    rows: &BTreeMap<Bytes, Bytes>,
+) -> BTreeMap<u64, Vec<(Bytes, Bytes)>> {
+    let mut collections = BTreeMap::new();
+    for header in headers(state).into_values().filter(|header| header.id() > 0) {
+        let (prefix, mut span) = (elements(key, header.id()), ordered::all());
+        header.clamp(&mut span);
+        let Span { from, until, .. } = ordered::under(&prefix, &span);
+        let own = rows.range(from..).take_while(|(row, _)| **row < until);
+        collections.insert(
+            header.id(),
+            own.map(|(row, value)| (row.slice(prefix.len()..), value.clone())).collect(),
+        );
+    }
+    collections
+}
+
+fn only(row: Bytes) -> Span {
+    let until = rows::after(&row);
+    Span::new(row, until)
+}
+
+fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, Error> {
+    postcard::from_bytes(value).map_err(|_| malformed())
+}
+
+fn malformed() -> Error {
+    Error::invalid("the archive has a row that this release cannot read")
+}
+
+/// With its kind.
+const KEY_BYTES_MAX: u16 = 320;
+/// An idle store uploads once a minute.
+const IDLE_LAG: Duration = Duration::from_secs(70);
+/// Of a small store whose archive has just begun.
+const FIRST_POINT_WITHIN: Duration = Duration::from_secs(10);

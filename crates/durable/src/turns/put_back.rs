@@ -1,0 +1,149 @@
+//! Replacing a key's state and collections with older ones. No handler runs.
+//!
+//! The rows may need several steps. They are *staged* under new ids, which no state names, and the last step replaces the state. A
+//! marker row precedes the staged rows. So whatever deletes them as garbage also shows the next step that they are gone.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use genserver::Tagged;
+use genserver::cbor::Form;
+use netkernel::Responder;
+use shards::{Broken, encode};
+
+use super::key::Active;
+use super::receipts::{Answer, RequestId};
+use crate::error::Error;
+use crate::format::encoding::{self, READABLE_VERSION, ordered};
+use crate::format::registers::KIND_PREFIX;
+use crate::format::rows::collections::{GARBAGE, Header, elements, garbage};
+use crate::format::rows::transactions::{StateFate, TurnRecord};
+use crate::format::rows::{self, Expiring, turns};
+use crate::format::wire::{PutBack, TURN_BYTES_MAX};
+use crate::kind::AnyKind;
+use crate::{past, schedule};
+
+impl Active {
+    pub(super) fn put_back(
+        &mut self,
+        step: &[u8],
+        request: RequestId,
+        responder: Responder,
+    ) -> Result<(), Broken> {
+        match self.plan_put_back(step)? {
+            Ok((record, staging)) => {
+                if matches!(record.fate, StateFate::Written { .. }) {
+                    self.unload(Vec::new());
+                }
+                let answer = Answer { request, responder: Some(responder), reply: Ok(encode(&staging)) };
+                self.commit_record(record, Some(answer))
+            }
+            Err(error) => {
+                self.refuse(responder, Err(error));
+                Ok(())
+            }
+        }
+    }
+
+    fn plan_put_back(&self, step: &[u8]) -> Result<Result<(TurnRecord, u64), Error>, Broken> {
+        if !self.leader.has_version(READABLE_VERSION)? {
+            return Ok(Err(self.leader.lacks_version("repairs from an archive", READABLE_VERSION)));
+        }
+        let (kind, PutBack { staging: continued, ids, rows, state }) = match self.admit_put_back(step) {
+            Ok(admitted) => admitted,
+            Err(error) => return Ok(Err(error)),
+        };
+        let staging = match continued {
+            Some(staging) if self.is_staging(staging)? => staging,
+            Some(_) => return Ok(Err(Error::unavailable("the key was deleted or put back meanwhile"))),
+            None => self.leader.state().gate.numbers().fetch_add(ids.len() as u64 + 2, Ordering::Relaxed) + 1,
+        };
+        let new_id = |id| ids.binary_search(&id).map_or(0, |place| staging + 1 + place as u64);
+        let mut record = TurnRecord::default();
+        for (id, suffix, value) in rows {
+            record.writes.push((ordered::joined(&elements(&self.key, new_id(id)), &suffix), Some(value)));
+        }
+        record.writes.push((elements(&self.key, staging), state.is_none().then(Bytes::new)));
+        if let Some(state) = state
+            && let Err(error) = self.plan_state(&*kind, (renumbered(state, &new_id), staging), &mut record)?
+        {
+            return Ok(Err(error));
+        }
+        Ok(Ok((record, staging)))
+    }
+
+    fn admit_put_back(&self, step: &[u8]) -> Result<(Arc<dyn AnyKind>, PutBack), Error> {
+        let (kind, term) = (self.leader.node.kind(self.key.kind())?, &self.leader.term);
+        if self.key.kind().starts_with(KIND_PREFIX) {
+            return Err(Error::invalid("the version of a register never goes back"));
+        }
+        if step.len() > STEP_BYTES_MAX {
+            return Err(Error::TooLarge { bytes: step.len(), max: STEP_BYTES_MAX });
+        }
+        if !term.health.has_room(term.shard) {
+            return Err(Error::disk_full());
+        }
+        let is_sound = |PutBack { ids, rows, .. }: &PutBack| {
+            let is_listed = |(id, ..): &(u64, Bytes, Bytes)| ids.binary_search(id).is_ok();
+            ids.is_sorted()
+                && !ids.contains(&0)
+                && rows.len() <= PutBack::ROWS_MAX
+                && rows.iter().all(is_listed)
+        };
+        let step = postcard::from_bytes(step).ok().filter(is_sound);
+        Ok((kind, step.ok_or_else(|| Error::invalid("the step is malformed"))?))
+    }
+
+    /// Whether no garbage has covered the marker.
+    fn is_staging(&self, staging: u64) -> Result<bool, Broken> {
+        let (gate, marker) = (&self.leader.state().gate, elements(&self.key, staging));
+        let swept_until = gate.bytes(&ordered::joined(GARBAGE, &elements(&self.key, 0)))?;
+        Ok(gate.bytes(&marker)?.is_some() && swept_until.is_none_or(|until| until <= marker))
+    }
+
+    /// Adds the writes that replace the state, and that have all earlier collections deleted.
+    fn plan_state(
+        &self,
+        kind: &dyn AnyKind,
+        (value, staging): (Tagged, u64),
+        record: &mut TurnRecord,
+    ) -> Result<Result<(), Error>, Broken> {
+        let indexed = match past::examine(&self.leader.node, kind, &self.key, &value) {
+            Ok(indexed) => indexed,
+            Err(error) => return Ok(Err(error)),
+        };
+        let (gate, row) = (&self.leader.state().gate, turns::state(self.key.as_str()));
+        let old = gate.get::<Expiring<Tagged>>(&row)?;
+        if gate.first(elements(&self.key, 0), &elements(&self.key, staging))?.is_some() {
+            record.writes.push(garbage(&elements(&self.key, 0), elements(&self.key, staging)));
+        }
+        // Turns between the steps may have made further collections.
+        let tree = old.as_ref().and_then(|old| encoding::tree_of(&old.value));
+        for (_, header) in tree.iter().flat_map(Header::all_in).filter(|(_, header)| header.id() > staging) {
+            let prefix = elements(&self.key, header.id());
+            record.writes.push(garbage(&prefix, rows::end_of(&prefix)));
+        }
+        let life_ms = kind.options().delete_after.map(schedule::milliseconds);
+        let expires_ms = life_ms.map(|life_ms| gate.time_ms().saturating_add(life_ms / 8));
+        if let (Some(used_ms), Some(life_ms), None) =
+            (expires_ms, life_ms, old.as_ref().and_then(|old| old.expires_ms))
+        {
+            record.writes.push((rows::expiry(used_ms.saturating_add(life_ms), &row), Some(Bytes::new())));
+        }
+        record.writes.push((row, Some(encode(&Expiring { expires_ms, value }))));
+        record.fate = StateFate::Written { is_new: old.is_none(), version: kind.version(), indexed };
+        Ok(Ok(()))
+    }
+}
+
+/// A state without collections keeps its bytes.
+fn renumbered(state: Tagged, new_id: &impl Fn(u64) -> u64) -> Tagged {
+    let tree = encoding::tree_of(&state).filter(|_| encoding::is_named(&state));
+    let Some(mut tree) = tree.filter(|tree| !Header::all_in(tree).is_empty()) else { return state };
+    Header::renumber(&mut tree, new_id);
+    Tagged { body: ordered::joined(Form::of(&state.body).mark(), &tree.encode()), ..state }
+}
+
+/// The largest state or row with its field names, and its framing.
+const STEP_BYTES_MAX: usize = 2 * TURN_BYTES_MAX + (64 << 10);
