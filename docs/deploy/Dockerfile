@@ -5,7 +5,7 @@ WORKDIR /src
 COPY . .
 # The build context has no git history. Nodes report this commit with their version.
 ARG CLUSTERLUCK_BUILD_COMMIT
-RUN cargo build --release --locked -p clusterluck-cli
+RUN cargo build --release --locked -p clusterluck-cli --features s3
 
 FROM debian:bookworm-slim
 RUN useradd --system --uid 7022 --no-create-home clusterluck && install -d -o clusterluck -m 0700 /data

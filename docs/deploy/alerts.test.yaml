@@ -124,3 +124,14 @@ tests:
         exp_alerts:
           - exp_labels: { kind: orders, severity: warning }
             exp_annotations: { summary: Over 5 % of the runs of orders fail }
+  - name: an archive that stays behind fires, and one that catches up does not
+    interval: 1m
+    input_series:
+      - { series: 'clusterluck_durable_archive_lag_seconds{instance="away"}', values: 0+60x10 }
+      - { series: 'clusterluck_durable_archive_lag_seconds{instance="slow"}', values: 4 4 4 4 4 4 64 124 184 4 4 }
+    alert_rule_test:
+      - alertname: ClusterluckArchiveLags
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { instance: away, severity: warning }
+            exp_annotations: { summary: The archive is 600 s behind the shards of away }

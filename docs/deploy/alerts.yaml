@@ -142,6 +142,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The consumer {{ $labels.consumer }} is {{ $value }} events behind the stream {{ $labels.stream }}"
+      # The loss of all disks would now lose minutes of writes, in place of seconds.
+      - alert: ClusterluckArchiveLags
+        expr: clusterluck_durable_archive_lag_seconds > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The archive is {{ $value }} s behind the shards of {{ $labels.instance }}"
       # A rebuild can end before ClusterluckFault fires, and even before the first scrape.
       - alert: ClusterluckReplicasRebuilt
         expr: clusterluck_durable_rebuilds_total > 0 unless clusterluck_durable_rebuilds_total == clusterluck_durable_rebuilds_total offset 1h

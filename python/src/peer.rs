@@ -8,6 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use clusterluck::durable::Archive;
 use clusterluck::durable::{Stream, Value};
 use clusterluck::genserver::JsonRequest;
 use clusterluck::netkernel::{Net, NodeId, ServerName};
@@ -108,6 +109,9 @@ impl Peer {
                 "ring" => builder.ring(value),
                 "zone" => builder.zone(value),
                 "data_dir" => builder.data_dir(value),
+                "archive" => builder.archive(
+                    value.parse::<Archive>().map_err(|error| PyValueError::new_err(error.to_string()))?,
+                ),
                 "hold_store_version" => builder.hold_store_version(value == "true"),
                 name => return Err(PyValueError::new_err(format!("a node has no setting `{name}`"))),
             };

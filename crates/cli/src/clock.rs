@@ -14,6 +14,11 @@ pub(crate) fn rfc_3339(ms: u64) -> String {
         .to_string()
 }
 
+/// Any time, in the same form.
+pub(crate) fn shown_time(time: SystemTime) -> String {
+    shown(time, Duration::ZERO)
+}
+
 /// The milliseconds since 1970 of a time that a person has typed: a date, a time in UTC, or how long ago it was.
 #[expect(clippy::disallowed_methods, reason = "the driver's clock: people count back from the time of day")]
 pub(crate) fn typed_ms(typed: &str) -> Result<u64, String> {

@@ -20,6 +20,11 @@ pub(crate) struct Confirmation {
 }
 
 impl Confirmation {
+    /// Whether the command goes ahead without a question.
+    pub(crate) fn is_given(self) -> bool {
+        self.yes
+    }
+
     pub(crate) fn obtain(self, warning: &str) -> Result<()> {
         if self.yes || self.dry_run { Ok(()) } else { confirm(&printable(warning)) }
     }

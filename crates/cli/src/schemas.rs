@@ -45,7 +45,9 @@ fn generated() -> BTreeMap<String, String> {
         "durable", "durable: the durable store": durable::Store | durable::Key | durable::Discarded | durable::Retried
             | durable::Ended | durable::Contents | durable::Recovery | durable::Replicated | durable::Kinds | durable::Keys
             | durable::Rows | durable::Indexed | durable::Entry | durable::Gap | durable::Streams | durable::Events | durable::Removed
-            | durable::Committed | durable::Refused | durable::Resolved | durable::Deleted | durable::Skipped;
+            | durable::Committed | durable::Refused | durable::Resolved | durable::Deleted | durable::Skipped
+            | durable::WasSplit | durable::Growing | durable::Archived | durable::Restored | durable::PastKey | durable::PutBack
+            | durable::Writable;
         "failure", "The error of a failed command; the exit code is 1": Failure;
         "get", "get: a member's address": Node;
         "groups", "groups: the groups of gen_servers, as known to the node": Vec<groups::Group>;

@@ -7,6 +7,7 @@ use clap::builder::{PossibleValue, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, Command, Error};
+use clusterluck::durable::Archive;
 use clusterluck::netkernel::input::{BYTE_ORDER_MARK, variable};
 
 use crate::usage::in_one_line;
@@ -26,6 +27,10 @@ pub(crate) struct List<P>(pub(crate) P);
 
 /// The value of a [`List`]. clap would take a plain `Vec` for the repetitions of the option.
 pub(crate) type Items<T> = Vec<T>;
+
+/// Parses an archive. clap's own errors quote the value, and a mistaken URL may contain a secret.
+#[derive(Clone)]
+pub(crate) struct Location;
 
 /// Writes `parse_ref_`. The body reads the value of the variable `name`, with a parser of one item that names the variable in errors.
 macro_rules! parse_variable {
@@ -78,6 +83,15 @@ impl<P: TypedValueParser> TypedValueParser for List<P> {
         let items = variable::list(name, value).map_err(|mistake| named(name, mistake))?;
         items.iter().map(|item| parse(item.as_ref())).collect()
     });
+}
+
+impl TypedValueParser for Location {
+    type Value = Archive;
+
+    fn parse_ref(&self, _: &Command, _: Option<&Arg>, value: &OsStr) -> Result<Archive, Error> {
+        let text = value.to_str().ok_or_else(|| Error::new(ErrorKind::InvalidUtf8))?;
+        text.parse().map_err(|error| Error::raw(ErrorKind::ValueValidation, error))
+    }
 }
 
 fn named(variable: &str, reason: impl Display) -> Error {

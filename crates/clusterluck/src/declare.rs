@@ -103,6 +103,14 @@ impl Builder {
         self
     }
 
+    /// Backs the durable store up continuously, in place of any archive that an [app](crate::app::App::archive) names. Give every
+    /// node the same one.
+    #[cfg(feature = "durable")]
+    pub fn archive(mut self, archive: durable::Archive) -> Self {
+        self.archive = Some(archive);
+        self
+    }
+
     /// Declares a kind of durable servers, as [`Store::spawn`](durable::Store::spawn) does on a running node. The store must be
     /// [declared](Self::durable) or opened too, and its [`kind`](durable::Caller::kind) then calls them.
     #[cfg(feature = "durable")]

@@ -40,12 +40,14 @@ pub(crate) struct Parts {
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) pace: gossip::liveness::Pace,
     pub(crate) holds_store_version: bool,
+    #[cfg(feature = "durable")]
+    pub(crate) archive: Option<durable::Archive>,
 }
 
 impl Running {
     /// Also returns the search for seeds and the tracker of down members, whose tasks the caller starts.
     pub(crate) async fn new(parts: Parts) -> (Self, Search, Arc<DownMembers>) {
-        let Parts { kernel, keys, gossip, wanted, data_dir, pace, holds_store_version } = parts;
+        let Parts { kernel, keys, gossip, wanted, data_dir, pace, holds_store_version, .. } = parts;
         let net: Arc<dyn Net> = Arc::new(kernel.clone());
         let away = Arc::new(DownMembers::new(gossip.clone()));
         let relay = Relay::new(kernel.clone(), away.clone());
@@ -69,6 +71,10 @@ impl Running {
             holds_store_version,
         };
         let layers = Layers::new(&base);
+        #[cfg(feature = "durable")]
+        if let Some(archive) = parts.archive {
+            layers.durable.set_archive(archive);
+        }
         let (members, kernel, routes) = (Arc::clone(&away), base.kernel.clone(), Arc::clone(&relay));
         layers.keyed.fail_calls_across_cuts(move |node| {
             members.is_cut_off(&kernel, node) && routes.has_no_route(node)

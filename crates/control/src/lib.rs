@@ -59,6 +59,9 @@ pub use protocol::durable_data::{
     ListDurableKeys, LogPage, PAGE_ITEMS_MAX, QueryIndex, ReadCatalog, ReadRows, ReadStream, RemoveConsumer,
     RowPage, Selection, SkipEvent, StoreCatalog, StreamInfo,
 };
+pub use protocol::durable_past::{
+    DifferenceInfo, KeysPutBack, MakeWritable, PastKeyInfo, PutBackKeys, ReadPastKey,
+};
 pub use protocol::durable_transactions::{
     Atomically, KeyOperation, ResolvePrepared, TransactionOutcome, TransactionPart,
 };

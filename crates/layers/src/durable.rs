@@ -4,6 +4,7 @@ mod commands;
 mod data;
 mod metrics;
 mod names;
+mod past;
 mod problems;
 mod report;
 mod topology;
@@ -13,13 +14,13 @@ mod workflows;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use control::metrics::Metric;
 use control::server::{BoxFuture, Commands, Layer};
 use control::{CallKey, Failure, NodeStatus, Remaining};
-use durable::{Backup, OpenError, Part, Parts, Service, Settings};
+use durable::{Archive, Backup, OpenError, Part, Parts, Service, Settings};
 use netkernel::{Dispatch, NodeId, ServerName, host};
 
 use self::topology::Ring;
@@ -36,6 +37,9 @@ pub struct DurableLayer {
     inbox: Arc<dyn Dispatch>,
     /// The backups that operators are reading, each with the cursor of its next part. The one read last comes first.
     backups: Mutex<VecDeque<(u64, Backup)>>,
+    /// Held by a command that reads the archive, which may take 128 MiB.
+    reading_past: tokio::sync::Mutex<()>,
+    archive: OnceLock<Archive>,
     /// Whether the node itself retries an `open` that has failed.
     is_retried: AtomicBool,
 }
@@ -56,6 +60,8 @@ impl DurableLayer {
             inbox: service.dispatch(),
             service,
             backups: Mutex::default(),
+            reading_past: tokio::sync::Mutex::default(),
+            archive: OnceLock::new(),
             is_retried: AtomicBool::new(false),
         }
     }
@@ -63,6 +69,11 @@ impl DurableLayer {
     /// This node.
     pub fn node(&self) -> &NodeId {
         self.base.servers.node()
+    }
+
+    /// Gives the node an archive, in place of any that a program's settings have. Call it before the store is opened.
+    pub fn set_archive(&self, archive: Archive) {
+        self.archive.get_or_init(|| archive);
     }
 
     /// The default settings. Only a node without seeds founds a store.
@@ -76,6 +87,7 @@ impl DurableLayer {
             Some(founder) => founder == self.node().as_str(),
             None => !self.base.search.borrow().has_seeds(),
         });
+        let settings = self.archive.get().cloned().into_iter().fold(settings, Settings::archive);
         if self.base.holds_store_version { settings.hold_version(true) } else { settings }
     }
 
@@ -183,6 +195,7 @@ impl Layer for DurableLayer {
     fn register(self: Arc<Self>, commands: &mut Commands) {
         self.add_commands(commands);
         self.add_data_commands(commands);
+        self.add_past_commands(commands);
         self.add_transaction_commands(commands);
         #[cfg(feature = "workflow")]
         self.add_workflow_commands(commands);

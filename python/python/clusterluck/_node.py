@@ -42,7 +42,8 @@ class Node(Caller):
 
     `durable` opens the durable store in `data_dir`. It is the id of the store's founder, the same on every node. `shards` and
     the replication factor `copies` apply when the store is founded. `hold_store_version` keeps the store at its version, so that
-    all nodes can still be rolled back to the previous release.
+    all nodes can still be rolled back to the previous release. `archive` is a folder to which the store is backed up continuously,
+    the same on every node. `/mnt/backup?keep=30d` keeps 30 days of history in place of 7.
     """
 
     def __init__(
@@ -62,6 +63,7 @@ class Node(Caller):
         shards: int = SHARDS,
         copies: int = COPIES,
         hold_store_version: bool = False,
+        archive: str | os.PathLike[str] | None = None,
         within: float | None = None,
     ) -> None:
         if durable is None and (shards, copies) != (SHARDS, COPIES):
@@ -71,7 +73,7 @@ class Node(Caller):
         given = settings(
             cookie_file=cookie_file, tls=tls, listen=listen, advertise=advertise, ring=ring, data_dir=data_dir, zone=zone
         )
-        given |= settings(hold_store_version="true" if hold_store_version else None)
+        given |= settings(hold_store_version="true" if hold_store_version else None, archive=archive)
         store = None if durable is None else (durable, shards, copies)
         with _advising_workers():
             self._adopt(_native.Peer.start(id, texts(meet), weight, given, store, within))

@@ -268,6 +268,7 @@ class Node(Caller):
         shards: int = SHARDS,
         copies: int = COPIES,
         hold_store_version: bool = False,
+        archive: str | os.PathLike[str] | None = None,
         within: float | None = None,
     ) -> None:
         super().__init__(
@@ -286,6 +287,7 @@ class Node(Caller):
                 shards=shards,
                 copies=copies,
                 hold_store_version=hold_store_version,
+                archive=archive,
                 within=within,
             )
         )

@@ -1,5 +1,6 @@
 //! `durable`: the shards of the durable store, its data, backups and recovery.
 
+mod archive;
 mod backup;
 mod data;
 mod delete;
@@ -7,6 +8,7 @@ pub(crate) mod documents;
 mod factor;
 pub(super) mod follow;
 mod growth;
+mod past;
 mod transactions;
 
 use std::path::PathBuf;
@@ -18,6 +20,7 @@ use clusterluck::control::{self, CollectionInfo, LostShard, ShardInfo, ShardRepl
 use serde::Serialize;
 use tokio::time::Instant;
 
+use self::archive::ShowArchive;
 use self::backup::{Restore, back_up};
 use self::data::Data;
 pub(super) use self::data::{ask, continuation};
@@ -26,10 +29,12 @@ use self::factor::ReplicationFactor;
 pub(super) use self::factor::await_replacements;
 use self::follow::{Events, Follow};
 use self::growth::{Grow, Split};
+use self::past::{PutBack, Writable};
 use self::transactions::{Atomically, Resolve};
 use super::call::check;
 use crate::args::Options;
 use crate::client::Session;
+use crate::clock::typed_ms;
 use crate::output::{Answer, Format, Progress};
 use crate::render::json::each;
 use crate::render::table::{Cell, Table};
@@ -46,8 +51,10 @@ pub(crate) struct Durable {
 enum Action {
     #[command(flatten)]
     Online(Online),
-    /// Found a new store from a backup, in the data directory of a node that is not running
+    /// Found a new store from a backup or an archive, in the data directory of a node that is not running
     Restore(Restore),
+    /// List the times to which an archive can restore the store, and verify it; it needs no node
+    Archive(ShowArchive),
 }
 
 #[derive(Debug, Subcommand)]
@@ -59,6 +66,9 @@ enum Online {
         /// The key
         #[arg(id = "name", value_name = "KEY")]
         key: String,
+        /// Read it from the archive, as it was at this time in UTC or this long ago: 2026-01-31T09:00:00Z, 10m
+        #[arg(long, value_name = "TIME", value_parser = typed_ms)]
+        at: Option<u64>,
     },
     #[command(flatten)]
     Data(Data),
@@ -101,6 +111,10 @@ enum Online {
         /// The file to create
         file: PathBuf,
     },
+    /// Give keys the states that they had at an earlier time, from the archive, while the store serves
+    PutBack(PutBack),
+    /// Let a store that was restored with --read-only accept changes, and run all that is due
+    Writable(Writable),
     /// Change the number of replicas of every shard, and wait until they are in place
     ReplicationFactor(ReplicationFactor),
     /// Give half of a shard's keys to a new shard, while it serves
@@ -131,16 +145,18 @@ impl Durable {
 
     pub(super) async fn run(self, options: &Options, format: Format) -> Result<()> {
         let online = match self.action {
-            Some(Action::Restore(restore)) => {
-                return tokio::task::spawn_blocking(move || restore.run(format)).await??.print(format);
-            }
+            Some(Action::Restore(restore)) => return restore.run(format).await?.print(format),
+            Some(Action::Archive(archive)) => return archive.run(format).await?.print(format),
             Some(Action::Online(online)) => Some(online),
             None => None,
         };
         let session = Session::open(options, format).await?;
         let answer = match online {
             None => session.ask(&control::Shards {}).await.map(|store| shards(&store)),
-            Some(Online::Get { kind, key }) => session
+            Some(Online::Get { kind, key, at: Some(time_ms) }) => {
+                past::get(&session, control::ReadPastKey { kind, key, time_ms }).await
+            }
+            Some(Online::Get { kind, key, at: None }) => session
                 .ask_on_within(None, &control::InspectKey { kind, key }, PATIENCE)
                 .await
                 .and_then(|stored| stored_key(&stored)),
@@ -156,6 +172,8 @@ impl Durable {
             Some(Online::Retry { kind, key }) => retry(&session, control::RetryFailing { kind, key }).await,
             Some(Online::EndTurn { kind, key }) => end_turn(&session, control::EndTurn { kind, key }).await,
             Some(Online::Backup { file }) => back_up(&session, &file, format).await,
+            Some(Online::PutBack(put_back)) => put_back.run(&session).await,
+            Some(Online::Writable(writable)) => writable.run(&session).await,
             Some(Online::ReplicationFactor(factor)) => factor.run(&session).await,
             Some(Online::Split(split)) => split.run(&session).await,
             Some(Online::Grow(grow)) => grow.run(&session).await,
@@ -203,6 +221,12 @@ fn shards(store: &StoreInfo) -> Answer {
             .any(|shard| shard.grows)
             .then_some("shards split as the cluster or its data grows\n"),
     );
+    if store.shards.iter().any(|shard| shard.is_read_only) {
+        text += "it was restored for reading only: `clusterluck durable writable` ends that\n";
+    }
+    if let Some(lag_ms) = store.archive_lag_ms {
+        text += &format!("the archive is {} s behind the shards that this node leads\n", lag_ms / 1_000);
+    }
     for ShardInfo { shard, split_bytes, split_obstacle, .. } in &store.shards {
         let copied = split_bytes.map(|bytes| format!("{} MiB are copied", count(bytes >> 20)));
         let state = split_obstacle.as_deref().map(printable).or(copied);
@@ -228,14 +252,7 @@ fn replica(ShardReplica { id, is_voter, behind, .. }: &ShardReplica) -> String {
 
 fn stored_key(stored: &StoredKey) -> Result<Answer> {
     let mut text = format!("shard {}, led by {}\n", stored.shard, printable(&stored.leader));
-    text += &match (&stored.state_type, &stored.state) {
-        (None, _) => "no state is stored\n".to_owned(),
-        (Some(of), None) => format!("{}: the leader cannot show it in JSON\n", printable(of)),
-        (Some(of), Some(state)) => format!("{}: {}\n", printable(of), printable(state)),
-    };
-    if !stored.collections.is_empty() {
-        text += &format!("\n{}", collections(&stored.collections));
-    }
+    text += &state(stored.state_type.as_deref(), stored.state.as_deref(), &stored.collections);
     let mut table = Table::new(["reminder", "message", "due", ">failures", "last error"]);
     for one in &stored.pending {
         let otherwise = match one {
@@ -259,6 +276,15 @@ fn stored_key(stored: &StoredKey) -> Result<Answer> {
         text += &format!("\n{table}");
     }
     exact(&documents::Key::new(stored), text)
+}
+
+fn state(of: Option<&str>, json: Option<&str>, within: &[CollectionInfo]) -> String {
+    let line = match (of, json) {
+        (None, _) => "no state is stored\n".to_owned(),
+        (Some(of), None) => format!("{}: the leader cannot show it in JSON\n", printable(of)),
+        (Some(of), Some(json)) => format!("{}: {}\n", printable(of), printable(json)),
+    };
+    if within.is_empty() { line } else { format!("{line}\n{}", collections(within)) }
 }
 
 fn collections(collections: &[CollectionInfo]) -> Table {

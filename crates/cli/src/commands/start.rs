@@ -9,6 +9,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use clap::builder::{EnumValueParser, PathBufValueParser, StringValueParser};
 use clap::{Args, ValueEnum};
 use clusterluck::control::process::Signals;
+use clusterluck::durable::Archive;
 use clusterluck::gossip::liveness::{Detector, Pace, RemoveAfter};
 use clusterluck::gossip::{LeaveError, RingName};
 use clusterluck::lock::Voters;
@@ -28,7 +29,7 @@ use crate::output::{self, Format, WRITE_FAILED, print_line};
 use crate::render::json::{Node, document, success};
 use crate::render::text::{FAINT, GOOD, STRONG};
 use crate::usage::program;
-use crate::values::{Items, List, Trimmed};
+use crate::values::{Items, List, Location, Trimmed};
 
 #[derive(Debug, Args)]
 pub(crate) struct Start {
@@ -87,6 +88,17 @@ pub(crate) struct Start {
     #[arg(long, value_name = "FOUNDER", env = "CLUSTERLUCK_DURABLE", requires = "data_dir")]
     #[arg(value_parser = Trimmed(str::parse::<NodeId>))]
     durable: Option<NodeId>,
+
+    /// Back the durable store up continuously to this folder or s3://bucket/prefix; append ?keep=30d for other than 7 days
+    #[arg(
+        long,
+        value_name = "LOCATION",
+        env = "CLUSTERLUCK_ARCHIVE",
+        hide_env_values = true,
+        requires = "durable"
+    )]
+    #[arg(value_parser = Trimmed(Location))]
+    archive: Option<Archive>,
 
     /// Keep the durable store at its version, so that all nodes can still be rolled back to the previous release
     #[arg(long, env = "CLUSTERLUCK_HOLD_STORE_VERSION", value_parser = Trimmed(variable::boolean))]
@@ -250,6 +262,9 @@ impl Start {
             builder = builder.meet(seed.to_string());
         }
         builder = builder.expect(self.expect).hold_store_version(self.hold_store_version);
+        if let Some(archive) = &self.archive {
+            builder = builder.archive(archive.clone());
+        }
         if self.leave_on_exit {
             // After a restart, it must have the same role as before.
             builder = builder.rejoin(true);

@@ -9,7 +9,7 @@ use crate::render::text::listed;
 use crate::survey::Survey;
 
 /// The codes that only nodes report. A code of a later release is shown as `other`.
-pub(super) const CODES: [&str; 41] = [
+pub(super) const CODES: [&str; 44] = [
     "cannot-open",
     "opening",
     "unresponsive",
@@ -37,6 +37,9 @@ pub(super) const CODES: [&str; 41] = [
     "disk-low",
     "in-doubt",
     "store-version",
+    "archive-failing",
+    "archive-gap",
+    "read-only",
     "unreadable-state",
     "index-failing",
     "consumer-stalled",

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod application;
+mod archive;
 mod bad_input;
 mod browser;
 mod calls;

@@ -158,6 +158,12 @@ impl App {
         self.settings(|settings| settings.shards(shards))
     }
 
+    /// Backs the store up continuously to a folder or an S3 bucket, so that it can be restored to any time: `.archive(Archive::folder("/mnt/backup"))`.
+    /// The variable `CLUSTERLUCK_ARCHIVE` replaces it.
+    pub fn archive(self, archive: durable::Archive) -> Self {
+        self.settings(|settings| settings.archive(archive))
+    }
+
     /// Changes any of the store's [`Settings`] but its founder: `.settings(|store| store.copies(5))`.
     pub fn settings(mut self, change: impl FnOnce(Settings) -> Settings) -> Self {
         self.settings = change(self.settings);

@@ -40,7 +40,7 @@ impl Builder {
     /// | `PACE`, `REMOVE_AFTER`, `REMOVE_MAX` | [`detector`](Self::detector) and [`removal`](Self::removal) |
     /// | `GRACE`, `LEAVE_ON_EXIT`, `METRICS_LISTEN` | [`grace`](Self::grace), [`leave_on_exit`](Self::leave_on_exit), [`metrics_listen`](Self::metrics_listen) |
     /// | `TLS`, `DURABLE`, `LOCKS`, `TABLES` | `tls`, `durable`, `locks`, and tables of JSON values. Each needs its feature |
-    /// | `HOLD_STORE_VERSION` | `hold_store_version`, with the feature `durable` |
+    /// | `ARCHIVE`, `HOLD_STORE_VERSION` | `archive` and `hold_store_version`, with the feature `durable` |
     ///
     /// Lists are separated by commas. Surrounding white space and quotes are ignored, and an empty variable counts as unset. These
     /// are errors: an empty `COOKIE`, quotes around an id or a ring's name, a comment, and a `~` or `$NAME` that no shell has expanded.
@@ -146,6 +146,7 @@ impl Env {
         for (name, feature, is_built) in [
             ("TLS", "tls", cfg!(feature = "tls")),
             ("DURABLE", "durable", cfg!(feature = "durable")),
+            ("ARCHIVE", "durable", cfg!(feature = "durable")),
             ("LOCKS", "locks", cfg!(feature = "locks")),
             ("TABLES", "table", cfg!(feature = "table")),
         ] {
@@ -162,6 +163,12 @@ impl Env {
         #[cfg(feature = "durable")]
         let builder =
             self.apply(builder, "HOLD_STORE_VERSION", variable::boolean, Builder::hold_store_version)?;
+        // A mistaken URL may contain a secret, so the error does not quote it.
+        #[cfg(feature = "durable")]
+        let builder = match self.text("ARCHIVE")?.filter(|text| !text.is_empty()) {
+            Some(text) => builder.archive(text.parse().map_err(|reason| error("ARCHIVE", reason))?),
+            None => builder,
+        };
         #[cfg(feature = "locks")]
         let builder = match self.list("LOCKS", parse::<NodeId>)? {
             voters if voters.is_empty() => builder,

@@ -28,6 +28,8 @@ pub struct StoreInfo {
     pub outdated: Vec<String>,
     /// A counter that changes while a replica is being filled.
     pub pages_copied: u64,
+    /// How far the node's archive lags behind the shards that it leads; `None` if it has none.
+    pub archive_lag_ms: Option<u64>,
 }
 
 /// Changes the replication factor. The answer comes when that is committed, and the replicas then move in the background.
@@ -81,6 +83,8 @@ pub struct ShardInfo {
     pub split_bytes: Option<u64>,
     /// Why its split cannot go on now.
     pub split_obstacle: Option<String>,
+    /// Whether it was restored for reading only.
+    pub is_read_only: bool,
 }
 
 /// One replica of a shard.

@@ -11,6 +11,7 @@ pub(crate) mod calls;
 pub(crate) mod depart;
 pub(crate) mod durable;
 pub(crate) mod durable_data;
+pub(crate) mod durable_past;
 pub(crate) mod durable_transactions;
 pub(crate) mod failure;
 pub(crate) mod forward;
@@ -51,6 +52,7 @@ use self::durable_data::{
     DeleteKeys, EventPage, FollowLog, KeyPage, ListDurableKeys, LogPage, QueryIndex, ReadCatalog, ReadRows,
     ReadStream, RemoveConsumer, RowPage, SkipEvent, StoreCatalog,
 };
+use self::durable_past::{KeysPutBack, MakeWritable, PastKeyInfo, PutBackKeys, ReadPastKey};
 use self::durable_transactions::{Atomically, ResolvePrepared, TransactionOutcome};
 use self::failure::Failure;
 use self::forward::Pass;
@@ -192,6 +194,9 @@ commands! {
     "durable-remove-consumer" RemoveConsumer => (),
     "durable-skip-event" SkipEvent => bool,
     "durable-delete" DeleteKeys => u64,
+    "durable-past-key" ReadPastKey => PastKeyInfo,
+    "durable-put-back" PutBackKeys => KeysPutBack,
+    "durable-writable" MakeWritable => (),
     "durable-atomically" Atomically => TransactionOutcome,
     "durable-resolve" ResolvePrepared => bool,
     "workflow-list" ListRuns => RunPage,

@@ -274,6 +274,9 @@ fn built_in() -> Commands {
     commands.lacks::<crate::RemoveConsumer>("durable");
     commands.lacks::<crate::SkipEvent>("durable");
     commands.lacks::<crate::DeleteKeys>("durable");
+    commands.lacks::<crate::ReadPastKey>("durable");
+    commands.lacks::<crate::PutBackKeys>("durable");
+    commands.lacks::<crate::MakeWritable>("durable");
     commands.lacks::<crate::ListRuns>("workflow");
     commands.lacks::<crate::ShowRun>("workflow");
     commands.lacks::<crate::ChangeRun>("workflow");

@@ -50,6 +50,8 @@ impl DurableLayer {
         info.shards = status.shards.into_iter().map(shard_info).collect();
         (info.version, info.pages_copied) = (status.version, status.pages_copied);
         info.outdated = status.outdated.into_iter().map(String::from).collect();
+        info.archive_lag_ms =
+            status.archive.map(|archive| archive.lag.as_millis().try_into().unwrap_or(u64::MAX));
         info.kinds = self.service.kinds();
         Ok(info)
     }
@@ -170,6 +172,7 @@ fn shard_info(shard: ShardStatus) -> ShardInfo {
         (shard.shard, shard.term, shard.is_serving, shard.keys);
     info.leader = shard.leader.map(String::from);
     (info.depth, info.grows) = (Some(shard.depth), shard.grows);
+    info.is_read_only = shard.is_read_only;
     info.split_bytes = shard.split.as_ref().map(|split| split.copied_bytes);
     info.split_obstacle = shard.split.and_then(|split| split.obstacle);
     info.replicas = shard.replicas.into_iter().map(replica).collect();
@@ -189,19 +192,19 @@ fn pending_info(pending: Pending) -> PendingInfo {
     info
 }
 
-fn collection_info(Collection { field, is_log, len, first, .. }: Collection) -> CollectionInfo {
+pub(super) fn collection_info(Collection { field, is_log, len, first, .. }: Collection) -> CollectionInfo {
     let mut info = CollectionInfo::default();
     (info.field, info.is_log, info.len, info.first) = (field, is_log, len, first);
     info
 }
 
-fn not_open() -> Failure {
+pub(super) fn not_open() -> Failure {
     failed(
         "the durable store is not open on this node: ask one that runs with `--durable`, or calls `Cluster::durable`",
     )
 }
 
-fn failed(reason: impl fmt::Display) -> Failure {
+pub(super) fn failed(reason: impl fmt::Display) -> Failure {
     Failure::Failed { reason: reason.to_string() }
 }
 

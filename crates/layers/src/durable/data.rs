@@ -155,8 +155,12 @@ impl Room {
 
     /// Counts an item with this value.
     pub(super) fn take(&mut self, json: String) -> String {
-        (self.items, self.bytes) = (self.items - 1, self.bytes.saturating_sub(json.len()));
+        self.count(json.len());
         json
+    }
+
+    pub(super) fn count(&mut self, bytes: usize) {
+        (self.items, self.bytes) = (self.items - 1, self.bytes.saturating_sub(bytes));
     }
 }
 

@@ -1,7 +1,7 @@
 //! The metrics of the durable store.
 
 use control::metrics::{Kind, Metric, Sample, count, gauge, metric, number};
-use durable::{ConsumerInfo, Part, Problem, ShardStatus, Status, StreamInfo};
+use durable::{ArchiveStatus, ConsumerInfo, Part, Problem, ShardStatus, Status, StreamInfo};
 use netkernel::NodeId;
 
 use super::report::has_failed;
@@ -16,6 +16,7 @@ pub(super) fn of(store: &Status, me: &NodeId) -> Vec<Metric> {
     let mut metrics = vec![up];
     // A failed store knows nothing of its shards, and zeros would look healthy.
     let others = of_shards(store, me).into_iter().chain(of_files(store)).chain(of_streams(&store.streams));
+    let others = others.chain(store.archive.into_iter().flat_map(of_archive));
     metrics.extend(others.filter(|metric| !has_failed(store) || metric.kind == Kind::Counter));
     metrics
 }
@@ -96,6 +97,18 @@ fn of_files(Status { version, copies, disk, .. }: &Status) -> [Metric; 7] {
         counter("durable_scrub_passes", "Complete verifications of the node's files", disk.scrub_passes),
         counter("durable_scrubbed_bytes", "Stored bytes whose checksums were verified", disk.scrubbed_bytes),
         counter("durable_rebuilds", "Times that damaged files were set aside and rebuilt", disk.rebuilds),
+    ]
+}
+
+fn of_archive(archive: ArchiveStatus) -> [Metric; 3] {
+    [
+        gauge(
+            "durable_archive_lag_seconds",
+            "How far the archive is behind the shards that the node leads",
+            archive.lag.as_secs_f64(),
+        ),
+        counter("durable_archive_uploads", "Objects uploaded to the archive", archive.uploads),
+        counter("durable_archive_uploaded_bytes", "Bytes uploaded to the archive", archive.uploaded_bytes),
     ]
 }
 

@@ -67,6 +67,17 @@ fn of_files(problem: &Problem) -> Option<Described> {
             format!("may have lost its last write, and does not vote in {}", named(shards)),
             IN_DOUBT,
         ),
+        Problem::ArchiveFailing { reason } => (
+            "archive-failing",
+            Severity::Fault,
+            format!("is not backed up continuously: {reason}"),
+            ARCHIVE_FAILING,
+        ),
+        Problem::ArchiveGap { times, is_open } => {
+            let (severity, advice) =
+                if *is_open { (Severity::Fault, OPEN_GAP) } else { (Severity::Warning, PAST_GAP) };
+            ("archive-gap", severity, format!("cannot be restored to {times}"), advice)
+        }
         Problem::RestoredFolder => (
             "restored-folder",
             Severity::NotReady,
@@ -221,3 +232,6 @@ const ORPHANED: &str = "check whether the transaction has taken effect on its ot
 const WRONG_CLOCK: &str = "check the time synchronisation of all members; reminders follow the majority, and may be late without one";
 const UNSORTED_KEYS: &str =
     "wrap the key in that type: give an index a new name, and copy a map to a new field";
+const ARCHIVE_FAILING: &str = "calls still work, and the node keeps trying: check the archive's address, credentials and space, and give every node the same one";
+const OPEN_GAP: &str = "see `archive-failing` on all nodes; a first image may still be uploading, and `clusterluck durable backup` works meanwhile";
+const PAST_GAP: &str = "all later times can be restored: `clusterluck durable archive` lists them; this ends when the gap is older than `keep`";

@@ -54,6 +54,10 @@ pub(super) fn open(store: &Status, is_retried: bool, status: &mut NodeStatus) {
             ));
         }
     }
+    if store.shards.iter().any(|shard| shard.is_read_only) {
+        let problem = "was restored for reading only".to_owned();
+        status.findings.push(Finding::new("read-only", Severity::Warning, SUBJECT, problem, READ_ONLY));
+    }
     // While a new store forms, members are outdated until their first heartbeat.
     if store.shards.iter().all(|shard| shard.is_serving) {
         status.findings.extend(outdated(store));
@@ -127,6 +131,7 @@ const NO_LEADER: &str = "start a quorum of their replicas and check connectivity
 const NOT_REPLICATED: &str =
     "a new shard waits for a replica on each member, up to the replication factor: open the store on all";
 const SPLIT_WAITS: &str = "the shard goes on serving: remove the obstacle, or stop the attempts with `clusterluck durable grow off`";
+const READ_ONLY: &str = "it rejects changes, and runs no reminder, message, consumer or workflow; `clusterluck durable writable` ends that";
 const NOT_RETRIED: &str = "fix the cause, and open the store again or restart the node";
 const VERSION_WAITS: &str = "a rollback is still possible; to finish the upgrade, run these members with this release, and without `--hold-store-version`";
 const VERSION_ROSE: &str = "run these members with this release, and without `--hold-store-version`; the store can no longer be rolled back";
@@ -181,6 +186,9 @@ mod tests {
                 Serving,
             ),
             (Problem::UnsortedKeys { key_type: text(), wrapper: text() }, "unsorted-keys", Warning, Serving),
+            (Problem::ArchiveFailing { reason: text() }, "archive-failing", Fault, Serving),
+            (Problem::ArchiveGap { times: text(), is_open: true }, "archive-gap", Fault, Serving),
+            (Problem::ArchiveGap { times: text(), is_open: false }, "archive-gap", Warning, Serving),
             (Problem::StreamFull { stream: text() }, "stream-full", Fault, Serving),
             (locked(true, false), "locked-key", Fault, Serving),
             (locked(false, false), "slow-transaction", Warning, Serving),

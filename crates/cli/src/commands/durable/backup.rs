@@ -3,36 +3,49 @@
 use std::fs::File;
 use std::io::{BufReader, Write};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
-use clap::Args;
+use clap::{ArgGroup, Args};
 use clusterluck::control;
-use clusterluck::durable::{self, Settings};
+use clusterluck::durable::{self, Archive, Settings};
 use clusterluck::netkernel::{NodeId, host};
 
-use super::PATIENCE;
 use super::documents::Contents;
+use super::{PATIENCE, archive};
 use crate::client::Session;
-use crate::output::{Answer, Format, Progress};
+use crate::clock::typed_ms;
+use crate::output::{self, Answer, Format, Progress};
 use crate::output_file::OutputFile;
 use crate::render::text::{count, counted};
+use crate::values::{Location, Trimmed};
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("source").required(true).args(["file", "archive"]))]
 pub(super) struct Restore {
     /// The backup
-    file: PathBuf,
+    file: Option<PathBuf>,
+    /// The archive: a folder, or s3://bucket/prefix
+    #[arg(long, value_name = "LOCATION", value_parser = Trimmed(Location))]
+    archive: Option<Archive>,
+    /// The archive's point: a time in UTC such as 2026-01-31T09:00:00Z, or an age such as 10m [default: the latest]
+    #[arg(long, value_name = "TIME", value_parser = typed_ms, conflicts_with = "file")]
+    at: Option<u64>,
     /// The id of the node that starts with this data directory
     #[arg(long, value_name = "ID")]
     node: NodeId,
     /// Its data directory, which must have no durable store
     #[arg(long, value_name = "FOLDER")]
     data_dir: PathBuf,
-    /// The number of shards: a power of two from 1 to 256
-    #[arg(long, default_value_t = 16)]
+    /// The number of shards for a backup: a power of two from 1 to 256
+    #[arg(long, default_value_t = 16, conflicts_with = "archive")]
     shards: u16,
-    /// The replication factor: 1, 3 or 5
-    #[arg(long, default_value_t = 3)]
-    copies: u8,
+    /// The replication factor: 1, 3 or 5 [default: that of the old store]
+    #[arg(long)]
+    copies: Option<u8>,
+    /// Reject changes, and run no reminder, message, consumer or workflow, until `durable writable`
+    #[arg(long)]
+    read_only: bool,
 }
 
 pub(super) async fn back_up(session: &Session, path: &Path, format: Format) -> Result<Answer> {
@@ -61,21 +74,38 @@ async fn write_backup(session: &Session, mut file: OutputFile, format: Format) -
 }
 
 impl Restore {
-    pub(super) fn run(self, format: Format) -> Result<Answer> {
-        let file = File::open(&self.file).with_context(|| format!("cannot open {}", self.file.display()))?;
-        let (settings, mut progress) =
-            (Settings::default().shards(self.shards).copies(self.copies), Progress::new(format));
+    pub(super) async fn run(self, format: Format) -> Result<Answer> {
+        let settings = Settings::default().shards(self.shards).read_only(self.read_only);
+        let settings = self.copies.into_iter().fold(settings, Settings::copies);
+        if self.read_only && format == Format::Text {
+            output::note(
+                "the store will reject changes and run nothing that is due, until `clusterluck durable writable`",
+            );
+        }
+        let Some(archive) = &self.archive else {
+            return tokio::task::spawn_blocking(move || self.read_file(&settings, format)).await?;
+        };
+        let time = self.at.map(|time_ms| UNIX_EPOCH + Duration::from_millis(time_ms));
+        let restored = archive::restore(archive, time, (&self.data_dir, &self.node), &settings, format).await;
+        restored.context("nothing was restored")
+    }
+
+    fn read_file(&self, settings: &Settings, format: Format) -> Result<Answer> {
+        let path = self.file.as_ref().expect("the arguments have a file or an archive");
+        let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
+        let mut progress = Progress::new(format);
         let show = |so_far: durable::Contents| {
             if so_far.keys >= PROGRESS_FROM {
                 progress.show(format!("{} so far", counted(so_far.keys, "key")));
             }
         };
-        let restored = durable::restore(BufReader::new(file), &self.data_dir, &self.node, &settings, show);
-        let durable::Contents { keys, reminders, messages, rows, events, .. } =
+        let restored = durable::restore(BufReader::new(file), &self.data_dir, &self.node, settings, show);
+        let durable::Contents { keys, reminders, messages, rows, events, copies, .. } =
             restored.context("nothing was restored")?;
         let next = format!(
             " with replication factor {}; start `{}` with this data directory, and the other nodes without a store",
-            self.copies, self.node
+            self.copies.or(copies).unwrap_or(COPIES),
+            self.node
         );
         Ok(contents("restored", Contents { keys, reminders, messages, rows, events }, &next))
     }
@@ -92,3 +122,5 @@ fn contents(done: &str, contents: Contents, next: &str) -> Answer {
 
 /// Fewer keys finish too quickly to need a progress line.
 const PROGRESS_FROM: u64 = 50_000;
+/// For a backup of release 0.1.3 or an earlier one, which has no replication factor.
+const COPIES: u8 = 3;

@@ -1,13 +1,15 @@
 //! The JSON output of `durable`.
 
 use clusterluck::control::{
-    CollectionInfo, ConsumerInfo, DurableKindInfo, EventInfo, EventPage, IndexInfo, KeyPage, LostShard,
-    PendingInfo, RowPage, ShardInfo, ShardReplica, StoreInfo, StoredKey, StreamInfo,
+    CollectionInfo, ConsumerInfo, DifferenceInfo, DurableKindInfo, EventInfo, EventPage, IndexInfo, KeyPage,
+    KeysPutBack, LostShard, PastKeyInfo, PendingInfo, RowPage, ShardInfo, ShardReplica, StoreInfo, StoredKey,
+    StreamInfo,
 };
+use clusterluck::durable;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use crate::clock::rfc_3339;
+use crate::clock::{rfc_3339, shown_time};
 use crate::render::json::{document, each};
 
 document! {
@@ -21,6 +23,8 @@ document! {
         version: u32 = store.version.max(1),
         /// The nodes that run an earlier release or hold the version, or that are down while it has not risen.
         outdated: Vec<String>,
+        /// How far the archive is behind the shards that the queried node leads; null: it has no archive.
+        archive_lag_ms: Option<u64>,
     }
 
     struct Shard(shard: &ShardInfo) {
@@ -39,6 +43,8 @@ document! {
         split_bytes: Option<u64>,
         /// Why its split cannot go on now.
         split_obstacle: Option<String>,
+        /// Whether it was restored for reading only.
+        read_only: bool = shard.is_read_only,
     }
 
     /// durable split
@@ -201,6 +207,81 @@ document! {
         #[serde(skip_serializing_if = "is_zero")]
         events: u64,
     }
+
+    /// durable archive
+    struct Archived {
+        store: String,
+        /// The times that can be restored, the oldest first.
+        periods: Vec<Period>,
+        /// false: it has later writes, which cannot be restored because objects are missing.
+        complete: bool,
+        /// The objects that were read; null without --verify.
+        verified: Option<u64>,
+        damaged: Vec<String>,
+    }
+
+    /// RFC 3339
+    struct Period(period: &durable::Period) {
+        from: String = shown_time(period.from),
+        until: String = shown_time(period.until),
+    }
+
+    /// durable restore --archive
+    struct Restored(restored: &durable::Restored) {
+        /// RFC 3339
+        time: String = shown_time(restored.time),
+        keys: u64,
+        shards: usize,
+        /// The replication factor.
+        copies: u8,
+    }
+
+    /// durable get --at
+    struct PastKey(key: &PastKeyInfo) {
+        /// RFC 3339
+        time: String = rfc_3339(key.time_ms),
+        /// tag@version; null: no state was stored.
+        r#type: Option<String> = key.state_type.clone(),
+        /// null: no state was stored, or the node cannot serialise it as JSON.
+        state: Option<Json> = key.state.clone().map(Json),
+        collections: Vec<Collection> = each(&key.collections, Collection::new),
+        /// The first rows of the collections.
+        rows: Vec<PastRow> = each(key.rows.clone(), |(field, key, value)| PastRow { field, key: Json(key), value: Json(value) }),
+    }
+
+    struct PastRow { field: String, key: Json, value: Json }
+
+    /// durable put-back
+    struct PutBack(report: &KeysPutBack, dry_run: bool) {
+        /// RFC 3339
+        time: String = rfc_3339(report.time_ms),
+        /// The keys that differed.
+        changed: u64,
+        unchanged: u64,
+        /// The named keys that had no state then. They are left alone.
+        absent: Vec<String>,
+        /// The first differences of the first keys.
+        differences: Vec<Difference> = each(&report.differences, Difference::new),
+        /// Whether there are more differences.
+        more: bool = report.has_more,
+        /// true: nothing has changed.
+        dry_run: bool = dry_run,
+    }
+
+    struct Difference(difference: &DifferenceInfo) {
+        key: String,
+        /// Empty for the whole state.
+        path: String,
+        /// Absent if nothing was stored there before this command.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        now: Option<Json> = difference.now.clone().map(Json),
+        /// Absent if nothing was stored there at that time.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        then: Option<Json> = difference.then.clone().map(Json),
+    }
+
+    /// durable writable
+    struct Writable { writable: bool as [true] }
 
     /// durable recover
     struct Recovery { recovered: bool, lost: Vec<Lost> }
