@@ -39,6 +39,8 @@ enum Kind {
     StoreVersion,
     /// Backups, `terminate`, schedules, retention, and streams that drop events
     Upkeep,
+    /// Continuous backup to a failing archive, and the stores that are restored from it
+    Archive,
     /// Queues, resumes, rewinds and deletions of runs under faults
     Operations,
     /// Collections, indexes and streams in the simulation, under all faults
@@ -103,6 +105,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         Kind::StoreVersion => world::run(root, "upgrade", limit, seed, seeds)?,
         Kind::Operations => world::run(root, "operations", limit, seed, seeds)?,
         Kind::Upkeep => world::run(root, "upkeep", limit, seed, seeds)?,
+        Kind::Archive => world::run(root, "archive", limit, seed, seeds)?,
         Kind::Collections => world::run(root, "collections", limit, seed, seeds)?,
         Kind::Transactions => world::run(root, "transactions", limit, seed, seeds)?,
         Kind::Workflows => world::run(root, "workflows", limit, seed, seeds)?,

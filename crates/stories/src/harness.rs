@@ -10,9 +10,10 @@ use clusterluck::sim::{self, Fault, Faults, Nodes, SECOND, Simulation, World};
 use clusterluck::{Builder, Client, client};
 
 use crate::health::{check_healing, check_rebuilds, unhealthy};
-use crate::{bank, collections, operations, transactions, upkeep, workflows};
+use crate::{archive, bank, collections, operations, transactions, upkeep, workflows};
 
-pub const STORIES: [Story; 8] = [
+pub const STORIES: [Story; 9] = [
+    archive::STORY,
     bank::STORY,
     bank::FACTOR,
     bank::UPGRADE,

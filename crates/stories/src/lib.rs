@@ -8,6 +8,7 @@
     reason = "it is public only for its tests and its program"
 )]
 
+pub mod archive;
 pub mod bank;
 pub mod collections;
 pub mod harness;

@@ -1,6 +1,7 @@
 //! A few seeds of each story, and the tests of the checkers.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod archive;
 mod audits;
 mod backups;
 mod bank;

@@ -1,8 +1,8 @@
 //! Each story of the durable store, under every kind of fault. `cargo xtask deep` runs more seeds.
 
 use clusterluck::sim::{Fault, Faults, SECOND, Summary};
-use stories::harness::{Stage, Story, app, open};
-use stories::{bank, collections, operations, transactions, upkeep, workflows};
+use stories::harness::{SPLITTING_SEED, Stage, Story, app, open};
+use stories::{archive, bank, collections, operations, transactions, upkeep, workflows};
 
 /// A failure is not minimised, which would take minutes. The program `world` does that.
 #[track_caller]
@@ -86,6 +86,12 @@ fn backups_schedules_retention_and_termination_keep_every_promise() {
 fn queues_resumes_and_deletions_keep_every_promise() {
     let summary = one_seed(operations::STORY.short(), Faults::all().each_once(), SEED);
     assert!(summary.faults.len() > Fault::KINDS.len() / 2, "{summary}");
+}
+
+#[test]
+fn stores_that_are_restored_from_a_failing_archive_keep_every_promise_through_splits() {
+    let summary = one_seed(archive::STORY.short(), Faults::all().each_once(), SPLITTING_SEED + 1);
+    assert_eq!(summary.unreached(), [""; 0]);
 }
 
 #[test]
