@@ -59,6 +59,8 @@ fn features(root: &Path, scope: Scope) -> Result<Vec<Command>> {
     let mut checks = Vec::new();
     for package in packages {
         let features = package.features.keys().map(String::as_str).filter(|feature| *feature != "default");
+        // The gate's step `s3` builds the only code of that feature.
+        let features = features.filter(|feature| scope == Scope::Release || *feature != "s3");
         for feature in [""].into_iter().chain(features) {
             for targets in &targets {
                 let mut command = check(root);
