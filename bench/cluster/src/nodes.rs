@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use clusterluck::durable::Settings;
+use clusterluck::durable::{Archive, Settings};
 use clusterluck::netkernel::Cookie;
 use clusterluck::{Builder, Client, Cluster};
 use tempfile::TempDir;
@@ -32,6 +32,8 @@ pub enum Layer {
     Durable {
         shards: u16,
     },
+    /// A new store with the default settings, and an [archive](Nodes::archive) on the same disk.
+    Archived,
     /// A durable store with the kinds of [`shelf`]. One that is held at version 1 stores its states in postcard.
     Collections {
         holds_version: bool,
@@ -128,6 +130,10 @@ impl Nodes {
         self.folder.path().join(format!("n{index}"))
     }
 
+    pub fn archive(&self) -> PathBuf {
+        self.folder.path().join(ARCHIVE)
+    }
+
     fn cookie(&self) -> PathBuf {
         self.folder.path().join("cookie")
     }
@@ -138,6 +144,7 @@ impl Nodes {
             Layer::Collections { holds_version } => {
                 if holds_version { "held" } else { "collections" }.to_owned()
             }
+            Layer::Archived => "archived".to_owned(),
             Layer::Accounts => "accounts".to_owned(),
             Layer::Workflows { shards } => format!("workflows {shards}"),
             Layer::Locks => "locks".to_owned(),
@@ -188,6 +195,14 @@ pub async fn serve_if_node() -> Result<(), Failure> {
             shelf::spawn(&store)?;
             store.ready(PATIENCE).await?;
         }
+        "archived" => {
+            let archive = Archive::folder(Path::new(folder).join(ARCHIVE));
+            let open =
+                cluster.durable().founder(VOTERS[0]).settings(|settings| settings.growing().archive(archive));
+            let store = open.open().await?;
+            store.spawn(KIND, |_: &str| Counter::default())?;
+            store.ready(PATIENCE).await?;
+        }
         "accounts" => {
             let store = cluster.durable().founder(VOTERS[0]).settings(with_shards(GROWING)).open().await?;
             store.spawn(account::KIND, |_: &str| Account::default())?;
@@ -217,3 +232,4 @@ pub async fn serve_if_node() -> Result<(), Failure> {
 }
 
 const GROWN_WITHIN: Duration = Duration::from_secs(60);
+const ARCHIVE: &str = "archive";

@@ -1,6 +1,7 @@
 //! What grows with a store: its splits, its restarts, and the messages of its idle nodes. These rows need Linux.
 
 use std::fs::File;
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::store::Store;
 
 pub async fn split() -> Result<(), Failure> {
     let mut store = Store::start(3, 1).await?;
-    fill(&store, 1).await?;
+    fill(&store, 0..1_000).await?;
     let operator = store.nodes.caller().await?;
     #[expect(deprecated, reason = "it stores nothing, and runs no servers")]
     let handle = operator.durable().founder(VOTERS[0]).open().await?;
@@ -41,7 +42,7 @@ pub async fn split() -> Result<(), Failure> {
 /// Each start finds nothing in the page cache.
 pub async fn restart() -> Result<(), Failure> {
     let mut store = Store::start(1, 1).await?;
-    fill(&store, 5).await?;
+    fill(&store, 0..5_000).await?;
     let (nodes, file) = (&mut store.nodes, Path::new("durable/state.redb"));
     let file = nodes.data_dir(0).join(file);
     nodes.stop(0)?;
@@ -79,10 +80,13 @@ pub async fn chatter() -> Result<(), Failure> {
     Ok(())
 }
 
-async fn fill(store: &Store, gigabytes: usize) -> Result<(), Failure> {
+pub async fn fill(store: &Store, megabytes: Range<usize>) -> Result<(), Failure> {
     let counters = store.counters.clone();
-    let fill = move |Call { number, .. }| call(&counters, format!("l{number}"), Command::Fill(STATE_BYTES));
-    run(CALLERS, Until::Calls(gigabytes * 1_000_000_000 / STATE_BYTES), fill).await.map(drop)
+    let [first, end] = [megabytes.start, megabytes.end].map(|megabytes| megabytes * 1_000_000 / STATE_BYTES);
+    let fill = move |Call { number, .. }| {
+        call(&counters, format!("l{}", first + number), Command::Fill(STATE_BYTES))
+    };
+    run(CALLERS, Until::Calls(end - first), fill).await.map(drop)
 }
 
 fn evict(file: &Path) -> Result<(), Failure> {

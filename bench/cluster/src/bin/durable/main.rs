@@ -19,6 +19,8 @@
 //! | `split` | a shard of 1 GB splits under load |
 //! | `restart` | a node with 5 GB becomes ready after a graceful stop, and after a crash |
 //! | `chatter` | the bytes that an idle node sends to one peer, with 3 nodes and with 32 |
+//! | `archive` | writes with and without continuous backup, what the loss of all disks loses, and idle uploads |
+//! | `restore` | restoring 250 MB and 1 GB from an archive |
 //! | `peers` | Restate and workerd. See [`clusterluck_bench_cluster::objects`] |
 //! | `collections` | the five rows below, in rounds of half the time. Each is beside a plain write or read |
 //! | `log` | appends to a log of 1,000 and of 1,000,000 entries, pages of 20 rows, and 64 callers beside workerd |
@@ -29,6 +31,7 @@
 //!
 //! The default is the rows from `one` to `faults`.
 
+mod archive;
 mod collections;
 mod faults;
 mod followers;
@@ -56,6 +59,7 @@ struct Options {
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
     nodes::serve_if_node().await?;
+    archive::restore_if_restorer().await?;
     let options = Options::parse(std::env::args().skip(1))?;
     load::print_header();
     rates::beside_etcd(&options).await?;
@@ -77,6 +81,8 @@ async fn main() -> Result<(), Failure> {
             "split" => growth::split().await?,
             "restart" => growth::restart().await?,
             "chatter" => growth::chatter().await?,
+            "archive" => archive::cost(&options).await?,
+            "restore" => archive::restore().await?,
             "peers" => rates::beside_objects().await?,
             "log" => collections::log(&options).await?,
             "gigabyte" => collections::gigabyte().await?,
@@ -123,7 +129,7 @@ impl Options {
 }
 
 const DEFAULT_ROWS: [&str; 7] = ["one", "64", "512", "reads", "state", "idle", "faults"];
-const OTHER_ROWS: [&str; 10] = [
+const OTHER_ROWS: [&str; 12] = [
     "million",
     "four-million",
     "ten-million",
@@ -133,6 +139,8 @@ const OTHER_ROWS: [&str; 10] = [
     "split",
     "restart",
     "chatter",
+    "archive",
+    "restore",
     "peers",
 ];
 const COLLECTION_ROWS: [&str; 5] = ["log", "gigabyte", "index", "follow", "encoding"];

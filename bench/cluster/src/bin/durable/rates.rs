@@ -29,7 +29,7 @@ pub async fn beside_etcd(options: &Options) -> Result<(), Failure> {
         let ours = if row == "64" { &ours[..] } else { &ours[..1] };
         compare(
             title,
-            (ours, &peers),
+            [ours, &peers],
             Load { callers, keys: KEYS, command },
             (options.rounds, options.round),
         )
@@ -47,7 +47,7 @@ pub async fn many_keys(options: &Options) -> Result<(), Failure> {
     // Each round has whole checkpoints.
     compare(
         "4,000,000 keys",
-        (&ours, &peers),
+        [&ours, &peers],
         load,
         (options.rounds, options.round.max(Duration::from_secs(10))),
     )
@@ -56,7 +56,7 @@ pub async fn many_keys(options: &Options) -> Result<(), Failure> {
 
 async fn compare(
     title: &str,
-    (ours, peers): (&[(&str, Contender)], &[(&str, Contender)]),
+    [ours, peers]: [&[(&str, Contender)]; 2],
     load: Load,
     (count, time): (usize, Duration),
 ) -> Result<(), Failure> {
