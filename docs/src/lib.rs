@@ -12,6 +12,7 @@ macro_rules! page {
 }
 
 page!(apps, "/pages/apps.md");
+page!(backups, "/pages/backups.md");
 page!(benchmarks, "/pages/benchmarks.md");
 page!(causality, "/pages/causality.md");
 page!(collections, "/pages/collections.md");
