@@ -36,7 +36,9 @@ impl<'a> Application<'a> {
     async fn start(place: &'a Place) -> Self {
         let shop = Cluster::builder("shop").cookie_file(place.cookie()).data_dir(place.path().join("shop"));
         let shop = shop.keyed("carts", |_: &str| Cart(0)).start().await.unwrap();
-        let store = shop.durable().founder("shop").shards(2).copies(1).open().await.unwrap();
+        let archive = clusterluck::durable::Archive::folder(place.path().join("archive"));
+        let open = shop.durable().founder("shop").shards(2).copies(1);
+        let store = open.settings(|settings| settings.archive(archive)).open().await.unwrap();
         let accounts = store.spawn("accounts", |_: &str| Cart(0)).unwrap();
         store.ready(PATIENCE).await.unwrap();
         accounts.key(KEY).call(Add(42)).timeout(PATIENCE).await.unwrap();
@@ -212,9 +214,7 @@ async fn every_metric_of_the_alerts_and_the_dashboard_exists_and_clients_add_no_
         .await
         .unwrap_err();
     shop.locks(["shop"]).await.unwrap().write("billing").at_once().await.unwrap_err();
-    let archive = clusterluck::durable::Archive::folder(place.path().join("archive"));
-    let open = shop.durable().founder("shop").shards(2).copies(1);
-    let store = open.settings(|settings| settings.archive(archive)).open().await.unwrap();
+    let store = shop.durable().founder("shop").shards(2).copies(1).open().await.unwrap();
     let idle = clusterluck::durable::Stream::<u8>::new().consumer("idle", |_| async { Ok::<(), String>(()) });
     store.stream("idle", idle).unwrap();
     eventually("the consumer has a lag", async || open_metrics(&shop.metrics()).contains("_lag_events{"))
