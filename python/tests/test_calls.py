@@ -158,7 +158,8 @@ def test_events_tell_who_comes(node_of: NodeOf) -> None:
     one = node_of("one")
     events = one.events()
     node_of("two", meet=one.address, within=10)
-    assert next(event for event in events if event.name == "member_up").node == "two"
+    # On a busy machine, the node's own arrival may be reported after `events()`.
+    assert next(event for event in events if event.name == "member_up" and event.node != "one").node == "two"
 
 
 def test_events_keep_their_client(snake: Node, cookie_file: Path) -> None:
