@@ -81,7 +81,7 @@ impl Service {
     }
 
     /// Opens this node's files, so that it keeps replicas. It does not wait for other nodes. If the store is open already, the
-    /// settings of that call stay, and other shards or another replication factor are an error.
+    /// settings of that call stay, and other shards, another replication factor or another archive are an error.
     ///
     /// # Errors
     ///

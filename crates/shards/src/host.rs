@@ -84,7 +84,7 @@ impl Host {
     }
 
     /// Opens this node's files, so that it keeps replicas. It does not wait for other nodes. If the store is open already, the
-    /// arguments of that call stay, and other shards or another replication factor are an error.
+    /// arguments of that call stay, and other shards, another replication factor or another archive are an error.
     ///
     /// Damaged files are an error only on the sole member of a cluster. Otherwise they are a [`Problem::Damaged`] until they are rebuilt.
     ///

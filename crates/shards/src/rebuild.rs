@@ -38,8 +38,10 @@ pub(crate) async fn obstacle(net: &dyn Net, others: &[NodeId]) -> Option<String>
         let (mut survivors, mut doubting) = (BTreeMap::new(), BTreeMap::new());
         for host in &hosts {
             match ask::<Description>(net, host, &request).await {
-                Some((Some(survivor), Trailer(doubt), Trailer(shape))) => {
-                    shape.flatten().into_iter().for_each(|shape| shape.add_to(&mut map, shard));
+                Some((Some(survivor), Trailer(doubt), Trailer(shapes))) => {
+                    if let Some(shapes) = shapes.flatten() {
+                        shapes.applied.add_to(&mut map, shard);
+                    }
                     doubting.extend(doubt.flatten().map(|doubt| (survivor.id, doubt)));
                     survivors.insert(*host, survivor);
                 }

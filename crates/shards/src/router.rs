@@ -14,8 +14,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::error::Error;
 use crate::format::{
-    Answer, Children, KeyHash, Leader, Map, Note, Reply, Request, Route, SHARDS_MAX, ShardId, ShardMap,
-    StoreInfo, Trailer, encode, server_name,
+    Answer, Children, KeyHash, Leader, Map, Note, RECOVERED_GENERATION, Reply, Request, Route, SHARDS_MAX,
+    ShardId, ShardMap, StoreInfo, Trailer, encode, server_name,
 };
 use crate::stamps::Stamps;
 use crate::sync::locked;
@@ -354,10 +354,20 @@ impl Router {
 
     fn learn(&self, store: u64, shard: ShardId, leader: Option<Leader>) {
         let mut map = locked(&self.map);
-        let map = map.as_mut().filter(|map| map.shards.store().id == store);
-        if let Some(known) = map.and_then(|map| map.leaders.get_mut(usize::from(shard))) {
-            *known = leader.max(known.take());
+        if let Some(map) = map.as_mut().filter(|map| map.shards.store().id == store) {
+            self.learn_leader(map, shard, leader);
         }
+    }
+
+    /// A forced recovery may have undone a split. A member would have reported that split to it, but another caller must learn anew.
+    fn learn_leader(&self, map: &mut Known, shard: ShardId, leader: Option<Leader>) {
+        let Some((known, leader)) = map.leaders.get_mut(usize::from(shard)).zip(leader) else { return };
+        let is_recovered = leader.generation >= RECOVERED_GENERATION
+            && known.as_ref().is_none_or(|known| known.generation < leader.generation);
+        if is_recovered && self.own.get().is_none() {
+            map.shards = ShardMap::founding(map.shards.store());
+        }
+        *known = known.take().max(Some(leader));
     }
 
     /// Asks the next member for its map, unless one was asked within `age`. Returns why the last one has failed.
@@ -396,8 +406,10 @@ impl Router {
         let empty =
             || Known { shards: ShardMap::founding(new.store), leaders: vec![None; SHARDS_MAX.into()] };
         let map = map.get_or_insert_with(empty);
+        for (shard, leader) in (0..SHARDS_MAX).zip(new.leaders) {
+            self.learn_leader(map, shard, leader);
+        }
         map.shards.merge(children.unwrap_or_default());
-        map.leaders.iter_mut().zip(new.leaders).for_each(|(known, new)| *known = new.max(known.take()));
         Ok(())
     }
 }
@@ -407,6 +419,9 @@ pub(crate) fn unreachable(node: &NodeId, error: &CallError) -> Error {
         CallError::Refused(netkernel::Refusal::NoProc) => Error::unavailable(format_args!(
             "`{node}` was built without durable servers, or its release lacks this request"
         )),
+        CallError::ShuttingDown => Error::unavailable(
+            "the node or `Client` of this handle has shut down, or was dropped: keep it while you call",
+        ),
         error => Error::unavailable(format_args!("`{node}`: {error}")),
     }
 }

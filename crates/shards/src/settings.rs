@@ -157,12 +157,16 @@ impl Settings {
     /// A second `open` must not seem to have changed what the first has set.
     pub(crate) fn check_against(&self, first: &Self) -> Result<(), OpenError> {
         let Self { shards, copies, .. } = *first;
-        if !self.is_chosen || (self.shards, self.copies) == (shards, copies) {
+        let archive = |settings: &Self| settings.archive.as_ref().map(|at| (at.to_string(), at.keep));
+        let reason = if self.is_chosen && (self.shards, self.copies) != (shards, copies) {
+            format!(
+                "the durable store is already open with {shards} shards and {copies} replicas: set them where it is first opened or declared"
+            )
+        } else if self.archive.is_some() && archive(self) != archive(first) {
+            "the durable store is already open without this archive: set it where the store is first opened or declared".to_owned()
+        } else {
             return Ok(());
-        }
-        let reason = format!(
-            "the durable store is already open with {shards} shards and {copies} replicas: set them where it is first opened or declared"
-        );
+        };
         Err(OpenError::Settings { reason })
     }
 
@@ -198,8 +202,8 @@ impl StoreInfo {
 
 /// A safety rule of the store. Each has a simulation test that fails without it. Those of Raft are in the crate `consensus`.
 ///
-/// This crate applies `ConfirmReads`, `FailedEntryEndsServers`, `BarrierEntry`, `ReplicateFirst`, `AskWhenInDoubt`, the first four
-/// rules of splits, and those of the archive. The crate `durable` applies and tests the others, and exports this type under its own name.
+/// This crate applies `ConfirmReads`, `FailedEntryEndsServers`, `BarrierEntry`, `ReplicateFirst`, `AskWhenInDoubt`, those from
+/// `ResendChanges` to `CheckDepth`, and those of the archive. The crate `durable` applies and tests the others, and exports this type under its own name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Rule {
@@ -239,6 +243,14 @@ pub enum Rule {
     ResendChanges,
     /// A shard splits only when no other shard waits for anything from it.
     SplitWhenQuiet,
+    /// A child serves only after its parent has committed the split of this attempt.
+    ChildAwaitsDecision,
+    /// Every leader of a parent announces its split until the child is open.
+    ParentAwaitsChild,
+    /// Each attempt of a split has a higher generation, so that its child replaces an abandoned one.
+    AttemptsRise,
+    /// A child continues with the time and the numbers of its parent.
+    InheritCounters,
     /// A shard hides the rows that it has given away.
     HideForeignRows,
     /// A shard refuses a request for another depth.

@@ -329,7 +329,7 @@ async fn end_turn(session: &Session, command: control::EndTurn) -> Result<Answer
 }
 
 async fn recover(session: &Session, accepts_loss: bool, format: Format) -> Result<Answer> {
-    let lost = session.ask_on_within(None, &control::RecoverStore { accepts_loss }, PATIENCE).await?;
+    let lost = session.ask_on_within(None, &control::RecoverStore { accepts_loss }, RECOVERED_WITHIN).await?;
     if lost.is_empty() {
         bail!(
             "nothing was recovered: every shard has a quorum of its replicas; `clusterluck doctor` checks their connectivity"
@@ -385,3 +385,5 @@ const MESSAGE_COLUMNS: usize = 72;
 const POLL_PAUSE: Duration = Duration::from_millis(200);
 /// The node retries for a while when a shard has no leader, and then reports the reason.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// A recovery may copy a shard from the one that it was split from.
+const RECOVERED_WITHIN: Duration = Duration::from_secs(600);

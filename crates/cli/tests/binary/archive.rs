@@ -1,5 +1,7 @@
 //! The runbooks of continuous backup on real processes, with a split in the middle.
 
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use clusterluck::host::time_of_day;
@@ -24,6 +26,19 @@ async fn deposit(node: &Node<'_>, key: &str, cents: u32) -> Value {
 
 async fn balance(node: &Node<'_>, key: &str) -> Value {
     node.data(&["durable", "get", "accounts", key]).await["state"]["cents"].take()
+}
+
+/// Deletes the last segment but one of shard 0.
+fn lose_a_segment(archive: &Path) {
+    let sorted = |folder: &Path| {
+        let mut paths: Vec<PathBuf> =
+            fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+        paths.sort();
+        paths
+    };
+    let shard = sorted(archive).into_iter().find(|path| path.is_dir()).unwrap();
+    let objects = sorted(&shard);
+    fs::remove_file(&objects[objects.len() - 2]).unwrap();
 }
 
 fn typed(time: SystemTime) -> String {
@@ -106,6 +121,10 @@ async fn an_operator_undoes_a_bad_deploy_and_restores_the_store_after_the_loss_o
     eventually("it is writable", async || !node.run(&["doctor"]).await.out.contains("for reading only"))
         .await;
     assert_eq!(deposit(&node, "other", 1).await, 501);
+
+    lose_a_segment(Path::new(&archive));
+    let verified = place.run(&["durable", "archive", &archive, "--verify"]).await;
+    assert!(!verified.success && verified.document()["data"]["complete"] == false, "{verified:?}");
 }
 
 #[tokio::test]

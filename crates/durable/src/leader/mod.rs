@@ -307,9 +307,9 @@ impl Serving for Leader {
     }
 }
 
-/// A store that grows begins with few shards. Each then has the default limits of as many as it stands for among sixteen.
-pub(crate) fn scale(term: &Leadership) -> u16 {
-    if term.grows { (16 >> term.route.depth).max(1) } else { 1 }
+/// A store that grows begins with few shards. Each then keeps as many keys in memory as it stands for among sixteen.
+fn scale(term: &Leadership) -> u16 {
+    if term.was_growing { (16 >> term.route.depth).max(1) } else { 1 }
 }
 
 const LEADER_CHANGED: &str = "the shard's leader is changing";

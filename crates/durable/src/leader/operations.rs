@@ -71,7 +71,7 @@ impl Leader {
         let _broken = match operation {
             Operation::Call(call) => return mailbox::admit(self, Job::new(call, trailer, responder)),
             Operation::Deliver { source, generation, messages } => {
-                inbox::receive(self, (source, generation), messages, responder)
+                return inbox::receive(self, (source, generation), messages, responder);
             }
             Operation::Scan { prefix, from, limit, with_states } => {
                 queries::scan(self, (&prefix, &from), limit, with_states, responder)

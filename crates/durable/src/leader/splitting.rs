@@ -103,7 +103,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::rows::{collections, expiry, indexes, reminders, turns};
+    use crate::format::rows::{collections, expiry, indexes, messages, reminders, turns};
 
     #[test]
     fn every_row_of_a_key_follows_it() {
@@ -126,7 +126,8 @@ mod tests {
         ] {
             assert_eq!(owner(&row, &kinds), Some(Owner::Key(hash)), "{row:?}");
         }
-        for row in [entry(8), garbage(&indexes::entries(7)), expiry(1, &turns::slot_receipt((1, 2)))] {
+        let (receipt, received) = (turns::slot_receipt((1, 2)), messages::received(1, 2));
+        for row in [entry(8), garbage(&indexes::entries(7)), expiry(1, &receipt), receipt, received] {
             assert_eq!(owner(&row, &kinds).unwrap_or(Owner::Both), Owner::Both, "{row:?}");
         }
     }

@@ -16,7 +16,7 @@ use crate::format::rows::reminders::{Scheduled, message, reschedule, scheduled};
 use crate::format::rows::{self, Write};
 use crate::format::wire::{FullInbox, Message, Reply};
 use crate::kind;
-use crate::leader::{Leader, Release, State};
+use crate::leader::{Leader, Release, State, reads};
 use crate::reminders::failing;
 
 /// The sizes of the inboxes that are in use or long. Any other is cheap to count.
@@ -95,12 +95,31 @@ pub(crate) fn receive(
     (source, generation): (ShardId, u64),
     messages: Vec<(u64, Message)>,
     responder: Responder,
-) -> Result<(), Broken> {
+) {
     if messages.iter().any(|(_, sent)| !leader.owns(&sent.to)) {
         Reply::Failed(Error::invalid("a message belongs to another shard")).send(responder);
-        return Ok(());
+        return;
     }
-    let (mut state, source) = (leader.state(), received(source, generation));
+    let uncounted: Vec<_> = {
+        let state = leader.state();
+        let keys = messages.iter().map(|(_, sent)| &sent.to);
+        keys.filter(|key| !state.inboxes.0.contains_key(*key)).map(|key| message(key, 0)).collect()
+    };
+    let receiving = Arc::clone(leader);
+    leader.spawn(async move {
+        reads::prefetch(&receiving, uncounted).await?;
+        store(&receiving, received(source, generation), messages, responder)
+    });
+}
+
+/// `source` is the row with the highest number that their sender has delivered.
+fn store(
+    leader: &Arc<Leader>,
+    source: Bytes,
+    messages: Vec<(u64, Message)>,
+    responder: Responder,
+) -> Result<(), Broken> {
+    let mut state = leader.state();
     if state.refuses_messages() || state.mailboxes.is_full() {
         drop(state);
         Reply::retry("the shard is temporarily not accepting messages").send(responder);

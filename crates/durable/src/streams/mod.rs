@@ -70,7 +70,7 @@ pub(crate) struct Declared {
 
 impl Declared {
     fn limit_bytes(&self, term: &shards::Leadership) -> u64 {
-        self.limit_bytes.unwrap_or(LIMIT_BYTES * u64::from(crate::leader::scale(term)))
+        self.limit_bytes.unwrap_or(if term.was_growing { GROWING_LIMIT_BYTES } else { LIMIT_BYTES })
     }
 
     pub(crate) fn check_consumers(&self) -> Result<(), SpawnError> {
@@ -92,7 +92,7 @@ impl<E: DeserializeOwned + 'static> Stream<E> {
         Self { declared, event: PhantomData }
     }
 
-    /// How many bytes of events **each shard** keeps. Default 16 MiB, or a share of 256 MiB while a growing store has fewer than 16 shards.
+    /// How many bytes of events **each shard** keeps. Default 128 MiB in a store that grows, which has few shards, and 16 MiB in any other.
     #[must_use]
     pub fn limit(mut self, bytes: u64) -> Self {
         self.declared.limit_bytes = Some(bytes);
@@ -152,4 +152,6 @@ impl<E> fmt::Debug for Stream<E> {
 }
 
 const LIMIT_BYTES: u64 = 16 << 20;
+/// It does not fall with a split, because both halves keep all earlier events.
+const GROWING_LIMIT_BYTES: u64 = 128 << 20;
 const TIMEOUT: Duration = Duration::from_secs(300);

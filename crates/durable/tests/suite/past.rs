@@ -3,9 +3,10 @@
 use std::time::SystemTime;
 
 use durable::macros::Wire;
-use durable::{Chosen, Difference, Error, Kind, MemoryObjects, PastKey, Store};
+use durable::{Chosen, Difference, Error, Kind, PastKey, Store};
 use netkernel::host::time_of_day;
 use serde::{Deserialize, Serialize};
+use shards::MemoryObjects;
 use sim::SECOND;
 
 use super::builds::{Site, shards};

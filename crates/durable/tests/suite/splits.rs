@@ -1,5 +1,6 @@
 //! What a split keeps of keys, events and messages, and the rule that each needs.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +34,10 @@ impl Diary {
         self.0.push(0);
     }
 
+    async fn publish(&mut self, bytes: usize, cx: &mut Cx<Self>) {
+        cx.emit(BOOKS, &"x".repeat(bytes));
+    }
+
     /// Fails until the diary has a first note.
     async fn export(&mut self, numbers: Vec<u32>) -> bool {
         let is_open = !self.0.is_empty();
@@ -47,6 +52,7 @@ impl Diary {
 
 const DIARIES: &str = "diaries";
 const NOTES: &str = "notes";
+const BOOKS: &str = "books";
 const KEYS: u32 = 16;
 /// The diary that the consumer writes to.
 const EXPORT: u32 = 999;
@@ -64,6 +70,7 @@ fn build() -> Build {
             async { if exported.await? { Ok(()) } else { Err(sim::Error::from("it is not open yet")) } }
         };
         store.stream(NOTES, durable::Stream::<u32>::new().consumer("export", consume))?;
+        store.stream(BOOKS, durable::Stream::<String>::new())?;
         store.spawn(DIARIES, Kind::<Diary>::default())?;
         Ok(())
     })
@@ -128,6 +135,50 @@ fn a_cursor_from_before_a_split_gets_each_later_event_once() {
         });
         assert_eq!(read.await, Vec::from_iter(0..KEYS));
         Ok(())
+    });
+}
+
+#[test]
+fn a_stream_keeps_its_events_when_its_store_stops_growing_and_splits() {
+    in_a_world(|world| async move {
+        let site = Site::start(&world, 1, (build(), shards(1).growing()), None).await?;
+        let kept = site.with(async |store| {
+            // More than a store of sixteen shards keeps on one.
+            for _ in 0..20 {
+                diary(&store, 0).publish(900_000).await.unwrap();
+            }
+            store.set_growing(false).await.unwrap();
+            store.split(0, 0).await.unwrap();
+            tokio::time::sleep(10 * SECOND).await;
+            assert_eq!(store.status().unwrap().shards.len(), 2);
+            let (mut books, mut count) = (store.events::<String>(BOOKS), 0);
+            while books.next_stored().await.unwrap().is_some() {
+                count += 1;
+            }
+            count
+        });
+        assert_eq!(kept.await, 20);
+        Ok(())
+    });
+}
+
+#[test]
+fn events_after_a_split_have_new_ids() {
+    needs(Rule::InheritCounters, |site| async move {
+        let ids = site.with(async |store| {
+            fill(&store).await;
+            split(&store, 0).await;
+            fill(&store).await;
+            let (mut events, mut last) = (store.events::<u32>(NOTES), BTreeMap::new());
+            while let Some(event) = events.next_stored().await.unwrap() {
+                let serial: u64 = event.id.rsplit_once('#').unwrap().1.parse().unwrap();
+                if last.insert(event.key, serial) >= Some(serial) {
+                    return false;
+                }
+            }
+            true
+        });
+        ids.await
     });
 }
 

@@ -1,8 +1,9 @@
 //! An archive in a folder.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use netkernel::{BoxFuture, host};
@@ -11,16 +12,19 @@ use tokio::sync::Semaphore;
 
 use super::layout::Identity;
 use super::{EMPTIED, Objects, REQUESTS_AT_ONCE};
+use crate::sync::locked;
 
 pub(super) struct FolderObjects {
     path: PathBuf,
     /// A network volume that hangs keeps the thread of each request, even of one that has timed out.
     threads: Arc<Semaphore>,
+    /// The folders from which this process has removed unfinished uploads.
+    swept: Mutex<BTreeSet<String>>,
 }
 
 impl FolderObjects {
     pub(super) fn new(path: PathBuf) -> Self {
-        Self { path, threads: Arc::new(Semaphore::new(REQUESTS_AT_ONCE)) }
+        Self { path, threads: Arc::new(Semaphore::new(REQUESTS_AT_ONCE)), swept: Mutex::default() }
     }
 
     fn run<T: Send + 'static>(
@@ -42,7 +46,10 @@ impl FolderObjects {
 
 impl Objects for FolderObjects {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, io::Result<()>> {
-        let (top, is_in_group) = (self.path.clone(), name.contains('/'));
+        let top = self.path.clone();
+        let group = name.split_once('/').map(|(group, _)| group);
+        let is_in_group = group.is_some();
+        let must_sweep = group.is_some_and(|group| locked(&self.swept).insert(group.to_owned()));
         self.run(name, move |path| {
             let folder = path.parent().expect("it is in the archive's folder");
             if !storage::exists(folder) {
@@ -53,9 +60,12 @@ impl Objects for FolderObjects {
                 }
                 storage::create_dir_all(folder).map_err(with_cause)?;
             }
+            if must_sweep {
+                remove_unfinished(folder)?;
+            }
             check_room(folder)?;
             // A deposed leader may be writing the same object.
-            let temporary = folder.join(format!("{:016x}.new", host::random()));
+            let temporary = folder.join(format!("{:016x}{UNFINISHED}", host::random()));
             storage::write_new(&temporary, &bytes).map_err(with_cause)?;
             storage::rename(&temporary, path)
                 .map_err(with_cause)
@@ -80,6 +90,16 @@ impl Objects for FolderObjects {
     }
 }
 
+/// A crash leaves them. If one is still being written, its upload fails and is repeated.
+fn remove_unfinished(folder: &Path) -> io::Result<()> {
+    for file in unless_missing(storage::list(folder))? {
+        if file.ends_with(UNFINISHED) {
+            unless_missing(storage::remove(&folder.join(file)))?;
+        }
+    }
+    Ok(())
+}
+
 /// The store's own files may be on the same volume.
 fn check_room(folder: &Path) -> io::Result<()> {
     match storage::free_space(folder) {
@@ -102,5 +122,6 @@ fn with_cause(error: FileError) -> io::Error {
     io::Error::new(error.source.kind(), format!("{error}: {}", error.source))
 }
 
+const UNFINISHED: &str = ".new";
 /// Well above the reserve at which a store rejects writes.
 const RESERVE_BYTES: u64 = 1 << 30;

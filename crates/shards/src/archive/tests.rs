@@ -174,6 +174,19 @@ fn a_folder_that_has_become_empty_takes_no_upload() {
 }
 
 #[test]
+fn the_next_process_removes_an_unfinished_upload() {
+    let folder = tempfile::tempdir().unwrap();
+    let (crashed, group) = (Archive::folder(folder.path()), folder.path().join("group"));
+    run(crashed.claim(STORE, true)).unwrap();
+    run(crashed.put("group/first", Bytes::new())).unwrap();
+    std::fs::write(group.join("0123456789abcdef.new"), "half").unwrap();
+    run(Archive::folder(folder.path()).put("group/second", Bytes::new())).unwrap();
+    let mut files = storage::list(&group).unwrap();
+    files.sort();
+    assert_eq!(files, ["first", "second"]);
+}
+
+#[test]
 fn the_content_of_an_object_is_valid_only_under_its_own_name() {
     let sealed = seal("one", &7_u8);
     assert_eq!(["one", "other"].map(|name| unseal::<u8>(name, &sealed)), [Some(7), None]);

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use storage::DatabaseError;
 
 use super::pressure::Jobs;
+use super::readers::Readers;
 use crate::format::ShardId;
 use crate::status::Problem;
 
@@ -28,6 +29,7 @@ impl From<Broken> for io::Error {
 pub struct Health {
     pub(super) jobs: Arc<Jobs>,
     pub(super) reads: Arc<Jobs>,
+    readers: Arc<Readers>,
     failure: watch::Sender<Option<Failure>>,
     /// By shard. Every write reads it, so it takes no lock.
     is_full: Arc<[AtomicBool; SHARDS_MAX]>,
@@ -44,6 +46,7 @@ impl Health {
         Self {
             jobs: Arc::default(),
             reads: Arc::default(),
+            readers: Arc::default(),
             failure: watch::Sender::new(None),
             is_full: Arc::new([const { AtomicBool::new(false) }; SHARDS_MAX]),
         }
@@ -124,17 +127,26 @@ impl Health {
         &self,
         work: impl FnOnce() -> Result<T, Broken> + Send + 'static,
     ) -> Result<T, Broken> {
-        let _job = self.jobs.begin();
-        netkernel::host::blocking(work).await.map_err(|error| self.fail(error))?
+        netkernel::host::blocking(self.jobs.track(work)).await.map_err(|error| self.fail(error))?
     }
 
-    /// Like [`blocking`](Self::blocking), for a few rows that a caller may be waiting for.
+    /// Like [`blocking`](Self::blocking), for a page of rows that a caller may be waiting for.
     pub(super) async fn read<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, Broken> + Send + 'static,
     ) -> Result<T, Broken> {
-        let _read = self.reads.begin();
-        netkernel::host::blocking(work).await.map_err(|error| self.fail(error))?
+        netkernel::host::blocking(self.reads.track(work)).await.map_err(|error| self.fail(error))?
+    }
+
+    /// Like [`read`](Self::read), for a few single rows.
+    pub(super) async fn look_up<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, Broken> + Send + 'static,
+    ) -> Result<T, Broken> {
+        self.readers
+            .run(self.reads.track(work))
+            .await
+            .map_err(|_| self.fail("a read of state.redb was aborted"))?
     }
 }
 

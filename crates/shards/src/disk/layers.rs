@@ -60,7 +60,7 @@ impl View {
             if rows.is_empty() {
                 return Ok(());
             }
-            health.clone().read(move || touch(&table, &rows, &health)).await
+            health.clone().look_up(move || touch(&table, &rows, &health)).await
         }
     }
 
@@ -118,7 +118,7 @@ impl Lookup {
                 let (beside, health) = (self.beside, self.health.clone());
                 let read =
                     move || touch(&table, &beside, &health).and_then(|()| stored(&table, &row, &health));
-                self.health.read(read).await?
+                self.health.look_up(read).await?
             }
         };
         value.map(|value| self.health.decode(&value)).transpose()

@@ -14,6 +14,7 @@ mod log;
 mod machine;
 mod open;
 mod pressure;
+mod readers;
 mod restore;
 mod room;
 mod scrub;

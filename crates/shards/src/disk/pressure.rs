@@ -1,7 +1,7 @@
 //! How far the disk is behind, which bounds the memory of the replicas.
 
-use std::sync::Mutex;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use consensus::Pressure;
@@ -16,13 +16,17 @@ use crate::sync::locked;
 pub(super) struct Jobs(Mutex<Vec<Instant>>);
 
 /// A job runs until this is dropped.
-pub(super) struct Job<'a>(&'a Jobs, Instant);
+struct Job(Arc<Jobs>, Instant);
 
 impl Jobs {
-    pub(super) fn begin(&self) -> Job<'_> {
-        let now = Instant::now();
-        locked(&self.0).push(now);
-        Job(self, now)
+    /// Counts `work` from now until it has run, even if its caller stops waiting.
+    pub(super) fn track<T, F: FnOnce() -> T>(self: &Arc<Self>, work: F) -> impl FnOnce() -> T + use<T, F> {
+        let job = Job(Arc::clone(self), Instant::now());
+        locked(&self.0).push(job.1);
+        move || {
+            let _job = job;
+            work()
+        }
     }
 
     fn longest(&self) -> Option<Duration> {
@@ -30,7 +34,7 @@ impl Jobs {
     }
 }
 
-impl Drop for Job<'_> {
+impl Drop for Job {
     fn drop(&mut self) {
         let mut running = locked(&self.0.0);
         if let Some(own) = running.iter().position(|began| *began == self.1) {

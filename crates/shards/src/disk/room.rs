@@ -133,6 +133,13 @@ impl Usage {
         self.fits(0) && self.fits((2 * bytes + self.margin_bytes()).saturating_sub(self.reusable_bytes))
     }
 
+    /// About the size of the largest snapshot that [fits](Self::takes_snapshot_page).
+    pub(crate) fn snapshot_room_bytes(self) -> u64 {
+        let Some(volume) = self.volume else { return u64::MAX };
+        let above_floor = volume.available_bytes.checked_sub(volume.floor_bytes());
+        above_floor.map_or(0, |bytes| (bytes + self.reusable_bytes).saturating_sub(self.margin_bytes()) / 2)
+    }
+
     /// A count reads all rows, so it waits until a part of them has been deleted.
     pub(crate) fn needs_count(self) -> bool {
         self.uncounted_bytes >= (self.live_bytes() / 8).max(COUNT_BYTES_MIN)

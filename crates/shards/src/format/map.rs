@@ -15,7 +15,8 @@ pub(crate) const DEPTH_MAX: u8 = 8;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyHash(pub(super) u64);
 
-/// The shards of a store, as far as this process knows them. Shards never merge, so a map is at worst outdated.
+/// The shards of a store, as far as this process knows them. Shards never merge, so a map is at worst outdated, unless a forced
+/// recovery has lost all replicas that knew of a split.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShardMap {
     store: StoreInfo,

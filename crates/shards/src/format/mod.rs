@@ -11,7 +11,7 @@ pub(crate) use self::map::DEPTH_MAX;
 pub use self::map::{Children, KeyHash, Route, SHARDS_MAX, ShardMap};
 pub(crate) use self::wire::{
     Answer, Archived, Claim, Description, Flag, Greeting, Heartbeat, HeartbeatTrailer, Hosted, Led, Map,
-    Note, ReplicaRequest, Request, RowsHash, Splits, Survivor, Trailer, Trailers,
+    Note, ReplicaRequest, Request, RowsHash, Shapes, Splits, Survivor, Trailer, Trailers,
 };
 pub use self::wire::{Leader, Reply, SplitStatus, server_name};
 
@@ -20,6 +20,9 @@ pub type ShardId = u16;
 
 /// The newest version of the store that this release knows. Release 0.1.2 has version 1, and 0.1.3 has version 2.
 pub const VERSION: u32 = 3;
+
+/// A forced recovery takes its generation from the clock, and splits count theirs up from 0.
+pub(crate) const RECOVERED_GENERATION: u64 = 1 << 16;
 
 /// What is fixed when a store is founded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

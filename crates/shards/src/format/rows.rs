@@ -122,7 +122,9 @@ pub(crate) const READ_ONLY: Bytes = Bytes::from_static(b"Yread-only");
 pub(crate) const STAMP: Bytes = Bytes::from_static(b"Ystamp");
 /// Above every row.
 pub(crate) const END: Bytes = Bytes::from_static(&[u8::MAX]);
+/// Empty while the shard splits by itself, and [`STOPPED`] after that was turned off.
 pub(crate) const GROWS: Bytes = Bytes::from_static(b"Ygrows");
+pub(crate) const STOPPED: Bytes = Bytes::from_static(&[0]);
 pub(crate) const SHAPE: Bytes = Bytes::from_static(b"Ysplit");
 /// The key of the version of the store, a `u32`.
 pub const VERSION: Bytes = Bytes::from_static(b"Yversion");

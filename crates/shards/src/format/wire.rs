@@ -125,6 +125,8 @@ pub(crate) struct Splits {
     pub(crate) led: Vec<Led>,
     /// The latest known stamp of an entry with data.
     pub(crate) written: u64,
+    /// The size of the largest child that fits the sender's disk.
+    pub(crate) room_mib: u32,
 }
 
 /// What belongs to a [`Claim`].
@@ -166,7 +168,17 @@ pub struct SplitStatus {
 pub(crate) type Trailers = (HeartbeatTrailer, Trailer<Splits>);
 
 /// The answer to [`ReplicaRequest::Describe`].
-pub(crate) type Description = (Option<Survivor>, Trailer<Option<Doubt>>, Trailer<Option<Shape>>);
+pub(crate) type Description = (Option<Survivor>, Trailer<Option<Doubt>>, Trailer<Option<Shapes>>);
+
+/// How far a replica has come with its splits.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Shapes {
+    pub(crate) applied: Shape,
+    /// At the end of its log, where a recovery would continue.
+    pub(crate) logged: Shape,
+    /// False for a child that lacks some pages of its copy there.
+    pub(crate) is_complete: bool,
+}
 
 /// Reads a trailer, which an earlier release does not send.
 pub(crate) struct Trailer<T>(pub(crate) Option<T>);
@@ -215,7 +227,7 @@ pub(crate) enum ReplicaRequest {
     /// The receiver's `Vote`.
     Install { to: ReplicaId, transfer: u64, pages: u64, vote: Vote, applied: Applied },
     /// An `Option` of a [`Survivor`]. Since 0.1.3 a trailer has an `Option` of its [`Doubt`], and since 0.1.4 one of its
-    /// [`Shape`].
+    /// [`Shapes`].
     Describe,
     /// Nothing. Founds the shard again from this replica, or empty.
     Refound { from: Option<ReplicaId>, generation: u64 },
@@ -229,6 +241,8 @@ pub(crate) enum ReplicaRequest {
     ReadPinned { pin: u64, span: Span, limit: u32 },
     /// Nothing. Renews a pin, or drops it. Since 0.1.4.
     KeepPinned { pin: u64, keeps: bool },
+    /// Nothing. Founds the shard again from this replica of an ancestor, which still has its keys. Since 0.1.4.
+    Inherit { ancestor: ShardId, from: ReplicaId, generation: u64, depth: u8 },
 }
 
 /// The hash of a replica's rows, as of one entry.

@@ -86,8 +86,8 @@ pub struct Leadership {
     pub shard: ShardId,
     /// The keys that it owns. A split ends the leadership.
     pub route: Route,
-    /// Whether it splits by itself.
-    pub grows: bool,
+    /// Whether it splits by itself, or ever did. Such a store may have few shards.
+    pub was_growing: bool,
     /// Whether the store was [restored for reading only](crate::Settings::read_only). The application must see to that. A change ends
     /// the leadership.
     pub is_read_only: bool,

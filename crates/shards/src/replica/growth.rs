@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::Responder;
 use netkernel::host::{self, Limit};
+use netkernel::{NodeId, Responder};
 use tokio::time::Instant;
 
 use super::Node;
@@ -91,11 +91,16 @@ impl Node {
         responder: Responder,
     ) {
         let shard = self.shard(number).filter(|shard| shard.serving().is_some());
-        let row = match flag {
-            Flag::Grows => rows::GROWS,
-            Flag::ReadOnly => rows::READ_ONLY,
+        let was_growing =
+            |shard: &Arc<Shard>| shard.read_row::<()>(&rows::GROWS).is_ok_and(|row| row.is_some());
+        let write = match flag {
+            Flag::Grows if !is_set && shard.as_ref().is_some_and(was_growing) => {
+                (rows::GROWS, Some(rows::STOPPED))
+            }
+            Flag::Grows => (rows::GROWS, is_set.then(Bytes::new)),
+            Flag::ReadOnly => (rows::READ_ONLY, is_set.then(Bytes::new)),
         };
-        let write = encode(&[(row, is_set.then(Bytes::new))].as_slice());
+        let write = encode(&[write].as_slice());
         match shard.and_then(|shard| Some((shard.replica.leading()?, shard))) {
             Some((term, shard)) if shard.replica.propose(term, write).await.is_ok() => {
                 self.news.notify_one();
@@ -157,7 +162,6 @@ impl Shard {
     pub(super) fn split_obstacle(&self, node: &Node, route: Route) -> Option<String> {
         let (layout, bytes) = (Arc::clone(&node.layout.borrow()), Self::bytes(node, route) / 2);
         let full = layout.present.iter().find(|(_, present)| present.is_full).map(|(member, _)| member);
-        let cramped = (!node.disk.room.usage().takes_snapshot_page(bytes)).then_some(&node.context.me);
         if node.context.application.splitting().is_none() {
             Some("its application does not support that".to_owned())
         } else if route.child().is_none() {
@@ -167,9 +171,21 @@ impl Shard {
         } else if self.read_row(&rows::VERSION).ok()? < Some(SPLIT_VERSION) {
             Some(VERSION_RISES.to_owned())
         } else {
-            let member = full.or(cramped)?;
+            let member = full.cloned().or_else(|| self.cramped_member(node, route.child()?, bytes))?;
             Some(format!("the disk of `{member}` has no room for a copy of about {} MiB", bytes >> 20))
         }
+    }
+
+    /// This node or another that would get a replica of the child, if its disk lacks the room.
+    fn cramped_member(&self, node: &Node, child: Route, bytes: u64) -> Option<NodeId> {
+        if node.disk.room.usage().snapshot_room_bytes() < bytes {
+            return Some(node.context.me.clone());
+        }
+        let copies = node.layout.borrow().copies(self.store);
+        let preferences = node.preferences(self.store, child.shard);
+        let mut voters = preferences.get(usize::from(child.shard))?.iter().take(copies.into());
+        let peers = locked(&node.peers);
+        voters.find(|voter| peers.room_mib(voter).is_some_and(|room| u64::from(room) < bytes >> 20)).cloned()
     }
 }
 

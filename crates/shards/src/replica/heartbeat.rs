@@ -103,6 +103,7 @@ impl Node {
             children: self.map().map(|map| map.children()).unwrap_or_default(),
             led: shards.iter().filter_map(|shard| shard.led(self)).collect(),
             written: self.stamps().written(),
+            room_mib: u32::try_from(self.disk.room.usage().snapshot_room_bytes() >> 20).unwrap_or(u32::MAX),
         };
         (heartbeat, trailer, splits)
     }
@@ -162,7 +163,9 @@ impl Node {
         trailers: Option<Trailers>,
     ) {
         let (trailer, splits) = trailers.map(|(trailer, Trailer(splits))| (trailer, splits)).unzip();
-        let Splits { children, led, written } = splits.flatten().unwrap_or_default();
+        let splits = splits.flatten();
+        let room_mib = splits.as_ref().map(|splits| splits.room_mib);
+        let Splits { children, led, written, .. } = splits.unwrap_or_default();
         trailer.iter().for_each(|trailer| self.clock.heard(from, trailer.time_ms));
         let folder = self.disk.folder();
         if heartbeat.folders_seen.iter().any(|seen| seen.id == folder.id && seen.commits > folder.commits) {
@@ -196,6 +199,7 @@ impl Node {
             _ => true,
         };
         peers.heard(from, Standing::Open(heartbeat), trailer);
+        peers.heard_room(from, room_mib);
         drop(peers);
         if is_news {
             self.news.notify_one();

@@ -122,7 +122,7 @@ impl Node {
             ReplicaRequest::Describe => Some(Answer::done(&(
                 self.survivor(number),
                 self.shard(number).and_then(|shard| shard.doubt()),
-                self.shard(number).map(|shard| shard.shape()).transpose()?,
+                self.shard(number).map(|shard| shard.shapes()).transpose()?,
             ))),
             ReplicaRequest::Hash { to, index } => {
                 named(to).map(|shard| Answer::done(&self.audits.hash(&shard, index)))
@@ -136,6 +136,14 @@ impl Node {
             }
             ReplicaRequest::RefoundAt { from, generation, depth } => {
                 Box::pin(self.refound(number, from, (generation, depth))).await?.then(|| Answer::done(&()))
+            }
+            ReplicaRequest::Inherit { ancestor, from, generation, depth } => {
+                match self.shard(ancestor).filter(|ancestor| ancestor.replica.id() == from) {
+                    Some(ancestor) => {
+                        Some(Box::pin(self.inherit(number, &ancestor, (generation, depth))).await?)
+                    }
+                    None => None,
+                }
             }
             ReplicaRequest::ReadPinned { pin, span, limit } => {
                 Some(Answer::done(&Box::pin(self.read_pinned(number, pin, span, limit)).await?))
@@ -245,7 +253,7 @@ impl Node {
     }
 
     /// The caller holds `hosting`.
-    async fn delete(&self, shard: &Shard) -> Result<(), Broken> {
+    pub(super) async fn delete(&self, shard: &Shard) -> Result<(), Broken> {
         self.retire(shard).await?;
         let (disk, number) = (Arc::clone(&self.disk), shard.number);
         self.disk.health.blocking(move || disk.delete(number)).await?;

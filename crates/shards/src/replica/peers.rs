@@ -23,6 +23,8 @@ struct Peer {
     standing: Standing,
     /// `None` from release 0.1.2, and while the store is closed.
     trailer: Option<HeartbeatTrailer>,
+    /// `None` before release 0.1.4.
+    room_mib: Option<u32>,
     heard: Instant,
 }
 
@@ -36,7 +38,19 @@ pub(super) enum Standing {
 
 impl Peers {
     pub(super) fn heard(&mut self, node: &NodeId, standing: Standing, trailer: Option<HeartbeatTrailer>) {
-        self.peers.insert(node.clone(), Peer { standing, trailer, heard: Instant::now() });
+        self.peers.insert(node.clone(), Peer { standing, trailer, room_mib: None, heard: Instant::now() });
+    }
+
+    /// It belongs to what was just heard.
+    pub(super) fn heard_room(&mut self, node: &NodeId, room_mib: Option<u32>) {
+        if let Some(peer) = self.peers.get_mut(node) {
+            peer.room_mib = room_mib;
+        }
+    }
+
+    /// The size of the largest child that fits a node's disk.
+    pub(super) fn room_mib(&self, node: &NodeId) -> Option<u32> {
+        self.peers.get(node)?.room_mib
     }
 
     /// Its session has ended, so what it said may be void.

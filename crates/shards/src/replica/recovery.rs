@@ -1,22 +1,24 @@
-//! Founding a shard again after the quorum of its voters is lost for good.
+//! Which shards have lost the quorum of their voters for good, and from which replicas they are founded again.
+//!
+//! The survivors of a parent and its child may be at different stages of their split. A shard exists if any of them proves it. A child
+//! of which no complete copy is left takes its rows from an ancestor that has not deleted them yet.
+
+mod refounding;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
-use consensus::{Log, Payload, ReplicaId};
+use consensus::{Log, ReplicaId};
 use netkernel::{NodeId, host};
 
 use super::Node;
 use super::doubt::is_quorum_damaged;
 use super::peers::Standing;
 use crate::clock;
-use crate::disk::{Broken, Head};
 use crate::error::Error;
-use crate::format::rows::{self, Counters, Write};
 use crate::format::{
-    DEPTH_MAX, Description, Doubt, ReplicaRequest, Request, Route, SHARDS_MAX, Shape, ShardId, ShardMap,
-    SplitStage, Survivor, Trailer, encode,
+    Description, Doubt, ReplicaRequest, Request, Route, SHARDS_MAX, Shape, Shapes, ShardId, ShardMap,
+    SplitStage, StoreInfo, Survivor, Trailer,
 };
 use crate::sync::locked;
 
@@ -30,50 +32,96 @@ pub struct Recovery {
     pub survivor: Option<NodeId>,
 }
 
+/// The replicas of one shard that the members have.
+#[derive(Default)]
+struct Remains<'a> {
+    survivors: BTreeMap<&'a NodeId, Survivor>,
+    doubting: BTreeMap<ReplicaId, Doubt>,
+    /// Release 0.1.3 sends none, and none of its shards has split.
+    shapes: BTreeMap<ReplicaId, Shapes>,
+}
+
+/// A replica whose rows can become those of a recovered shard.
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    shard: ShardId,
+    node: &'a NodeId,
+    survivor: &'a Survivor,
+    shape: Option<Shape>,
+}
+
 impl Node {
     pub(crate) async fn recover(&self, is_dry_run: bool) -> Result<Vec<Recovery>, Error> {
         let mut map = self.map().ok_or_else(|| Error::unavailable("this node knows no durable store"))?;
-        let (store, hosts, mut recoveries, mut found) = (map.store(), self.hosts()?, Vec::new(), Vec::new());
-        // The survivors of a parent may have missed its split. So any open replica shows that its shard exists.
-        let hosted = self.hosted_anywhere();
+        let (store, hosts, hosted) = (map.store(), self.hosts()?, self.hosted_anywhere());
+        let mut all = BTreeMap::new();
         for shard in 0..SHARDS_MAX {
-            if !map.contains(shard) && !hosted.contains(&shard) {
-                continue;
+            if map.contains(shard) || hosted.contains(&shard) {
+                let remains = self.find_remains(store, shard, &hosts).await?;
+                remains.add_to(&mut map, shard);
+                all.insert(shard, remains);
             }
-            let (mut survivors, mut doubting) = (BTreeMap::new(), BTreeMap::new());
-            let describe = Request::Replica { store: store.id, shard, request: ReplicaRequest::Describe };
-            for host in &hosts {
-                let (survivor, Trailer(doubt), Trailer(shape)): Description =
-                    self.ask(host, &describe, WITHIN).await.map_err(|_| silent(host))?;
-                shape.flatten().into_iter().for_each(|shape| shape.add_to(&mut map, shard));
-                doubting.extend(survivor.as_ref().map(|survivor| survivor.id).zip(doubt.flatten()));
-                survivors.extend(survivor.map(|survivor| (host, survivor)));
-            }
-            found.push((shard, survivors, doubting));
         }
-        for Route { shard, depth, .. } in map.routes() {
-            let known = found.iter().position(|(number, ..)| *number == shard);
-            let (_, survivors, doubting) = known.map(|at| found.swap_remove(at)).unwrap_or_default();
-            if has_quorum(&survivors, &doubting) {
+        let (nothing, mut recoveries) = (Remains::default(), Vec::new());
+        // Children come first, because a recovered ancestor deletes their rows.
+        for route in Vec::from_iter(map.routes()).into_iter().rev() {
+            let remains = all.get(&route.shard).unwrap_or(&nothing);
+            if remains.has_quorum() {
                 continue;
             }
-            let best = most_advanced(&survivors);
+            let source = choose_source(store, route.shard, &all);
             if !is_dry_run {
-                // The clock keeps generations apart even if no replica is left to remember the last one.
-                let known = survivors.values().map(|survivor| survivor.generation).max().unwrap_or(0);
-                let generation = known.max(clock::own_ms() << 16) + 1 + host::random() % (1 << 16);
-                let (node, from) =
-                    best.map_or((&self.context.me, None), |(node, best)| (node, Some(best.id)));
-                let request = match depth > store.depth() {
-                    true => ReplicaRequest::RefoundAt { from, generation, depth },
-                    false => ReplicaRequest::Refound { from, generation },
-                };
-                self.ask::<()>(node, &Request::Replica { store: store.id, shard, request }, WITHIN).await?;
+                self.found_again(store, route, remains, source).await?;
             }
-            let survivor = best.filter(|(_, best)| best.last.is_some()).map(|(node, _)| node.clone());
-            recoveries.push(Recovery { shard, survivor });
+            let survivor = source.map(|source| source.node.clone());
+            recoveries.insert(0, Recovery { shard: route.shard, survivor });
         }
         Ok(recoveries)
+    }
+
+    async fn find_remains<'a>(
+        &self,
+        store: StoreInfo,
+        shard: ShardId,
+        hosts: &'a [NodeId],
+    ) -> Result<Remains<'a>, Error> {
+        let describe = Request::Replica { store: store.id, shard, request: ReplicaRequest::Describe };
+        let mut remains = Remains::default();
+        for host in hosts {
+            let (survivor, Trailer(doubt), Trailer(shapes)): Description =
+                self.ask(host, &describe, WITHIN).await.map_err(|_| silent(host))?;
+            let Some(survivor) = survivor else { continue };
+            remains.doubting.extend(doubt.flatten().map(|doubt| (survivor.id, doubt)));
+            remains.shapes.extend(shapes.flatten().map(|shapes| (survivor.id, shapes)));
+            remains.survivors.insert(host, survivor);
+        }
+        Ok(remains)
+    }
+
+    async fn found_again(
+        &self,
+        store: StoreInfo,
+        Route { shard, depth, .. }: Route,
+        remains: &Remains<'_>,
+        source: Option<Source<'_>>,
+    ) -> Result<(), Error> {
+        // The clock keeps generations apart even if no replica is left to remember the last one.
+        let known = remains.survivors.values().map(|survivor| survivor.generation).max().unwrap_or(0);
+        let generation = known.max(clock::own_ms() << 16) + 1 + host::random() % (1 << 16);
+        let request = |request| Request::Replica { store: store.id, shard, request };
+        if let Some(Source { shard: ancestor, node, survivor, .. }) =
+            source.filter(|source| source.shard != shard)
+        {
+            let inherit = ReplicaRequest::Inherit { ancestor, from: survivor.id, generation, depth };
+            return self.ask(node, &request(inherit), COPIED_WITHIN).await;
+        }
+        let (node, from) = most_advanced(&remains.survivors)
+            .map_or((&self.context.me, None), |(node, best)| (node, Some(best.id)));
+        let refound = match depth > store.depth() {
+            true => ReplicaRequest::RefoundAt { from, generation, depth },
+            false => ReplicaRequest::Refound { from, generation },
+        };
+        self.ask(node, &request(refound), WITHIN).await
     }
 
     fn hosted_anywhere(&self) -> BTreeSet<ShardId> {
@@ -103,50 +151,62 @@ impl Node {
         let (last, membership) = (shard.machine.log.state().last, shard.replica.status().membership);
         Some(Survivor { id: shard.replica.id(), generation: shard.generation, last, membership })
     }
+}
 
-    /// Makes this node the only voter of a new generation. False if its replica is not the one that recovery has seen.
-    ///
-    /// The shard has at least `depth` afterwards, because the keys beyond that have other owners.
-    pub(super) async fn refound(
-        self: &Arc<Self>,
-        number: ShardId,
-        from: Option<ReplicaId>,
-        (generation, depth): (u64, u8),
-    ) -> Result<bool, Broken> {
-        let _hosting = self.hosting.lock().await;
-        let (shard, health, disk) = (self.shard(number), &self.disk.health, Arc::clone(&self.disk));
-        let store = self.disk.store().expect("the request has named it");
-        if shard.as_ref().map(|shard| shard.replica.id()) != from || depth > DEPTH_MAX {
-            return Ok(false);
+impl Remains<'_> {
+    fn has_quorum(&self) -> bool {
+        has_quorum(&self.survivors, &self.doubting)
+    }
+
+    /// Without a quorum, all entries of the most advanced replica will count as committed.
+    fn add_to(&self, map: &mut ShardMap, shard: ShardId) {
+        for shapes in self.shapes.values() {
+            shapes.applied.add_to(map, shard);
         }
-        tracing::warn!(shard = number, "recovering a durable shard by force; its last writes may be lost");
-        let head = Head::founding(generation, &self.context.me);
-        let Some(shard) = shard else {
-            let mut rows = Vec::from_iter(Shape::initial(store, number).recovered(depth));
-            let grew = locked(&self.peers).led(number).is_some_and(|led| led.grows);
-            rows.extend(grew.then(|| (rows::GROWS, Some(bytes::Bytes::new()))));
-            self.start_replica(health.blocking(move || disk.create(number, head, &rows)).await?).await?;
-            return Ok(true);
-        };
-        self.retire(&shard).await?;
-        // Also the entries that it did not know to be committed: the lost voters may have acknowledged them.
-        let (rows, applied) = (&shard.machine.rows, shard.machine.rows.applied_index());
-        for entry in
-            shard.machine.log.recent().into_iter().filter(|entry| Some(entry.position.index) > applied)
-        {
-            if let Payload::Command(command) = entry.payload {
-                rows.overwrite(health.decode::<Vec<Write>>(&command)?);
-            }
+        if let Some(Source { shape: Some(shape), .. }) = self.source(shard).filter(|_| !self.has_quorum()) {
+            shape.add_to(map, shard);
         }
-        let counters = rows.read(|view| view.get(&rows::COUNTERS))?;
-        let counters: Counters =
-            counters.map(|counters| health.decode(&counters)).transpose()?.unwrap_or_default();
-        // The numbers of lost writes are not given out again.
-        let counters = Counters { next_number: counters.next_number.saturating_add(1 << 32), ..counters };
-        rows.overwrite(vec![(rows::COUNTERS, Some(encode(&counters))), (rows::REPLICATED, None)]);
-        rows.overwrite(Vec::from_iter(shard.shape()?.recovered(depth)));
-        self.start_replica(health.blocking(move || disk.refound(number, head)).await?).await?;
-        Ok(true)
+    }
+
+    /// The most advanced replica, unless it is empty or half copied.
+    fn source(&self, shard: ShardId) -> Option<Source<'_>> {
+        let (node, survivor) = most_advanced(&self.survivors)?;
+        let shapes = self.shapes.get(&survivor.id);
+        let source = Source { shard, node, survivor, shape: shapes.map(|shapes| shapes.logged) };
+        (survivor.last.is_some() && shapes.is_none_or(|shapes| shapes.is_complete)).then_some(source)
+    }
+}
+
+/// The replica with the newest rows of a shard's keys. `None` if none has all of them.
+fn choose_source<'a>(
+    store: StoreInfo,
+    shard: ShardId,
+    all: &'a BTreeMap<ShardId, Remains<'_>>,
+) -> Option<Source<'a>> {
+    let own = all.get(&shard).and_then(|remains| remains.source(shard));
+    let inherited = ancestor_with_keys(store, shard, all);
+    let is_abandoned = |own: &Source<'_>| {
+        let attempt = inherited.and_then(|ancestor| ancestor.shape).map(|shape| shape.attempt);
+        own.shape.is_some_and(|shape| shape.stage == SplitStage::Closed)
+            && Some(own.survivor.generation) < attempt
+    };
+    own.filter(|own| !is_abandoned(own)).or(inherited)
+}
+
+/// The nearest ancestor with a replica, if that has not begun to delete the shard's keys.
+fn ancestor_with_keys<'a>(
+    store: StoreInfo,
+    mut child: ShardId,
+    all: &'a BTreeMap<ShardId, Remains<'_>>,
+) -> Option<Source<'a>> {
+    loop {
+        let parent = store.parent(child)?;
+        if let Some(source) = all.get(&parent).and_then(|remains| remains.source(parent)) {
+            let Shape { depth, stage, .. } = source.shape?;
+            let birth = store.birth(child).depth;
+            return (depth < birth || (depth, stage) == (birth, SplitStage::Decided)).then_some(source);
+        }
+        child = parent;
     }
 }
 
@@ -156,14 +216,6 @@ impl Shape {
         if self.stage != SplitStage::Closed {
             map.add(shard, self.depth);
         }
-    }
-
-    /// The write that makes a survivor an open shard of at least this depth, if it is none.
-    fn recovered(self, depth: u8) -> Option<Write> {
-        let has_foreign_rows = self.has_foreign_rows || depth > self.depth;
-        let recovered =
-            Self { depth: depth.max(self.depth), stage: SplitStage::Whole, has_foreign_rows, ..self };
-        (depth > self.depth || self.stage == SplitStage::Closed).then(|| recovered.write())
     }
 }
 
@@ -194,6 +246,8 @@ pub(crate) fn has_quorum(
 }
 
 const WITHIN: Duration = Duration::from_secs(10);
+/// For a shard of several GiB.
+const COPIED_WITHIN: Duration = Duration::from_secs(600);
 
 #[cfg(test)]
 mod tests;

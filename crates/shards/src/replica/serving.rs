@@ -9,7 +9,7 @@ use netkernel::host;
 use super::Node;
 use super::shard::{RETRY, Shard};
 use crate::disk::{Broken, Filter};
-use crate::format::{Route, Shape, encode, rows};
+use crate::format::{RECOVERED_GENERATION, Route, Shape, encode, rows};
 use crate::leader::{Leadership, Serving, Voters};
 use crate::settings::Rule;
 use crate::sync::locked;
@@ -90,7 +90,7 @@ impl Shard {
             store,
             shard: self.number,
             route,
-            grows: self.grows()?,
+            was_growing: self.read_row::<()>(&rows::GROWS)?.is_some(),
             is_read_only: self.is_read_only()?,
             generation: self.generation,
             health: node.disk.health.clone(),
@@ -150,6 +150,3 @@ impl Shard {
         }
     }
 }
-
-/// A forced recovery takes its generation from the clock, and splits count theirs up from 0.
-const RECOVERED_GENERATION: u64 = 1 << 16;

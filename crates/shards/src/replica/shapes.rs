@@ -93,7 +93,7 @@ impl Shard {
     }
 
     pub(super) fn grows(&self) -> Result<bool, Broken> {
-        Ok(self.read_row::<()>(&rows::GROWS)?.is_some())
+        Ok(self.machine.rows.read(|view| view.get(&rows::GROWS))?.is_some_and(|row| row != rows::STOPPED))
     }
 
     pub(super) fn is_read_only(&self) -> Result<bool, Broken> {

@@ -63,13 +63,15 @@ impl From<&str> for Setback {
 impl Shard {
     /// Takes the next step that must precede serving. Returns the shape if there is none.
     pub(super) async fn settle(&self, node: &Node, term: Term) -> Result<Option<Shape>, Broken> {
-        let shape = self.shape()?;
+        let (shape, rules) = (self.shape()?, node.settings.rules);
         let settled = match shape.stage {
             SplitStage::Whole => return Ok(Some(shape)),
             SplitStage::Copying => shape.abandoned(),
             SplitStage::Decided => {
                 let child = self.number + (1 << (shape.depth - 1));
-                node.await_news(|| node.map().is_some_and(|map| map.contains(child))).await;
+                if rules.keep(Rule::ParentAwaitsChild) {
+                    node.await_news(|| node.map().is_some_and(|map| map.contains(child))).await;
+                }
                 Shape { stage: SplitStage::Whole, ..shape }
             }
             SplitStage::Closed => {
@@ -77,7 +79,9 @@ impl Shard {
                     (parent.stage, parent.depth, parent.attempt)
                         == (SplitStage::Decided, shape.depth, self.generation)
                 };
-                node.await_news(|| self.shape_of_parent(node).is_some_and(decided)).await;
+                if rules.keep(Rule::ChildAwaitsDecision) {
+                    node.await_news(|| self.shape_of_parent(node).is_some_and(decided)).await;
+                }
                 Shape { stage: SplitStage::Whole, ..shape }
             }
         };
@@ -145,7 +149,8 @@ impl Shard {
         self.split_obstacle(node, route).map_or(Ok(()), |obstacle| Err(Setback::Obstacle(obstacle)))?;
         let (route, last) = (route.child().expect("that is an obstacle"), self.shape()?);
         // An abandonment whose outcome is unknown may have taken the next number.
-        let attempt = last.attempt.max(self.generation) + 2;
+        let earlier = if node.settings.rules.keep(Rule::AttemptsRise) { last.attempt } else { 0 };
+        let attempt = earlier.max(self.generation) + 2;
         let shape = Shape { attempt, stage: SplitStage::Copying, ..last };
         self.propose(term, &[shape.write()]).await.then_some(()).ok_or(LEADER_CHANGED)?;
         let child =
@@ -196,7 +201,7 @@ impl Shard {
     }
 
     /// As of the applied rows. Those of the shard itself are the same in both halves, or are written apart.
-    fn owners(&self, node: &Node) -> Result<Owners, Broken> {
+    pub(super) fn owners(&self, node: &Node) -> Result<Owners, Broken> {
         let with_prefix = |prefix: &[u8]| {
             let (mut all, mut next) = (Vec::new(), Some(Bytes::copy_from_slice(prefix)));
             while let Some(from) = next {
@@ -261,15 +266,9 @@ impl Split<'_> {
     async fn fill(&mut self, mut writes: Vec<Write>, are_new: bool) -> Result<(), Setback> {
         // Only now, because the rows that say how to sort others are at least as old as those.
         let (owners, route, (child, term)) = (self.parent.0.owners(self.node)?, self.route, &self.child);
-        let mut counted = Vec::new();
-        writes.retain(|(row, value)| match owners(row) {
-            Owner::CountedKey(key) if route.owns(key) => {
-                counted.push((row.clone(), value.is_some()));
-                true
-            }
-            Owner::Key(key) | Owner::CountedKey(key) => route.owns(key),
-            owner => owner == Owner::Both,
-        });
+        writes.retain(|(row, _)| owners(row).goes_to(route));
+        let counted = writes.iter().filter(|(row, _)| matches!(owners(row), Owner::CountedKey(_)));
+        let counted = Vec::from_iter(counted.map(|(row, value)| (row.clone(), value.is_some())));
         self.keys += counted.iter().filter(|(_, exists)| *exists).count() as u64;
         if !are_new && !counted.is_empty() {
             let rows = Arc::clone(&child.machine.rows);
@@ -352,7 +351,9 @@ impl Split<'_> {
         // With one stamp, a restore has either both halves or the whole.
         let stamp =
             self.node.stamps().next(&self.node.clock, true).map(|stamp| (rows::STAMP, Some(encode(&stamp))));
-        let mut of_child = vec![counters(Counters { keys: self.keys, outbox_bytes: 0, ..all })];
+        let inherited =
+            if self.node.settings.rules.keep(Rule::InheritCounters) { all } else { Counters::default() };
+        let mut of_child = vec![counters(Counters { keys: self.keys, outbox_bytes: 0, ..inherited })];
         of_child.extend(stamp.clone());
         self.child.0.propose(self.child.1, &of_child).await.then_some(()).ok_or(LEADER_CHANGED)?;
         let shape = Shape {
@@ -365,6 +366,17 @@ impl Split<'_> {
             vec![counters(Counters { keys: all.keys.saturating_sub(self.keys), ..all }), shape.write()];
         of_parent.extend(stamp);
         Ok(parent.propose(term, &of_parent).await.then_some(()).ok_or(LEADER_CHANGED)?)
+    }
+}
+
+impl Owner {
+    /// Whether a child gets the row.
+    pub(super) fn goes_to(self, child: Route) -> bool {
+        match self {
+            Self::Key(key) | Self::CountedKey(key) => child.owns(key),
+            Self::Both => true,
+            Self::Parent => false,
+        }
     }
 }
 

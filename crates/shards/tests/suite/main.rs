@@ -6,6 +6,7 @@ mod last_record;
 mod members;
 mod rules;
 mod site;
+mod split_recovery;
 mod splits;
 #[path = "../../examples/key-value/store.rs"]
 mod store;

@@ -1,49 +1,57 @@
 //! A shard splits while it serves, and no write is lost, whatever fails meanwhile.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use shards::{Error, Problem, Rule, Settings, SplitError};
 use sim::SECOND;
 use tokio::time::Instant;
 
 use super::site::{Site, in_a_world, member};
-use crate::store::{Operation, Versioned};
+use crate::store::{Node, Operation, Versioned};
 
+const MS: Duration = Duration::from_millis(1);
 const KEYS: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
 
 impl Site {
-    async fn split(&self, node: &str, shard: u16, depth: u8) -> Result<(), SplitError> {
+    pub(super) async fn split(&self, node: &str, shard: u16, depth: u8) -> Result<(), SplitError> {
         self.nodes
             .on(node, move |node| async move { node.host.split(shard, depth, 5 * SECOND).await })
             .await
             .unwrap()
     }
 
-    /// Repeats the request, as an operator does.
-    async fn split_fully(&self, node: &str, shard: u16, depth: u8) {
+    /// Repeats the request for a minute, as an operator does.
+    async fn try_to_split(&self, node: &str, shard: u16, depth: u8) -> bool {
         for _ in 0..120 {
             if self.depths(node).await.get(&shard).is_some_and(|reached| *reached > depth) {
-                return;
+                return true;
             }
             let _it_is_repeated = self.split(node, shard, depth).await;
             self.world.run_for(SECOND / 2).await;
         }
-        panic!("shard {shard} has not split: {:?}", self.status(node).await);
+        false
     }
 
-    async fn depths(&self, node: &str) -> BTreeMap<u16, u8> {
+    pub(super) async fn split_fully(&self, node: &str, shard: u16, depth: u8) {
+        assert!(self.try_to_split(node, shard, depth).await, "{:?}", self.status(node).await);
+    }
+
+    pub(super) async fn depths(&self, node: &str) -> BTreeMap<u16, u8> {
         self.status(node).await.shards.iter().map(|shard| (shard.shard, shard.depth)).collect()
     }
 
     /// Writes the versions `from..=until` of every key, each key by itself. Returns whether each write has followed the last.
-    async fn write_all(&self, node: &str, from: u64, until: u64) -> bool {
-        let write = move |node: std::sync::Arc<crate::store::Node>| async move {
+    pub(super) async fn write_all(&self, node: &str, from: u64, until: u64) -> bool {
+        let write = move |node: Arc<Node>| async move {
             let mut writers = tokio::task::JoinSet::new();
             for key in KEYS {
                 let node = node.clone();
                 writers.spawn(async move {
                     for version in from..=until {
-                        if node.put(key, version, key).await.unwrap().version != version {
+                        if !node.put(key, version, key).await.is_ok_and(|stored| stored.version == version) {
                             return false;
                         }
                     }
@@ -55,9 +63,9 @@ impl Site {
         self.nodes.on(node, write).await.unwrap()
     }
 
-    async fn has_all(&self, node: &str, version: u64) -> bool {
+    pub(super) async fn has_all(&self, node: &str, version: u64) -> bool {
         for key in KEYS {
-            if self.read(node, key).await.unwrap() != (Versioned { version, value: key.to_owned() }) {
+            if self.read(node, key).await.ok() != Some(Versioned { version, value: key.to_owned() }) {
                 return false;
             }
         }
@@ -87,7 +95,7 @@ fn shards_split_under_load_and_each_rule_is_needed() {
 
 /// Reads as release 0.1.3 does.
 async fn founding_shard_has_all(site: &Site, version: u64) -> bool {
-    let read = move |node: std::sync::Arc<crate::store::Node>| async move {
+    let read = move |node: Arc<Node>| async move {
         let deadline = (Instant::now() + 20 * SECOND).into_std();
         let store = node.router.store(deadline).await.unwrap();
         for key in KEYS {
@@ -103,22 +111,61 @@ async fn founding_shard_has_all(site: &Site, version: u64) -> bool {
     site.nodes.on("n3", read).await.unwrap()
 }
 
+#[derive(Debug, Clone, Copy)]
+enum Moment {
+    AfterRequest {
+        ms: u32,
+    },
+    /// The parent has decided, and the child is closed. The wait before the request varies which of them has a leader first.
+    AtDecision {
+        wait_ms: u32,
+    },
+}
+
+/// Whether a shard splits and keeps all keys, although its leader crashes.
+async fn survives_a_crash(site: &Site, moment: Moment) -> bool {
+    assert!(site.write_all("n1", 1, 1).await);
+    let (leader, follower) = site.leader().await;
+    match moment {
+        Moment::AfterRequest { ms } => {
+            site.split(&follower, 0, 0).await.unwrap();
+            site.world.run_for(MS * ms).await;
+        }
+        Moment::AtDecision { wait_ms } => {
+            site.world.run_for(MS * wait_ms).await;
+            site.split(&follower, 0, 0).await.unwrap();
+            while site.world.reached_by("a shard splits").is_empty() {
+                site.world.run_for(MS).await;
+            }
+        }
+    }
+    site.world.crash(&leader);
+    let has_served = site.write_all(&follower, 2, 2).await;
+    site.world.restart(&leader);
+    has_served && site.try_to_split(&follower, 0, 0).await && site.has_all(&follower, 2).await
+}
+
 #[test]
-fn a_crash_of_the_leader_at_any_moment_loses_nothing() {
-    for delay_ms in [1, 10, 20, 40, 60, 80, 100, 120, 140, 160, 200, 300] {
-        in_a_world(move |world| async move {
-            let site = Site::start(&world, Settings::default()).await?;
-            assert!(site.write_all("n1", 1, 1).await);
-            let (leader, follower) = site.leader().await;
-            site.split(&follower, 0, 0).await?;
-            world.run_for(SECOND / 1_000 * delay_ms).await;
-            world.crash(&leader);
-            assert!(site.write_all(&follower, 2, 2).await, "{delay_ms}");
-            world.restart(&leader);
-            site.split_fully(&follower, 0, 0).await;
-            assert!(site.has_all(&follower, 2).await, "{delay_ms}");
-            Ok(())
+fn a_crash_of_the_leader_at_any_moment_loses_nothing_and_each_rule_is_needed() {
+    for rule in
+        [None, Some(Rule::ChildAwaitsDecision), Some(Rule::ParentAwaitsChild), Some(Rule::AttemptsRise)]
+    {
+        let early = (0..=200).step_by(20).map(|ms| Moment::AfterRequest { ms });
+        let late = (0..500).step_by(60).map(|wait_ms| Moment::AtDecision { wait_ms });
+        let failing = early.chain(late).find(|&moment| {
+            let has_survived = Arc::new(AtomicBool::new(false));
+            let outcome = Arc::clone(&has_survived);
+            in_a_world(move |world| {
+                let outcome = Arc::clone(&outcome);
+                async move {
+                    let site = Site::start(&world, Settings::default().without(rule)).await?;
+                    outcome.store(survives_a_crash(&site, moment).await, Ordering::Relaxed);
+                    Ok(())
+                }
+            });
+            !has_survived.load(Ordering::Relaxed)
         });
+        assert_eq!(failing.is_some(), rule.is_some(), "without {rule:?}, {failing:?}");
     }
 }
 
@@ -191,6 +238,27 @@ fn a_split_is_refused_while_a_disk_has_no_room() {
 }
 
 #[test]
+fn a_split_is_refused_if_a_follower_would_become_full() {
+    in_a_world(|world| async move {
+        let site = Site::start(&world, Settings::default()).await?;
+        for key in KEYS {
+            site.put("n1", key, 1, &"x".repeat(900_000)).await?;
+        }
+        let (leader, follower) = site.leader().await;
+        let is_low = async || matches!(site.status(&follower).await.problems[..], [Problem::DiskLow { .. }]);
+        let mut capacity = 64 << 20;
+        while !is_low().await {
+            capacity -= 1 << 20;
+            world.limit_disk(&follower, capacity);
+            world.run_for(11 * SECOND).await;
+        }
+        let refusal = site.split(&leader, 0, 0).await.unwrap_err().to_string();
+        assert!(refusal.contains(&format!("the disk of `{follower}` has no room")), "{refusal}");
+        Ok(())
+    });
+}
+
+#[test]
 fn an_idle_leader_without_a_quorum_is_not_shown_as_serving() {
     in_a_world(|world| async move {
         let site = Site::start(&world, Settings::default()).await?;
@@ -201,45 +269,6 @@ fn an_idle_leader_without_a_quorum_is_not_shown_as_serving() {
         assert_eq!((shard.leader, shard.is_serving), (None, false));
         Ok(())
     });
-}
-
-/// The other two members lose their disks, and an operator recovers the store.
-async fn recover_on(site: &Site, survivor: &str) {
-    for member in site.world.members().iter().filter(|member| *member != survivor) {
-        site.world.lose_disk(member);
-    }
-    site.world.heal();
-    site.world
-        .members()
-        .iter()
-        .filter(|member| *member != survivor)
-        .for_each(|member| site.world.restart(member));
-    site.world.run_for(5 * SECOND).await;
-    let recover =
-        |node: std::sync::Arc<crate::store::Node>| async move { node.host.recover_accepting_loss().await };
-    site.nodes.on(survivor, recover).await.unwrap().unwrap();
-    site.world.run_for(5 * SECOND).await;
-}
-
-#[test]
-fn a_forced_recovery_at_any_moment_of_a_split_keeps_every_key_and_can_split_again() {
-    for (delay_ms, keeps_leader) in
-        [10, 40, 80, 120, 160, 200, 300, 1_000].into_iter().flat_map(|ms| [(ms, true), (ms, false)])
-    {
-        in_a_world(move |world| async move {
-            let site = Site::start(&world, Settings::default()).await?;
-            assert!(site.write_all("n1", 1, 1).await);
-            let (leader, follower) = site.leader().await;
-            site.split(&follower, 0, 0).await?;
-            world.run_for(SECOND / 1_000 * delay_ms).await;
-            let survivor = if keeps_leader { leader } else { follower };
-            recover_on(&site, &survivor).await;
-            assert!(site.write_all(&survivor, 2, 2).await, "{delay_ms} {survivor}");
-            site.split_fully(&survivor, 0, 0).await;
-            assert!(site.has_all(&survivor, 2).await, "{delay_ms} {survivor}");
-            Ok(())
-        });
-    }
 }
 
 #[test]

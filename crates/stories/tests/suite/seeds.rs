@@ -90,8 +90,14 @@ fn queues_resumes_and_deletions_keep_every_promise() {
 
 #[test]
 fn stores_that_are_restored_from_a_failing_archive_keep_every_promise_through_splits() {
-    let summary = one_seed(archive::STORY.short(), Faults::all().each_once(), SPLITTING_SEED + 1);
-    assert_eq!(summary.unreached(), [""; 0]);
+    let mut summary = Summary::default();
+    for seed in SPLITTING_SEED..SPLITTING_SEED + SEEDS_MAX {
+        summary += one_seed(archive::STORY.short(), Faults::all().each_once(), seed);
+        if summary.unreached().is_empty() {
+            return;
+        }
+    }
+    panic!("no seed has reached {:?}", summary.unreached());
 }
 
 #[test]

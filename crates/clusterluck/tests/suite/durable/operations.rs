@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use clusterluck::durable::{Error, Rule, Settings, restore};
+use clusterluck::durable::{Archive, Error, Rule, Settings, restore};
 use clusterluck::genserver::Executed;
 use clusterluck::sim::{self, SECOND};
 use clusterluck::{Builder, Client};
@@ -328,6 +328,9 @@ fn a_declared_store_has_its_kinds_and_rejects_other_settings() {
             let cluster = builder.durable_with("n1", |store| store.shards(2)).start().await?;
             let refused = cluster.durable().shards(64).open().await.unwrap_err();
             assert!(refused.to_string().contains("already open with 2 shards and 3 replicas"), "{refused}");
+            let archived = cluster.durable().settings(|store| store.archive(Archive::folder("late")));
+            let refused = archived.open().await.unwrap_err();
+            assert!(refused.to_string().contains("already open without this archive"), "{refused}");
             let store = cluster.durable().open().await?;
             Ok(App { notes: store.kind(KIND), cluster, store })
         };

@@ -53,6 +53,7 @@ fn a_leader_whose_reads_stall_hands_over_although_it_writes_nothing() {
         site.call(&other, "ada", []).await.unwrap_err();
         assert!(site.lines(&other, "ada").await.is_empty());
         assert_ne!(site.leader(&other, "ada").await.0, leader);
+        assert_eq!(condition(&site, &leader).await, (true, false, 0), "nothing waits for the read any more");
         Ok(())
     });
 }
