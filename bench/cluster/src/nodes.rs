@@ -78,8 +78,9 @@ impl Nodes {
 
     /// Waits until a growing store of three nodes has its second shard. With one it would be faster than users find it.
     pub async fn await_growth(&self) -> Result<(), Failure> {
-        let (counters, deadline) =
-            (self.client().await?.durable::<()>(KIND), Instant::now() + 2 * GROWN_WITHIN);
+        let client = self.client().await?;
+        let counters = client.durable::<()>(KIND);
+        let deadline = Instant::now() + 2 * GROWN_WITHIN;
         for number in 0_u64.. {
             if counters.key(number.to_string()).inspect().await?.shard > 0 {
                 break;
