@@ -14,7 +14,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
         [mode, address, provider] if mode == "node" => {
             let listener = TcpListener::bind(address).await?;
-            let node = app::app(Provider::http(provider)).shards(4).open("data").await?;
+            let node = app::app(Provider::http(provider)).open("data").await?;
             tokio::select! {
                 served = axum::serve(listener, http::routes(node.clone())) => Ok(served?),
                 stopped = node.run_until_signal() => Ok(stopped?),

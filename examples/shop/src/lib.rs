@@ -32,7 +32,7 @@ where
             // ANCHOR: serve
             let listener = TcpListener::bind(address).await?;
             let outside = Outside::http(format!("http://{provider}"));
-            let node = shop::app(outside, order).shards(4).open("data").await?;
+            let node = shop::app(outside, order).open("data").await?;
             tokio::select! {
                 served = axum::serve(listener, http::routes(node.clone())) => Ok(served?),
                 stopped = node.run_until_signal() => Ok(stopped?),

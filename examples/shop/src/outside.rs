@@ -60,7 +60,7 @@ impl Outside {
         let is_charge = post.path == "charge";
         match (self.0)(post).await? {
             StatusCode::OK => Ok(()),
-            StatusCode::PAYMENT_REQUIRED if is_charge => Err(Failure::permanent("the card was declined")),
+            StatusCode::PAYMENT_REQUIRED if is_charge => Err(Failure::refused("the card was declined")),
             status => Err(Failure::new(status)), // retried with backoff
         }
     }
