@@ -135,3 +135,164 @@ tests:
         exp_alerts:
           - exp_labels: { instance: away, severity: warning }
             exp_annotations: { summary: The archive is 600 s behind the shards of away }
+  - name: links, membership and restarts fire on the node that has the trouble
+    interval: 1m
+    input_series:
+      - { series: 'clusterluck_link_up{instance="a",peer="b"}', values: 0x20 }
+      - { series: 'clusterluck_link_up{instance="a",peer="c"}', values: 1x20 }
+      - { series: 'clusterluck_ring_members{job="split",instance="a"}', values: 2x20 }
+      - { series: 'clusterluck_ring_members{job="split",instance="b"}', values: 3x20 }
+      - { series: 'clusterluck_ring_members{job="whole",instance="c"}', values: 3x20 }
+      - { series: 'clusterluck_ring_members{job="whole",instance="d"}', values: 3x20 }
+      - { series: 'clusterluck_ring_conflicts{instance="a"}', values: 1x20 }
+      - { series: 'clusterluck_ring_conflicts{instance="b"}', values: 1x5 0x15 }
+      - { series: 'clusterluck_link_messages_dropped_total{instance="a",peer="b"}', values: 0+5x20 }
+      - { series: 'clusterluck_link_messages_dropped_total{instance="a",peer="c"}', values: 0 9x19 }
+      - { series: 'clusterluck_uptime_seconds{instance="a"}', values: 0+60x3 0+60x3 0+60x3 0+60x8 }
+      - { series: 'clusterluck_uptime_seconds{instance="b"}', values: 0+60x9 0+60x10 }
+      - { series: 'clusterluck_gossip_stores_failed_total{instance="a"}', values: 0x17 1x2 }
+      - { series: 'clusterluck_gossip_stores_failed_total{instance="b"}', values: 1x20 }
+    alert_rule_test:
+      - alertname: ClusterluckLinkDown
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, peer: b, severity: warning }
+            exp_annotations: { summary: a has no session with b }
+      - alertname: ClusterluckMembershipDiffers
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: split, severity: warning }
+            exp_annotations: { summary: The nodes of split disagree on the number of members }
+      - alertname: ClusterluckMembershipConflict
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, severity: warning }
+            exp_annotations: { summary: a has unresolved concurrent changes of a member }
+      - alertname: ClusterluckMessagesDropped
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, peer: b, severity: warning }
+            exp_annotations: { summary: a keeps dropping messages to b }
+      - alertname: ClusterluckNodeRestarting
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, severity: warning }
+            exp_annotations: { summary: a has restarted more than twice in 30 minutes }
+      - alertname: ClusterluckMembershipNotStored
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, severity: critical }
+            exp_annotations: { summary: a cannot write its membership to disk }
+  - name: failing, slow, stuck and undelivered calls fire, and cancelled ones do not
+    interval: 1m
+    input_series:
+      - { series: 'clusterluck_call_errors_total{server="carts",error="timeout"}', values: 0+6x20 }
+      - { series: 'clusterluck_call_duration_seconds_count{server="carts"}', values: 0+60x20 }
+      - { series: 'clusterluck_call_errors_total{server="mail",error="cancelled"}', values: 0+30x20 }
+      - { series: 'clusterluck_call_duration_seconds_count{server="mail"}', values: 0+60x20 }
+      - { series: 'clusterluck_call_duration_seconds_bucket{server="carts",le="1"}', values: 0+50x20 }
+      - { series: 'clusterluck_call_duration_seconds_bucket{server="carts",le="2"}', values: 0+60x20 }
+      - { series: 'clusterluck_call_duration_seconds_bucket{server="carts",le="+Inf"}', values: 0+60x20 }
+      - { series: 'clusterluck_call_duration_seconds_bucket{server="mail",le="1"}', values: 0+60x20 }
+      - { series: 'clusterluck_call_duration_seconds_bucket{server="mail",le="+Inf"}', values: 0+60x20 }
+      - { series: 'clusterluck_calls_pending{instance="a",server="stock",message="take"}', values: 3x20 }
+      - { series: 'clusterluck_call_duration_seconds_count{instance="a",server="stock",message="take"}', values: 7x20 }
+      - { series: 'clusterluck_calls_pending{server="mail"}', values: 3x20 }
+      - { series: 'clusterluck_outgoing_call_errors_total{instance="a",error="link_down"}', values: 0+60x20 }
+      - { series: 'clusterluck_outgoing_call_errors_total{instance="a",error="timeout"}', values: 0+60x20 }
+      - { series: 'clusterluck_server_mailbox_messages{instance="a",server="stock"}', values: 95x20 }
+      - { series: 'clusterluck_server_mailbox_capacity{instance="a",server="stock"}', values: 100x20 }
+      - { series: 'clusterluck_server_mailbox_messages{instance="a",server="mail"}', values: 50x20 }
+      - { series: 'clusterluck_server_mailbox_capacity{instance="a",server="mail"}', values: 100x20 }
+    alert_rule_test:
+      - alertname: ClusterluckCallsFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { server: carts, severity: critical }
+            exp_annotations: { summary: Over 5 % of the calls to carts fail }
+      - alertname: ClusterluckCallsSlow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { server: carts, severity: warning }
+            exp_annotations: { summary: Over 1 % of the calls to carts take more than a second }
+      - alertname: ClusterluckCallsStuck
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, server: stock, message: take, severity: critical }
+            exp_annotations: { summary: stock on a has answered no take for five minutes }
+      - alertname: ClusterluckCallsUndelivered
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, error: link_down, severity: critical }
+            exp_annotations: { summary: Calls of a keep failing with link_down }
+      - alertname: ClusterluckMailboxFull
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, server: stock, severity: warning }
+            exp_annotations: { summary: The mailbox of stock on a is nearly full }
+  - name: trouble with data fires if it lasts, and conflicts do not
+    interval: 1m
+    input_series:
+      - { series: 'clusterluck_operation_errors_total{layer="table",name="carts",error="unavailable"}', values: 0+6x20 }
+      - { series: 'clusterluck_operation_duration_seconds_count{layer="table",name="carts"}', values: 0+60x20 }
+      - { series: 'clusterluck_operation_errors_total{layer="table",name="stock",error="conflict"}', values: 0+30x20 }
+      - { series: 'clusterluck_operation_duration_seconds_count{layer="table",name="stock"}', values: 0+60x20 }
+      - { series: 'clusterluck_durable_failing{instance="a"}', values: 1x20 }
+      - { series: 'clusterluck_durable_failing{instance="b"}', values: 0x15 1x4 }
+      - { series: 'clusterluck_durable_shards_unavailable{instance="a"}', values: 2x20 }
+      - { series: 'clusterluck_durable_shards_unavailable{instance="b"}', values: 0x19 1 }
+      - { series: 'clusterluck_durable_lag_entries{instance="a"}', values: 20000x20 }
+      - { series: 'clusterluck_durable_lag_entries{instance="b"}', values: 500x20 }
+      - { series: 'clusterluck_lock_leader{job="lost",instance="a"}', values: 0x20 }
+      - { series: 'clusterluck_lock_leader{job="led",instance="b"}', values: 0x20 }
+      - { series: 'clusterluck_lock_leader{job="led",instance="c"}', values: 1x20 }
+      - { series: 'clusterluck_table_behind{instance="a",table="carts"}', values: 1x20 }
+      - { series: 'clusterluck_table_behind{instance="a",table="stock"}', values: 1x9 0x10 }
+      - { series: 'clusterluck_fsync_duration_seconds_bucket{instance="a",le="0.25"}', values: 0+50x20 }
+      - { series: 'clusterluck_fsync_duration_seconds_bucket{instance="a",le="1"}', values: 0+60x20 }
+      - { series: 'clusterluck_fsync_duration_seconds_bucket{instance="a",le="+Inf"}', values: 0+60x20 }
+      - { series: 'clusterluck_fsync_duration_seconds_bucket{instance="b",le="0.25"}', values: 0+60x20 }
+      - { series: 'clusterluck_fsync_duration_seconds_bucket{instance="b",le="+Inf"}', values: 0+60x20 }
+      - { series: 'clusterluck_fsync_errors_total{instance="a"}', values: 0x17 1x2 }
+      - { series: 'clusterluck_fsync_errors_total{instance="b"}', values: 1x20 }
+    alert_rule_test:
+      - alertname: ClusterluckOperationsFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { layer: table, name: carts, severity: critical }
+            exp_annotations: { summary: Over 5 % of the operations of table carts fail }
+      - alertname: ClusterluckDurableItemsFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, severity: warning }
+            exp_annotations: { summary: Reminders or messages keep failing on a }
+      - alertname: ClusterluckShardsUnavailable
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, severity: critical }
+            exp_annotations: { summary: a sees 2 durable shards that accept no calls }
+      - alertname: ClusterluckDurableReplicaLags
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, severity: warning }
+            exp_annotations: { summary: A durable replica is 20000 entries behind a }
+      - alertname: ClusterluckLocksHaveNoLeader
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: lost, severity: critical }
+            exp_annotations: { summary: The lock voters of lost have no leader }
+      - alertname: ClusterluckTableBehind
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, table: carts, severity: warning }
+            exp_annotations: { summary: Table carts on a has not caught up }
+      - alertname: ClusterluckDiskSlow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, severity: warning }
+            exp_annotations: { summary: Over 1 % of the syncs on a take more than 250 ms }
+      - alertname: ClusterluckSyncFailed
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, severity: critical }
+            exp_annotations: { summary: A sync has failed on a }
