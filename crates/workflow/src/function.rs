@@ -46,12 +46,29 @@ impl Workflow {
     }
 
     /// The run's key.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// async fn order(wf: Workflow, (): ()) -> Result<String, Failure> {
+    ///     Ok(format!("order {} is done", wf.key()))
+    /// }
+    /// ```
     #[must_use]
     pub fn key(&self) -> &str {
         &self.execution.key
     }
 
     /// The handle of a declared name, for [`call`](Self::call), [`atomically`](Self::atomically), [`child`](Self::child) or a step.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow, names::Flow};
+    /// const INVOICES: Flow<u64, ()> = Flow::named("invoices");
+    ///
+    /// async fn order(wf: Workflow, cents: u64) -> Result<(), Failure> {
+    ///     let invoice = wf.get(INVOICES).key(wf.key());
+    ///     wf.start("invoice", &invoice, &cents).await
+    /// }
+    /// ```
     pub fn get<N: Name>(&self, name: N) -> N::Handle {
         self.execution.definition.store.get(name)
     }
@@ -192,6 +209,15 @@ impl Workflow {
 
     /// Waits for a duration, which counts from when the operation first began.
     ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// # use std::time::Duration;
+    /// async fn trial(wf: Workflow, (): ()) -> Result<(), Failure> {
+    ///     wf.sleep("trial", Duration::from_secs(14 * 86_400)).await?; // it outlasts restarts
+    ///     wf.step("remind", async |_| Ok(())).await
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// The run was cancelled.
@@ -246,6 +272,14 @@ impl Workflow {
     ///
     /// A signal that is no `T` is set aside and reported, and the wait goes on.
     ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// async fn expense(wf: Workflow, (): ()) -> Result<bool, Failure> {
+    ///     let is_approved: bool = wf.signal("approval").await?;
+    ///     Ok(is_approved)
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// The run was cancelled.
@@ -261,11 +295,29 @@ impl Workflow {
     }
 
     /// The time of day when this operation first ran.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// # use std::time::Duration;
+    /// async fn offer(wf: Workflow, (): ()) -> Result<(), Failure> {
+    ///     let made = wf.now("made").await; // `SystemTime::now` would differ in each replay
+    ///     wf.sleep_until("expiry", made + Duration::from_secs(3_600)).await
+    /// }
+    /// ```
     pub async fn now(&self, name: impl Into<String>) -> SystemTime {
         time(self.value(name.into(), || Report::Now).await)
     }
 
     /// A random number, which is the same in every replay.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// # use std::time::Duration;
+    /// async fn newsletter(wf: Workflow, (): ()) -> Result<(), Failure> {
+    ///     let jitter = Duration::from_secs(wf.random("jitter").await % 600);
+    ///     wf.sleep("spread the load", jitter).await
+    /// }
+    /// ```
     pub async fn random(&self, name: impl Into<String>) -> u64 {
         self.value(name.into(), || Report::Done(Payload::of(&host::random()).map_err(Failure::from))).await
     }
@@ -327,7 +379,14 @@ impl Workflow {
         replay.patched(name)
     }
 
-    /// The name of an operation that a deploy has renamed: `wf.step(wf.renamed("charge", "pay"), …)`.
+    /// The name of an operation that a deploy has renamed.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// async fn order(wf: Workflow, (): ()) -> Result<(), Failure> {
+    ///     wf.step(wf.renamed("charge", "pay"), async |_| Ok(())).await
+    /// }
+    /// ```
     ///
     /// A run that may have begun it keeps the old name, with its result and its idempotency key. It is a [patch](Self::patched).
     #[must_use]
@@ -337,6 +396,14 @@ impl Workflow {
 
     /// Sets the text of up to 100 bytes under which the run is [listed](crate::Workflows::labelled), such as `awaiting shipment`. It is
     /// stored when the function next waits. The empty text removes it, and so does the end of the run.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// async fn order(wf: Workflow, (): ()) -> Result<(), Failure> {
+    ///     wf.set_label("awaiting shipment");
+    ///     wf.signal("shipped").await
+    /// }
+    /// ```
     pub fn set_label(&self, label: &str) {
         let mut shared = self.execution.lock();
         match check_name(label) {

@@ -17,7 +17,7 @@ use crate::report::Report;
 use crate::scopes::{Scope, within};
 
 impl Workflow {
-    /// Begins a list of undo actions, for [`Saga::run`].
+    /// Begins a list of undo actions, for [`Saga::run`]. [`Saga`] has an example.
     pub fn saga(&self) -> Saga<'_> {
         let number = self.execution.sagas.fetch_add(1, Ordering::Relaxed);
         Saga { execution: &self.execution, number, is_running: false.into(), actions: Mutex::default() }

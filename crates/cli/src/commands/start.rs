@@ -128,7 +128,7 @@ pub(crate) struct Start {
     #[arg(value_parser = Trimmed(str::parse::<usize>))]
     remove_max: usize,
 
-    /// How long a stop may take to hand data over and to finish work in progress
+    /// How long a stop may take to hand data over and to wait for running work, which is then aborted
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = Trimmed(duration), env = "CLUSTERLUCK_GRACE")]
     grace: Duration,
 

@@ -26,6 +26,24 @@ impl Node {
     }
 
     /// Runs calls to several keys as [one transaction](durable::Caller::atomically): all their turns commit, or none.
+    ///
+    /// ```
+    /// # use clusterluck::app::prelude::*;
+    /// # #[derive(Default, Serialize, Deserialize, Wire)]
+    /// # struct Account(u64);
+    /// # #[clusterluck::server]
+    /// # impl Account {
+    /// #     async fn withdraw(&mut self, cents: u64) -> Result<u64, String> { self.0.checked_sub(cents).ok_or_else(String::new) }
+    /// #     async fn deposit(&mut self, cents: u64) { self.0 += cents }
+    /// # }
+    /// const ACCOUNTS: Server<Account> = Server::named("accounts");
+    ///
+    /// async fn transfer(node: &Node, cents: u64) -> Result<bool, durable::Error> {
+    ///     let accounts = node.get(ACCOUNTS);
+    ///     let calls = (accounts.key("ada").withdraw(cents), accounts.key("bob").deposit(cents));
+    ///     Ok(node.atomically(calls).await?.is_ok()) // false if `withdraw` has returned `Err`
+    /// }
+    /// ```
     pub fn atomically<C: Calls>(&self, calls: C) -> Transaction<C> {
         self.store.atomically(calls)
     }

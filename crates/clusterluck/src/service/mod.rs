@@ -71,7 +71,8 @@ struct Settings {
 }
 
 impl Builder {
-    /// How long [`Cluster::run_until_signal`] may take to hand data over and to finish work in progress. Default 10 s.
+    /// How long [`Cluster::run_until_signal`] may take to hand data over and to wait for running work, which is then aborted.
+    /// Default 10 s.
     pub fn grace(self, grace: Duration) -> Self {
         self.set(move |settings| settings.grace = Some(grace))
     }

@@ -88,6 +88,15 @@ impl Workflow {
     ///
     /// It never arrives twice. It is lost, with a warning, if that run has ended, or does not start in time.
     ///
+    /// ```
+    /// # use workflow::{Failure, Workflow, names::Flow};
+    /// const ORDERS: Flow<(), ()> = Flow::named("orders");
+    ///
+    /// async fn delivery(wf: Workflow, order: String) -> Result<(), Failure> {
+    ///     wf.send("shipped", &wf.get(ORDERS).key(order), &()).await
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// Its key is malformed, the value is too large, or this run was cancelled.
