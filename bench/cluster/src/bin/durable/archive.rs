@@ -7,10 +7,10 @@ use clusterluck::durable::{Archive, Settings};
 use clusterluck::host::time_of_day;
 use clusterluck_bench_cluster::counter::Command;
 use clusterluck_bench_cluster::nodes::{Layer, Nodes};
-use clusterluck_bench_cluster::{CALLERS, Failure, load};
+use clusterluck_bench_cluster::{CALLERS, Failure, PATIENCE, load};
 use testkit::Process;
 use tokio::task::block_in_place;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::growth::fill;
 use crate::store::{Load, Store};
@@ -27,6 +27,13 @@ pub async fn cost(options: &Options) -> Result<(), Failure> {
     for store in [&archived, &plain] {
         store.create(0..KEYS).await?;
     }
+    let first_point = async {
+        while archive.history().await?.periods().is_empty() {
+            sleep(Duration::from_millis(200)).await;
+        }
+        Ok::<_, Failure>(())
+    };
+    timeout(PATIENCE, first_point).await??;
     for _ in 0..options.rounds {
         let (figures, lost) = tokio::try_join!(archived.round(load, time), largest_loss(&archive, time))?;
         loss = loss.max(lost);
