@@ -66,7 +66,8 @@ fn owner(row: &[u8], kinds: &BTreeMap<u64, String>) -> Option<Owner> {
     };
     match letter {
         b'S' => hash(rest).map(Owner::CountedKey),
-        b'J' => hash(rest).map(Owner::Key),
+        // Only a forced recovery divides a shard that has prepared turns.
+        b'J' | b'P' => hash(rest).map(Owner::Key),
         b'I' | b'K' | b'M' | b'W' => Some(Owner::Key(KeyHash::of(parse_keyed(row)?.0.as_str()))),
         b'D' | b'T' | b'X' => pointing_at(rest.get(size_of::<u64>()..)?),
         b'F' | b'G' => pointing_at(rest),
@@ -75,8 +76,8 @@ fn owner(row: &[u8], kinds: &BTreeMap<u64, String>) -> Option<Owner> {
             let (kind, name) = (kinds.get(&u64::from_be_bytes(*id))?, ordered::rest(entry)?);
             Some(Owner::Key(KeyHash::of(&format!("{kind}/{}", str::from_utf8(name).ok()?))))
         }
-        // A quiet shard has neither of the first two, and a home keeps its number.
-        b'O' | b'P' | b'Q' => Some(Owner::Parent),
+        // A quiet shard has no outbox, and a home keeps its number.
+        b'O' | b'Q' => Some(Owner::Parent),
         // Indexes, received numbers, the time of reminders, the receipts of slots, and streams.
         _ => Some(Owner::Both),
     }
@@ -103,7 +104,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::rows::{collections, expiry, indexes, messages, reminders, turns};
+    use crate::format::rows::{collections, expiry, indexes, messages, reminders, transactions, turns};
 
     #[test]
     fn every_row_of_a_key_follows_it() {
@@ -122,6 +123,7 @@ mod tests {
             reminders::mark(&key),
             garbage(&collections::elements(&key, 0)),
             indexes::of_key(&key),
+            transactions::prepared(&key),
             entry(7),
         ] {
             assert_eq!(owner(&row, &kinds), Some(Owner::Key(hash)), "{row:?}");

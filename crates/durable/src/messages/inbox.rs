@@ -16,7 +16,7 @@ use crate::format::rows::reminders::{Scheduled, message, reschedule, scheduled};
 use crate::format::rows::{self, Write};
 use crate::format::wire::{FullInbox, Message, Reply};
 use crate::kind;
-use crate::leader::{Leader, Release, State, reads};
+use crate::leader::{Leader, Release, State};
 use crate::reminders::failing;
 
 /// The sizes of the inboxes that are in use or long. Any other is cheap to count.
@@ -100,14 +100,16 @@ pub(crate) fn receive(
         Reply::Failed(Error::invalid("a message belongs to another shard")).send(responder);
         return;
     }
-    let uncounted: Vec<_> = {
+    // It takes no place among the running reads: those wait during the pause of a split, which in turn waits for these messages.
+    let prefetch = {
         let state = leader.state();
         let keys = messages.iter().map(|(_, sent)| &sent.to);
-        keys.filter(|key| !state.inboxes.0.contains_key(*key)).map(|key| message(key, 0)).collect()
+        let uncounted = keys.filter(|key| !state.inboxes.0.contains_key(*key));
+        state.gate.prefetch(uncounted.map(|key| message(key, 0)).collect())
     };
     let receiving = Arc::clone(leader);
     leader.spawn(async move {
-        reads::prefetch(&receiving, uncounted).await?;
+        prefetch.await?;
         store(&receiving, received(source, generation), messages, responder)
     });
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use durable::macros::Wire;
 use durable::{DurableAddr, DurableCx, Kind, Rule, Store};
+use futures_util::future::join_all;
 use genserver::Cx;
 use serde::{Deserialize, Serialize};
 use sim::SECOND;
@@ -54,6 +55,7 @@ const DIARIES: &str = "diaries";
 const NOTES: &str = "notes";
 const BOOKS: &str = "books";
 const KEYS: u32 = 16;
+const PAIRS: u32 = 250;
 /// The diary that the consumer writes to.
 const EXPORT: u32 = 999;
 
@@ -200,16 +202,17 @@ fn a_consumer_that_lags_at_a_split_gets_each_event_once() {
 fn a_transaction_that_is_prepared_at_a_split_commits_whole() {
     needs(Rule::SplitWhenQuiet, |site| async move {
         let is_whole = site.with(async |store| {
-            // The last key in their order decides, while the first is prepared.
-            let pair = |number| (diary(&store, 100 + number), diary(&store, 200 + number));
+            // The last key in their order decides, while the first is prepared. A child that had taken a prepared key
+            // would not be told, and would ask only after some of these decisions are forgotten.
+            let pair = |number| (diary(&store, 1_000 + number), diary(&store, 2_000 + number));
             let transact = async |number| {
-                let calls = (pair(number).0.keep(Duration::ZERO), pair(number).1.keep(3 * SECOND));
+                let calls = (pair(number).0.keep(Duration::ZERO), pair(number).1.keep(SECOND / 100 * number));
                 store.atomically(calls).timeout(60 * SECOND).await.unwrap().unwrap();
             };
-            tokio::join!(futures_util::future::join_all((0..KEYS).map(transact)), split(&store, 0));
+            tokio::join!(join_all((0..PAIRS).map(transact)), split(&store, 0));
             tokio::time::sleep(5 * SECOND).await;
-            let firsts = (0..KEYS).map(|number| pair(number).0.read().into_future());
-            futures_util::future::join_all(firsts).await.into_iter().all(|notes| notes.unwrap() == [0])
+            let firsts = (0..PAIRS).map(|number| pair(number).0.read().into_future());
+            join_all(firsts).await.into_iter().all(|notes| notes.is_ok_and(|notes| notes == [0]))
         });
         is_whole.await
     });
@@ -224,11 +227,10 @@ async fn messages_arrive_in_order(site: Site) -> bool {
                 sent.timeout(30 * SECOND).await.unwrap();
             }
         };
-        let senders = futures_util::future::join_all((0..KEYS).map(send));
+        let senders = join_all((0..KEYS).map(send));
         tokio::join!(senders, split(&store, 0), split(&store, 1));
         tokio::time::sleep(5 * SECOND).await;
-        let diaries =
-            futures_util::future::join_all((0..KEYS).map(|key| diary(&store, key).read().into_future()));
+        let diaries = join_all((0..KEYS).map(|key| diary(&store, key).read().into_future()));
         diaries.await.into_iter().all(|notes| notes.unwrap().into_iter().eq(0..SENT))
     });
     arrived.await
@@ -239,4 +241,44 @@ const SENT: u32 = 150;
 #[test]
 fn a_message_for_a_child_does_not_overtake_one_for_its_parent() {
     needs(Rule::OlderMessagesFirst, messages_arrive_in_order);
+}
+
+#[test]
+fn a_message_of_a_child_does_not_overtake_one_that_its_key_sent_before_the_split() {
+    needs(Rule::SplitWhenQuiet, messages_arrive_in_order);
+}
+
+#[test]
+fn a_paused_shard_delivers_its_own_messages_while_many_reads_wait() {
+    in_a_world(|world| async move {
+        let site = Site::start(&world, 3, (build(), shards(1)), None).await?;
+        let has_split = site.with(async |store| {
+            let send = async |from: u32| {
+                for number in 0.. {
+                    let sent = diary(&store, from).pass_on(diary(&store, from + 1), number);
+                    sent.timeout(30 * SECOND).await.unwrap();
+                }
+            };
+            let list = async |_| {
+                while store.kind::<Diary>(DIARIES).keys("").take(1).await.is_ok() {
+                    tokio::time::sleep(SECOND / 1_000).await;
+                }
+            };
+            let load = async { tokio::join!(join_all((0..4).map(send)), join_all((0..24).map(list))) };
+            let split = async {
+                tokio::time::sleep(SECOND / 5).await;
+                store.split(0, 0).await.unwrap();
+                while store.status().unwrap().shards.len() < 2 {
+                    tokio::time::sleep(SECOND / 100).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                ended = timeout(3 * SECOND, split) => ended.is_ok(),
+                _ = load => unreachable!("the senders never end"),
+            }
+        });
+        assert!(has_split.await, "the first pause has failed");
+        Ok(())
+    });
 }
