@@ -359,7 +359,7 @@ impl Router {
         }
     }
 
-    /// A forced recovery may have undone a split. A member would have reported that split to it, but another caller must learn anew.
+    /// A forced recovery may have undone a split. It keeps every split that a member knows, so only other callers reset their map.
     fn learn_leader(&self, map: &mut Known, shard: ShardId, leader: Option<Leader>) {
         let Some((known, leader)) = map.leaders.get_mut(usize::from(shard)).zip(leader) else { return };
         let is_recovered = leader.generation >= RECOVERED_GENERATION
