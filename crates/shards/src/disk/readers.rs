@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use netkernel::host;
-use tokio::sync::oneshot;
+use tokio::sync::oneshot::{self, error::RecvError};
 use tokio::time::Instant;
 
 use crate::sync::locked;
@@ -21,6 +21,8 @@ pub(super) struct Readers(Mutex<Queue>);
 struct Queue {
     lookups: VecDeque<Box<dyn FnOnce() + Send>>,
     threads: usize,
+    /// Rises whenever a thread starts, or begins a lookup.
+    progress: u64,
 }
 
 /// One of the threads.
@@ -30,23 +32,38 @@ struct Reader {
 }
 
 impl Readers {
-    /// The receiver fails if a lookup has panicked, or the runtime is shutting down.
-    pub(super) fn run<T: Send + 'static>(
+    /// It fails if a lookup has panicked, or the runtime is shutting down.
+    pub(super) fn run<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
         self: &Arc<Self>,
-        lookup: impl FnOnce() -> T + Send + 'static,
-    ) -> oneshot::Receiver<T> {
-        let (sender, receiver) = oneshot::channel();
+        lookup: F,
+    ) -> impl Future<Output = Result<T, RecvError>> {
+        let (sender, mut receiver) = oneshot::channel();
         let mut queue = locked(&self.0);
         queue.lookups.push_back(Box::new(move || drop(sender.send(lookup()))));
+        let mut progress = queue.progress;
         if queue.lookups.len() > queue.threads * LOOKUPS_PER_THREAD {
             self.add_thread(queue);
         }
-        receiver
+        async move {
+            let mut patience = STUCK;
+            loop {
+                if let Ok(result) = tokio::time::timeout(patience, &mut receiver).await {
+                    return result;
+                }
+                let queue = locked(&self.0);
+                let is_stuck = std::mem::replace(&mut progress, queue.progress) == queue.progress;
+                if is_stuck && !queue.lookups.is_empty() {
+                    self.add_thread(queue);
+                }
+                patience += patience / 2;
+            }
+        }
     }
 
     fn add_thread(self: &Arc<Self>, mut queue: MutexGuard<'_, Queue>) {
         if queue.threads < THREADS_MAX {
             queue.threads += 1;
+            queue.progress += 1;
             drop(queue);
             let reader = Reader { readers: Arc::clone(self), has_finished: false };
             drop(host::blocking(move || reader.work()));
@@ -64,6 +81,7 @@ impl Reader {
                 self.has_finished = true;
                 return;
             };
+            queue.progress += 1;
             // A single slow one may only have waited for a core.
             if slow_in_a_row >= 2 && !queue.lookups.is_empty() {
                 self.readers.add_thread(queue);
@@ -101,6 +119,8 @@ const THREADS_MAX: usize = 16;
 const LOOKUPS_PER_THREAD: usize = 128;
 /// Several times as long as a lookup in the system's page cache.
 const SLOW: Duration = Duration::from_micros(250);
+/// If no thread has begun a lookup for this long, those that wait get another thread.
+const STUCK: Duration = Duration::from_millis(10);
 
 #[cfg(test)]
 mod tests {
@@ -117,16 +137,26 @@ mod tests {
             let began = Instant::now();
             while began.elapsed() < SLOW {}
         };
-        let first = readers.run(move || gate.recv().unwrap());
+        // Nothing awaits them, so none counts as stuck.
+        let (report, reported) = mpsc::sync_channel(1);
+        drop(readers.run(move || gate.recv().unwrap()));
         drop([readers.run(slow), readers.run(slow)]);
-        let waiting = readers.run(move || signalled.recv_timeout(Duration::from_secs(60)));
+        drop(readers.run(move || report.send(signalled.recv_timeout(Duration::from_secs(60)))));
         drop(readers.run(move || signal.send(())));
         open.send(()).unwrap();
-        first.await.unwrap();
-        assert_eq!(waiting.await, Ok(Ok(())));
+        assert_eq!(reported.recv(), Ok(Ok(())));
     }
 
     #[tokio::test]
+    async fn a_lookup_that_hangs_does_not_hold_up_the_next() {
+        let readers = Arc::<Readers>::default();
+        let (signal, signalled) = mpsc::sync_channel(1);
+        let hanging = readers.run(move || signalled.recv_timeout(Duration::from_secs(60)));
+        drop(readers.run(move || signal.send(())).await);
+        assert_eq!(hanging.await, Ok(Ok(())));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_panic_fails_the_waiting_lookups_and_later_ones_work() {
         let readers = Arc::<Readers>::default();
         let (open, gate) = mpsc::sync_channel::<()>(1);
