@@ -10,37 +10,41 @@ use netkernel::{Net, NodeId};
 use serde::de::DeserializeOwned;
 
 use crate::format::{
-    Answer, Description, Map, ReplicaRequest, Request, SHARDS_MAX, ShardMap, Trailer, encode, server_name,
+    Answer, Description, Lineage, Map, ReplicaRequest, Request, SHARDS_MAX, Trailer, encode, server_name,
 };
 use crate::replica::has_quorum;
 
 /// Why the other members cannot rebuild this node now. `None` if they can.
 pub(crate) async fn obstacle(net: &dyn Net, others: &[NodeId]) -> Option<String> {
-    let (mut hosts, mut known) = (Vec::new(), None);
+    let (mut hosts, mut known, mut lineage) = (Vec::new(), None, Lineage::default());
     for member in others {
         let answer = ask::<(Map, _)>(net, member, &Request::Map).await;
-        if let Some((Map { store, .. }, Trailer(children))) = answer.filter(|(map, _)| map.store.is_valid()) {
-            let map = known.get_or_insert(ShardMap::founding(store));
-            if map.store().id != store.id {
+        if let Some((Map { store, .. }, Trailer(splits))) = answer.filter(|(map, _)| map.store.is_valid()) {
+            if known.get_or_insert(store).id != store.id {
                 return Some("the other members have different stores".to_owned());
             }
-            map.merge(children.unwrap_or_default());
+            lineage.merge(store, &splits.unwrap_or_default());
             hosts.push(member);
         }
     }
-    let Some(mut map) = known else { return Some(ALONE.to_owned()) };
+    let Some(store) = known else { return Some(ALONE.to_owned()) };
     let mut silent: BTreeSet<&NodeId> = others.iter().filter(|member| !hosts.contains(member)).collect();
     for shard in 0..SHARDS_MAX {
-        if !map.contains(shard) {
+        if !lineage.map(store).contains(shard) {
             continue;
         }
-        let request = Request::Replica { store: map.store().id, shard, request: ReplicaRequest::Describe };
+        let request = Request::Replica { store: store.id, shard, request: ReplicaRequest::Describe };
         let (mut survivors, mut doubting) = (BTreeMap::new(), BTreeMap::new());
         for host in &hosts {
             match ask::<Description>(net, host, &request).await {
                 Some((Some(survivor), Trailer(doubt), Trailer(shapes))) => {
-                    if let Some(shapes) = shapes.flatten() {
-                        shapes.applied.add_to(&mut map, shard);
+                    if let Some(shapes) = shapes.flatten().filter(|_| survivor.last.is_some()) {
+                        lineage.add_replica(
+                            store,
+                            (shard, survivor.generation),
+                            shapes.applied.settled(),
+                            false,
+                        );
                     }
                     doubting.extend(doubt.flatten().map(|doubt| (survivor.id, doubt)));
                     survivors.insert(*host, survivor);

@@ -14,8 +14,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::error::Error;
 use crate::format::{
-    Answer, Children, KeyHash, Leader, Map, Note, RECOVERED_GENERATION, Reply, Request, Route, SHARDS_MAX,
-    ShardId, ShardMap, StoreInfo, Trailer, encode, server_name,
+    Answer, KeyHash, Leader, Lineage, Map, Note, Reply, Request, Route, SHARDS_MAX, ShardId, ShardMap,
+    StoreInfo, Trailer, encode, server_name,
 };
 use crate::stamps::Stamps;
 use crate::sync::locked;
@@ -55,6 +55,8 @@ pub struct Failed<E> {
 }
 
 struct Known {
+    lineage: Lineage,
+    /// What follows from that.
     shards: ShardMap,
     /// By the number of each possible shard.
     leaders: Vec<Option<Leader>>,
@@ -93,12 +95,14 @@ impl Router {
         Self { net, members: Box::new(members), layer: server_name(), map, own, refresh, stamps }
     }
 
-    pub(crate) fn belong_to(&self, store: u64) {
+    /// From now on it has a map, even if nobody calls: the shards that this node leads must know the others.
+    pub(crate) fn belong_to(&self, store: StoreInfo) {
         let mut map = locked(&self.map);
-        if map.take_if(|map| map.shards.store().id != store).is_some() {
+        if map.take_if(|map| map.shards.store().id != store.id).is_some() {
             self.stamps.forget();
         }
-        self.own.get_or_init(|| store);
+        map.get_or_insert_with(|| Known::founding(store));
+        self.own.get_or_init(|| store.id);
     }
 
     /// The store that the cluster has, as soon as a member knows it.
@@ -328,14 +332,28 @@ impl Router {
         locked(&self.map).as_ref().map(|map| map.shards)
     }
 
-    pub(crate) fn learn_children(&self, store: u64, children: Children) {
-        self.learn_note(store, &Note::Children(children));
+    /// Whether a forced recovery is known to have undone the split that made a shard, and no split to have made it again.
+    ///
+    /// Without the generation that the shard had, it may also be that of a later split whose news is still on its way.
+    #[must_use]
+    pub fn is_undone(&self, store: u64, shard: ShardId, generation: Option<u64>) -> bool {
+        locked(&self.map).as_ref().is_some_and(|Known { lineage, shards, .. }| {
+            shards.store().id == store
+                && !shards.contains(shard)
+                && lineage.is_undone(shards.store(), (shard, generation.unwrap_or(0)))
+        })
+    }
+
+    pub(crate) fn learn_lineage(&self, store: u64, lineage: &Lineage) {
+        if let Some(map) = locked(&self.map).as_mut().filter(|map| map.shards.store().id == store) {
+            map.learn_lineage(lineage);
+        }
     }
 
     fn learn_note(&self, store: u64, note: &Note) {
         if let Some(map) = locked(&self.map).as_mut().filter(|map| map.shards.store().id == store) {
             match note {
-                Note::Children(children) => drop(map.shards.merge(*children)),
+                Note::Lineage(lineage) => map.learn_lineage(lineage),
                 Note::Stamp(stamp) => self.stamps.hear(*stamp),
             }
         }
@@ -355,19 +373,8 @@ impl Router {
     fn learn(&self, store: u64, shard: ShardId, leader: Option<Leader>) {
         let mut map = locked(&self.map);
         if let Some(map) = map.as_mut().filter(|map| map.shards.store().id == store) {
-            self.learn_leader(map, shard, leader);
+            map.learn_leader(shard, leader);
         }
-    }
-
-    /// A forced recovery may have undone a split. It keeps every split that a member knows, so only other callers reset their map.
-    fn learn_leader(&self, map: &mut Known, shard: ShardId, leader: Option<Leader>) {
-        let Some((known, leader)) = map.leaders.get_mut(usize::from(shard)).zip(leader) else { return };
-        let is_recovered = leader.generation >= RECOVERED_GENERATION
-            && known.as_ref().is_none_or(|known| known.generation < leader.generation);
-        if is_recovered && self.own.get().is_none() {
-            map.shards = ShardMap::founding(map.shards.store());
-        }
-        *known = known.take().max(Some(leader));
     }
 
     /// Asks the next member for its map, unless one was asked within `age`. Returns why the last one has failed.
@@ -391,7 +398,7 @@ impl Router {
     async fn fetch_map(&self, node: &NodeId, deadline: Instant) -> Result<(), Error> {
         let within = deadline.saturating_duration_since(Instant::now()).min(MAP_WITHIN);
         let reply = self.net.call(node, &self.layer, encode(&Request::Map), within).await;
-        let (new, Trailer(children)): (Map, _) =
+        let (new, Trailer(lineage)): (Map, _) =
             Answer::decode(&reply.map_err(|error| unreachable(node, &error))?)?;
         let mut map = locked(&self.map);
         if self.own.get().is_some_and(|own| *own != new.store.id) {
@@ -403,14 +410,34 @@ impl Router {
         if map.take_if(|map| map.shards.store() != new.store).is_some() {
             self.stamps.forget();
         }
-        let empty =
-            || Known { shards: ShardMap::founding(new.store), leaders: vec![None; SHARDS_MAX.into()] };
-        let map = map.get_or_insert_with(empty);
+        let map = map.get_or_insert_with(|| Known::founding(new.store));
         for (shard, leader) in (0..SHARDS_MAX).zip(new.leaders) {
-            self.learn_leader(map, shard, leader);
+            map.learn_leader(shard, leader);
         }
-        map.shards.merge(children.unwrap_or_default());
+        map.learn_lineage(&lineage.unwrap_or_default());
         Ok(())
+    }
+}
+
+impl Known {
+    fn founding(store: StoreInfo) -> Self {
+        Self {
+            lineage: Lineage::default(),
+            shards: ShardMap::founding(store),
+            leaders: vec![None; SHARDS_MAX.into()],
+        }
+    }
+
+    fn learn_lineage(&mut self, lineage: &Lineage) {
+        if self.lineage.merge(self.shards.store(), lineage) {
+            self.shards = self.lineage.map(self.shards.store());
+        }
+    }
+
+    fn learn_leader(&mut self, shard: ShardId, leader: Option<Leader>) {
+        if let Some(known) = self.leaders.get_mut(usize::from(shard)) {
+            *known = known.take().max(leader);
+        }
     }
 }
 

@@ -94,7 +94,8 @@ impl<E: DeserializeOwned + 'static> Events<E> {
     ///
     /// - [`Error::Gap`]: a shard has dropped events that this reader has not had. It continues at that shard's oldest.
     /// - [`Error::UnreadableState`]: the event is no `E`. It continues at the next one.
-    /// - [`Error::Unavailable`] or [`Error::Overloaded`]. It continues at the same place.
+    /// - [`Error::Unavailable`] or [`Error::Overloaded`]. It continues at the same place. If a forced recovery has undone a split
+    ///   that the reader has followed, that place is gone, and the error says so.
     ///
     /// [`Error::Invalid`] for a wrong cursor, or a stream that does not exist.
     pub async fn next(&mut self) -> Result<Event<E>, Error> {
@@ -196,8 +197,18 @@ impl<E: DeserializeOwned + 'static> Events<E> {
                 Err(Error::Gap { first })
             }
             Err(_) if self.client.router.is_outdated(route) => Ok(()),
+            Err(Error::Unavailable { reason }) if self.has_undone_shard() => {
+                Err(Error::unavailable(format_args!(
+                    "{reason}; if that lasts, a forced recovery has undone a split, and the reader must begin again without its cursor"
+                )))
+            }
             Err(error) => Err(error),
         }
+    }
+
+    fn has_undone_shard(&self) -> bool {
+        let mut routes = self.place.iter().flat_map(|place| place.shards.routes());
+        routes.any(|route| self.client.router.is_undone(route.store, route.shard, None))
     }
 
     /// The next event of the page that belongs to its shard.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use genserver::Wire;
-use shards::Route;
+use shards::{Route, ShardMap};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -101,9 +101,10 @@ impl Source {
         Ok(polls)
     }
 
-    /// Returns when the shard has split, or the store is replaced.
+    /// Returns when the shard owns other keys, or the store is replaced.
     async fn poll(self, route: Route, mut cursor: Cursor) {
-        while !self.client.router.is_outdated(route) {
+        let is_current = |shards: ShardMap| shards.routes().any(|known| known == route);
+        while self.client.router.known_shards().is_some_and(is_current) {
             let operation = Operation::Changes { prefix: self.prefix.clone(), cursor: Some(cursor) };
             let Ok(changes) =
                 self.client.ask::<Changes>(route, &operation, Instant::now() + POLL_WITHIN).await

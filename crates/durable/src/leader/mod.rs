@@ -64,6 +64,8 @@ pub(crate) struct Leader {
     /// A transaction has locked a key, and has freed one.
     pub(crate) has_locks: Notify,
     pub(crate) unlocked: Notify,
+    /// Ends this leader, so that another begins from the committed rows.
+    pub(crate) restart: Notify,
     running_reads: Semaphore,
     waiting_reads: Semaphore,
     /// The shard is known to have at least this version of the store.
@@ -157,6 +159,7 @@ impl Leader {
             index_dropped: Notify::new(),
             has_locks: Notify::new(),
             unlocked: Notify::new(),
+            restart: Notify::new(),
             running_reads: Semaphore::new(reads::RUNNING_MAX),
             waiting_reads: Semaphore::new(reads::WAITING_MAX),
             version: AtomicU32::new(1),
@@ -256,6 +259,11 @@ impl Leader {
         shards
     }
 
+    /// Whether a forced recovery has undone the split that made a shard. A later split may have made it again, unknown to this node.
+    pub(crate) fn is_undone(&self, shard: ShardId) -> bool {
+        self.node.client.router.is_undone(self.term.store.id, shard, None)
+    }
+
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         locked(&self.state)
     }
@@ -270,7 +278,11 @@ impl Serving for Leader {
                 }
                 self.committed.notify_waiters();
             };
-            self.term.commit(&self.state, release_all).await;
+            netkernel::host::select! {
+                biased;
+                () = self.term.commit(&self.state, release_all) => {}
+                () = self.restart.notified() => {}
+            }
         })
     }
 

@@ -1,7 +1,8 @@
 //! The sending side: it forwards committed messages, and rejects the turns that would send too many.
 //!
 //! A shard drops a message whose number is not above the last that it has received. So the messages for one shard must leave in the
-//! order of their numbers, although a split leaves the older ones for a child in the queue for its parent.
+//! order of their numbers, although a split leaves the older ones for a child in the queue for its parent. If a forced
+//! recovery undoes a split, the next leader moves the child's queue into that of its parent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use futures_util::FutureExt;
 use keyed::Key;
 use netkernel::host::{self, Limit};
 use shards::rows::Span;
-use shards::{Broken, KeyHash, Route, Rule, ShardId, ShardMap, StoreInfo, encode};
+use shards::{Broken, KeyHash, Route, Rule, SHARDS_MAX, ShardId, ShardMap, StoreInfo, encode};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -25,8 +26,8 @@ use crate::reminders::failing::Failure;
 use crate::status::{Problem, REPORTED_MAX};
 
 pub(crate) struct Outbox {
-    /// The shards that earlier leaders have left messages for. No later message is queued for their ancestors.
-    inherited: ShardMap,
+    /// The shards that have had a queue. No later message for their keys is queued for their ancestors.
+    targets: ShardMap,
     /// The children for which no message is left in the queue for an ancestor.
     separate: BTreeSet<ShardId>,
     /// The shards that a task forwards to, each with what makes it look again.
@@ -83,13 +84,13 @@ impl Acknowledged {
 impl Outbox {
     pub(crate) fn new(store: StoreInfo) -> Self {
         let (separate, forwarding, queued, full) = Default::default();
-        Self { inherited: ShardMap::founding(store), separate, forwarding, queued, full }
+        Self { targets: ShardMap::founding(store), separate, forwarding, queued, full }
     }
 
-    /// It only gains shards while a leader lasts.
+    /// It keeps each shard that has had a queue under this leader, even if that is undone.
     fn shards(&self, leader: &Leader) -> ShardMap {
         let mut shards = leader.shards();
-        shards.merge(self.inherited.children());
+        shards.merge(self.targets.children());
         shards
     }
 
@@ -160,23 +161,52 @@ pub(crate) fn send(state: &mut State, Outgoing { writes, bytes }: Outgoing) -> (
     for (target, bytes) in &bytes {
         state.gate.counters.outbox_bytes += bytes;
         *state.outbox.queued.entry(*target).or_default() += bytes;
+        state.outbox.targets.add(*target, 0);
     }
     (writes, bytes.into_keys().map(Release::Forward).collect())
 }
 
 /// Forwards what earlier leaders have left.
 pub(crate) fn resume(leader: &Arc<Leader>) -> Result<(), Broken> {
-    let (mut state, mut from, mut targets) = (leader.state(), outbox(0, 0), Vec::new());
+    let (mut state, mut from, mut targets) = (leader.state(), outbox(0, 0), BTreeSet::new());
     while let Some((row, _)) = state.gate.first(from, &rows::end_of(b"O"))? {
-        let (target, bytes) =
-            (leader.term.health.parsed(parse_numbered(&row))?.0, state.gate.counters.outbox_bytes);
-        state.outbox.queued.insert(target, bytes);
-        state.outbox.inherited.add(target, 0);
-        targets.push(target);
+        let target = leader.term.health.parsed(parse_numbered(&row))?.0;
+        targets.insert(target);
         from = rows::after(&outbox(target, u64::MAX));
     }
-    drop(state);
-    targets.into_iter().for_each(|target| forward(leader, target));
+    let mut has_moved = false;
+    for child in (0..SHARDS_MAX).rev() {
+        let is_undone = targets.contains(&child) && leader.is_undone(child);
+        if let Some(parent) = leader.term.store.parent(child).filter(|_| is_undone) {
+            move_queue(leader, &mut state, child, parent)?;
+            targets.remove(&child);
+            targets.insert(parent);
+            has_moved = true;
+        }
+    }
+    for target in &targets {
+        let bytes = state.gate.counters.outbox_bytes;
+        state.outbox.queued.insert(*target, bytes);
+        state.outbox.targets.add(*target, 0);
+    }
+    if has_moved {
+        // A task that began now could pass over the numbers of the moved messages.
+        leader.submit(&mut state, Vec::new(), targets.into_iter().map(Release::Forward));
+    } else {
+        drop(state);
+        targets.into_iter().for_each(|target| forward(leader, target));
+    }
+    Ok(())
+}
+
+/// The messages keep their numbers. That is right even if the child exists again, because a queue may hold older messages for a child.
+fn move_queue(leader: &Leader, state: &mut State, child: ShardId, parent: ShardId) -> Result<(), Broken> {
+    let mut from = outbox(child, 0);
+    while let Some((row, message)) = state.gate.first(from, &outbox(child, u64::MAX))? {
+        let number = leader.term.health.parsed(parse_numbered(&row))?.1;
+        from = rows::after(&row);
+        leader.submit(state, vec![(row, None), (outbox(parent, number), Some(message))], []);
+    }
     Ok(())
 }
 
@@ -274,6 +304,10 @@ async fn send_all(leader: &Arc<Leader>, mut messages: Vec<(u64, Message)>) {
             Err(error) => {
                 let (shard, target, error) = (term.shard, route.shard, error.to_string());
                 tracing::debug!(shard, target, error, "messages between durable shards are retried");
+                let targets = leader.state().outbox.targets;
+                if targets.routes().any(|route| leader.is_undone(route.shard)) {
+                    leader.restart.notify_one();
+                }
                 if owner(&leader.shards(), first).depth <= route.depth {
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }

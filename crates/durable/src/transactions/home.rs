@@ -251,6 +251,10 @@ pub(crate) async fn announce(leader: Arc<Leader>, attempt: u64, held: Held) -> R
         while !finish(&leader, shard, Operation::Finish { attempt, keys: keys.clone(), commits: true }).await
         {
             tokio::time::sleep(PAUSE_MAX).await;
+            // The decision stays, because this node may only have missed a later split.
+            while leader.is_undone(shard) {
+                tokio::time::sleep(FINISH_WITHIN).await;
+            }
         }
     };
     if !leader.term.keeps(Rule::KeepDecisions) {

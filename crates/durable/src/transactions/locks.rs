@@ -288,6 +288,9 @@ async fn resolve(leader: Arc<Leader>, key: Key, attempt: Attempt) -> Result<(), 
         }
         false => Ok(Fate::Aborted),
     };
+    let is_undone =
+        leader.node.client.router.is_undone(term.store.id, attempt.home, Some(attempt.generation));
+    let fate = fate.or_else(|error| if is_undone { Ok(Fate::Lost) } else { Err(error) });
     let state = &mut *leader.state();
     let Some(lock) = state.locks.held(&key, attempt.id) else { return Ok(()) };
     lock.is_resolving = false;

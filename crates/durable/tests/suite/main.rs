@@ -28,5 +28,6 @@ mod sorting;
 mod splits;
 mod streams;
 mod transactions;
+mod undone_splits;
 mod values;
 mod versions;

@@ -154,12 +154,20 @@ impl ShardMap {
 }
 
 impl Children {
-    fn contains(&self, shard: ShardId) -> bool {
+    pub(super) fn contains(&self, shard: ShardId) -> bool {
         self.0.get(usize::from(shard / 64)).is_some_and(|word| word >> (shard % 64) & 1 == 1)
     }
 
     fn insert(&mut self, shard: ShardId) {
         self.0[usize::from(shard / 64)] |= 1 << (shard % 64);
+    }
+
+    pub(super) fn remove(&mut self, shard: ShardId) {
+        self.0[usize::from(shard / 64)] &= !(1 << (shard % 64));
+    }
+
+    pub(super) fn extend(&mut self, other: Self) {
+        self.0.iter_mut().zip(other.0).for_each(|(word, more)| *word |= more);
     }
 }
 

@@ -1,5 +1,6 @@
 //! What is stored and sent: the identity of a store, its rows, and the messages between nodes.
 
+mod lineage;
 mod map;
 pub mod rows;
 mod wire;
@@ -7,6 +8,7 @@ mod wire;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::lineage::Lineage;
 pub(crate) use self::map::DEPTH_MAX;
 pub use self::map::{Children, KeyHash, Route, SHARDS_MAX, ShardMap};
 pub(crate) use self::wire::{
@@ -83,6 +85,17 @@ impl Shape {
     pub(crate) fn initial(store: StoreInfo, shard: ShardId) -> Self {
         let stage = if shard < store.shards { SplitStage::Whole } else { SplitStage::Closed };
         Self { depth: store.birth(shard).depth, attempt: 0, stage, has_foreign_rows: false }
+    }
+
+    /// That of an open shard, with nothing but its depth.
+    pub(crate) fn whole(depth: u8) -> Self {
+        Self { depth, attempt: 0, stage: SplitStage::Whole, has_foreign_rows: false }
+    }
+
+    /// As it will be when its child has opened.
+    pub(crate) fn settled(self) -> Self {
+        let stage = if self.stage == SplitStage::Decided { SplitStage::Whole } else { self.stage };
+        Self { stage, ..self }
     }
 }
 

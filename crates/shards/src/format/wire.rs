@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::rows::Span;
-use super::{Children, Doubt, Factor, Folder, Shape, ShardId, StoreInfo, encode};
+use super::{Doubt, Factor, Folder, Lineage, Shape, ShardId, StoreInfo, encode};
 use crate::error::Error;
 
 /// The name of this layer on every node.
@@ -25,7 +25,7 @@ pub fn server_name() -> ServerName {
 pub(crate) enum Request {
     /// For the leader of a shard. The application's operation follows. Since 0.1.4 any [`Note`]s follow the reply.
     Lead { store: u64, shard: ShardId },
-    /// A [`Map`]. Since 0.1.4 the [`Children`] follow.
+    /// A [`Map`]. Since 0.1.4 the [`Lineage`] follows.
     Map,
     /// A [`Greeting`].
     Hello(Heartbeat),
@@ -52,7 +52,7 @@ pub(crate) enum Flag {
 /// What a router learns from a reply.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Note {
-    Children(Children),
+    Lineage(Lineage),
     Stamp(u64),
 }
 
@@ -120,8 +120,7 @@ pub(crate) struct HeartbeatTrailer {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Splits {
-    /// Those that are known to be open.
-    pub(crate) children: Children,
+    pub(crate) lineage: Lineage,
     pub(crate) led: Vec<Led>,
     /// The latest known stamp of an entry with data.
     pub(crate) written: u64,

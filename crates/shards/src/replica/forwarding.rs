@@ -7,7 +7,7 @@ use netkernel::{Executed, Responder, Role};
 
 use super::Node;
 use crate::error::Error;
-use crate::format::{Answer, KeyHash, Leader, Note, Reply, Request, ShardId, ShardMap, encode};
+use crate::format::{Answer, Leader, Lineage, Note, Reply, Request, Route, Shape, ShardId, encode};
 use crate::leader::Addressee;
 use crate::settings::Rule;
 use crate::sync::locked;
@@ -31,16 +31,18 @@ impl Node {
         {
             return serving.handle(from, operation, responder);
         }
-        let mut map = self.map().expect("a node with a replica has a store");
-        map.add(number, route.depth);
+        let mut lineage = self.lineage();
+        lineage.add(shard.store, (number, shard.generation), Shape::whole(route.depth));
         let splitting = self.context.application.splitting().filter(|_| depth.is_none());
         match splitting.map_or(Addressee::AllKeys, |splitting| splitting.addressee(operation)) {
-            Addressee::Key(key) if !route.owns(key) => self.forward(map, key, operation, responder),
+            Addressee::Key(key) if !route.owns(key) => {
+                self.forward(lineage.map(shard.store).owner(key), lineage, operation, responder);
+            }
             Addressee::Key(_) | Addressee::Number => serving.handle(from, operation, responder),
             Addressee::AllKeys => {
                 let reason =
                     format!("shard {number} has split, which needs a caller of release 0.1.4 or later");
-                responder.reply(encode(&(Answer::retry(reason), Note::Children(map.children()))));
+                responder.reply(encode(&(Answer::retry(reason), Note::Lineage(lineage))));
             }
         }
     }
@@ -59,12 +61,12 @@ impl Node {
     }
 
     /// It makes one attempt, because only the caller can mark a retry as one.
-    fn forward(self: &Arc<Self>, map: ShardMap, key: KeyHash, operation: &[u8], responder: Responder) {
-        let (owner, children) = (map.owner(key), encode(&Note::Children(map.children())));
+    fn forward(self: &Arc<Self>, owner: Route, lineage: Lineage, operation: &[u8], responder: Responder) {
+        let note = encode(&Note::Lineage(lineage));
         let retry =
             encode(&Answer::retry(format_args!("the leader of shard {} has not answered", owner.shard)));
         let Some(leader) = locked(&self.peers).leader(owner.shard) else {
-            return responder.reply([retry, children].concat().into());
+            return responder.reply([retry, note].concat().into());
         };
         let (depth, stamp) = (Some(owner.depth), self.stamps().latest());
         let request = Request::LeadAt { store: owner.store, shard: owner.shard, depth, stamp };
@@ -80,9 +82,9 @@ impl Node {
             };
             match reply {
                 // The caller would take that shard's leader for this one's.
-                Ok(reply) => responder.reply([&without_leader(&reply)[..], &children].concat().into()),
+                Ok(reply) => responder.reply([&without_leader(&reply)[..], &note].concat().into()),
                 Err(error) if error.executed() == Executed::No => {
-                    responder.reply([retry, children].concat().into());
+                    responder.reply([retry, note].concat().into());
                 }
                 // Its outcome is unknown.
                 Err(_) => drop(responder),

@@ -27,7 +27,7 @@ pub(super) async fn run(node: Arc<Node>) {
             return;
         }
         if let Some(store) = node.disk.store() {
-            node.context.router.belong_to(store.id);
+            node.context.router.belong_to(store);
         }
         if node.follow_shapes().and_then(|()| node.follow_configuration()).is_err() {
             return;
@@ -100,7 +100,7 @@ impl Node {
                 .collect(),
         };
         let splits = Splits {
-            children: self.map().map(|map| map.children()).unwrap_or_default(),
+            lineage: self.lineage(),
             led: shards.iter().filter_map(|shard| shard.led(self)).collect(),
             written: self.stamps().written(),
             room_mib: u32::try_from(self.disk.room.usage().snapshot_room_bytes() >> 20).unwrap_or(u32::MAX),
@@ -165,7 +165,7 @@ impl Node {
         let (trailer, splits) = trailers.map(|(trailer, Trailer(splits))| (trailer, splits)).unzip();
         let splits = splits.flatten();
         let room_mib = splits.as_ref().map(|splits| splits.room_mib);
-        let Splits { children, led, written, .. } = splits.unwrap_or_default();
+        let Splits { lineage, led, written, .. } = splits.unwrap_or_default();
         trailer.iter().for_each(|trailer| self.clock.heard(from, trailer.time_ms));
         let folder = self.disk.folder();
         if heartbeat.folders_seen.iter().any(|seen| seen.id == folder.id && seen.commits > folder.commits) {
@@ -178,7 +178,7 @@ impl Node {
         let (claims, store) = (std::mem::take(&mut heartbeat.claims), self.disk.store());
         let is_same_store = store.is_some() && heartbeat.store == store;
         if is_same_store {
-            self.learn_children(children);
+            self.learn_lineage(&lineage);
             self.stamps().hear_written(written);
             self.learn_factor(trailer.as_ref().and_then(|trailer| trailer.factor));
             for shard in self.shards() {

@@ -47,7 +47,7 @@ use crate::clock::Clock;
 use crate::disk::{Broken, Disk, Machine};
 use crate::error::Error;
 use crate::format::{
-    Answer, Children, Factor, Greeting, Map, Request, SHARDS_MAX, ShardId, encode, server_name,
+    Answer, Factor, Greeting, Lineage, Map, Request, SHARDS_MAX, ShardId, encode, server_name,
 };
 use crate::leader::{Application, Rounds};
 use crate::router::{self, Router};
@@ -86,9 +86,8 @@ pub(crate) struct Node {
     news: Notify,
     /// The newest replication factor that an operator is known to have set.
     factor: Mutex<Option<Factor>>,
-    /// The shards that splits have made, and that are known to be open.
-    children: Mutex<Children>,
-    /// Those, or what the leaders say about their splits, may have changed.
+    lineage: Mutex<Lineage>,
+    /// That, or what the leaders say about their splits, may have changed.
     reshaped: Notify,
     /// Held while a shard that this node leads splits.
     splitting: tokio::sync::Mutex<()>,
@@ -123,7 +122,7 @@ impl Node {
             layout: watch::Sender::new(Arc::default()),
             news: Notify::new(),
             factor: Mutex::default(),
-            children: Mutex::default(),
+            lineage: Mutex::default(),
             reshaped: Notify::new(),
             splitting: tokio::sync::Mutex::new(()),
             is_upgrading: AtomicBool::new(false),
@@ -139,6 +138,8 @@ impl Node {
             // The supervisor finds the failure.
             let _broken = node.start_replica(machine).await;
         }
+        // Its first answer to a peer then has all that its replicas prove.
+        let _broken = node.follow_shapes();
         node.spawn(checkpoints::run(Arc::clone(&node)));
         node.spawn(Arc::clone(&node).watch_room());
         node.spawn(Arc::clone(&node).scrub());
@@ -202,7 +203,7 @@ impl Node {
                 Some(map) => {
                     let count = map.routes().last().map_or(0, |last| last.shard + 1);
                     let leaders = locked(&self.peers).leaders(count);
-                    Answer::done(&(Map { store: map.store(), leaders }, map.children()))
+                    Answer::done(&(Map { store: map.store(), leaders }, self.lineage()))
                 }
                 None => Answer::retry(format_args!(
                     "the durable store is not founded: {}",

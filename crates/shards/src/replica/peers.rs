@@ -1,4 +1,4 @@
-//! What a node has heard from the others. All of it is a hint: it decides progress, and never safety.
+//! What a node has heard from the others. Its age decides progress, and never safety.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

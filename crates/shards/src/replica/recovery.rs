@@ -1,7 +1,8 @@
 //! Which shards have lost the quorum of their voters for good, and from which replicas they are founded again.
 //!
 //! The survivors of a parent and its child may be at different stages of their split. A shard exists if any of them proves it. A child
-//! of which no complete copy is left takes its rows from an ancestor that has not deleted them yet.
+//! of which no complete copy is left takes its rows from an ancestor that has not deleted them yet. A split that
+//! no survivor knows is undone: see [`Lineage`].
 
 mod refounding;
 
@@ -17,7 +18,7 @@ use super::peers::Standing;
 use crate::clock;
 use crate::error::Error;
 use crate::format::{
-    Description, Doubt, ReplicaRequest, Request, Route, SHARDS_MAX, Shape, Shapes, ShardId, ShardMap,
+    Description, Doubt, Lineage, ReplicaRequest, Request, Route, SHARDS_MAX, Shape, Shapes, ShardId,
     SplitStage, StoreInfo, Survivor, Trailer,
 };
 use crate::sync::locked;
@@ -52,31 +53,50 @@ struct Source<'a> {
 
 impl Node {
     pub(crate) async fn recover(&self, is_dry_run: bool) -> Result<Vec<Recovery>, Error> {
-        let mut map = self.map().ok_or_else(|| Error::unavailable("this node knows no durable store"))?;
-        let (store, hosts, hosted) = (map.store(), self.hosts()?, self.hosted_anywhere());
+        let store =
+            self.disk.store().ok_or_else(|| Error::unavailable("this node knows no durable store"))?;
+        let (hosts, hosted, mut lineage) =
+            (self.hosts()?, self.hosted_anywhere(), self.claimed_lineage(store));
         let mut all = BTreeMap::new();
         for shard in 0..SHARDS_MAX {
-            if map.contains(shard) || hosted.contains(&shard) {
+            if hosted.contains(&shard) || lineage.map(store).contains(shard) {
                 let remains = self.find_remains(store, shard, &hosts).await?;
-                remains.add_to(&mut map, shard);
+                remains.add_to(&mut lineage, store, shard);
                 all.insert(shard, remains);
             }
         }
+        let known = all.values().flat_map(Remains::generations);
+        let generation =
+            generation_above(known.chain((0..SHARDS_MAX).map(|shard| lineage.generation_of(shard))));
         let (nothing, mut recoveries) = (Remains::default(), Vec::new());
         // Children come first, because a recovered ancestor deletes their rows.
-        for route in Vec::from_iter(map.routes()).into_iter().rev() {
+        for route in Vec::from_iter(lineage.map(store).routes()).into_iter().rev() {
             let remains = all.get(&route.shard).unwrap_or(&nothing);
-            if remains.has_quorum() {
+            let parent = store.parent(route.shard).and_then(|parent| all.get(&parent));
+            let is_replaced = most_advanced(&remains.survivors)
+                .is_some_and(|(_, best)| best.generation < lineage.generation_of(route.shard));
+            if remains.has_quorum() && !is_replaced && !remains.is_stranded(parent) {
                 continue;
             }
             let source = choose_source(store, route.shard, &all);
             if !is_dry_run {
-                self.found_again(store, route, remains, source).await?;
+                self.found_again(store, (route, generation), remains, source).await?;
             }
             let survivor = source.map(|source| source.node.clone());
             recoveries.insert(0, Recovery { shard: route.shard, survivor });
         }
         Ok(recoveries)
+    }
+
+    /// With the splits that a leader has decided, although their children are not known to be open.
+    fn claimed_lineage(&self, store: StoreInfo) -> Lineage {
+        let (mut lineage, peers) = (self.lineage(), locked(&self.peers));
+        for shard in 0..SHARDS_MAX {
+            if let Some(((claim, _), led)) = peers.claim(shard).zip(peers.led(shard)) {
+                lineage.add(store, (shard, claim.leader.generation), led.shape.settled());
+            }
+        }
+        lineage
     }
 
     async fn find_remains<'a>(
@@ -101,13 +121,10 @@ impl Node {
     async fn found_again(
         &self,
         store: StoreInfo,
-        Route { shard, depth, .. }: Route,
+        (Route { shard, depth, .. }, generation): (Route, u64),
         remains: &Remains<'_>,
         source: Option<Source<'_>>,
     ) -> Result<(), Error> {
-        // The clock keeps generations apart even if no replica is left to remember the last one.
-        let known = remains.survivors.values().map(|survivor| survivor.generation).max().unwrap_or(0);
-        let generation = known.max(clock::own_ms() << 16) + 1 + host::random() % (1 << 16);
         let request = |request| Request::Replica { store: store.id, shard, request };
         if let Some(Source { shard: ancestor, node, survivor, .. }) =
             source.filter(|source| source.shard != shard)
@@ -131,7 +148,7 @@ impl Node {
     }
 
     /// The members that may have replicas. Recovery must hear all of them, because a silent one may hold the newest writes.
-    fn hosts(&self) -> Result<Vec<NodeId>, Error> {
+    pub(super) fn hosts(&self) -> Result<Vec<NodeId>, Error> {
         let (members, peers, mut hosts) = (self.context.topology.members(), locked(&self.peers), Vec::new());
         for member in members {
             match peers.standing(&member) {
@@ -158,14 +175,50 @@ impl Remains<'_> {
         has_quorum(&self.survivors, &self.doubting)
     }
 
-    /// Without a quorum, all entries of the most advanced replica will count as committed.
-    fn add_to(&self, map: &mut ShardMap, shard: ShardId) {
-        for shapes in self.shapes.values() {
-            shapes.applied.add_to(map, shard);
+    /// Adds the shards that its replicas prove.
+    fn add_to(&self, lineage: &mut Lineage, store: StoreInfo, shard: ShardId) {
+        for survivor in self.survivors.values().filter(|survivor| survivor.last.is_some()) {
+            let Some(Shapes { applied, logged, .. }) = self.shapes.get(&survivor.id) else { continue };
+            let replica = (shard, survivor.generation);
+            lineage.add(store, replica, applied.settled());
+            // A child tries to open only after its parent has committed the split.
+            if logged.stage != SplitStage::Closed {
+                lineage.add(store, replica, Shape::whole(store.birth(shard).depth));
+            }
         }
-        if let Some(Source { shape: Some(shape), .. }) = self.source(shard).filter(|_| !self.has_quorum()) {
-            shape.add_to(map, shard);
+        // Without a quorum, all entries of the most advanced replica will count as committed.
+        if let Some(Source { survivor, shape: Some(shape), .. }) =
+            self.source(shard).filter(|_| !self.has_quorum())
+        {
+            lineage.add(store, (shard, survivor.generation), shape.settled());
         }
+    }
+
+    /// Those of its replicas, and of the children that they have begun.
+    fn generations(&self) -> impl Iterator<Item = u64> {
+        let attempts = self.shapes.values().map(|shapes| shapes.logged.attempt);
+        self.survivors.values().map(|survivor| survivor.generation).chain(attempts)
+    }
+
+    /// Whether it is a closed child that may wait in vain for its parent's decision, although the split has happened.
+    fn is_stranded(&self, parent: Option<&Self>) -> bool {
+        let Some((best, shapes)) = self.most_advanced_shapes() else { return false };
+        match parent.filter(|parent| parent.has_quorum()).and_then(Self::most_advanced_shapes) {
+            Some((_, parent)) => {
+                shapes.logged.stage == SplitStage::Closed && parent.logged.attempt != best.generation
+            }
+            None => {
+                let current =
+                    self.survivors.values().filter(|survivor| survivor.generation == best.generation);
+                let mut shapes = current.filter_map(|survivor| self.shapes.get(&survivor.id));
+                shapes.all(|shapes| shapes.applied.stage == SplitStage::Closed)
+            }
+        }
+    }
+
+    fn most_advanced_shapes(&self) -> Option<(&Survivor, &Shapes)> {
+        let (_, best) = most_advanced(&self.survivors)?;
+        Some((best, self.shapes.get(&best.id)?))
     }
 
     /// The most advanced replica, unless it is empty or half copied.
@@ -175,6 +228,11 @@ impl Remains<'_> {
         let source = Source { shard, node, survivor, shape: shapes.map(|shapes| shapes.logged) };
         (survivor.last.is_some() && shapes.is_none_or(|shapes| shapes.is_complete)).then_some(source)
     }
+}
+
+/// The clock keeps generations apart even if no replica is left to remember the last one. The margin is for splits that nobody knows.
+fn generation_above(known: impl Iterator<Item = u64>) -> u64 {
+    known.fold(clock::own_ms() << 16, u64::max) + (1 << 16) + host::random() % (1 << 16)
 }
 
 /// The replica with the newest rows of a shard's keys. `None` if none has all of them.
@@ -202,20 +260,17 @@ fn ancestor_with_keys<'a>(
     loop {
         let parent = store.parent(child)?;
         if let Some(source) = all.get(&parent).and_then(|remains| remains.source(parent)) {
-            let Shape { depth, stage, .. } = source.shape?;
-            let birth = store.birth(child).depth;
-            return (depth < birth || (depth, stage) == (birth, SplitStage::Decided)).then_some(source);
+            return source.shape?.has_keys_of(store, child).then_some(source);
         }
         child = parent;
     }
 }
 
 impl Shape {
-    /// Adds the shards that a replica with this shape proves, including a child that has yet to open.
-    pub(crate) fn add_to(self, map: &mut ShardMap, shard: ShardId) {
-        if self.stage != SplitStage::Closed {
-            map.add(shard, self.depth);
-        }
+    /// Whether a parent with this shape has not begun to delete the rows of a child.
+    fn has_keys_of(self, store: StoreInfo, child: ShardId) -> bool {
+        let birth = store.birth(child).depth;
+        self.depth < birth || (self.depth, self.stage) == (birth, SplitStage::Decided)
     }
 }
 

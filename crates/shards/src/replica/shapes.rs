@@ -2,55 +2,71 @@
 
 use std::sync::Arc;
 
+use netkernel::host;
+
 use super::Node;
+use super::peers::Standing;
 use super::shard::Shard;
 use crate::disk::Broken;
-use crate::format::{Children, Led, Shape, ShardId, ShardMap, SplitStage, StoreInfo, rows};
+use crate::format::{Led, Lineage, Shape, ShardId, ShardMap, SplitStage, StoreInfo, rows};
 use crate::settings::Preferences;
 use crate::sync::locked;
 
 impl Node {
     /// The shards that are known to be open. `None` while this node knows no store.
     pub(super) fn map(&self) -> Option<ShardMap> {
-        let mut map = ShardMap::founding(self.disk.store()?);
-        map.merge(*locked(&self.children));
-        Some(map)
+        let store = self.disk.store()?;
+        Some(locked(&self.lineage).map(store))
+    }
+
+    pub(super) fn lineage(&self) -> Lineage {
+        locked(&self.lineage).clone()
     }
 
     pub(super) fn numbers(&self) -> impl Iterator<Item = ShardId> + use<> {
         self.map().into_iter().flat_map(|map| map.routes()).map(|route| route.shard)
     }
 
-    pub(super) fn learn_children(&self, children: Children) {
+    pub(super) fn learn_lineage(&self, lineage: &Lineage) {
         let Some(store) = self.disk.store() else { return };
-        let (mut known, mut map) = (locked(&self.children), ShardMap::founding(store));
-        map.merge(*known);
-        if map.merge(children) {
-            *known = map.children();
+        if locked(&self.lineage).merge(store, lineage) {
             self.news.notify_one();
             self.reshaped.notify_waiters();
         }
-        drop(known);
-        self.context.router.learn_children(store.id, map.children());
+        self.context.router.learn_lineage(store.id, &self.lineage());
     }
 
-    /// Learns from this node's replicas, and deletes those of abandoned children. It runs before each heartbeat.
+    /// Learns from this node's replicas, and deletes those of abandoned and undone children. It runs before each heartbeat.
     pub(super) fn follow_shapes(self: &Arc<Self>) -> Result<(), Broken> {
-        let Some(mut map) = self.map() else { return Ok(()) };
-        for shard in self.shards() {
-            let shape = shard.shape()?;
-            match shape.stage {
-                SplitStage::Closed if shard.is_abandoned(self) && !shard.machine.log.is_closed() => {
-                    netkernel::host::reached("the child of an abandoned split is deleted");
-                    shard.machine.log.close();
-                    self.spawn(Arc::clone(self).delete_closed(shard));
-                }
-                SplitStage::Closed => {}
-                SplitStage::Decided => map.add(shard.number, shape.depth - 1),
-                SplitStage::Whole | SplitStage::Copying => map.add(shard.number, shape.depth),
-            }
+        // A member that is silent may know of a later recovery, which has kept the child.
+        let has_heard_all = self.hosts().is_ok_and(|hosts| {
+            let peers = locked(&self.peers);
+            hosts.iter().all(|host| {
+                *host == self.context.me || matches!(peers.standing(host), Some(Standing::Open(_)))
+            })
+        });
+        let (mut lineage, shards) = (self.lineage(), self.shards());
+        // An empty replica has the shape of a shard that has never split.
+        for shard in shards.iter().filter(|shard| shard.machine.rows.applied_index().is_some()) {
+            let leads = shard.replica.leading().is_some();
+            lineage.add_replica(shard.store, (shard.number, shard.generation), shard.shape()?, leads);
         }
-        self.learn_children(map.children());
+        self.learn_lineage(&lineage);
+        for shard in shards.into_iter().filter(|shard| !shard.machine.log.is_closed()) {
+            if has_heard_all && shard.is_undone(self) {
+                host::reached("the child of an undone split is deleted");
+                tracing::warn!(
+                    shard = shard.number,
+                    "deleting a replica whose split a forced recovery has undone"
+                );
+            } else if shard.is_closed() && shard.is_abandoned(self) {
+                host::reached("the child of an abandoned split is deleted");
+            } else {
+                continue;
+            }
+            shard.machine.log.close();
+            self.spawn(Arc::clone(self).delete_closed(shard));
+        }
         Ok(())
     }
 
@@ -103,6 +119,21 @@ impl Shard {
     /// What its parent has committed, at some time.
     pub(super) fn shape_of_parent(&self, node: &Node) -> Option<Shape> {
         Some(locked(&node.peers).led(self.store.parent(self.number)?)?.shape)
+    }
+
+    fn is_undone(&self, node: &Node) -> bool {
+        locked(&node.lineage).is_undone(self.store, (self.number, self.generation))
+    }
+
+    /// Returns when this node takes its split for undone, or no longer does.
+    pub(super) async fn await_undone(&self, node: &Node, is_undone: bool) {
+        loop {
+            let reshaped = node.reshaped.notified();
+            if self.is_undone(node) == is_undone {
+                return;
+            }
+            reshaped.await;
+        }
     }
 
     /// Whether its parent has begun a later attempt without having decided this one.

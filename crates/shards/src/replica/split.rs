@@ -68,9 +68,9 @@ impl Shard {
             SplitStage::Whole => return Ok(Some(shape)),
             SplitStage::Copying => shape.abandoned(),
             SplitStage::Decided => {
-                let child = self.number + (1 << (shape.depth - 1));
+                let child = (self.number + (1 << (shape.depth - 1)), shape.attempt);
                 if rules.keep(Rule::ParentAwaitsChild) {
-                    node.await_news(|| node.map().is_some_and(|map| map.contains(child))).await;
+                    node.await_news(|| locked(&node.lineage).has_opened(self.store, child)).await;
                 }
                 Shape { stage: SplitStage::Whole, ..shape }
             }

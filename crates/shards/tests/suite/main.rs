@@ -4,6 +4,7 @@
 mod archive;
 mod last_record;
 mod members;
+mod returning;
 mod rules;
 mod site;
 mod split_recovery;

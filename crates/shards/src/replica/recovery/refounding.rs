@@ -77,7 +77,18 @@ impl Node {
         );
         let head = Head::founding(generation, &self.context.me);
         let route = Route { store: store.id, shard: number, depth };
-        let Some(counters) = self.stage_share(ancestor, route, head.table).await? else {
+        let rows = (ancestor.unapplied()?, ancestor.machine.rows.read(View::clone));
+        // An ancestor with a quorum may have gone on since the recovery has chosen it.
+        let mut line = std::iter::successors(Some(number), |shard| store.parent(*shard));
+        let (child, shape) =
+            (line.find(|shard| store.parent(*shard) == Some(ancestor.number)), ancestor.shapes()?.logged);
+        if !child.is_some_and(|child| shape.has_keys_of(store, child)) {
+            return Ok(Answer::retry(format_args!(
+                "shard {} no longer has the keys of shard {number}: repeat the command",
+                ancestor.number
+            )));
+        }
+        let Some(counters) = self.stage_share((ancestor, rows), route, head.table).await? else {
             health.blocking(move || disk.unstage(head.table)).await?;
             let me = &self.context.me;
             return Ok(Answer::retry(format_args!(
@@ -85,7 +96,7 @@ impl Node {
             )));
         };
         // The owners of the newest index entries were not known yet.
-        let shape = Shape { depth, attempt: 0, stage: SplitStage::Whole, has_foreign_rows: true };
+        let shape = Shape { has_foreign_rows: true, ..Shape::whole(depth) };
         let rows = [skipping_numbers(counters), shape.write()];
         self.start_replica(health.blocking(move || disk.create(number, head, &rows)).await?).await?;
         Ok(Answer::done(&()))
@@ -94,12 +105,11 @@ impl Node {
     /// Copies the rows of a descendant to a table, and returns its counters. `None` if the disk has no room.
     async fn stage_share(
         &self,
-        ancestor: &Shard,
+        (ancestor, (unapplied, view)): (&Shard, (Layer, View)),
         route: Route,
         table: u64,
     ) -> Result<Option<Counters>, Broken> {
-        let (unapplied, owners) = (ancestor.unapplied()?, ancestor.owners(self)?);
-        let view = ancestor.machine.rows.read(View::clone);
+        let owners = ancestor.owners(self)?;
         let all: Counters = ancestor.logged_row(&unapplied, &rows::COUNTERS)?.unwrap_or_default();
         let (mut span, mut keys) = (Span::new(Bytes::new(), rows::END), 0);
         while !span.is_empty() {
