@@ -39,12 +39,7 @@ pub(crate) async fn obstacle(net: &dyn Net, others: &[NodeId]) -> Option<String>
             match ask::<Description>(net, host, &request).await {
                 Some((Some(survivor), Trailer(doubt), Trailer(shapes))) => {
                     if let Some(shapes) = shapes.flatten().filter(|_| survivor.last.is_some()) {
-                        lineage.add_replica(
-                            store,
-                            (shard, survivor.generation),
-                            shapes.applied.settled(),
-                            false,
-                        );
+                        lineage.add(store, (shard, survivor.generation), shapes.applied.settled());
                     }
                     doubting.extend(doubt.flatten().map(|doubt| (survivor.id, doubt)));
                     survivors.insert(*host, survivor);

@@ -202,7 +202,7 @@ impl Router {
                     Error::unavailable(format_args!("shard {shard} has no known leader")).into(),
                 ),
             };
-            let error = match attempt {
+            let mut error = match attempt {
                 Attempt::Final(Ok(reply)) => return Ok(reply),
                 Attempt::Final(Err(error)) => break error,
                 Attempt::NotExecuted(error) => error,
@@ -223,7 +223,11 @@ impl Router {
             // An attempt that the deadline cuts short would turn a refusal into an unknown outcome.
             let last_start = deadline - (2 * began.elapsed()).min(ANSWER_WITHIN);
             if self.leader(store, shard) == asked {
-                self.refresh(MAP_AGE_AFTER_FAILURE, deadline).await;
+                let failure = self.refresh(MAP_AGE_AFTER_FAILURE, deadline).await;
+                if let (None, Some(Error::Unavailable { reason })) = (&asked, failure) {
+                    error = Error::unavailable(format_args!("shard {shard} has no known leader: {reason}"))
+                        .into();
+                }
             }
             let is_same = self.leader(store, shard) == asked;
             if !pause(if is_same { wait } else { Duration::ZERO }, last_start).await {

@@ -94,8 +94,8 @@ impl<E: DeserializeOwned + 'static> Events<E> {
     ///
     /// - [`Error::Gap`]: a shard has dropped events that this reader has not had. It continues at that shard's oldest.
     /// - [`Error::UnreadableState`]: the event is no `E`. It continues at the next one.
-    /// - [`Error::Unavailable`] or [`Error::Overloaded`]. It continues at the same place. If a forced recovery has undone a split
-    ///   that the reader has followed, that place is gone, and the error says so.
+    /// - [`Error::Unavailable`] or [`Error::Overloaded`]. It continues at the same place. After a forced recovery has undone a split
+    ///   that the reader has followed, it must begin again without its cursor.
     ///
     /// [`Error::Invalid`] for a wrong cursor, or a stream that does not exist.
     pub async fn next(&mut self) -> Result<Event<E>, Error> {

@@ -2,8 +2,7 @@
 //!
 //! A split is undone only by a forced recovery from a replica that has missed it. Members that know of the split may return at any
 //! later time, so a replica proves a shard only as of its generation. A child is born with a generation above its parent's, and a
-//! recovery's is above all earlier ones. So a child is *undone* if an ancestor has had a leader of a higher generation that still
-//! owned the child's keys.
+//! recovery's is above all earlier ones. So a child is *undone* if an ancestor of a higher generation still owns its keys.
 
 use std::collections::BTreeMap;
 
@@ -27,29 +26,16 @@ struct Reached {
     depth: u8,
     /// False while its newest child is not known to be open.
     is_settled: bool,
-    /// A leader has reported it. A stray replica of a recovery that never took over undoes nothing.
-    has_led: bool,
 }
 
 impl Lineage {
-    /// Learns from the committed shape of a replica that leads, or that a recovery would make the leader.
-    pub(crate) fn add(&mut self, store: StoreInfo, replica: (ShardId, u64), shape: Shape) {
-        self.add_replica(store, replica, shape, true);
-    }
-
-    /// Learns from the committed shape of any replica that has rows.
-    pub(crate) fn add_replica(
-        &mut self,
-        store: StoreInfo,
-        (shard, generation): (ShardId, u64),
-        shape: Shape,
-        has_led: bool,
-    ) {
+    /// Learns from the committed shape of a replica that has rows.
+    pub(crate) fn add(&mut self, store: StoreInfo, (shard, generation): (ShardId, u64), shape: Shape) {
         if shape.stage == SplitStage::Closed {
             return;
         }
         let is_settled = shape.stage != SplitStage::Decided;
-        let reached = Reached { generation, depth: shape.depth, is_settled, has_led };
+        let reached = Reached { generation, depth: shape.depth, is_settled };
         if generation < RECOVERED_GENERATION {
             let mut map = ShardMap::founding(store);
             map.add(shard, reached.open_depth());
@@ -81,16 +67,23 @@ impl Lineage {
     }
 
     /// Whether a recovery has undone the split that made this generation of a shard.
-    pub(crate) fn is_undone(&self, store: StoreInfo, (mut child, generation): (ShardId, u64)) -> bool {
-        while let Some(parent) = store.parent(child) {
-            let birth = store.birth(child).depth;
-            let undoes = |it: &Reached| it.has_led && it.generation > generation && it.depth < birth;
-            if self.recovered.get(&parent).is_some_and(undoes) {
-                return true;
+    pub(crate) fn is_undone(&self, store: StoreInfo, replica: (ShardId, u64)) -> bool {
+        self.undone_by(store, replica).is_some()
+    }
+
+    /// The ancestor that owns the keys of an undone shard.
+    pub(crate) fn undone_by(
+        &self,
+        store: StoreInfo,
+        (mut child, generation): (ShardId, u64),
+    ) -> Option<ShardId> {
+        loop {
+            let (parent, birth) = (store.parent(child)?, store.birth(child).depth);
+            if self.recovered.get(&parent).is_some_and(|it| it.generation > generation && it.depth < birth) {
+                return Some(parent);
             }
             child = parent;
         }
-        false
     }
 
     /// Whether the child of this attempt has opened, or was recovered since.
@@ -177,19 +170,10 @@ mod tests {
 
         #[test]
         fn nothing_that_a_peer_sends_panics(sent: Vec<(u16, u64, u8, bool)>) {
-            let reached = |(shard, generation, depth, is_settled)| (shard % 300, Reached { generation, depth, is_settled, has_led: true });
+            let reached = |(shard, generation, depth, is_settled)| (shard % 300, Reached { generation, depth, is_settled });
             let mut known = Lineage::default();
             known.merge(STORE, &Lineage { original: Children::default(), recovered: sent.into_iter().map(reached).collect() });
             prop_assert!(known.map(STORE).contains(0) && known.recovered.keys().all(|shard| *shard < SHARDS_MAX));
-        }
-    }
-
-    #[test]
-    fn a_recovery_that_has_no_leader_undoes_nothing() {
-        let mut known = lineage(&[(1, 2, 1, Whole)]);
-        for has_led in [false, true] {
-            known.add_replica(STORE, (0, RECOVERED), Shape::whole(0), has_led);
-            assert_eq!((known.is_undone(STORE, (1, 2)), known.map(STORE).contains(1)), (has_led, !has_led));
         }
     }
 

@@ -225,7 +225,8 @@ impl Node {
         self.spawn(async move {
             let _hosting = node.hosting.lock().await;
             let child = match node.shard(number) {
-                Some(shard) if shard.generation >= generation || !shard.is_closed() => None,
+                Some(shard) if shard.generation >= generation => None,
+                Some(shard) if !shard.is_closed() && !shard.is_undone(&node) => None,
                 earlier => {
                     if let Some(shard) = earlier {
                         node.delete(&shard).await?;

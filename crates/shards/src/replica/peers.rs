@@ -1,4 +1,4 @@
-//! What a node has heard from the others. Its age decides progress, and never safety.
+//! What a node has heard from the others. A silent node counts as absent, which delays work and never makes it wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

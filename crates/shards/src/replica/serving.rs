@@ -27,7 +27,7 @@ impl Shard {
     pub(super) async fn serve(&self, node: &Arc<Node>, term: Term) -> Result<(), Broken> {
         let (rules, rows) = (node.settings.rules, &self.machine.rows);
         loop {
-            self.await_undone(node, false).await;
+            self.await_superseded(node, false).await;
             let is_replicated = rows.read(|view| view.get(&rows::REPLICATED))?.is_some();
             if !is_replicated && rules.keep(Rule::ReplicateFirst) {
                 self.await_voters(node).await;
@@ -43,7 +43,7 @@ impl Shard {
         }
     }
 
-    /// Until an entry fails, the shard splits, or its own split is undone.
+    /// Until an entry fails, the shard splits, or a recovery supersedes it.
     async fn run_application(&self, node: &Arc<Node>, term: Term, shape: Shape) -> Result<(), Broken> {
         let route = Route { store: self.store.id, shard: self.number, depth: shape.depth };
         let filter = shape.has_foreign_rows.then(|| self.filter(node, route)).transpose()?;
@@ -62,7 +62,7 @@ impl Shard {
             biased;
             () = Arc::clone(&serving).commit() => None,
             () = self.await_writable(), if is_read_only => None,
-            () = self.await_undone(node, true) => None,
+            () = self.await_superseded(node, true) => None,
             split = Box::pin(self.prepare_split(node, (term, route), (&*serving, filter.as_ref()))) => Some(split),
         };
         self.enter(Phase::Following);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use netkernel::host;
+use netkernel::{NodeId, host};
 
 use super::Node;
 use super::peers::Standing;
@@ -38,22 +38,14 @@ impl Node {
 
     /// Learns from this node's replicas, and deletes those of abandoned and undone children. It runs before each heartbeat.
     pub(super) fn follow_shapes(self: &Arc<Self>) -> Result<(), Broken> {
-        // A member that is silent may know of a later recovery, which has kept the child.
-        let has_heard_all = self.hosts().is_ok_and(|hosts| {
-            let peers = locked(&self.peers);
-            hosts.iter().all(|host| {
-                *host == self.context.me || matches!(peers.standing(host), Some(Standing::Open(_)))
-            })
-        });
         let (mut lineage, shards) = (self.lineage(), self.shards());
         // An empty replica has the shape of a shard that has never split.
         for shard in shards.iter().filter(|shard| shard.machine.rows.applied_index().is_some()) {
-            let leads = shard.replica.leading().is_some();
-            lineage.add_replica(shard.store, (shard.number, shard.generation), shard.shape()?, leads);
+            lineage.add(shard.store, (shard.number, shard.generation), shard.shape()?);
         }
         self.learn_lineage(&lineage);
         for shard in shards.into_iter().filter(|shard| !shard.machine.log.is_closed()) {
-            if has_heard_all && shard.is_undone(self) {
+            if shard.is_undone(self) && shard.is_undone_for_good(self) {
                 host::reached("the child of an undone split is deleted");
                 tracing::warn!(
                     shard = shard.number,
@@ -121,15 +113,32 @@ impl Shard {
         Some(locked(&node.peers).led(self.store.parent(self.number)?)?.shape)
     }
 
-    fn is_undone(&self, node: &Node) -> bool {
+    pub(super) fn is_undone(&self, node: &Node) -> bool {
         locked(&node.lineage).is_undone(self.store, (self.number, self.generation))
     }
 
-    /// Returns when this node takes its split for undone, or no longer does.
-    pub(super) async fn await_undone(&self, node: &Node, is_undone: bool) {
+    /// Its rows may be needed yet if the recovered ancestor is lost too, or if a silent member knows of a later recovery.
+    fn is_undone_for_good(&self, node: &Node) -> bool {
+        let Ok(hosts) = node.hosts() else { return false };
+        // A heartbeat reaches the lineage before it reaches the peers.
+        let (peers, lineage) = (locked(&node.peers), node.lineage());
+        let is_heard = |host: &NodeId| {
+            *host == node.context.me || matches!(peers.standing(host), Some(Standing::Open(_)))
+        };
+        let is_led = |ancestor| {
+            let claim = peers.claim(ancestor).filter(|(_, is_current)| *is_current);
+            claim.is_some_and(|(claim, _)| claim.leader.generation == lineage.generation_of(ancestor))
+        };
+        hosts.iter().all(is_heard)
+            && lineage.undone_by(self.store, (self.number, self.generation)).is_some_and(is_led)
+    }
+
+    /// Returns when a recovery is known to have given its keys to another Raft group, or when that is no longer so.
+    pub(super) async fn await_superseded(&self, node: &Node, is_superseded: bool) {
         loop {
             let reshaped = node.reshaped.notified();
-            if self.is_undone(node) == is_undone {
+            let is_replaced = locked(&node.lineage).generation_of(self.number) > self.generation;
+            if (is_replaced || self.is_undone(node)) == is_superseded {
                 return;
             }
             reshaped.await;

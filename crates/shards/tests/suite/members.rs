@@ -4,6 +4,7 @@ use shards::{FixedMembers, Settings};
 use sim::{MeshNode, SECOND};
 
 use crate::site::{Site, in_a_world, member, register};
+use crate::store::Node;
 
 #[test]
 fn leaders_are_spread_over_the_list_and_a_lost_disk_is_rebuilt() {
@@ -53,5 +54,26 @@ fn a_list_without_this_node_or_with_an_id_twice_is_rejected() {
             Ok(())
         };
         world.start(1, program).await.map(drop)
+    });
+}
+
+#[test]
+fn a_first_call_after_a_shutdown_names_the_cause() {
+    in_a_world(|world| async move {
+        let program = async |node: MeshNode| {
+            let kernel = node.bind().await?;
+            let opened = Node::open(&kernel, &node.members(), "/data".as_ref(), Settings::default()).await?;
+            register(node, kernel.clone());
+            Ok((kernel, opened))
+        };
+        let nodes = world.start(1, program).await?;
+        world.run_for(SECOND).await;
+        let call = nodes.on("n1", |node| async move {
+            node.0.shutdown(SECOND).await;
+            node.1.get("tea").await
+        });
+        let error = call.await?.unwrap_err().to_string();
+        assert!(error.contains("has shut down, or was dropped"), "{error}");
+        Ok(())
     });
 }

@@ -8,11 +8,12 @@ use netkernel::Net;
 use shards::{FixedMembers, Host, KeyHash, Router, Settings, StoreInfo};
 use sim::{MeshNode, Random, SECOND, Simulation, World};
 
-use super::site::{Site, register};
-use crate::store::Node;
+use super::site::{Site, in_a_world, register};
+use crate::store::{Node, Operation};
 
 /// It only calls the store, and never restarts.
 const CALLER: &str = "n1";
+const DELETED: &str = "the child of an undone split is deleted";
 const KEYS: u64 = 40;
 const MS: Duration = Duration::from_millis(1);
 
@@ -73,12 +74,14 @@ impl Cluster {
             let depths = Vec::from_iter(self.site.depths(asker).await);
             let (shard, depth) = *self.random.pick(&depths).unwrap();
             let _it_may_be_refused = self.site.split(asker, shard, depth).await;
-            self.wait_up_to(400).await;
-            let survivor = self.random.pick(survivors).unwrap();
-            match self.random.below(3) {
-                0 => self.site.world.kill(survivor),
-                1 => self.site.world.close_link(survivor, asker),
-                _ => {}
+            let longest = if self.random.one_in(2) { 20 } else { 400 };
+            self.wait_up_to(longest).await;
+            for survivor in survivors {
+                match self.random.below(3) {
+                    0 => self.site.world.kill(survivor),
+                    1 => self.site.world.close_link(survivor, asker),
+                    _ => {}
+                }
             }
             self.wait_up_to(400).await;
         }
@@ -159,7 +162,7 @@ async fn lose_recover_and_return(world: World) -> sim::Result {
         );
     }
     world.sometimes(cluster.site.depths(&survivors[0]).await.len() < shards_before, "a split is undone");
-    let splits_before_return = cluster.random.one_in(2);
+    let splits_before_return = cluster.random.one_in(3);
     if splits_before_return {
         let depth = cluster.site.depths(&survivors[0]).await[&0];
         cluster.site.split_fully(&survivors[0], 0, depth).await;
@@ -169,7 +172,7 @@ async fn lose_recover_and_return(world: World) -> sim::Result {
     cluster.restart_with(&all).await;
     world.run_for(20 * SECOND).await;
     cluster.check(&written).await?;
-    let deleters = world.reached_by("the child of an undone split is deleted");
+    let deleters = world.reached_by(DELETED);
     world.sometimes(!deleters.is_empty(), "a member deletes an undone child");
     for member in &all {
         assert_eq!(cluster.site.depths(member).await, depths, "as `{member}` knows them");
@@ -183,4 +186,38 @@ async fn lose_recover_and_return(world: World) -> sim::Result {
 #[test]
 fn removed_members_that_return_revive_no_split() {
     Simulation::new(lose_recover_and_return).run(0..24);
+}
+
+#[test]
+fn an_undone_child_serves_nobody_and_keeps_its_rows_until_all_members_answer() {
+    in_a_world(|world| async move {
+        let mut cluster = Cluster::start(&world, 4).await?;
+        cluster.write().await?;
+        world.run_for(10 * SECOND).await;
+        let (all, survivor) = (cluster.members(), "n3".to_owned());
+        world.kill(&survivor);
+        cluster.site.split_fully("n4", 0, 0).await;
+        let child_serves = |node: Arc<Node>| async move {
+            let deadline = (tokio::time::Instant::now() + 5 * SECOND).into_std();
+            let (store, read) =
+                (node.router.store(deadline).await.unwrap(), Operation { key: "0".to_owned(), write: None });
+            node.router.send::<_, shards::Error>(store.id, 1, &|_| &read, deadline).await.is_ok()
+        };
+        cluster.write().await?;
+        assert!(cluster.site.nodes.on(CALLER, child_serves).await?);
+
+        cluster.restart_with(std::slice::from_ref(&survivor)).await;
+        cluster.recover(&survivor).await;
+        world.kill(&survivor);
+        *cluster.members.lock().unwrap() = all;
+        ["n3", "n4", "n5"].into_iter().for_each(|member| world.restart(member));
+        world.run_for(10 * SECOND).await;
+        assert!(!cluster.site.nodes.on(CALLER, child_serves).await?);
+        assert_eq!(world.reached_by(DELETED), [""; 0]);
+        world.restart("n2");
+        world.run_for(5 * SECOND).await;
+        assert!(world.reached_by(DELETED).len() >= 2);
+        assert_eq!(cluster.site.depths("n4").await, [(0, 0)].into());
+        cluster.check(&cluster.write().await?).await
+    });
 }
