@@ -110,10 +110,10 @@ impl History {
         let mut edges = BTreeSet::new();
         for group in self.groups.values() {
             edges.extend(group.depths.values());
-            let mut last_end = None;
-            // A later image of the same run adds no stamp.
-            for chain in group.chains.iter().filter(|chain| last_end.replace(chain.end) != Some(chain.end)) {
-                edges.extend([chain.image.last.stamp, chain.end.stamp + 1]);
+            // Of the images of one run, only that which was finished first adds a stamp. It may not be the one that began first.
+            for run in group.chains.chunk_by(|one, next| one.end == next.end) {
+                edges.extend(run.iter().map(|chain| chain.image.last.stamp).min());
+                edges.insert(run[0].end.stamp + 1);
             }
         }
         let mut spans = Vec::<(u64, u64)>::new();

@@ -80,6 +80,13 @@ fn an_image_counts_from_its_last_entry_on_and_only_with_its_parts_and_log() {
 }
 
 #[test]
+fn a_period_begins_with_the_image_that_was_finished_first() {
+    let listing = Listing::default();
+    listing.image(FIRST, 10, 18, WHOLE).image(FIRST, 12, 14, WHOLE).log(FIRST, 11, 20, WHOLE);
+    assert_eq!(listing.periods(), [(14, 20)]);
+}
+
+#[test]
 fn a_gap_ends_a_period_and_the_latest_point_is_refused_until_an_image_follows() {
     let listing = Listing::default();
     listing.image(FIRST, 1, 2, WHOLE).log(FIRST, 2, 10, WHOLE).log(FIRST, 15, 30, WHOLE);
