@@ -186,8 +186,14 @@ impl Start {
             Some(Found { cookie, source }) => (Some(cookie), source),
             None => (None, cookie::Source::Own(cookie::own_path()?)),
         };
-        let starting =
-            async { Ok::<_, anyhow::Error>((self.exporter().await?, self.start(cookie, options).await?)) };
+        let starting = async {
+            let (mut exporter, start) = (self.exporter().await?, Box::pin(self.start(cookie, options)));
+            let cluster = match &mut exporter {
+                Some(exporter) => exporter.serve_during(start).await,
+                None => start.await,
+            };
+            Ok::<_, anyhow::Error>((exporter, cluster?))
+        };
         tokio::pin!(starting);
         let (is_stopped, started) = tokio::select! {
             biased;
@@ -364,7 +370,7 @@ impl Start {
         }
     }
 
-    /// Leaves the ring if requested, finishes work in progress and notifies the members, all within the grace period.
+    /// Leaves the ring if requested, waits for running work and notifies the members, all within the grace period.
     async fn stop(&self, cluster: &Cluster) -> Stopped {
         if !self.leave_on_exit {
             return cluster.shutdown(self.grace).await;

@@ -1,21 +1,70 @@
 //! A user's program that is configured and stopped as `clusterluck start` is.
 
+use std::path::PathBuf;
+
 use clusterluck::prelude::*;
 use clusterluck::service::RunError;
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::process::Command;
 
 use crate::support::{Place, eventually};
 
 /// The status line of `GET /ready`; `None` while nobody listens.
 async fn readiness(port: &str) -> Option<String> {
+    status_of(port, "/ready").await
+}
+
+async fn status_of(port: &str, path: &str) -> Option<String> {
     let mut stream = TcpStream::connect(format!("127.0.0.1:{port}")).await.ok()?;
-    stream.write_all(b"GET /ready HTTP/1.1\r\n\r\n").await.ok()?;
+    stream.write_all(format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes()).await.ok()?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.ok()?;
     answer.lines().next().map(str::to_owned)
+}
+
+/// Has a store's next start wait for a writer of the returned pipe, as it would for a large file.
+async fn slow_store(place: &Place) -> PathBuf {
+    let folder = place.path().to_str().unwrap();
+    let node = place.node("n1", &["--durable", "n1", "--data-dir", folder]).await;
+    node.signal(Signal::TERM);
+    node.ended().await;
+    let pipe = place.path().join("durable/state.hashes");
+    assert!(Command::new("mkfifo").arg(&pipe).status().await.unwrap().success());
+    pipe
+}
+
+/// Lets the start go on when the node has answered both probes.
+async fn probe_during_start(port: &str, pipe: PathBuf) {
+    eventually("it is live", async || {
+        status_of(port, "/live").await.is_some_and(|line| line.contains("200"))
+    })
+    .await;
+    assert!(readiness(port).await.unwrap().contains("503"));
+    tokio::task::spawn_blocking(move || std::fs::write(pipe, "")).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_stock_node_is_live_and_not_ready_while_its_store_opens() {
+    let place = Place::new();
+    let (pipe, port) = (slow_store(&place).await, place.reserve_port());
+    let (folder, address) = (place.path().to_str().unwrap(), format!("127.0.0.1:{port}"));
+    let flags = ["--durable", "n1", "--data-dir", folder, "--metrics-listen", &address];
+    let (_node, ()) = tokio::join!(place.node("n1", &flags), probe_during_start(&port, pipe));
+    eventually("it is ready", async || readiness(&port).await.is_some_and(|line| line.contains("200"))).await;
+}
+
+#[tokio::test]
+async fn an_app_is_live_and_not_ready_while_its_store_opens() {
+    let place = Place::new();
+    let (pipe, port) = (slow_store(&place).await, place.reserve_port());
+    let builder = Cluster::builder("n1").cookie_file(place.cookie()).data_dir(place.path());
+    let start = clusterluck::app::App::new().start(builder.metrics_listen(format!("127.0.0.1:{port}")));
+    let (node, ()) = tokio::join!(start, probe_during_start(&port, pipe));
+    let _node = node.unwrap();
+    assert_eq!(readiness(&port).await, None, "the address is free for `run_until_signal`");
 }
 
 #[tokio::test]

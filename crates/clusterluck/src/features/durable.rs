@@ -28,7 +28,7 @@ impl OpenDurable {
         self
     }
 
-    /// The number of shards, fixed at founding: a power of two from 1 to 256. Default 16. Choose 64 to grow beyond eight nodes.
+    /// The number of shards of a new store: a power of two from 1 to 256. Default 16. An operator can split them later.
     pub fn shards(mut self, shards: u16) -> Self {
         self.settings = self.settings.shards(shards);
         self

@@ -48,23 +48,24 @@ impl Exporter {
         self.0.serve(|connection| serve_boxed(connection, Some(cluster.clone()))).await;
     }
 
-    /// Answers the probes while a large store verifies its files, so that an orchestrator does not take the node for dead. The address is
-    /// free again afterwards. If it is taken, whoever has it answers.
-    #[cfg(feature = "durable")]
-    pub(crate) async fn during<T>(address: Option<Address>, opening: impl Future<Output = T>) -> T {
-        let probes = async {
-            if let Some(address) = address
-                && let Ok(Self(mut acceptor)) = Self::bind(&address).await
-            {
-                acceptor.serve(|connection| serve_boxed(connection, None)).await;
-            }
-            std::future::pending().await
-        };
+    /// Serves requests until a node has started: `/live` with 200, and the others with 503. A large store may take minutes to verify
+    /// its files, and an orchestrator would take a silent node for dead.
+    pub async fn serve_during<T>(&mut self, starting: impl Future<Output = T>) -> T {
         netkernel::host::select! {
             biased;
-            opened = opening => opened,
-            never = probes => never,
+            started = starting => started,
+            () = self.0.serve(|connection| serve_boxed(connection, None)) => unreachable!("it never completes"),
         }
+    }
+
+    /// Like [`serve_during`](Self::serve_during), and frees the address afterwards. If it is taken, whoever has it answers.
+    pub(crate) async fn during<T>(address: Option<Address>, starting: impl Future<Output = T>) -> T {
+        if let Some(address) = address
+            && let Ok(mut exporter) = Self::bind(&address).await
+        {
+            return exporter.serve_during(starting).await;
+        }
+        starting.await
     }
 }
 
@@ -92,9 +93,11 @@ async fn respond(request: Request<Incoming>, cluster: Option<&Cluster>) -> Respo
             response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return response;
         }
-        ("/metrics" | "/ready", None) => {
-            (StatusCode::SERVICE_UNAVAILABLE, TEXT, "the durable store is verifying its files\n".to_owned())
-        }
+        ("/metrics" | "/ready", None) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            TEXT,
+            "the node is starting, and may be verifying its files\n".to_owned(),
+        ),
         ("/metrics", Some(cluster)) => {
             (StatusCode::OK, OPEN_METRICS, open_metrics(&cluster.checked_metrics().await))
         }

@@ -85,10 +85,15 @@ impl Builder {
     }
 
     /// Where [`Cluster::run_until_signal`] serves `/metrics`, `/ready` and `/live`, as `host:port`. Default: nowhere.
-    pub fn metrics_listen(self, address: impl Into<String>) -> Self {
+    ///
+    /// While the node [starts](Self::start), `/live` answers there with 200, and `/ready` with 503.
+    pub fn metrics_listen(mut self, address: impl Into<String>) -> Self {
         let address = address.into();
-        match address.parse() {
-            Ok(parsed) => self.set(|settings| settings.metrics_listen = Some(parsed)),
+        match address.parse::<Address>() {
+            Ok(parsed) => {
+                self.probes = Some(parsed.clone());
+                self.set(|settings| settings.metrics_listen = Some(parsed))
+            }
             Err(source) => self.declare(move |_| async move { Err(StartError::Address { address, source }) }),
         }
     }
