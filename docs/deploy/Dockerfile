@@ -9,6 +9,8 @@ RUN cargo build --release --locked -p clusterluck-cli --features s3
 
 FROM debian:bookworm-slim
 RUN useradd --system --uid 7022 --no-create-home clusterluck && install -d -o clusterluck -m 0700 /data
+# For an archive in S3.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /src/target/release/clusterluck /usr/local/bin/clusterluck
 USER 7022
 ENV CLUSTERLUCK_LISTEN=0.0.0.0:7022 CLUSTERLUCK_DATA_DIR=/data

@@ -10,8 +10,8 @@ x-node: &node
   restart: unless-stopped
   # Longer than CLUSTERLUCK_GRACE.
   stop_grace_period: 30s
-  # A node keeps its replicas in memory.
-  mem_reservation: 512m
+  # See Sizing in the guide.
+  mem_reservation: 1g
   healthcheck:
     # Docker has no HTTP probes. This command gives the same answer as `GET /ready`.
     test: ["CMD", "clusterluck", "ping", "--ready"]

@@ -101,7 +101,7 @@ spec:
             - name: metrics
               containerPort: 9122
           resources:
-            # A node keeps its replicas in memory. There is no CPU limit: a throttled node misses heartbeats.
+            # See Sizing in the guide. There is no CPU limit: a throttled node misses heartbeats.
             requests:
               cpu: 250m
               memory: 1Gi

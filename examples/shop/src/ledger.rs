@@ -15,7 +15,8 @@ pub struct Product {
 #[clusterluck::server]
 impl Product {
     pub async fn restock(&mut self, count: u64, cents: Option<u64>) {
-        (self.stock, self.cents) = (self.stock + count, cents.unwrap_or(self.cents));
+        self.stock += count;
+        self.cents = cents.unwrap_or(self.cents);
     }
 
     /// An `Err` undoes the turn, so the stock stays.

@@ -12,6 +12,7 @@ pub async fn order(wf: Workflow, cart: Cart) -> Result<(), Failure> {
     let order = wf.uncancellable(check_out(&wf, cart)).await?;
 
     let saga = wf.saga();
+    // The shop never resumes a refunded order, so this needs no `reverses`.
     saga.undo(refund(&wf, &order));
     saga.run(fulfil(&wf, &order)).await?;
 

@@ -21,7 +21,7 @@ impl Counter {
 
 /// What every node runs.
 fn app() -> App {
-    App::new().server(COUNTERS).shards(4)
+    App::new().server(COUNTERS)
 }
 
 #[tokio::main]
