@@ -137,6 +137,12 @@ impl Service {
         self.0.host.has_files()
     }
 
+    /// Whether it is opening those files. After a crash that verifies them, which takes a while if they are large.
+    #[must_use]
+    pub fn is_opening(&self) -> bool {
+        self.0.host.is_opening()
+    }
+
     /// Hands the leadership of all shards to other voters, and stops campaigning. Returns false if it still leads some after
     /// `within`.
     pub async fn hand_over(&self, within: Duration) -> bool {

@@ -135,6 +135,7 @@ impl Layer for DurableLayer {
                     let store = Paused::report(store, status);
                     report::open(&store, is_retried, status);
                 }
+                None if self.service.is_opening() => report::opening(status),
                 None if self.has_closed_files().await => report::closed(status),
                 None => {}
             }

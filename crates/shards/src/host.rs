@@ -40,6 +40,8 @@ struct Shared {
     /// Those of the first `open` that succeeds.
     settings: OnceCell<Settings>,
     tasks: Tasks,
+    /// Held while the files are opened.
+    opening: tokio::sync::RwLock<()>,
     rebuilds: AtomicU64,
 }
 
@@ -73,6 +75,7 @@ impl Host {
             phase: Mutex::new(Phase::Closed),
             settings: OnceCell::new(),
             tasks: Tasks::on_current_runtime(),
+            opening: tokio::sync::RwLock::new(()),
             rebuilds: AtomicU64::new(0),
         }))
     }
@@ -113,6 +116,12 @@ impl Host {
     #[must_use]
     pub fn was_opened(&self) -> bool {
         self.0.settings.initialized()
+    }
+
+    /// Whether it is opening its files. After a crash that verifies them, which takes a while if they are large.
+    #[must_use]
+    pub fn is_opening(&self) -> bool {
+        self.0.opening.try_read().is_err()
     }
 
     /// The store as this node sees it. `None` if no program has opened it here.
@@ -235,7 +244,7 @@ impl Shared {
         application: &Arc<dyn Application>,
     ) -> Result<Arc<Node>, OpenError> {
         let folder = self.folder.clone().ok_or(OpenError::NoDataDir)?;
-        let me = self.me.clone();
+        let (me, _opening) = (self.me.clone(), self.opening.write().await);
         let opened = netkernel::host::blocking(move || Disk::open(&folder, &me)).await;
         let opened = opened.unwrap_or_else(|error| Err(OpenError::Disk { reason: error.to_string() }));
         let (disk, machines) = opened.inspect_err(|error| {

@@ -40,6 +40,7 @@ pub struct Settings {
     pub(crate) archive: Option<Archive>,
     pub(crate) is_read_only: bool,
     pub(crate) journal_bytes: u64,
+    pub(crate) shard_bytes: u64,
     pub(crate) audit_period: Duration,
     pub(crate) holds_version: bool,
     pub(crate) rules: Rules,
@@ -57,6 +58,8 @@ impl Default for Settings {
             archive: None,
             is_read_only: false,
             journal_bytes: JOURNAL_BYTES,
+            // A replica of this size is rebuilt within minutes.
+            shard_bytes: 4 << 30,
             audit_period: AUDIT_PERIOD,
             holds_version: false,
             rules: Rules::default(),
@@ -77,6 +80,14 @@ impl Settings {
     #[must_use]
     pub fn growing(mut self) -> Self {
         self.grows = true;
+        self
+    }
+
+    /// The size above which a shard of a [growing](Self::growing) store splits, for tests.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shard_bytes(mut self, bytes: u64) -> Self {
+        self.shard_bytes = bytes;
         self
     }
 

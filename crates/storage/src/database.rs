@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use redb::{CompactionError, CompactionMode, Database};
 use thiserror::Error;
 
-use self::backend::{Backend, Locked};
+use self::backend::{Backend, Locked, Progress};
 use crate::error::{FileError, failed};
 use crate::file_system::{Open, current};
 use crate::files::{discard, fill, rename, sync_parent};
@@ -178,7 +178,9 @@ impl DatabaseFile {
             return Err(self.damaged("the file is empty"));
         }
         self.locked.read_ahead(&self.path);
-        self.verify()
+        let verified = self.verify();
+        self.locked.verification.expect(0);
+        verified
     }
 
     /// Atomically replaces the database with a new one, which `initialize` fills. Drop the old [`Database`] first.
@@ -340,6 +342,7 @@ impl DatabaseFile {
             is_cache_suspect: AtomicBool::new(true),
             has_failed_read: AtomicBool::new(false),
             is_sparse: AtomicBool::new(false),
+            verification: Progress::default(),
             unsynced_bytes: 0.into(),
         });
         Ok(Self { path: path.to_owned(), cache_bytes, locked, live_bytes: None })

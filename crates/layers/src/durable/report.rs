@@ -75,6 +75,12 @@ fn outdated(Status { version, outdated, .. }: &Status) -> Option<Finding> {
     Some(Finding::new("store-version", Severity::Warning, SUBJECT, problem, advice))
 }
 
+pub(super) fn opening(status: &mut NodeStatus) {
+    let problem = "is opening its files".to_owned();
+    status.findings.push(Finding::new("opening", Severity::NotReady, SUBJECT, problem, OPENING));
+    status.datasets.push(Dataset::new(SUBJECT.to_owned(), Replication::Shards, ReplicaState::Closed));
+}
+
 /// For a node that has the store's files, and no program that has opened them.
 pub(super) fn closed(status: &mut NodeStatus) {
     let (problem, advice) = (
@@ -127,6 +133,7 @@ fn dataset(store: &Status) -> Option<Dataset> {
     Some(dataset)
 }
 
+const OPENING: &str = "wait: after a crash a node verifies all its files, and logs how far it has come";
 const NO_LEADER: &str = "start a quorum of their replicas and check connectivity; if they are permanently lost, see `clusterluck durable recover`";
 const NOT_REPLICATED: &str =
     "a new shard waits for a replica on each member, up to the replication factor: open the store on all";

@@ -77,7 +77,8 @@ impl Node {
         };
         let obstacle = (route.depth <= depth).then(|| shard.split_obstacle(self, route)).flatten();
         if route.depth <= depth && obstacle.is_none() {
-            locked(&shard.split).get_or_insert_default();
+            locked(&shard.split).get_or_insert_default().obstacle = None;
+            self.news.notify_one();
             shard.split_wanted.notify_one();
         }
         Answer::done(&obstacle)
@@ -129,8 +130,7 @@ impl Shard {
     pub(super) async fn await_wish(&self, node: &Node, route: Route) -> Result<(), Broken> {
         let mut due_since = None;
         while locked(&self.split).is_none() {
-            let is_due = self.grows()? && route.child().is_some() && self.is_due(node, route);
-            due_since = is_due.then(|| due_since.unwrap_or_else(Instant::now));
+            due_since = self.is_due(node, route)?.then(|| due_since.unwrap_or_else(Instant::now));
             // A split cannot be undone, so a member counts only when it has stayed.
             if due_since.is_some_and(|since| since.elapsed() >= PATIENCE.millis()) {
                 host::reached("a shard splits by itself");
@@ -142,11 +142,30 @@ impl Shard {
         Ok(())
     }
 
-    fn is_due(&self, node: &Node, route: Route) -> bool {
+    /// After a failed attempt. While the shard stays due, it goes on showing the obstacle until its next attempt.
+    pub(super) async fn await_retry(&self, node: &Node, route: Route) -> Result<(), Broken> {
+        let began = Instant::now();
+        while began.elapsed() < PATIENCE.millis() {
+            if !self.is_due(node, route)? {
+                *locked(&self.split) = None;
+                return Ok(());
+            }
+            if tokio::time::timeout(CHECK, self.split_wanted.notified()).await.is_ok() {
+                break;
+            }
+        }
+        *locked(&self.split) = Some(SplitStatus::default());
+        Ok(())
+    }
+
+    fn is_due(&self, node: &Node, route: Route) -> Result<bool, Broken> {
+        if !self.grows()? || route.child().is_none() {
+            return Ok(false);
+        }
         let layout = Arc::clone(&node.layout.borrow());
         let members = layout.preferences.first().into_iter().flatten();
         let staying = members.filter(|member| layout.present.get(*member).is_some_and(|at| !at.is_stopping));
-        route.depth < depth_for(staying.count()) || Self::bytes(node, route) > BYTES_MAX
+        Ok(route.depth < depth_for(staying.count()) || Self::bytes(node, route) > node.settings.shard_bytes)
     }
 
     /// An estimate: keys are spread evenly, so a shard has its share of this node's rows.
@@ -192,7 +211,5 @@ impl Shard {
 const SPLIT_VERSION: u32 = 3;
 const NO_STORE: &str = "this node knows no durable store";
 const VERSION_RISES: &str = "that needs version 3 of the store, which it reaches when all replicas are up";
-/// A replica of this size is rebuilt within minutes.
-const BYTES_MAX: u64 = 4 << 30;
 const PATIENCE: Limit = Limit::new("ms before a shard splits by itself", 60_000, 1_000);
 const CHECK: Duration = Duration::from_secs(1);

@@ -135,7 +135,7 @@ impl Shard {
                 let _uncertain = self.propose(term, &[shape.abandoned().write()]).await;
             }
             tokio::time::sleep(ATTEMPT_PAUSE.millis()).await;
-            *locked(&self.split) = None;
+            self.await_retry(node, route).await?;
         }
     }
 

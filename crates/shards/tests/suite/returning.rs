@@ -221,3 +221,24 @@ fn an_undone_child_serves_nobody_and_keeps_its_rows_until_all_members_answer() {
         cluster.check(&cluster.write().await?).await
     });
 }
+
+#[test]
+fn the_old_quorum_of_a_recovered_shard_serves_nobody_while_the_new_one_has_no_leader() {
+    in_a_world(|world| async move {
+        let mut cluster = Cluster::start(&world, 4).await?;
+        cluster.write().await?;
+        let (all, survivors) = (cluster.members(), ["n4", "n5"].map(str::to_owned));
+        cluster.restart_with(&survivors).await;
+        cluster.recover("n4").await;
+        let written = cluster.write().await?;
+
+        survivors.iter().for_each(|member| world.kill(member));
+        *cluster.members.lock().unwrap() = all;
+        ["n2", "n3", "n5"].into_iter().for_each(|member| world.restart(member));
+        world.run_for(10 * SECOND).await;
+        assert!(cluster.versions("n2").await.is_err());
+        world.restart("n4");
+        world.run_for(10 * SECOND).await;
+        cluster.check(&written).await
+    });
+}

@@ -197,6 +197,41 @@ fn a_fixed_store_grows_only_when_an_operator_lets_it() {
 }
 
 #[test]
+fn a_large_shard_splits_by_itself() {
+    in_a_world(|world| async move {
+        let nodes =
+            world.start(1, |node| member(node, Settings::default().growing().shard_bytes(500_000))).await?;
+        let site = Site { world: world.clone(), nodes };
+        world.run_for(90 * SECOND).await;
+        assert_eq!(site.depths("n1").await.len(), 1);
+        for key in KEYS {
+            site.put("n1", key, 1, &"x".repeat(50_000)).await?;
+        }
+        world.run_for(90 * SECOND).await;
+        assert!(site.depths("n1").await.len() > 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_shard_that_is_due_shows_its_obstacle_for_as_long_as_that_lasts() {
+    in_a_world(|world| async move {
+        let nodes = world
+            .start(1, |node| member(node, Settings::default().growing().shard_bytes(0).hold_version(true)))
+            .await?;
+        let site = Site { world: world.clone(), nodes };
+        site.put("n1", "a", 1, &"x".repeat(50_000)).await?;
+        world.run_for(100 * SECOND).await;
+        for _ in 0..20 {
+            let split = site.status("n1").await.shards.remove(0).split;
+            assert!(split.and_then(|split| split.obstacle).is_some_and(|it| it.contains("hold the version")));
+            world.run_for(7 * SECOND).await;
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn a_split_is_refused_with_its_reason() {
     in_a_world(|world| async move {
         let site = Site::start(&world, Settings::default().hold_version(true)).await?;

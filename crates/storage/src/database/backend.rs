@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use redb::{BackendError, StorageBackend};
 
@@ -22,6 +22,30 @@ pub(super) struct Locked {
     pub(super) has_failed_read: AtomicBool,
     pub(super) is_sparse: AtomicBool,
     pub(super) unsynced_bytes: AtomicUsize,
+    pub(super) verification: Progress,
+}
+
+/// How much a running verification has read.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// 0 while none runs.
+    expected_bytes: AtomicU64,
+    read_bytes: AtomicU64,
+}
+
+impl Progress {
+    pub(super) fn expect(&self, bytes: u64) {
+        self.read_bytes.store(0, Ordering::Relaxed);
+        self.expected_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Returns a percentage when a report is due.
+    fn advance(&self, bytes: u64) -> Option<u64> {
+        let expected = Some(self.expected_bytes.load(Ordering::Relaxed)).filter(|expected| *expected > 0)?;
+        let before = self.read_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let is_due = (before + bytes) / REPORT_BYTES > before / REPORT_BYTES;
+        is_due.then(|| (100 * (before + bytes) / expected).min(99))
+    }
 }
 
 impl Locked {
@@ -60,6 +84,7 @@ impl Locked {
             let _unreadable = fill(&*self.file, offset, &mut buffer);
         }
         tracing::info!(path, total_mib, "verifying the checksums of a database");
+        self.verification.expect(2 * bytes);
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -88,6 +113,9 @@ impl StorageBackend for Backend {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        if let Some(percent) = self.0.verification.advance(out.len() as u64) {
+            tracing::info!(percent, "verifying the checksums of a database");
+        }
         let filled = fill(&*self.0.file, offset, out);
         if filled.inspect_err(|_| self.0.has_failed_read.store(true, Ordering::SeqCst))? < out.len() {
             return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
@@ -119,4 +147,20 @@ const LARGE_BYTES: u64 = 64 << 20;
 /// A large commit reaches the disk in parts of this size. The syncs of other files, such as a journal, wait behind at most one.
 const UNSYNCED_BYTES_MAX: usize = 4 << 20;
 const READ_AHEAD_BYTES: usize = 4 << 20;
-const REPORT_BYTES: u64 = 1 << 30;
+const REPORT_BYTES: u64 = 512 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_running_verification_reports_its_progress() {
+        let progress = Progress::default();
+        let reports = || Vec::from_iter((0..9).filter_map(|_| progress.advance(REPORT_BYTES / 2)));
+        assert_eq!(reports(), []);
+        progress.expect(4 * REPORT_BYTES);
+        assert_eq!(reports(), [25, 50, 75, 99]);
+        progress.expect(0);
+        assert_eq!(reports(), []);
+    }
+}
