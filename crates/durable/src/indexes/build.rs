@@ -10,7 +10,7 @@ use netkernel::host::{self, Limit};
 use shards::rows::Span;
 use shards::{Broken, encode};
 
-use super::check::check_page;
+use super::check::{check_page, prefetch_entries};
 use super::{apply, dropped, plan};
 use crate::format::rows::indexes::{Registered, registration};
 use crate::format::rows::turns::{parse_state, state as state_row};
@@ -114,6 +114,7 @@ async fn index_page(
 ) -> Result<Option<(Key, String)>, Broken> {
     let (health, reading) = (&leader.term.health, leader.state().gate.read(span.clone(), PAGE_ROWS.get()));
     let (page, mut bytes) = (reading.page().await?, 0);
+    prefetch_entries(leader, &page).await?;
     for (row, value) in page.rows {
         span.from = row.clone();
         if bytes >= TURN_BYTES_MAX {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use genserver::Tagged;
 use netkernel::host::{self, Limit};
-use shards::rows::Span;
+use shards::rows::{Page, Span};
 use shards::{Broken, encode};
 
 use crate::format::rows::Expiring;
@@ -11,6 +11,13 @@ use crate::format::rows::indexes::{of_key, registration};
 use crate::format::rows::turns::{parse_state, state as state_row};
 use crate::kind::AnyKind;
 use crate::leader::Leader;
+use crate::leader::reads::prefetch;
+
+/// The lists of index entries that belong to a page of states.
+pub(super) async fn prefetch_entries(leader: &Leader, states: &Page) -> Result<(), Broken> {
+    let keys = states.rows.iter().filter_map(|(row, _)| parse_state(row));
+    prefetch(leader, keys.map(|key| of_key(&key)).collect()).await
+}
 
 /// Compares the first states of a span, and advances it. If an index differs, it becomes incomplete, and the span empty: its build
 /// brings all indexes of the kind up to date.
@@ -22,6 +29,7 @@ pub(super) async fn check_page(
 ) -> Result<(), Broken> {
     let (health, reading) = (&leader.term.health, leader.state().gate.read(span.clone(), PAGE_ROWS.get()));
     let page = reading.page().await?;
+    prefetch_entries(leader, &page).await?;
     span.advance(page.next);
     for (row, value) in page.rows {
         let stored = health.decode::<Expiring<Tagged>>(&value)?.value;

@@ -111,6 +111,10 @@ impl Transaction {
             Reply::Failed(leader.not_upgraded()).send(responder);
             return Ok(());
         }
+        if self.request.is_named {
+            let prefetch = leader.state().gate.prefetch(vec![self.request.row.clone()]);
+            prefetch.await?;
+        }
         loop {
             leader.room().await;
             let attempt =

@@ -9,6 +9,7 @@ use super::key::Active;
 use super::receipts::{Answer, RequestId};
 use crate::collections::garbage;
 use crate::error::Error;
+use crate::format::rows::collections::elements;
 use crate::format::rows::transactions::{StateFate, TurnRecord};
 use crate::format::rows::turns::{Receipt, is_meaning, named_receipt, state};
 use crate::format::rows::{self, Expiring};
@@ -25,6 +26,7 @@ impl Active {
         }
         self.unload(Vec::new());
         self.erase_replies().await?;
+        self.prefetch_collections().await?;
         let mut record = TurnRecord { items: self.items.plan_deletion()?, ..TurnRecord::default() };
         let row = state(self.key.as_str());
         let has_state = self.leader.state().gate.bytes(&row)?.is_some();
@@ -38,6 +40,12 @@ impl Active {
             record,
             Some(Answer { request, responder: Some(responder), reply: Ok(encode(&has_state)) }),
         )
+    }
+
+    pub(super) async fn prefetch_collections(&mut self) -> Result<(), Broken> {
+        let prefetch =
+            self.leader.state().gate.prefetch(vec![state(self.key.as_str()), elements(&self.key, 0)]);
+        prefetch.await
     }
 
     /// The replies under idempotency keys may hold the key's data, and backups have them. The keys themselves stay used.

@@ -223,7 +223,7 @@ impl Active {
             return Box::pin(self.delete(request, responder)).await;
         }
         if call.message.is::<PutBack>() {
-            return self.put_back(&call.message.body, request, responder);
+            return self.put_back(&call.message.body, request, responder).await;
         }
         let (server, timeout) = (self.load(false).await?, responder.remaining());
         request.meaning = server.as_ref().ok().and_then(|server| meaning(&**server, &call, &request));

@@ -25,12 +25,13 @@ use crate::kind::AnyKind;
 use crate::{past, schedule};
 
 impl Active {
-    pub(super) fn put_back(
+    pub(super) async fn put_back(
         &mut self,
         step: &[u8],
         request: RequestId,
         responder: Responder,
     ) -> Result<(), Broken> {
+        self.prefetch_collections().await?;
         match self.plan_put_back(step)? {
             Ok((record, staging)) => {
                 if matches!(record.fate, StateFate::Written { .. }) {

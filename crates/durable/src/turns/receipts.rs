@@ -26,7 +26,7 @@ use crate::schedule;
 pub(crate) struct RequestId {
     pub(crate) row: Bytes,
     pub(crate) call: u64,
-    pub(super) is_named: bool,
+    pub(crate) is_named: bool,
     /// A first attempt that changes nothing needs no receipt. A retry does, or a delayed first attempt could still take effect.
     pub(crate) needs_receipt: bool,
     /// Of a message in JSON with an idempotency key.
