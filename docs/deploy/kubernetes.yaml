@@ -107,7 +107,7 @@ spec:
               memory: 1Gi
             limits:
               memory: 1Gi
-          # A node verifies and loads its tables when it starts. This allows five minutes.
+          # A node answers `/live` while it verifies its files. This allows its program five minutes until then.
           startupProbe:
             httpGet:
               path: /live

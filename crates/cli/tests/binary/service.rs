@@ -52,7 +52,16 @@ async fn a_stock_node_is_live_and_not_ready_while_its_store_opens() {
     let (pipe, port) = (slow_store(&place).await, place.reserve_port());
     let (folder, address) = (place.path().to_str().unwrap(), format!("127.0.0.1:{port}"));
     let flags = ["--durable", "n1", "--data-dir", folder, "--metrics-listen", &address];
-    let (_node, ()) = tokio::join!(place.node("n1", &flags), probe_during_start(&port, pipe));
+    let mesh = place.reserve_port();
+    let diagnose = async {
+        let is_opening =
+            async || place.run_at(&mesh, &["ping", "--ready"]).await.out.contains("is opening its files");
+        eventually("it says why it is not ready", is_opening).await;
+        let found = place.run_at(&mesh, &["doctor"]).await.out;
+        assert!(found.contains("is opening its files") && !found.contains("delete"), "{found}");
+        probe_during_start(&port, pipe).await;
+    };
+    let (_node, ()) = tokio::join!(place.node_at("n1", &mesh, &flags), diagnose);
     eventually("it is ready", async || readiness(&port).await.is_some_and(|line| line.contains("200"))).await;
 }
 
@@ -63,8 +72,27 @@ async fn an_app_is_live_and_not_ready_while_its_store_opens() {
     let builder = Cluster::builder("n1").cookie_file(place.cookie()).data_dir(place.path());
     let start = clusterluck::app::App::new().start(builder.metrics_listen(format!("127.0.0.1:{port}")));
     let (node, ()) = tokio::join!(start, probe_during_start(&port, pipe));
+    let node = node.unwrap();
+    assert!(status_of(&port, "/live").await.unwrap().contains("200"));
+    assert!(readiness(&port).await.unwrap().contains("503"), "the program may still be starting its servers");
+
+    let mut exporter = node.exporter().await.unwrap().unwrap();
+    let is_ready = async || readiness(&port).await.is_some_and(|line| line.contains("200"));
+    tokio::select! {
+        () = exporter.serve(&node) => unreachable!(),
+        () = eventually("it is ready", is_ready) => {}
+    }
+}
+
+#[tokio::test]
+async fn a_program_without_an_app_is_live_while_its_store_opens_and_then_frees_the_address() {
+    let place = Place::new();
+    let (pipe, port) = (slow_store(&place).await, place.reserve_port());
+    let builder = Cluster::builder("n1").cookie_file(place.cookie()).data_dir(place.path()).durable("n1");
+    let start = builder.metrics_listen(format!("127.0.0.1:{port}")).start();
+    let (node, ()) = tokio::join!(start, probe_during_start(&port, pipe));
     let _node = node.unwrap();
-    assert_eq!(readiness(&port).await, None, "the address is free for `run_until_signal`");
+    assert_eq!(readiness(&port).await, None);
 }
 
 #[tokio::test]

@@ -222,7 +222,11 @@ impl App {
             });
             // The builder may open the store too, and the first settings count.
             builder.declarations.rotate_right(1);
-            Ok(Node::of(builder.start().await?))
+            #[cfg(feature = "service")]
+            let starting = crate::service::Exporter::start_app(builder.probes.clone(), builder.start());
+            #[cfg(not(feature = "service"))]
+            let starting = builder.start();
+            Ok(Node::of(starting.await?))
         })
     }
 }

@@ -14,6 +14,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use netkernel::{Address, BoxFuture, Connection};
+use tokio::sync::oneshot;
 
 use crate::cluster::Cluster;
 
@@ -59,6 +60,7 @@ impl Exporter {
     }
 
     /// Like [`serve_during`](Self::serve_during), and frees the address afterwards. If it is taken, whoever has it answers.
+    #[cfg(feature = "durable")]
     pub(crate) async fn during<T>(address: Option<Address>, starting: impl Future<Output = T>) -> T {
         if let Some(address) = address
             && let Ok(mut exporter) = Self::bind(&address).await
@@ -66,6 +68,49 @@ impl Exporter {
             return exporter.serve_during(starting).await;
         }
         starting.await
+    }
+
+    /// Starts an app, and answers the probes as [during its start](Self::serve_during) until its program
+    /// [takes the listener](Cluster::exporter). If the address is taken, the program learns that then.
+    #[cfg(feature = "durable")]
+    pub(crate) async fn start_app<E>(
+        address: Option<Address>,
+        starting: impl Future<Output = Result<Cluster, E>>,
+    ) -> Result<Cluster, E> {
+        let Some(address) = address else { return starting.await };
+        let Ok(mut exporter) = Self::bind(&address).await else { return starting.await };
+        let cluster = exporter.serve_during(starting).await?;
+        let (holder, wanted) = oneshot::channel();
+        cluster.with_settings(|settings| settings.holder = Some(holder));
+        cluster.run(async move {
+            if let Ok(taker) = exporter.serve_during(wanted).await {
+                let _unless_cancelled = taker.send(exporter);
+            }
+        });
+        Ok(cluster)
+    }
+}
+
+/// Asks the task that answers an app's probes for its listener.
+pub(super) type Holder = oneshot::Sender<oneshot::Sender<Exporter>>;
+
+impl Cluster {
+    /// The exporter at the address of [`metrics_listen`](crate::Builder::metrics_listen), if there is one, for a program that handles
+    /// signals itself. An app listens there from its start on, so it cannot [bind](Exporter::bind) that address.
+    ///
+    /// # Errors
+    ///
+    /// The system refuses the address.
+    pub async fn exporter(&self) -> io::Result<Option<Exporter>> {
+        let (address, holder) =
+            self.with_settings(|settings| (settings.metrics_listen.clone(), settings.holder.take()));
+        let (taker, taken) = oneshot::channel();
+        drop(holder.map(move |holder| holder.send(taker)));
+        match (taken.await, address) {
+            (Ok(exporter), _) => Ok(Some(exporter)),
+            (Err(_), Some(address)) => Exporter::bind(&address).await.map(Some),
+            (Err(_), None) => Ok(None),
+        }
     }
 }
 

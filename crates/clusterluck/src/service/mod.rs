@@ -63,11 +63,12 @@ pub enum RunError {
 }
 
 /// The settings of [`Cluster::run_until_signal`].
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Default)]
 struct Settings {
     grace: Option<Duration>,
     leave_on_exit: bool,
     metrics_listen: Option<Address>,
+    holder: Option<exporter::Holder>,
 }
 
 impl Builder {
@@ -86,16 +87,25 @@ impl Builder {
 
     /// Where [`Cluster::run_until_signal`] serves `/metrics`, `/ready` and `/live`, as `host:port`. Default: nowhere.
     ///
-    /// While the node [starts](Self::start), `/live` answers there with 200, and `/ready` with 503.
+    /// Before that, `/live` answers there with 200 and `/ready` with 503: for an app from its start on, and for any other node while it
+    /// opens a durable store.
     pub fn metrics_listen(mut self, address: impl Into<String>) -> Self {
         let address = address.into();
         match address.parse::<Address>() {
             Ok(parsed) => {
-                self.probes = Some(parsed.clone());
-                self.set(|settings| settings.metrics_listen = Some(parsed))
+                self.probes = Some(parsed);
+                self
             }
             Err(source) => self.declare(move |_| async move { Err(StartError::Address { address, source }) }),
         }
+    }
+
+    /// A declaration that opens the store must know their address.
+    pub(crate) fn with_probes_first(self) -> Self {
+        let Some(address) = self.probes.clone() else { return self };
+        let mut builder = self.set(|settings| settings.metrics_listen = Some(address));
+        builder.declarations.rotate_right(1);
+        builder
     }
 
     fn set(self, change: impl FnOnce(&mut Settings) + Send + 'static) -> Self {
@@ -109,7 +119,7 @@ impl Builder {
 impl Cluster {
     /// Runs until SIGTERM, SIGINT or SIGHUP, and then stops the node within its [grace period](Builder::grace).
     ///
-    /// Call it once the program has started its servers: [metrics and probes](Builder::metrics_listen) are served from then on.
+    /// Call it once the program has started its servers: only then can the node be [ready](Builder::metrics_listen), and serve metrics.
     /// Its signal handlers stay installed until the process exits.
     ///
     /// # Errors
@@ -120,8 +130,7 @@ impl Cluster {
     ///
     /// If the future is dropped before a signal, the node keeps running. If it is dropped later, the shutdown is incomplete.
     pub async fn run_until_signal(&self) -> Result<(), RunError> {
-        let Settings { grace, leave_on_exit, metrics_listen } =
-            self.with_settings(|settings| settings.clone());
+        let (grace, leave_on_exit, metrics_listen) = self.run_settings();
         let mut signals = Signals::listen().map_err(RunError::Signals)?;
         host::select! {
             () = signals.next() => {}
@@ -163,14 +172,13 @@ impl Cluster {
 
     /// Completes only if it cannot listen.
     async fn export(&self, address: Option<Address>) -> RunError {
-        if let Some(address) = address {
-            match Exporter::bind(&address).await {
-                Ok(mut exporter) => {
-                    tracing::info!(address = %exporter.address(), "serving /metrics, /ready and /live");
-                    exporter.serve(self).await;
-                }
-                Err(source) => return RunError::Metrics { address, source },
+        match (self.exporter().await, address) {
+            (Ok(Some(mut exporter)), _) => {
+                tracing::info!(address = %exporter.address(), "serving /metrics, /ready and /live");
+                exporter.serve(self).await;
             }
+            (Err(source), Some(address)) => return RunError::Metrics { address, source },
+            _ => {}
         }
         std::future::pending().await
     }

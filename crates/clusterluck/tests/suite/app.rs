@@ -253,3 +253,43 @@ async fn the_check_before_a_deploy_finds_the_same_runs_in_a_cluster_and_in_its_b
     assert!(matches!(foreign, Err(clusterluck::app::CheckError::Restore(_))), "{foreign:?}");
     node.shutdown(100 * SECOND).await;
 }
+
+#[test]
+fn a_store_grows_with_its_cluster_unless_the_app_chooses_its_shards() {
+    for (fixed, expected) in [(None, 4), (Some(1), 1)] {
+        let app = move || fixed.into_iter().fold(App::new().server(TILLS).stream(SALES), App::shards);
+        let test = move |world: sim::World| async move {
+            let nodes = world.start(1, move |builder| start(app(), builder)).await?;
+            nodes.on("n1", |node| node.get(TILLS).key("front").sell(5).into_future()).await??.unwrap();
+            let _joined = [world.join(), world.join(), world.join()];
+            world.run_for(150 * SECOND).await;
+            let shards = nodes.on("n1", |node| async move { node.store().status().unwrap().shards.len() });
+            assert_eq!(shards.await?, expected);
+            assert_eq!(
+                nodes.on("n4", |node| node.get(TILLS).key("front").sell(2).into_future()).await??,
+                Ok(7)
+            );
+            Ok(())
+        };
+        Simulation::new(test).self_check(0).run(0..1);
+    }
+}
+
+#[test]
+fn a_new_store_has_transactions_if_a_node_dies_as_soon_as_it_is_ready() {
+    sim::run(0..4, |world| async move {
+        let nodes = world.start(3, |builder| start(app().shards(4), builder)).await?;
+        nodes.on("n1", |node| async move { node.store().ready(60 * SECOND).await }).await??;
+        world.crash("n3");
+        let transact = |node: Arc<Node>| async move {
+            for number in 0..8 {
+                let till = |name| node.get(TILLS).key(format!("{name}{number}"));
+                let sold =
+                    node.atomically((till("a").sell(1), till("b").sell(1))).timeout(20 * SECOND).await?;
+                assert_eq!(sold.ok(), Some((Ok(2), Ok(2))));
+            }
+            Ok::<_, durable::Error>(())
+        };
+        Ok(nodes.on("n1", transact).await??)
+    });
+}
