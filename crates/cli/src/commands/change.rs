@@ -174,13 +174,8 @@ async fn remove(session: &Session, ids: Vec<String>, how: How) -> Result<Answer>
     for loss in losses.iter().flatten() {
         output::warn(&loss.message);
     }
-    if wait
-        && super::durable::await_replacements(session, &ids).await.context("the removal has taken effect")?
-            > 0
-    {
-        output::warn(
-            "no member has taken over its replicas of the durable store: add one, to restore the redundancy",
-        );
+    if wait {
+        super::durable::await_replacements(session, &ids).await.context("the removal has taken effect")?;
     }
     Ok(Answer::done(format!("removed {listed}{}", spread(wait))))
 }

@@ -150,6 +150,7 @@ async fn the_page_shows_every_layer_finds_a_key_and_calls_a_durable_server() {
         (&layers["shards"][1]["leader"], &layers["locks"]["names"][0]["name"]),
         (&json!("shop"), &json!("billing"))
     );
+    assert!(layers["shards"][1]["depth"].is_u64(), "the page shows each shard's share of the keys");
     let events = state["events"].to_string();
     assert!(events.contains("link_up") && !events.contains("client"), "{events}");
 

@@ -111,6 +111,29 @@ async fn writes_survive_a_kill_and_a_freeze_and_an_operator_recovers_from_two_de
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_removal_of_a_dead_node_waits_for_its_replacement_even_at_a_member_without_the_store() {
+    let place = Place::new();
+    let ports = [(); 4].map(|()| place.reserve_port());
+    let ash = start(&place, "ash", &ports[0], &ports[0]).await;
+    let _birch = start(&place, "birch", &ports[1], &ports[0]).await;
+    let cedar = start(&place, "cedar", &ports[2], &ports[0]).await;
+    until_replicated(&ash, 3).await;
+    let _dogwood = start(&place, "dogwood", &ports[3], &ports[0]).await;
+    let elm = place.node("elm", &["--weight", "0", "--meet", &format!("127.0.0.1:{}", ports[0])]).await;
+    eventually("elm knows all", async || elm.data(&["members"]).await.as_array().unwrap().len() == 5).await;
+    eventually("dogwood has replicas", async || {
+        durable(&ash, &[]).await["shards"].to_string().contains("dogwood")
+    })
+    .await;
+    ash.data(&["ok-to-stop", "cedar", "--wait"]).await;
+    cedar.signal(Signal::KILL);
+    cedar.ended().await;
+    elm.change(&["remove", "cedar", "--force", "--wait"]).await;
+    let store = durable(&ash, &[]).await;
+    assert!(!store["shards"].to_string().contains("cedar"), "{store}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_restores_into_a_new_node_and_a_damaged_one_does_not() {
     let (place, elsewhere) = (Place::new(), Place::new());
     let ports = [place.reserve_port()];

@@ -22,11 +22,21 @@ async fn a_held_version_rises_after_a_restart_and_the_factor_falls_only_when_con
         json!([shown["data"]["version"], shown["data"]["outdated"]]) == expected
     };
     eventually("only ash holds the version", async || shows(&ports[1], json!([1, ["ash"]])).await).await;
+    let refusal = ash.run(&["durable", "split", "0", "--yes"]).await.failure();
+    assert!(refusal.contains("hold the version") && refusal.contains("`ash`"), "{refusal}");
     ash.signal(Signal::TERM);
     assert!(ash.ended().await.0);
     let ash = start("ash", &ports[0], &[]).await;
     eventually("the version has risen", async || shows(&ports[0], json!([3, []])).await).await;
 
+    for (switch, grows) in [("on", true), ("off", false)] {
+        assert_eq!(ash.data(&["durable", "grow", switch]).await, json!({"grows": grows}));
+        eventually("each shard shows it", async || {
+            let store = ash.data(&["durable"]).await;
+            store["shards"].as_array().unwrap().iter().all(|shard| shard["grows"] == grows)
+        })
+        .await;
+    }
     for (factor, reason) in [("1", "add --yes"), ("2", "1, 3, 5"), ("5", "add members first")] {
         let refusal = ash.run(&["durable", "replication-factor", factor]).await.failure();
         assert!(refusal.contains(reason), "{refusal}");

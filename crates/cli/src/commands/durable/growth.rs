@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clusterluck::control::{self, ShardInfo};
+use tokio::time::Instant;
 
 use super::PATIENCE;
 use super::documents::{Growing, WasSplit};
@@ -40,18 +41,20 @@ impl Split {
         if !self.yes {
             confirm(&format!("shard {shard} gives half of its keys to a new shard, and shards never merge"))?;
         }
-        let mut progress = Progress::new(session.format);
+        let request = control::SplitShard { shard, depth };
+        session.ask_on_within(None, &request, PATIENCE).await?;
+        let (mut progress, asked) = (Progress::new(session.format), Instant::now());
         loop {
             match find(session, shard).await? {
                 ShardInfo { depth: Some(reached), .. } if reached > depth => break,
-                ShardInfo { split_obstacle: Some(obstacle), .. } => {
+                ShardInfo { split_obstacle: Some(obstacle), .. } if asked.elapsed() >= OUTDATED_FOR => {
                     bail!("shard {shard} has not split yet, and goes on serving: {}", printable(&obstacle));
                 }
                 ShardInfo { split_bytes: Some(bytes), .. } => {
                     progress.show(format!("shard {shard} has copied {} MiB", count(bytes >> 20)));
                 }
                 // A new leader does not know of the request.
-                _ => session.ask_on_within(None, &control::SplitShard { shard, depth }, PATIENCE).await?,
+                _ => session.ask_on_within(None, &request, PATIENCE).await?,
             }
             tokio::time::sleep(POLL_PAUSE).await;
         }
@@ -82,3 +85,6 @@ async fn find(session: &Session, number: u16) -> Result<ShardInfo> {
 
 /// The status follows heartbeats.
 const POLL_PAUSE: Duration = Duration::from_millis(250);
+
+/// The status may still show the obstacle of an earlier attempt.
+const OUTDATED_FOR: Duration = Duration::from_secs(2);

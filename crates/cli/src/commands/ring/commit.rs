@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::data;
 use super::plan::{Plan, Step, Weights};
 use crate::client::Session;
+use crate::commands::durable::await_replacements;
 use crate::commands::membership::depart;
 use crate::output::{self, Answer, Format};
 use crate::render::text::{FAINT, counted, place, printable};
@@ -64,8 +65,10 @@ impl Commit {
                 execute(session, step).await?;
             }
             step.apply(&mut stage);
-            if let Step::Insert { id, .. } = step {
-                heard_from(session, id).await?;
+            match step {
+                Step::Insert { id, .. } => heard_from(session, id).await?,
+                Step::Remove { id } => await_replacements(session, std::slice::from_ref(id)).await?,
+                Step::Update { .. } => {}
             }
             if session.format == Format::Text {
                 let (did, was) = (describe(step), if is_new { "" } else { ", already applied" });

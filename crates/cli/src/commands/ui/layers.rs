@@ -136,6 +136,9 @@ fn shards(stores: &[(&str, StoreInfo)]) -> Value {
             "leader": shard.leader,
             "serving": shard.is_serving,
             "keys": shard.keys,
+            "depth": shard.depth,
+            "split_bytes": shard.split_bytes,
+            "split_obstacle": shard.split_obstacle,
             "replicas": each(&shard.replicas, Replica::new),
         })
     };

@@ -211,9 +211,11 @@ function showRates() {
 function showParts() {
   const { shards, locks, groups, groups_total } = now.application;
   const lag = ({ id, voter = true, behind }) => `${id}${voter ? "" : " (learner)"}${behind === null ? " ?" : behind ? ` −${whole(behind)}` : ""}`;
-  fill("shards", [">shard", "leader", ">keys", "replicas, and entries behind"], shards.map(({ shard, leader, serving, keys, replicas }) =>
+  const share = ({ depth, split_bytes, split_obstacle }) => [depth === null ? "" : `1/${2 ** depth}`,
+    split_obstacle ? `cannot split: ${split_obstacle}` : split_bytes === null ? "" : `splitting, ${whole(Math.floor(split_bytes / 2 ** 20))} MiB copied`].filter(Boolean).join(", ");
+  fill("shards", [">shard", "leader", ">keys", "share of all keys", "replicas, and entries behind"], shards.map(({ shard, leader, serving, keys, replicas, ...split }) =>
     make("tr", {}, cell(shard, "n"), cell(leader ? `${leader}${serving ? "" : ", not serving"}` : "none", serving ? "" : "bad"),
-      cell(whole(keys), "n"), cell(replicas.map(lag).join(", ")))), "");
+      cell(whole(keys), "n"), cell(share(split), split.split_obstacle ? "bad" : ""), cell(replicas.map(lag).join(", ")))), "");
   write("voters", locks ? `Locks: led by ${locks.leader}, voters ${locks.voters.map(lag).join(", ")}` : "");
   fill("locks", ["name", "state"], locks ? [...locks.names.map(({ name, state }) => make("tr", {}, nameCell(name), cell(state))),
     ...more(locks.names, locks.names_total)] : [], "no lock is held");
