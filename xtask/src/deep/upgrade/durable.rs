@@ -54,6 +54,7 @@ fn raise_version(store: &mut Store<'_>) -> Result<Deposits> {
     store.replace(ash, Stop::Graceful, Run::New)?;
     store.replace(birch, Stop::Graceful, Run::New)?;
     store.keeps_its_version(ash, "cedar runs the release")?;
+    store.rejects_split(ash, cedar)?;
     if store.version == 1 {
         store.rejects_transactions(ash, cedar)?;
     }
@@ -72,6 +73,7 @@ fn raise_version(store: &mut Store<'_>) -> Result<Deposits> {
 
     store.release_refuses(ash, Stop::Graceful)?;
     store.release_refuses(cedar, Stop::Kill)?;
+    store.splits(ash)?;
     store.release_joins()
 }
 
@@ -161,6 +163,26 @@ impl Store<'_> {
         Ok(())
     }
 
+    /// The refusal names the released member.
+    fn rejects_split(&mut self, via: &str, released: &str) -> Result<()> {
+        let error = self.split(via, 0).err().context("a shard has split beside a released member")?;
+        ensure!(error.to_string().contains(&format!("`{released}`")), "it names no member: {error}");
+        self.settle(via, &format!("no shard splits beside {released}"))
+    }
+
+    /// All shards split, so half of the keys move.
+    fn splits(&mut self, via: &str) -> Result<()> {
+        let founded = items(&self.status(via)?["shards"])?.len();
+        for shard in 0..founded {
+            self.split(via, shard).with_context(|| format!("splitting shard {shard}"))?;
+        }
+        self.settle(via, &format!("{founded} shards have split"))
+    }
+
+    fn split(&self, via: &str, shard: usize) -> Result<Value> {
+        self.site.ask(self.new, via, &["durable", "split", &shard.to_string(), "--yes"])
+    }
+
     fn transact(&self, via: &str, number: u32) -> Result<Value> {
         let deposit =
             |key| json!({"call": "accounts", "key": key, "message": "deposit", "value": {"cents": 1}});
@@ -190,11 +212,15 @@ impl Store<'_> {
         has_same_names(&before, &files(&folder)?)
     }
 
-    /// A released node with an empty folder gets no replica. Returns the deposits that go through it.
+    /// A released node with an empty folder gets no replica, and knows of no split. Returns the deposits that go through it.
     fn release_joins(&mut self) -> Result<Deposits> {
         self.start(LATE, Run::Released)?;
         let mut late = Deposits::start(&self.site, [self.released; 2], &[LATE]);
         late.progress().context("through a released node")?;
+        // Release 0.1.2 has no transactions.
+        for number in (0..HOMES_TRIED).filter(|_| self.version > 1) {
+            self.transact(LATE, number).context("a transaction through a released node")?;
+        }
         self.observe(IDS[0], |status| has_version(status, VERSION).and_then(|()| has_no_role(status, LATE)))?;
         self.settle(
             IDS[0],
