@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use durable::macros::Wire;
@@ -9,7 +10,7 @@ use durable::{DurableAddr, DurableCx, Kind, Rule, Store};
 use futures_util::future::join_all;
 use genserver::Cx;
 use serde::{Deserialize, Serialize};
-use sim::SECOND;
+use sim::{SECOND, Simulation};
 use tokio::time::timeout;
 
 use super::builds::{Build, Site, shards};
@@ -78,15 +79,29 @@ fn build() -> Build {
     })
 }
 
-/// Checks that a promise holds on three nodes with two shards, and is broken without the rule.
+/// Checks that a promise holds on three nodes with two shards, and is broken without the rule. Not every schedule breaks it.
 fn needs<F: Future<Output = bool> + Send + 'static>(rule: Rule, holds: fn(Site) -> F) {
-    for without in [None, Some(rule)] {
-        in_a_world(move |world| async move {
-            let site = Site::start(&world, 3, (build(), shards(2).without(without)), None).await?;
-            assert_eq!(holds(site).await, without.is_none(), "without {without:?}");
-            Ok(())
-        });
+    let is_kept = |without: Option<Rule>, seed: u64| {
+        let result = Arc::new(AtomicBool::new(false));
+        let shared = Arc::clone(&result);
+        let test = move |world| {
+            let result = Arc::clone(&shared);
+            async move {
+                let site = Site::start(&world, 3, (build(), shards(2).without(without)), None).await?;
+                result.store(holds(site).await, Ordering::SeqCst);
+                Ok(())
+            }
+        };
+        Simulation::new(test).self_check(0).run(seed..seed + 1);
+        result.load(Ordering::SeqCst)
+    };
+    for seed in 0..20 {
+        assert!(is_kept(None, seed), "seed {seed} breaks it with all rules");
+        if !is_kept(Some(rule), seed) {
+            return;
+        }
     }
+    panic!("no seed breaks it without {rule:?}");
 }
 
 /// Repeats the request, as an operator does.

@@ -133,4 +133,4 @@ fn the_harness_finds_a_store_that_does_not_heal_and_a_branch_that_is_not_reached
 
 /// It shrinks the limits, has the most shards, mixes builds, and has true clocks.
 const SEED: u64 = 3;
-const SEEDS_MAX: u64 = 20;
+const SEEDS_MAX: u64 = 80;
