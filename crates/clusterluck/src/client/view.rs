@@ -10,6 +10,7 @@ use keyed::Owners;
 use netkernel::host::watch;
 use netkernel::{Address, Kernel, Net, NodeId};
 use routing::relay::{CANDIDATES, Members};
+use tokio::sync::Notify;
 
 use crate::control::Followed;
 
@@ -49,11 +50,13 @@ pub(super) struct Links {
     kernel: Kernel,
     known: watch::Sender<Option<Arc<Known>>>,
     wished: Mutex<BTreeSet<NodeId>>,
+    /// Somebody has named a node that the view lacks, so the view may be outdated.
+    pub(super) doubted: Notify,
 }
 
 impl Links {
     pub(super) fn new(kernel: Kernel) -> Self {
-        Self { kernel, known: watch::Sender::new(None), wished: Mutex::default() }
+        Self { kernel, known: watch::Sender::new(None), wished: Mutex::default(), doubted: Notify::new() }
     }
 
     /// The current view, and its changes.
@@ -64,7 +67,9 @@ impl Links {
     /// Keeps a session with this node, if it is on the ring.
     pub(super) fn keep_session(&self, id: &NodeId) {
         let known = self.known.borrow().clone();
-        let Some(address) = known.as_ref().and_then(|known| known.address(id)) else { return };
+        let Some(address) = known.as_ref().and_then(|known| known.address(id)) else {
+            return self.doubted.notify_one();
+        };
         if self.kept_sessions(|wished| wished.insert(id.clone())) {
             self.kernel.connect(id, address);
         }

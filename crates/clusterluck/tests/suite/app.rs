@@ -293,3 +293,25 @@ fn a_new_store_has_transactions_if_a_node_dies_as_soon_as_it_is_ready() {
         Ok(nodes.on("n1", transact).await??)
     });
 }
+
+#[test]
+fn a_client_that_is_told_of_a_new_member_does_not_wait_for_the_one_that_hangs() {
+    // It follows one of them.
+    for hanging in ["n1", "n2", "n3"] {
+        sim::run(0..1, move |world| async move {
+            world.start(3, |builder: Builder| async { Ok(builder.start().await?) }).await?;
+            let clients =
+                world.start(1, |builder: client::Builder| async { Ok(builder.connect().await?) }).await?;
+            world.run_for(SECOND).await;
+            world.pause(hanging);
+            let newcomer: NodeId = world.join().parse()?;
+            world.run_for(2 * SECOND).await;
+            let learn = move |client: Arc<Client>| async move {
+                let _named = client.addr::<Other>(&newcomer, "other");
+                tokio::time::timeout(6 * SECOND, client.until(|ring| ring.len() == 4)).await.is_ok()
+            };
+            assert!(clients.on("c1", learn).await?, "while {hanging} hangs");
+            Ok(())
+        });
+    }
+}
