@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use clusterluck::durable::{Caller, Kind, Settings, Store};
+use clusterluck::durable::{Caller, Kind, Problem, Settings, Store};
 use clusterluck::sim::bank::{self, Account};
 use clusterluck::sim::{self, Fault, SECOND, World};
 
@@ -106,10 +106,30 @@ async fn raise_version(world: World, plan: Plan) -> sim::Result<Stage> {
         world.restart(HOLDER);
     };
     tokio::join!(world.nemesis(plan.faults.clone().without(Fault::MEMBERSHIP), plan.storm), release);
-    world.settle(plan.recovery).await?;
+    let (settled, recovered) =
+        tokio::join!(world.settle(plan.recovery), recover_at_version_1(&world, &stage));
+    settled.and(recovered)?;
     let stage = stage.audit(audit).await?;
     check_healing(&world, &stage.nodes, HEALING).await?;
     check_version(&stage, clusterluck::durable::STORE_VERSION).await.map(|()| stage)
+}
+
+/// The log of version 1 cannot tell a torn write from damage. So one on a node, and a lost disk on another, look like a lost quorum,
+/// and need an operator. The torn write was never acknowledged, so the audit still allows no loss.
+async fn recover_at_version_1(world: &World, stage: &Stage) -> sim::Result {
+    world.run_for(3 * SECOND).await;
+    for node in stage.nodes.names() {
+        let recover = |store: Arc<Store>| async move {
+            let is_in_doubt = |problem: &Problem| matches!(problem, Problem::InDoubt { .. });
+            if store.status().is_some_and(|it| it.version == 1 && it.problems.iter().any(is_in_doubt)) {
+                store.recover_accepting_loss().await?;
+            }
+            Ok::<_, clusterluck::durable::Error>(())
+        };
+        // A node that is still starting has no status.
+        stage.nodes.on(&node, recover).await.unwrap_or(Ok(()))?;
+    }
+    Ok(())
 }
 
 pub async fn check_version(stage: &Stage, expected: u32) -> sim::Result {
