@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use netkernel::Net;
-use shards::{FixedMembers, Host, KeyHash, Router, Settings, StoreInfo};
+use shards::{KeyHash, Settings, StoreInfo};
 use sim::{MeshNode, Random, SECOND, Simulation, World};
 
-use super::site::{Site, in_a_world, register};
+use super::site::{Site, caller, in_a_world, register};
 use crate::store::{Node, Operation};
 
 /// It only calls the store, and never restarts.
@@ -27,11 +27,7 @@ struct Cluster {
 async fn start(node: MeshNode, members: Vec<String>) -> sim::Result<Node> {
     let (kernel, mut all) = (node.bind().await?, node.members());
     let opened = if kernel.local().id.as_str() == CALLER {
-        let (members, net) = (FixedMembers::connect(&kernel, &all)?, Arc::new(kernel.clone()));
-        let router = Arc::new(Router::new(net.clone(), members.clone()));
-        let host = Host::new(net, Arc::clone(&router), Arc::new(members), None);
-        kernel.serve(host.dispatch());
-        Node { host, router }
+        caller(&kernel, &all)?
     } else {
         all.retain(|(id, _)| members.contains(&id.to_string()));
         Node::open(&kernel, &all, "/data".as_ref(), Settings::default().shards(1)).await?

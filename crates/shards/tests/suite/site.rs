@@ -1,7 +1,9 @@
 //! Three members of the example's store, with one shard.
 
-use netkernel::Kernel;
-use shards::{Error, Settings, Status};
+use std::sync::Arc;
+
+use netkernel::{Address, Kernel, NodeId};
+use shards::{Error, FixedMembers, Host, Router, Settings, Status};
 use sim::{MeshNode, Nodes, SECOND, Simulation, World};
 
 use crate::store::{Node, Versioned};
@@ -16,6 +18,15 @@ pub(crate) async fn member(node: MeshNode, settings: Settings) -> sim::Result<No
     let opened = Node::open(&kernel, &node.members(), "/data".as_ref(), settings).await?;
     register(node, kernel);
     Ok(opened)
+}
+
+/// A node that only calls the store.
+pub(crate) fn caller(kernel: &Kernel, members: &[(NodeId, Address)]) -> sim::Result<Node> {
+    let (members, net) = (FixedMembers::connect(kernel, members)?, Arc::new(kernel.clone()));
+    let router = Arc::new(Router::new(net.clone(), members.clone()));
+    let host = Host::new(net, Arc::clone(&router), Arc::new(members), None);
+    kernel.serve(host.dispatch());
+    Ok(Node { host, router })
 }
 
 /// No test here shuts a member down gracefully.

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use netkernel::Net;
-use shards::{FixedMembers, Host, Router, Settings};
+use shards::Settings;
 use sim::{MeshNode, SECOND, World};
 
-use super::site::{Site, in_a_world, register};
+use super::site::{Site, caller, in_a_world, register};
 use crate::store::Node;
 
 const MEMBERS: [&str; 3] = ["n1", "n2", "n3"];
@@ -17,11 +17,7 @@ const OLD_KEYS: u64 = 120;
 async fn member_or_caller(node: MeshNode) -> sim::Result<Node> {
     let (kernel, all) = (node.bind().await?, node.members());
     let opened = if kernel.local().id.as_str() == CALLER {
-        let (members, net) = (FixedMembers::connect(&kernel, &all)?, Arc::new(kernel.clone()));
-        let router = Arc::new(Router::new(net.clone(), members.clone()));
-        let host = Host::new(net, Arc::clone(&router), Arc::new(members), None);
-        kernel.serve(host.dispatch());
-        Node { host, router }
+        caller(&kernel, &all)?
     } else {
         Node::open(&kernel, &all[..MEMBERS.len()], "/data".as_ref(), Settings::default().shards(1)).await?
     };
