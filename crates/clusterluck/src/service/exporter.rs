@@ -59,7 +59,7 @@ impl Exporter {
         }
     }
 
-    /// Like [`serve_during`](Self::serve_during), and frees the address afterwards. If it is taken, whoever has it answers.
+    /// Like [`serve_during`](Self::serve_during), and frees the address afterwards. If the address is in use, it serves nothing.
     #[cfg(feature = "durable")]
     pub(crate) async fn during<T>(address: Option<Address>, starting: impl Future<Output = T>) -> T {
         if let Some(address) = address
