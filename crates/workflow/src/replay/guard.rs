@@ -76,6 +76,8 @@ struct Stored<'a> {
     is_inserted: bool,
     /// Not by a cancellation, which may have interrupted an effect.
     has_failed: bool,
+    /// It has no result, and nothing goes on without the function, as a child or a sent call would.
+    is_only_attempted: bool,
 }
 
 impl Guard {
@@ -250,7 +252,7 @@ impl Replay {
             .map(|reason| Objection { reason, pauses, blames_build: true })
             .or_else(|| self.lost_patch().map(|reason| Objection { pauses: true, ..of_deploy(reason) }))
             .or_else(|| self.inserted_failure().map(of_deploy))
-            .or_else(|| self.early_end(end?).map(of_deploy))
+            .or_else(|| self.early_end(end?))
     }
 
     /// Acts on the [`objection`](Self::objection), or on there being none.
@@ -355,7 +357,9 @@ impl Replay {
     }
 
     /// The function has returned before the effects of other builds. A result counts only if it has also skipped the run's wait.
-    fn early_end(&self, end: &End) -> Option<String> {
+    ///
+    /// A result that skips nothing but a step without a result is only reported: deploys often remove a step because it keeps failing.
+    fn early_end(&self, end: &End) -> Option<Objection> {
         let (build, Guard { signal, sleep, .. }) = (&self.setup.build, &self.guard);
         let has_failed = matches!(end, End::Returned(Err(_)));
         let behind = || {
@@ -367,10 +371,26 @@ impl Replay {
         };
         let was_waiting =
             behind().any(|stored| stored.place.is_none() || matches!(stored.sort, Sort::Sleep | Sort::Child));
-        let skipped = behind().find(Stored::is_effect)?;
-        ((has_failed || was_waiting) && self.rules.keep(Rule::NoEarlyEnd)).then(|| {
-            format!("it has ended before the recorded `{}` was reached, which would not be compensated: {ROLL_BACK}", skipped.name)
-        })
+        if !((has_failed || was_waiting) && self.rules.keep(Rule::NoEarlyEnd)) {
+            return None;
+        }
+        let effects = || behind().filter(Stored::is_effect);
+        let (reason, pauses) = match effects().find(|effect| has_failed || !effect.is_only_attempted) {
+            Some(Stored { name, .. }) => (
+                format!(
+                    "it has ended before the recorded `{name}` was reached, which would not be compensated: {ROLL_BACK}"
+                ),
+                self.setup.mode == Mode::Strict,
+            ),
+            None => (
+                format!(
+                    "it has ended without `{}`, which another build had begun: an attempt may have had its effect",
+                    effects().next()?.name
+                ),
+                false,
+            ),
+        };
+        Some(Objection { reason, pauses, blames_build: false })
     }
 
     /// The operations of other builds after a place. Those that were inserted up to `inserted_until` must not hold the run after a
@@ -423,6 +443,7 @@ impl Replay {
             is_reached: self.history.is_reached(&entry.name, entry.nth),
             is_inserted: entry.is_inserted,
             has_failed: entry.result.is_err() && !entry.is_cancellation(),
+            is_only_attempted: false,
         });
         let pending = self.pending.iter().chain(&self.setup.waits).map(|(name, pending)| Stored {
             name,
@@ -432,6 +453,7 @@ impl Replay {
             place: None,
             is_inserted: pending.is_inserted,
             has_failed: false,
+            is_only_attempted: pending.sort != Sort::Child && !pending.is_sent(),
         });
         recorded.chain(pending).filter(|stored| !stored.mark.is_accepted)
     }

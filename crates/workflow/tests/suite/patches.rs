@@ -244,6 +244,45 @@ fn the_rollback_of_an_added_step_does_not_pause_a_run_that_has_tolerated_a_failu
 }
 
 #[test]
+fn a_run_completes_with_a_warning_if_a_deploy_removes_the_step_that_it_is_in() {
+    /// The step keeps failing in case 0, and is lost with its node in case 1.
+    async fn welcome(wf: Workflow, ran: Ran, case: u64, is_new: bool) -> Outcome {
+        ran.step(&wf, "register").await?;
+        if !is_new {
+            let mail = wf.step::<(), _>("mail", async |step| {
+                if case == 1 && step.attempt() > 1 {
+                    std::future::pending::<()>().await;
+                }
+                Err("down".into())
+            });
+            mail.await?;
+        }
+        ran.step(&wf, "activate").await
+    }
+    for case in 0..2 {
+        on_strict(
+            |wf, Outside { ran, .. }, case| welcome(wf, ran, case, false),
+            defaults,
+            move |site, ran| async move {
+                site.begin("a", case).await;
+                site.world.run_for(5 * SECOND).await;
+                site.switch_to(declared(
+                    &ran,
+                    |wf, Outside { ran, .. }, case| welcome(wf, ran, case, true),
+                    defaults,
+                ))
+                .await;
+                let summary = site.after(60, "a").await;
+                assert_eq!(summary.status, Status::Completed, "{summary:?}");
+                assert_warned(&summary, "it has ended without `mail`");
+                assert_eq!(ran.all(), ["register", "activate"]);
+                Ok(())
+            },
+        );
+    }
+}
+
+#[test]
 fn a_lenient_run_reports_the_refund_that_it_skips() {
     let old = |wf, Outside { ran, .. }, _| order(wf, ran, Code::Old);
     on_flows(1, old, defaults, async |site, ran| {
