@@ -175,6 +175,11 @@ pub enum Problem {
         /// How far it is ahead. Negative if it is behind.
         ahead_ms: i64,
     },
+    /// The replicas of shards that this node leads have different rows, and no quorum of them agrees. Nothing was deleted.
+    ReplicasDiffer {
+        /// The shards.
+        shards: Vec<u16>,
+    },
     /// The archive does not get all writes, or is not pruned. The store goes on, and the node keeps trying.
     ArchiveFailing {
         /// The shard and the cause.
@@ -186,10 +191,5 @@ pub enum Problem {
         times: String,
         /// Whether it lasts until now.
         is_open: bool,
-    },
-    /// The replicas of shards that this node leads have different rows, and no quorum of them agrees. Nothing was deleted.
-    ReplicasDiffer {
-        /// The shards.
-        shards: Vec<u16>,
     },
 }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -25,7 +26,8 @@ use crate::stamps::Stamps;
 /// Every read fails with [`Broken`] if the node's files have failed.
 pub struct Gate<R> {
     rows: Arc<Rows>,
-    pub(super) filter: Option<Filter>,
+    /// A gate is unwind safe, and the filter has no state that a panic could break.
+    pub(super) filter: AssertUnwindSafe<Option<Filter>>,
     pub(super) stamps: Arc<Stamps>,
     pub(super) clock: Arc<Clock>,
     health: Health,
@@ -73,7 +75,7 @@ impl<R: Release> Gate<R> {
         let next_number = next_number.max(1 + (generation >> 6));
         Ok(Self {
             rows,
-            filter: None,
+            filter: AssertUnwindSafe(None),
             stamps: Arc::default(),
             clock: Arc::default(),
             health,
