@@ -16,9 +16,9 @@ use crate::error::{FileError, failed};
 use crate::file_system::{Open, current};
 use crate::files::{discard, fill, rename, sync_parent};
 use crate::kept_hashes::KeptHashes;
-use crate::notes;
 use crate::pages::ChangedPage;
 use crate::scrub::Scrubber;
+use crate::{header, notes};
 
 /// The locked file of a redb [`Database`].
 ///
@@ -177,6 +177,7 @@ impl DatabaseFile {
         if self.size()? == 0 {
             return Err(self.damaged("the file is empty"));
         }
+        self.admit_newer_commit()?;
         self.locked.read_ahead(&self.path);
         let verified = self.verify();
         self.locked.verification.expect(0);
@@ -258,10 +259,7 @@ impl DatabaseFile {
     /// [`FileError`]. The note `number - 1` is unchanged.
     pub fn write_note(&self, number: u64, note: &[u8]) -> Result<bool, FileError> {
         let Some((offset, bytes)) = notes::frame(number, note) else { return Ok(false) };
-        let Locked { file, pages, .. } = &*self.locked;
-        pages
-            .write(offset, &bytes, || file.write_all_at(offset, &bytes))
-            .map_err(failed("write", &self.path))?;
+        self.write_at(offset, &bytes)?;
         Ok(true)
     }
 
@@ -364,6 +362,19 @@ impl DatabaseFile {
         self.locked.file.set_len(0).map_err(failed("truncate", &self.path))?;
         self.locked.is_cache_suspect.store(false, Ordering::SeqCst);
         self.verify()
+    }
+
+    /// Lets the verification find a commit that the [header] does not name.
+    fn admit_newer_commit(&self) -> Result<(), FileError> {
+        let (file, mut bytes) = (&*self.locked.file, [0; header::BYTES]);
+        fill(file, 0, &mut bytes).map_err(failed("read", &self.path))?;
+        let Some(flags) = header::flags_for_newer_commit(&bytes) else { return Ok(()) };
+        self.write_at(header::FLAGS_OFFSET as u64, &[flags])
+    }
+
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), FileError> {
+        let Locked { file, pages, .. } = &*self.locked;
+        pages.write(offset, bytes, || file.write_all_at(offset, bytes)).map_err(failed("write", &self.path))
     }
 
     /// The hashes outlive a database. So redb cannot take a page that has changed for a torn write, and roll its commit back.

@@ -29,6 +29,8 @@ mod error;
 mod file_system;
 mod files;
 #[cfg(feature = "redb")]
+mod header;
+#[cfg(feature = "redb")]
 mod kept_hashes;
 #[cfg(feature = "redb")]
 mod notes;

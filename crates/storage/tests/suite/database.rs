@@ -166,6 +166,48 @@ fn damage_is_reported_or_changes_no_data() {
     assert!(pages().chain([1, 100]).all(|at| is_reported(&|bytes| bytes.truncate(at))));
 }
 
+fn insert_in_two_phases(database: &Database, number: u64) {
+    let mut write = database.begin_write().unwrap();
+    write.set_two_phase_commit(true);
+    write.open_table(NUMBERS).unwrap().insert(number, &value(number)[..]).unwrap();
+    write.commit().unwrap();
+}
+
+#[test]
+fn no_flipped_bit_of_the_header_rolls_back_a_two_phase_commit_after_a_crash() {
+    let disk = Disk::new(1);
+    let (_file, database) = open(&disk).unwrap();
+    // Each of the two slots has the last commit once.
+    for last in 1..3 {
+        insert_in_two_phases(&database, last);
+        for bit in 0..320 * 8 {
+            let crashed = disk.copy();
+            crashed.corrupt(Path::new(PATH), |bytes| bytes[bit / 8] ^= 1 << (bit % 8)).unwrap();
+            match open(&crashed) {
+                Ok((_, found)) => assert_eq!(numbers(&found), Vec::from_iter(0..=last), "bit {bit}"),
+                Err(_) => assert_ne!(bit / 8, 9, "the flags cannot hide a whole commit"),
+            }
+        }
+    }
+}
+
+#[test]
+fn a_crash_during_a_two_phase_commit_or_its_recovery_keeps_all_of_it_or_nothing() {
+    let disk = Disk::new(1);
+    let (_file, database) = open(&disk).unwrap();
+    insert_in_two_phases(&database, 1);
+    let recording = disk.record();
+    insert_in_two_phases(&database, 2);
+    for image in recording.crash_images(8) {
+        let recovering = image.record();
+        let (_file, database) = open(&image).unwrap();
+        let found = numbers(&database);
+        assert!(found == [0, 1] || found == [0, 1, 2], "{found:?}");
+        assert!(recovering.crash_images(2).all(|again| recovered(&again).starts_with(&[0, 1])));
+        assert!(image.crash_images(2).all(|again| recovered(&again) == found));
+    }
+}
+
 /// Flips a bit in every copy of a number's value.
 fn rot(bytes: &mut [u8], number: u64) {
     let value = value(number);
