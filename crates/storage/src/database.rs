@@ -177,7 +177,7 @@ impl DatabaseFile {
         if self.size()? == 0 {
             return Err(self.damaged("the file is empty"));
         }
-        self.admit_newer_commit()?;
+        self.correct_header()?;
         self.locked.read_ahead(&self.path);
         let verified = self.verify();
         self.locked.verification.expect(0);
@@ -364,11 +364,14 @@ impl DatabaseFile {
         self.verify()
     }
 
-    /// Lets the verification find a commit that the [header] does not name.
-    fn admit_newer_commit(&self) -> Result<(), FileError> {
+    fn correct_header(&self) -> Result<(), FileError> {
         let (file, mut bytes) = (&*self.locked.file, [0; header::BYTES]);
         fill(file, 0, &mut bytes).map_err(failed("read", &self.path))?;
-        let Some(flags) = header::flags_for_newer_commit(&bytes) else { return Ok(()) };
+        let Some(flags) = header::corrected_flags(&bytes) else { return Ok(()) };
+        tracing::warn!(
+            path = self.path.display().to_string(),
+            "correcting a flipped bit in the header of a database"
+        );
         self.write_at(header::FLAGS_OFFSET as u64, &[flags])
     }
 

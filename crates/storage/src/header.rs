@@ -1,29 +1,29 @@
-//! The one part of redb's header that no checksum covers: the flag that names the current one of its two commit slots.
+//! A checksum for redb's header, whose flags have none.
 //!
-//! After a two-phase commit redb trusts that flag, so one flipped bit would silently roll the commit back. The file then looks
-//! as if it had crashed between the two phases. In both cases it is right to use the newer commit, if all its pages are there.
-//! redb does just that unless the header claims a two-phase commit. The layout is that of its file format 3.
+//! One flag names the current one of two commit slots. After a two-phase commit redb trusts it, so a flipped bit would silently
+//! roll that commit back. The checksum follows the header in its sector, and is written with it. Release 0.1.3 ignores it.
 
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::xxh3_64;
 
-/// The flags that make redb try a commit which is newer than the current one. `None` if there is no need.
-pub(crate) fn flags_for_newer_commit(header: &[u8; BYTES]) -> Option<u8> {
-    let (flags, slots) = (header[FLAGS_OFFSET], header[SLOTS_OFFSET..].as_chunks().0);
-    let current = usize::from(flags & CURRENT_SLOT);
-    let is_newer = commit_number(&slots[1 - current])? > commit_number(&slots[current])?;
-    (is_newer && flags & TWO_PHASE != 0).then_some(flags & !TWO_PHASE)
+/// If this write of redb is its header, the bytes to write instead.
+pub(crate) fn with_checksum(offset: u64, written: &[u8]) -> Option<Vec<u8>> {
+    (offset == 0 && written.len() == HEADER_BYTES)
+        .then(|| [written, &xxh3_64(written).to_le_bytes()].concat())
 }
 
-/// `None` if the slot is torn or damaged.
-fn commit_number(slot: &[u8; SLOT_BYTES]) -> Option<u64> {
-    let (checked, checksum) = slot.split_last_chunk()?;
-    let number = u64::from_le_bytes(*checked.last_chunk()?);
-    (xxh3_128(checked) == u128::from_le_bytes(*checksum)).then_some(number)
+/// The flags as they were written, if one of them has flipped. redb finds other damage itself.
+pub(crate) fn corrected_flags(stored: &[u8; BYTES]) -> Option<u8> {
+    let (header, checksum) = stored.split_last_chunk()?;
+    let mut corrected = header.to_vec();
+    (0..u8::BITS).map(|bit| header[FLAGS_OFFSET] ^ (1 << bit)).find(|flags| {
+        corrected[FLAGS_OFFSET] = *flags;
+        xxh3_64(&corrected) == u64::from_le_bytes(*checksum)
+    })
 }
 
-pub(crate) const BYTES: usize = SLOTS_OFFSET + 2 * SLOT_BYTES;
+/// With the checksum.
+pub(crate) const BYTES: usize = HEADER_BYTES + size_of::<u64>();
+/// In redb's file format 3.
 pub(crate) const FLAGS_OFFSET: usize = 9;
-const SLOTS_OFFSET: usize = 64;
-const SLOT_BYTES: usize = 128;
-const CURRENT_SLOT: u8 = 1;
-const TWO_PHASE: u8 = 4;
+/// Likewise.
+const HEADER_BYTES: usize = 320;

@@ -9,6 +9,7 @@ use redb::{BackendError, StorageBackend};
 
 use crate::file_system::File;
 use crate::files::fill;
+use crate::header;
 use crate::pages::Pages;
 
 #[derive(Debug)]
@@ -134,6 +135,8 @@ impl StorageBackend for Backend {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        let header = header::with_checksum(offset, data);
+        let data = header.as_deref().unwrap_or(data);
         self.0.pages.write(offset, data, || self.0.file.write_all_at(offset, data))?;
         if self.0.unsynced_bytes.fetch_add(data.len(), Ordering::Relaxed) + data.len() >= UNSYNCED_BYTES_MAX {
             self.0.sync()?;

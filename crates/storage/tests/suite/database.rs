@@ -180,7 +180,7 @@ fn no_flipped_bit_of_the_header_rolls_back_a_two_phase_commit_after_a_crash() {
     // Each of the two slots has the last commit once.
     for last in 1..3 {
         insert_in_two_phases(&database, last);
-        for bit in 0..320 * 8 {
+        for bit in 0..328 * 8 {
             let crashed = disk.copy();
             crashed.corrupt(Path::new(PATH), |bytes| bytes[bit / 8] ^= 1 << (bit % 8)).unwrap();
             match open(&crashed) {
