@@ -48,7 +48,7 @@ pub struct AffectedRun {
 pub enum Impact {
     /// It would pause, for this reason.
     Pauses(String),
-    /// It would go on with this [warning](crate::Warning).
+    /// It would go on or end, with this [warning](crate::Warning).
     Warns(String),
     /// It would execute operations that are added or renamed. The check cannot see what follows their results.
     Executes {
@@ -237,7 +237,7 @@ impl fmt::Display for Impact {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Pauses(reason) => write!(formatter, "would pause: {reason}"),
-            Self::Warns(warning) => write!(formatter, "would go on with a warning: {warning}"),
+            Self::Warns(warning) => write!(formatter, "would get a warning: {warning}"),
             Self::Executes { added, unreached } if unreached.is_empty() => {
                 write!(formatter, "would execute `{}`", added.join("`, `"))
             }

@@ -42,6 +42,7 @@
 //! | | strict | lenient |
 //! |---|---|---|
 //! | the same build has another key or input | pauses | pauses |
+//! | a deploy lets it succeed without a step that has no result yet | gets a [`Warning`] | gets a [`Warning`] |
 //! | any other divergence | pauses | goes on with a [`Warning`] |
 //! | a cancellation | fails every later operation, except compensation | fails those that wait |
 //! | children | end before their parent compensates or ends | are only cancelled with it |

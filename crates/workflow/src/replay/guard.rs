@@ -358,17 +358,15 @@ impl Replay {
 
     /// The function has returned before the effects of other builds. A result counts only if it has also skipped the run's wait.
     ///
-    /// A result that skips nothing but a step without a result is only reported: deploys often remove a step because it keeps failing.
+    /// A result that skips nothing but unfinished attempts is only reported: deploys often remove a step because it keeps failing.
     fn early_end(&self, end: &End) -> Option<Objection> {
         let (build, Guard { signal, sleep, .. }) = (&self.setup.build, &self.guard);
         let has_failed = matches!(end, End::Returned(Err(_)));
-        let behind = || {
-            left_behind(self.of_others(
-                build,
-                if has_failed { *signal } else { *signal.max(sleep) },
-                usize::MAX,
-            ))
-        };
+        let after = if has_failed { *signal } else { *signal.max(sleep) };
+        // An operation that is reached and still pending, such as a deadline, says nothing about how far the function has got.
+        let is_abandoned = |stored: &Stored<'_>| stored.is_reached && stored.place.is_none();
+        let behind =
+            || left_behind(self.of_others(build, after, usize::MAX).filter(|stored| !is_abandoned(stored)));
         let was_waiting =
             behind().any(|stored| stored.place.is_none() || matches!(stored.sort, Sort::Sleep | Sort::Child));
         if !((has_failed || was_waiting) && self.rules.keep(Rule::NoEarlyEnd)) {

@@ -283,6 +283,40 @@ fn a_run_completes_with_a_warning_if_a_deploy_removes_the_step_that_it_is_in() {
 }
 
 #[test]
+fn a_pending_deadline_does_not_hide_the_payment_that_an_added_return_skips() {
+    async fn order(wf: Workflow, ran: Ran, case: u64, is_new: bool) -> Outcome {
+        let work = async {
+            ran.step(&wf, "check").await?;
+            if is_new {
+                return Ok("declined".to_owned());
+            }
+            ran.step(&wf, "charge").await?;
+            // One name sorts before the deadline's, and one after it.
+            wf.step(if case == 0 { "book" } else { "mail" }, async |_| Err("down".into())).await
+        };
+        wf.timeout("deadline", 3_600 * SECOND, work).await
+    }
+    for case in 0..2 {
+        on_strict(
+            |wf, Outside { ran, .. }, case| order(wf, ran, case, false),
+            defaults,
+            move |site, ran| async move {
+                site.begin("a", case).await;
+                site.world.run_for(SECOND / 2).await;
+                site.switch_to(declared(
+                    &ran,
+                    |wf, Outside { ran, .. }, case| order(wf, ran, case, true),
+                    defaults,
+                ))
+                .await;
+                assert_stays_paused(&site, "it has ended before the recorded `charge`").await;
+                Ok(())
+            },
+        );
+    }
+}
+
+#[test]
 fn a_lenient_run_reports_the_refund_that_it_skips() {
     let old = |wf, Outside { ran, .. }, _| order(wf, ran, Code::Old);
     on_flows(1, old, defaults, async |site, ran| {
