@@ -107,7 +107,7 @@ async fn raise_version(world: World, plan: Plan) -> sim::Result<Stage> {
     };
     tokio::join!(world.nemesis(plan.faults.clone().without(Fault::MEMBERSHIP), plan.storm), release);
     let (settled, recovered) =
-        tokio::join!(world.settle(plan.recovery), recover_at_version_1(&world, &stage));
+        tokio::join!(world.settle(plan.recovery), recover_at_version_1(&world, &stage, plan.recovery));
     settled.and(recovered)?;
     let stage = stage.audit(audit).await?;
     check_healing(&world, &stage.nodes, HEALING).await?;
@@ -116,8 +116,16 @@ async fn raise_version(world: World, plan: Plan) -> sim::Result<Stage> {
 
 /// The log of version 1 cannot tell a torn write from damage. So one on a node, and a lost disk on another, look like a lost quorum,
 /// and need an operator. The torn write was never acknowledged, so the audit still allows no loss.
-async fn recover_at_version_1(world: &World, stage: &Stage) -> sim::Result {
-    world.run_for(3 * SECOND).await;
+async fn recover_at_version_1(world: &World, stage: &Stage, within: Duration) -> sim::Result {
+    // A doubt rightly lasts while another voter is still reopening its files.
+    let (deadline, mut open_for_secs) = (world.elapsed() + within, 0);
+    while open_for_secs < 3 {
+        if world.elapsed() >= deadline {
+            return Ok(());
+        }
+        world.run_for(SECOND).await;
+        open_for_secs = if are_files_open(stage).await { open_for_secs + 1 } else { 0 };
+    }
     for node in stage.nodes.names() {
         let recover = |store: Arc<Store>| async move {
             let is_in_doubt = |problem: &Problem| matches!(problem, Problem::InDoubt { .. });
@@ -126,10 +134,20 @@ async fn recover_at_version_1(world: &World, stage: &Stage) -> sim::Result {
             }
             Ok::<_, clusterluck::durable::Error>(())
         };
-        // A node that is still starting has no status.
-        stage.nodes.on(&node, recover).await.unwrap_or(Ok(()))?;
+        stage.nodes.on(&node, recover).await??;
     }
     Ok(())
+}
+
+async fn are_files_open(stage: &Stage) -> bool {
+    let is_closed = |problem: &Problem| matches!(problem, Problem::Disk { .. });
+    for node in stage.nodes.names() {
+        let status = stage.nodes.on(&node, |store| async move { store.status() }).await;
+        if status.ok().flatten().is_none_or(|status| status.problems.iter().any(is_closed)) {
+            return false;
+        }
+    }
+    true
 }
 
 pub async fn check_version(stage: &Stage, expected: u32) -> sim::Result {
