@@ -6,10 +6,11 @@ mod load;
 mod service;
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use ::sim::Machine;
-use clusterluck::durable::{ArchiveError, Member, MemoryObjects, Period, Settings};
+use clusterluck::durable::{ArchiveError, Member, MemoryObjects, Period, Settings, Store};
 use clusterluck::netkernel::{Address, Config, Insecure, Kernel, Net};
 use clusterluck::sim::{self, SECOND, World};
 
@@ -42,13 +43,10 @@ async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
 
     // All disks are lost now.
     world.run_for(LOSS_MAX).await;
-    let (last, loser) = (load.objects.copy(), load.clone());
-    world.start(1, move |machine| restore(machine, (last.clone(), Point::Final), loser.clone())).await?;
+    restore(&load, load.objects.copy(), Point::Final).await?;
     let copies = std::mem::take(&mut load.shared().copies);
     for objects in world.random().sample(copies, RESTORES) {
-        let (restorer, point) =
-            (load.clone(), if world.random().one_in(3) { Point::Latest } else { Point::Any });
-        world.start(1, move |machine| restore(machine, (objects.clone(), point), restorer.clone())).await?;
+        restore(&load, objects, if world.random().one_in(3) { Point::Latest } else { Point::Any }).await?;
     }
     let observed = std::mem::take(&mut load.shared().observed);
     for (branch, is_reached) in
@@ -71,7 +69,33 @@ enum Point {
 }
 
 /// Runs a store of its own from the objects, until its messages have arrived and its runs have ended.
-async fn restore(machine: Machine, (objects, point): (MemoryObjects, Point), load: Load) -> sim::Result {
+async fn restore(load: &Load, objects: MemoryObjects, point: Point) -> sim::Result {
+    let shared = load.clone();
+    let program = move |machine| open_restored(machine, (objects.clone(), point), shared.clone());
+    let nodes = load.world.start(1, program).await?;
+    let read = async |opened: Arc<Opened>| {
+        let state = service::read_when_done(&opened.store).await;
+        opened.member.shutdown(Duration::ZERO).await;
+        state.map(|state| (opened.time, state))
+    };
+    let (time, state) = nodes.on(&nodes.names()[0], read).await??;
+    let time = has_true_clocks(&load.world).then_some(time);
+    load.shared().observed.restored.push(Restored { time, is_final: point == Point::Final, state });
+    Ok(())
+}
+
+struct Opened {
+    member: Member,
+    store: Store,
+    /// The point that was restored.
+    time: SystemTime,
+}
+
+async fn open_restored(
+    machine: Machine,
+    (objects, point): (MemoryObjects, Point),
+    load: Load,
+) -> sim::Result<Opened> {
     let config =
         Config::builder(machine.name().parse()?, Insecure).listen(Address::new(machine.name(), 7000)?);
     let kernel = Kernel::bind(config.transport(machine.transport()).build()?).await?;
@@ -88,11 +112,7 @@ async fn restore(machine: Machine, (objects, point): (MemoryObjects, Point), loa
     service::declare_on(&member, &load)?;
     let store = member.open(Settings::default()).await?;
     store.ready(30 * SECOND).await?;
-    let state = service::read_when_done(&store).await?;
-    let time = has_true_clocks(&load.world).then_some(restored.time);
-    load.shared().observed.restored.push(Restored { time, is_final: point == Point::Final, state });
-    member.shutdown(Duration::ZERO).await;
-    Ok(())
+    Ok(Opened { member, store, time: restored.time })
 }
 
 fn any_time(world: &World, periods: &[Period]) -> SystemTime {
