@@ -110,8 +110,8 @@ async fn writes_survive_a_kill_and_a_freeze_and_an_operator_recovers_from_two_de
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_removal_of_a_dead_node_waits_for_its_replacement_even_at_a_member_without_the_store() {
+/// Kills cedar, and has `remove` take it off the ring at a member without the store. No replica may be left on it afterwards.
+async fn replace_cedar(remove: impl AsyncFnOnce(&Place, &Node<'_>)) {
     let place = Place::new();
     let ports = [(); 4].map(|()| place.reserve_port());
     let ash = start(&place, "ash", &ports[0], &ports[0]).await;
@@ -128,9 +128,27 @@ async fn the_removal_of_a_dead_node_waits_for_its_replacement_even_at_a_member_w
     ash.data(&["ok-to-stop", "cedar", "--wait"]).await;
     cedar.signal(Signal::KILL);
     cedar.ended().await;
-    elm.change(&["remove", "cedar", "--force", "--wait"]).await;
+    remove(&place, &elm).await;
     let store = durable(&ash, &[]).await;
     assert!(!store["shards"].to_string().contains("cedar"), "{store}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_removal_of_a_dead_node_waits_for_its_replacement_even_at_a_member_without_the_store() {
+    replace_cedar(async |_, elm| {
+        elm.change(&["remove", "cedar", "--force", "--wait"]).await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_that_removes_a_dead_node_waits_for_its_replacement() {
+    replace_cedar(async |place, elm| {
+        let plan = place.path().join("ring.plan").display().to_string();
+        elm.data(&["ring", "plan", "--remove", "cedar", "-o", &plan]).await;
+        assert_eq!(elm.run(&["ring", "commit", &plan]).await.document(), json!({"ok": true}));
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
