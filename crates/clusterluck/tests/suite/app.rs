@@ -308,7 +308,8 @@ fn a_client_that_is_told_of_a_new_member_does_not_wait_for_the_one_that_hangs() 
             world.run_for(2 * SECOND).await;
             let learn = move |client: Arc<Client>| async move {
                 let _named = client.addr::<Other>(&newcomer, "other");
-                tokio::time::timeout(6 * SECOND, client.until(|ring| ring.len() == 4)).await.is_ok()
+                // The link itself notices the silence after 5 s.
+                tokio::time::timeout(3 * SECOND, client.until(|ring| ring.len() == 4)).await.is_ok()
             };
             assert!(clients.on("c1", learn).await?, "while {hanging} hangs");
             Ok(())

@@ -82,7 +82,9 @@ fn an_image_counts_from_its_last_entry_on_and_only_with_its_parts_and_log() {
 #[test]
 fn a_period_begins_with_the_image_that_was_finished_first() {
     let listing = Listing::default();
-    listing.image(FIRST, 10, 18, WHOLE).image(FIRST, 12, 14, WHOLE).log(FIRST, 11, 20, WHOLE);
+    listing.image(FIRST, 10, 18, WHOLE).image(FIRST, 12, 14, WHOLE);
+    // The first stamp of a depth is tried anyway, so it must not be that of the image.
+    listing.log(FIRST, 11, 12, WHOLE).log(FIRST, 13, 20, WHOLE);
     assert_eq!(listing.periods(), [(14, 20)]);
 }
 
