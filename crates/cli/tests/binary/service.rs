@@ -38,12 +38,17 @@ async fn slow_store(place: &Place) -> PathBuf {
 
 /// Lets the start go on when the node has answered both probes.
 async fn probe_during_start(port: &str, pipe: PathBuf) {
+    // It also writes after a failed assertion. Otherwise the test's runtime would wait for the reader for ever.
+    let (_probing, ended) = std::sync::mpsc::channel::<()>();
+    std::thread::spawn(move || {
+        ended.recv().unwrap_err();
+        std::fs::write(pipe, "").unwrap();
+    });
     eventually("it is live", async || {
         status_of(port, "/live").await.is_some_and(|line| line.contains("200"))
     })
     .await;
     assert!(readiness(port).await.unwrap().contains("503"));
-    tokio::task::spawn_blocking(move || std::fs::write(pipe, "")).await.unwrap().unwrap();
 }
 
 #[tokio::test]
