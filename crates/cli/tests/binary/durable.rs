@@ -110,12 +110,12 @@ async fn writes_survive_a_kill_and_a_freeze_and_an_operator_recovers_from_two_de
     }
 }
 
-/// Kills cedar, and has `remove` take it off the ring at a member without the store. No replica may be left on it afterwards.
+/// Kills cedar, and has `remove` take it off the ring at a member without the store. The store must then survive the loss of ash.
 async fn replace_cedar(remove: impl AsyncFnOnce(&Place, &Node<'_>)) {
     let place = Place::new();
     let ports = [(); 4].map(|()| place.reserve_port());
     let ash = start(&place, "ash", &ports[0], &ports[0]).await;
-    let _birch = start(&place, "birch", &ports[1], &ports[0]).await;
+    let birch = start(&place, "birch", &ports[1], &ports[0]).await;
     let cedar = start(&place, "cedar", &ports[2], &ports[0]).await;
     until_replicated(&ash, 3).await;
     let _dogwood = start(&place, "dogwood", &ports[3], &ports[0]).await;
@@ -129,8 +129,16 @@ async fn replace_cedar(remove: impl AsyncFnOnce(&Place, &Node<'_>)) {
     cedar.signal(Signal::KILL);
     cedar.ended().await;
     remove(&place, &elm).await;
-    let store = durable(&ash, &[]).await;
-    assert!(!store["shards"].to_string().contains("cedar"), "{store}");
+    // The status would prove nothing: for a moment, a new leader may show the membership before the last.
+    ash.signal(Signal::KILL);
+    ash.ended().await;
+    eventually("every shard serves without ash and cedar", async || {
+        let serves = |shard: &Value| {
+            shard["serving"] == true && shard["leader"] != "ash" && !shard.to_string().contains("cedar")
+        };
+        durable(&birch, &[]).await["shards"].as_array().unwrap().iter().all(serves)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

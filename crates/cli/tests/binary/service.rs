@@ -39,7 +39,7 @@ async fn slow_store(place: &Place) -> PathBuf {
 /// Lets the start go on when the node has answered both probes.
 async fn probe_during_start(port: &str, pipe: PathBuf) {
     // It also writes after a failed assertion. Otherwise the test's runtime would wait for the reader for ever.
-    let (_probing, ended) = std::sync::mpsc::channel::<()>();
+    let (_probing, ended) = std::sync::mpsc::sync_channel::<()>(0);
     std::thread::spawn(move || {
         ended.recv().unwrap_err();
         std::fs::write(pipe, "").unwrap();
