@@ -31,6 +31,7 @@
 #[cfg(test)]
 extern crate self as durable;
 
+mod build_id;
 mod catalog;
 mod client;
 mod collections;
@@ -64,6 +65,8 @@ mod transactions;
 mod turns;
 mod version;
 
+#[doc(hidden)]
+pub use build_id::build_of_program;
 pub use catalog::{Catalog, ConsumerInfo, IndexInfo, KindInfo, StreamInfo};
 pub use client::address::{Durable, DurableAddr};
 pub use client::backup::Backup;
@@ -113,7 +116,7 @@ pub use shards::{
     Recovery, ReplicaStatus, Restored, Rule, STORE_VERSION, Settings, ShardStatus, SplitStatus, Topology,
     Transfer, Verified, server_name,
 };
-pub use status::{Collection, Counts, Failing, Inspected, Pending, Problem, Status, StoredState};
+pub use status::{Collection, Counts, DueItem, Failing, Inspected, Pending, Problem, Status, StoredState};
 pub use store::Store;
 pub use streams::{Batch, Stream, WhenFull};
 pub use version::Version;

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
 use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
 use shards::{ArchiveStatus, DiskStatus, ShardStatus};
@@ -189,6 +190,30 @@ pub enum Problem {
         /// What it has to be wrapped in, such as [`ByNumber`](crate::ByNumber).
         wrapper: String,
     },
+    /// Members have met, and not exactly one of them is the founder. No store is founded until that changes.
+    NoFounder {
+        /// The founders that their settings name.
+        reason: String,
+    },
+    /// What follows from [`OtherStore`](Self::OtherStore). It lasts until those nodes have given up their store or are removed.
+    TwoStores {
+        /// The other store's nodes, and which store is the new one.
+        reason: String,
+        /// What an operator has to do.
+        remedy: String,
+        /// Whether this node rejects calls, and runs nothing on its shards. Its data is unchanged.
+        rejects_calls: bool,
+    },
+    /// A reminder, or the first message of an inbox, has been due for more than 30 seconds on a shard that this node leads. Its turn
+    /// has not begun, or has not ended.
+    Overdue {
+        /// The key, with its kind.
+        key: String,
+        /// The reminder's name. `None` for a message.
+        reminder: Option<String>,
+        /// For how long this leader has seen it due.
+        waiting: Duration,
+    },
 }
 
 impl Status {
@@ -230,6 +255,10 @@ impl Status {
             shards::Problem::NotFounded { reason } => Some(Problem::NotFounded { reason }),
             shards::Problem::StoreUnknown { node } => Some(Problem::StoreUnknown { node }),
             shards::Problem::OtherStore { nodes } => Some(Problem::OtherStore { nodes }),
+            shards::Problem::NoFounder { reason } => Some(Problem::NoFounder { reason }),
+            shards::Problem::TwoStores { reason, remedy, rejects_calls } => {
+                Some(Problem::TwoStores { reason, remedy, rejects_calls })
+            }
             shards::Problem::MissingKind { kind } => Some(Problem::MissingKind { kind }),
             shards::Problem::InDoubt { shards } => Some(Problem::InDoubt { shards }),
             shards::Problem::ReplicasDiffer { shards } => Some(Problem::ReplicasDiffer { shards }),
@@ -269,6 +298,17 @@ pub struct Failing {
     pub error: String,
     /// Whether it is [set aside](crate::Retry::set_aside_after), and no longer retried.
     pub is_set_aside: bool,
+}
+
+/// A reminder or message that is due, from [`Store::due_items`](crate::Store::due_items). It does not equal its next run or retry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DueItem {
+    /// Its key, with the kind.
+    pub key: String,
+    /// The reminder's name. `None` for a message.
+    pub reminder: Option<String>,
+    /// Its row in the index of due times.
+    pub(crate) index: Bytes,
 }
 
 /// The counters of one node.

@@ -13,7 +13,7 @@ use crate::kind::Kind;
 use crate::leader::Leaders;
 use crate::node::Node;
 use crate::past::{self, Chosen, Past, PastError};
-use crate::status::Status;
+use crate::status::{DueItem, Status};
 use crate::streams::Stream;
 
 /// The durable store on a node that keeps replicas. It dereferences to its [`Caller`]. Cloning is cheap.
@@ -133,6 +133,19 @@ impl Store {
         let mut status = Status::new(self.host.status()?, self.node.counts());
         self.leaders.report(&mut status);
         Some(status)
+    }
+
+    /// Reads the reminders and messages that are due now, on the writable shards that this node leads. Of each shard it returns
+    /// the 64 oldest reminders, the newest, and the first messages of up to 64 inboxes. A test can check with it that none is left.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] if this node's files have failed or do not answer.
+    pub async fn due_items(&self) -> Result<Vec<DueItem>, Error> {
+        match tokio::time::timeout(self.node.system.time_allowed(None), self.leaders.due_items()).await {
+            Ok(Ok(items)) => Ok(items),
+            _ => Err(Error::unavailable("this node cannot read its files")),
+        }
     }
 
     /// The shards that have permanently lost their quorum. A voter is lost if its node was removed from the ring, or answers

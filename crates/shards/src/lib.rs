@@ -53,7 +53,7 @@ mod sync;
 pub use archive::MemoryObjects;
 pub use archive::{Archive, ArchiveError, History, Objects, PastRows, Period, Restored, Transfer, Verified};
 pub use clock::{Clock, Time};
-pub use disk::{Broken, Health, Lookup, NotFounded, Reading, Restoring, found};
+pub use disk::{Broken, Health, Loader, Lookup, NotFounded, Reading, Restoring, Unread, found};
 pub use error::{Error, FactorError, OpenError, SplitError};
 pub use fixed::FixedMembers;
 pub use format::{
@@ -62,10 +62,11 @@ pub use format::{
 };
 pub use host::Host;
 pub use leader::{
-    Addressee, Application, Entry, Gate, Leadership, Owner, Owners, Release, Round, Serving, Snapshot,
-    Splitting,
+    Addressee, Application, Cached, Entry, Gate, Leadership, Owner, Owners, Release, Round, Serving,
+    Snapshot, Splitting,
 };
 pub use replica::Recovery;
 pub use router::{Failed, Members, Router};
 pub use settings::{Preferences, Rule, Settings, Topology};
 pub use status::{ArchiveStatus, DiskStatus, Part, Problem, ReplicaStatus, ShardStatus, Status};
+pub use sync::Locked;

@@ -9,7 +9,7 @@ use clusterluck::netkernel::BoxFuture;
 use clusterluck::sim::{self, Fault, Faults, Nodes, SECOND, Simulation, World};
 use clusterluck::{Builder, Client, client};
 
-use crate::health::{check_healing, check_rebuilds, unhealthy};
+use crate::health::{check_due_items, check_healing, check_rebuilds, unhealthy};
 use crate::{archive, bank, collections, operations, transactions, upkeep, workflows};
 
 pub const STORIES: [Story; 9] = [
@@ -70,6 +70,7 @@ impl Story {
                 }
                 let stage = (self.run)(world.clone(), plan).await?;
                 check_healing(&world, &stage.nodes, HEALING).await?;
+                check_due_items(&world, &stage.nodes, HEALING).await?;
                 check_rebuilds(&world)
             }
         })

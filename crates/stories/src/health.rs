@@ -1,8 +1,8 @@
-//! What every store promises after its faults: its replicas are all back, and agree.
+//! What every store promises after its faults: its replicas are all back and agree, and all that is due runs.
 
 use std::time::Duration;
 
-use clusterluck::durable::{Part, ShardStatus, Store};
+use clusterluck::durable::{DueItem, Part, ShardStatus, Store};
 use clusterluck::sim::{self, Nodes, SECOND, World};
 
 /// Calls succeed with a bare quorum. This requires that every shard has all its voters again, and that no node reports a problem.
@@ -36,6 +36,31 @@ pub(crate) async fn unhealthy(nodes: &Nodes<Store>) -> Option<String> {
         }
     }
     None
+}
+
+/// Every reminder and message that is due now gets its turn. The nodes report an overdue one only after most stories have ended.
+pub async fn check_due_items(world: &World, nodes: &Nodes<Store>, within: Duration) -> sim::Result {
+    let deadline = world.elapsed() + within;
+    let mut left: Option<Vec<DueItem>> = None;
+    loop {
+        if let Some(due) = due_items(nodes).await {
+            left.get_or_insert_with(|| due.clone()).retain(|item| due.contains(item));
+        }
+        match &left {
+            Some(left) if left.is_empty() => return Ok(()),
+            _ if world.elapsed() < deadline => world.run_for(SECOND / 4).await,
+            Some(left) => return Err(format!("reminders or messages are overdue: {left:?}").into()),
+            None => return Err("a node cannot read its due items".into()),
+        }
+    }
+}
+
+async fn due_items(nodes: &Nodes<Store>) -> Option<Vec<DueItem>> {
+    let mut items = Vec::new();
+    for node in nodes.names() {
+        items.extend(nodes.on(&node, |store| async move { store.due_items().await }).await.ok()?.ok()?);
+    }
+    Some(items)
 }
 
 /// A rebuild would hide a fault of the store. No fault of the nemesis changes a row, because every read is verified.

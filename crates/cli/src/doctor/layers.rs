@@ -9,10 +9,12 @@ use crate::render::text::listed;
 use crate::survey::Survey;
 
 /// The codes that only nodes report. A code of a later release is shown as `other`.
-pub(super) const CODES: [&str; 44] = [
+pub(super) const CODES: [&str; 47] = [
     "cannot-open",
     "opening",
     "unresponsive",
+    "task-failed",
+    "task-panicked",
     "unused-file",
     "too-few-members",
     "disk-full",
@@ -28,6 +30,7 @@ pub(super) const CODES: [&str; 44] = [
     "restored-folder",
     "kind-missing",
     "reminder-failing",
+    "reminder-overdue",
     "full-inbox",
     "wrong-clock",
     "stalled-disk",

@@ -5,21 +5,22 @@ use std::sync::Arc;
 use bytes::Bytes;
 use keyed::Key;
 use netkernel::host::{self, Limit};
-use shards::Broken;
 use shards::rows::Span;
+use shards::{Broken, Unread};
 
 use crate::format::rows::collections::{GARBAGE, elements, garbage};
 use crate::format::rows::{self, Write};
-use crate::leader::{Leader, State};
+use crate::leader::{Cached, Leader, State};
 
 /// The write that has all collections of a key deleted. Those of its next life get higher ids.
 pub(crate) fn of_key(state: &State, key: &Key) -> Write {
     garbage(&elements(key, 0), elements(key, state.gate.next_number()))
 }
 
-/// Like [`of_key`], if the key has a row in any collection.
-pub(crate) fn if_any_of_key(state: &State, key: &Key) -> Result<Option<Write>, Broken> {
-    Ok(state.gate.first(elements(key, 0), &elements(key, u64::MAX))?.map(|_| of_key(state, key)))
+/// Whether the key has a row in any collection. Rows that were just deleted may count.
+pub(crate) fn may_have_rows(cached: &Cached<'_>, key: &Key) -> Result<bool, Unread> {
+    let page = cached.scan(&elements(key, 0), &elements(key, u64::MAX), 1)?;
+    Ok(!page.rows.is_empty() || page.next.is_some())
 }
 
 pub(crate) fn is_garbage(row: &[u8]) -> bool {
@@ -29,7 +30,7 @@ pub(crate) fn is_garbage(row: &[u8]) -> bool {
 pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
     loop {
         let added = leader.has_garbage.notified();
-        let first = leader.state().gate.first(Bytes::from_static(GARBAGE), &rows::end_of(GARBAGE))?;
+        let first = leader.first(Bytes::from_static(GARBAGE), &rows::end_of(GARBAGE)).await?;
         match first {
             Some((row, until)) => sweep(&leader, row, until).await?,
             None => added.await,
@@ -52,9 +53,9 @@ async fn sweep(leader: &Leader, row: Bytes, until: Bytes) -> Result<(), Broken> 
         }
     }
     leader.room().await;
-    let mut state = leader.state();
+    let (mut state, current) = leader.lock_with(|_, cached| cached.bytes(&row)).await?;
     // A key that was deleted again has a longer range now.
-    if state.gate.bytes(&row)? == Some(until) {
+    if current == Some(until) {
         leader.submit(&mut state, vec![(row, None)], []);
     }
     Ok(())

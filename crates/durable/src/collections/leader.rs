@@ -7,7 +7,7 @@ use bytes::Bytes;
 use genserver::Tagged;
 use keyed::Key;
 use netkernel::Responder;
-use shards::Broken;
+use shards::Unread;
 use shards::rows::Span;
 use tokio::sync::Notify;
 
@@ -18,7 +18,7 @@ use crate::format::rows::turns::state as state_row;
 use crate::format::rows::{self, Expiring};
 use crate::format::wire::{Entries, Position, Reply};
 use crate::leader::reads::{self, Found, Ready};
-use crate::leader::{Leader, State};
+use crate::leader::{Cached, Leader, State};
 use crate::sync::locked;
 
 /// The keys that followers wait for.
@@ -41,12 +41,11 @@ impl Followers {
 /// The collection in a field. `None` if it has never been stored.
 fn header(
     leader: &Leader,
-    state: &State,
+    (state, cached): (&State, &Cached<'_>),
     key: &Key,
     field: &str,
-) -> Result<Result<Option<Header>, Error>, Broken> {
-    let Some(Expiring { value: stored, .. }) =
-        state.gate.get::<Expiring<Tagged>>(&state_row(key.as_str()))?
+) -> Result<Result<Option<Header>, Error>, Unread> {
+    let Some(Expiring { value: stored, .. }) = cached.get::<Expiring<Tagged>>(&state_row(key.as_str()))?
     else {
         return Ok(Ok(None));
     };
@@ -73,13 +72,13 @@ fn header(
 
 pub(crate) fn page(
     leader: &Leader,
-    state: &State,
+    (state, cached): (&State, &Cached<'_>),
     key: &Key,
     field: &str,
     mut span: Span,
     limit: usize,
-) -> Result<Found, Broken> {
-    let header = match header(leader, state, key, field)? {
+) -> Result<Found, Unread> {
+    let header = match header(leader, (state, cached), key, field)? {
         Ok(Some(header)) => header,
         Ok(None) => return Ok(Found::Now(Reply::done(&rows::Page::default()))),
         Err(error) => return Ok(Found::Now(Reply::Failed(error))),
@@ -93,9 +92,9 @@ pub(crate) fn follow(leader: &Arc<Leader>, key: Key, field: String, from: Positi
     let changed = Arc::clone(leader.state().followers.waiting.entry(key.clone()).or_default());
     let waiting = Arc::clone(leader);
     leader.spawn(async move {
-        reads::prefetch(&waiting, vec![state_row(key.as_str())]).await?;
         let none = Reply::done(&Entries { from, values: Vec::new() });
-        let find = |state: &State| entries(&waiting, state, &key, &field, from);
+        let find =
+            |state: &State, cached: &Cached<'_>| entries(&waiting, (state, cached), &key, &field, from);
         let result = reads::await_rows(&waiting, &changed, find, none, responder).await;
         let followers = &mut waiting.state().followers.waiting;
         drop(changed);
@@ -106,8 +105,14 @@ pub(crate) fn follow(leader: &Arc<Leader>, key: Key, field: String, from: Positi
     });
 }
 
-fn entries(leader: &Leader, state: &State, key: &Key, field: &str, from: Position) -> Result<Ready, Broken> {
-    let (id, first, next) = match header(leader, state, key, field)? {
+fn entries(
+    leader: &Leader,
+    (state, cached): (&State, &Cached<'_>),
+    key: &Key,
+    field: &str,
+    from: Position,
+) -> Result<Ready, Unread> {
+    let (id, first, next) = match header(leader, (state, cached), key, field)? {
         Ok(Some(Header::Log { id, first, next })) => (id, first, next),
         Ok(None) => (0, 0, 0),
         Ok(Some(Header::Map { .. })) => {

@@ -10,7 +10,7 @@ use netkernel::host::{self, Limit};
 use shards::rows::Span;
 use shards::{Broken, encode};
 
-use super::check::{check_page, prefetch_entries};
+use super::check::{check_page, entries_of, prefetch_entries};
 use super::{apply, dropped, plan};
 use crate::format::rows::indexes::{Registered, registration};
 use crate::format::rows::turns::{parse_state, state as state_row};
@@ -126,12 +126,10 @@ async fn index_page(
             Ok((values, _)) => values,
             Err(reason) => return Ok(Some((key, reason.to_string()))),
         };
-        let mut state = leader.state();
-        // A turn since has indexed its own state. One that only renewed the row has not.
-        let current = state.gate.get::<Expiring<Tagged>>(&row)?;
-        if current.is_some_and(|current| current.value == stored) {
+        let (mut state, entries) = leader.lock_with(|_, cached| entries_of(cached, &key, &stored)).await?;
+        if let Some(entries) = entries {
             host::reached("an index is built");
-            let planned = plan(&state, &key, kind.version(), &values)?;
+            let planned = plan(&state, (&key, &entries), kind.version(), &values);
             let writes = apply(leader, &mut state, key.kind(), planned);
             bytes += shards::rows::size(&writes);
             leader.submit(&mut state, writes, []);

@@ -1,22 +1,29 @@
 //! Finds an index whose function has changed. Each new leader compares the entries with the states, because no name shows that.
 
-use bytes::Bytes;
 use genserver::Tagged;
+use keyed::Key;
 use netkernel::host::{self, Limit};
 use shards::rows::{Page, Span};
-use shards::{Broken, encode};
+use shards::{Broken, Unread, encode};
 
+use super::Entries;
 use crate::format::rows::Expiring;
 use crate::format::rows::indexes::{of_key, registration};
 use crate::format::rows::turns::{parse_state, state as state_row};
 use crate::kind::AnyKind;
-use crate::leader::Leader;
-use crate::leader::reads::prefetch;
+use crate::leader::{Cached, Leader};
 
-/// The lists of index entries that belong to a page of states.
+/// Prefetches what [`entries_of`] reads for a page of states.
 pub(super) async fn prefetch_entries(leader: &Leader, states: &Page) -> Result<(), Broken> {
     let keys = states.rows.iter().filter_map(|(row, _)| parse_state(row));
-    prefetch(leader, keys.map(|key| of_key(&key)).collect()).await
+    let rows = keys.flat_map(|key| [state_row(key.as_str()), of_key(&key)]).collect();
+    leader.prefetch(rows).await
+}
+
+/// The entries of a key, if it still has this state. A turn since has indexed its own state. One that only renewed the row has not.
+pub(super) fn entries_of(cached: &Cached<'_>, key: &Key, state: &Tagged) -> Result<Option<Entries>, Unread> {
+    let current = cached.get::<Expiring<Tagged>>(&state_row(key.as_str()))?;
+    current.filter(|current| current.value == *state).map(|_| Entries::read(cached, key)).transpose()
 }
 
 /// Compares the first states of a span, and advances it. If an index differs, it becomes incomplete, and the span empty: its build
@@ -34,12 +41,9 @@ pub(super) async fn check_page(
     for (row, value) in page.rows {
         let stored = health.decode::<Expiring<Tagged>>(&value)?.value;
         let Ok((values, _)) = kind.examine(&leader.node.system, &stored) else { continue };
-        let state = &mut *leader.state();
-        if state.gate.get::<Expiring<Tagged>>(&row)?.is_none_or(|current| current.value != stored) {
-            continue;
-        }
-        let entries: Vec<(u64, Bytes)> =
-            state.gate.get(&of_key(&health.parsed(parse_state(&row))?))?.unwrap_or_default();
+        let key = health.parsed(parse_state(&row))?;
+        let (mut state, entries) = leader.lock_with(|_, cached| entries_of(cached, &key, &stored)).await?;
+        let Some(Entries(entries)) = entries else { continue };
         let mut writes = Vec::new();
         for (index_name, wanted) in &values {
             let registered =
@@ -60,7 +64,7 @@ pub(super) async fn check_page(
             }
         }
         if !writes.is_empty() {
-            leader.submit(state, writes, []);
+            leader.submit(&mut state, writes, []);
             span.advance(None);
             break;
         }

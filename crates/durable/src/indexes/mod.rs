@@ -12,7 +12,7 @@ use bytes::Bytes;
 use keyed::Key;
 use netkernel::host;
 use shards::rows::Span;
-use shards::{Broken, Gate, encode};
+use shards::{Broken, Gate, Unread, encode};
 
 use crate::error::Error;
 use crate::format::rows::collections::garbage;
@@ -21,7 +21,7 @@ use crate::format::rows::transactions::Values;
 use crate::format::rows::{Write, end_of};
 use crate::format::wire::Reply;
 use crate::leader::reads::Found;
-use crate::leader::{Leader, Release, State};
+use crate::leader::{Cached, Leader, Release, State};
 use crate::status::Problem;
 
 /// The registered indexes of a shard.
@@ -74,7 +74,7 @@ impl Indexes {
 }
 
 /// Plans the entries of a key whose new state has these values. It drops the indexes that this build does not have.
-pub(crate) fn plan(state: &State, key: &Key, version: u16, values: &Values) -> Result<Planned, Broken> {
+pub(crate) fn plan(state: &State, (key, old): (&Key, &Entries), version: u16, values: &Values) -> Planned {
     let (mut planned, mut wanted) = (Planned::default(), BTreeSet::new());
     for (name, index) in state.indexes.of_kind(key.kind()) {
         match values.iter().find(|(known, _)| known == name).filter(|_| index.version == version) {
@@ -86,9 +86,9 @@ pub(crate) fn plan(state: &State, key: &Key, version: u16, values: &Values) -> R
         }
     }
     if state.indexes.of_kind(key.kind()).next().is_some() {
-        replace(state, key, &wanted, &mut planned.writes)?;
+        old.replace(key, &wanted, &mut planned.writes);
     }
-    Ok(planned)
+    planned
 }
 
 /// Forgets the indexes that a turn has dropped, and returns its writes.
@@ -107,26 +107,30 @@ pub(crate) fn apply(
     writes
 }
 
-/// Adds the writes that take a deleted key out of all indexes.
-pub(crate) fn remove(state: &State, key: &Key, writes: &mut Vec<Write>) -> Result<(), Broken> {
-    replace(state, key, &BTreeSet::new(), writes)
-}
+/// The ids of the indexes that have a key, each with a value. A build changes them, so use them under the lock that has read them.
+#[derive(Default)]
+pub(crate) struct Entries(BTreeSet<(u64, Bytes)>);
 
-fn replace(
-    state: &State,
-    key: &Key,
-    wanted: &BTreeSet<(u64, Bytes)>,
-    writes: &mut Vec<Write>,
-) -> Result<(), Broken> {
-    let row = of_key(key);
-    let old: BTreeSet<(u64, Bytes)> = state.gate.get(&row)?.unwrap_or_default();
-    if old != *wanted {
-        writes.extend(old.difference(wanted).map(|(id, value)| (entry(*id, value, key), None)));
-        writes
-            .extend(wanted.difference(&old).map(|(id, value)| (entry(*id, value, key), Some(Bytes::new()))));
-        writes.push((row, (!wanted.is_empty()).then(|| encode(wanted))));
+impl Entries {
+    pub(crate) fn read(cached: &Cached<'_>, key: &Key) -> Result<Self, Unread> {
+        Ok(Self(cached.get(&of_key(key))?.unwrap_or_default()))
     }
-    Ok(())
+
+    /// Adds the writes that take a deleted key out of all indexes.
+    pub(crate) fn remove(&self, key: &Key, writes: &mut Vec<Write>) {
+        self.replace(key, &BTreeSet::new(), writes);
+    }
+
+    fn replace(&self, key: &Key, wanted: &BTreeSet<(u64, Bytes)>, writes: &mut Vec<Write>) {
+        let Self(old) = self;
+        if old != wanted {
+            writes.extend(old.difference(wanted).map(|(id, value)| (entry(*id, value, key), None)));
+            writes.extend(
+                wanted.difference(old).map(|(id, value)| (entry(*id, value, key), Some(Bytes::new()))),
+            );
+            writes.push((of_key(key), (!wanted.is_empty()).then(|| encode(wanted))));
+        }
+    }
 }
 
 fn dropped(index: &Registered) -> Write {

@@ -65,21 +65,31 @@ pub(crate) fn step(
     (id, trailer): (u64, &[u8]),
     step: BackupStep,
     responder: Responder,
-) -> Result<(), Broken> {
-    // A reader of 0.1.2 would omit these rows. It copies values with field names, which only later releases can read.
-    let has_rows = |letter| {
-        leader.state().gate.first(Bytes::from_static(letter), &end_of(letter)).map(|row| row.is_some())
-    };
-    if trailer.is_empty() && matches!(step, BackupStep::Read(..)) && (has_rows(b"K")? || has_rows(b"U")?) {
-        let reason =
-            "release 0.1.2 cannot back up collections and streams: upgrade the program that takes the backup";
-        Reply::Failed(Error::invalid(reason)).send(responder);
-        return Ok(());
-    }
+) {
     match step {
+        BackupStep::Read(from, until) if trailer.is_empty() => {
+            leader.spawn(read_for_0_1_2(Arc::clone(leader), id, Span::new(from, until), responder));
+        }
         BackupStep::Read(from, until) => read(leader, id, Span::new(from, until), responder),
         step => take_step(leader, id, &step, responder),
     }
+}
+
+async fn read_for_0_1_2(
+    leader: Arc<Leader>,
+    id: u64,
+    span: Span,
+    responder: Responder,
+) -> Result<(), Broken> {
+    // That reader would omit these rows. It copies values with field names, which only later releases can read.
+    for letter in [b"K", b"U"] {
+        if leader.first(Bytes::from_static(letter), &end_of(letter)).await?.is_some() {
+            let reason = "release 0.1.2 cannot back up collections and streams: upgrade the program that takes the backup";
+            Reply::Failed(Error::invalid(reason)).send(responder);
+            return Ok(());
+        }
+    }
+    read(&leader, id, span, responder);
     Ok(())
 }
 

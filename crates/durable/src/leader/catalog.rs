@@ -1,5 +1,7 @@
 //! The kinds, indexes and streams of one shard.
 
+use std::sync::Arc;
+
 use netkernel::Responder;
 use shards::Broken;
 
@@ -11,11 +13,12 @@ use crate::format::wire::Reply;
 use crate::leader::Leader;
 
 /// Answers with the catalog of one shard.
-pub(crate) fn answer(leader: &Leader, responder: Responder) -> Result<(), Broken> {
-    let (mut state, mut kinds) = (leader.state(), Vec::new());
+pub(crate) async fn answer(leader: Arc<Leader>, responder: Responder) -> Result<(), Broken> {
+    let mut kinds = Vec::new();
     let info = |name: &str, is_spawned, has_keys| {
         let declared = leader.node.kind(name).ok();
         let declared = declared.iter().flat_map(|kind| kind.indexes()).map(|name| (name.to_owned(), false));
+        let state = leader.state();
         let stored = state.indexes.of_kind(name).map(|(name, index)| (name.clone(), index.next.is_none()));
         let indexes = std::collections::BTreeMap::from_iter(declared.chain(stored));
         let indexes =
@@ -24,7 +27,7 @@ pub(crate) fn answer(leader: &Leader, responder: Responder) -> Result<(), Broken
     };
     add_kinds(&mut kinds, leader.node.kinds().iter().map(|name| info(name, true, false)).collect());
     let (mut from, end) = (state_row(""), end_of(&state_row("")));
-    while let Some((row, _)) = state.gate.first(from, &end)?.filter(|_| kinds.len() < KINDS_MAX) {
+    while let Some((row, _)) = leader.first(from, &end).await?.filter(|_| kinds.len() < KINDS_MAX) {
         let key = leader.term.health.parsed(parse_state(&row))?;
         from = end_of(&state_row(&format!("{}/", key.kind())));
         match key.kind().starts_with(KIND_PREFIX) {
@@ -32,7 +35,8 @@ pub(crate) fn answer(leader: &Leader, responder: Responder) -> Result<(), Broken
             false => add_kinds(&mut kinds, vec![info(key.kind(), false, true)]),
         }
     }
-    let catalog = Catalog { kinds, streams: state.streams.infos(leader) };
+    let mut state = leader.state();
+    let catalog = Catalog { kinds, streams: state.streams.infos(&leader) };
     leader.reply(&mut state, responder, Reply::done(&catalog));
     Ok(())
 }

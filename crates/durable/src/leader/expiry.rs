@@ -3,19 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use keyed::Key;
 use netkernel::host::{self, Limit};
-use shards::Broken;
 use shards::rows::{Page, Span};
+use shards::{Broken, Unread};
 use tokio::time::Instant;
 
-use super::{Leader, State, mailbox};
+use super::{Cached, Leader, State, mailbox};
 use crate::collections::garbage;
 use crate::format::rows::collections::elements;
 use crate::format::rows::reminders::scheduled;
 use crate::format::rows::turns::parse_state;
 use crate::format::rows::{self, Expiring, Write};
-use crate::format::wire::TURN_BYTES_MAX;
 use crate::reminders::failing;
 use crate::{indexes, schedule};
 
@@ -26,31 +24,19 @@ pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
         leader.room().await;
         let until = rows::expiry(leader.state().gate.time_ms(), &[]);
         let page = expired(&leader, Span::new(from, until.clone())).await?;
-        let next = {
-            let (mut state, mut writes) = (leader.state(), Vec::new());
-            for (row, _) in page.rows {
-                expire_row(&leader, &mut state, &row, &mut writes)?;
-                writes.push((row, None));
-                // A key may have many entries in indexes.
-                if shards::rows::size(&writes) >= TURN_BYTES_MAX / 2 {
-                    leader.submit(&mut state, std::mem::take(&mut writes), []);
-                }
-            }
-            failing::review(&leader, &mut state, &mut writes)?;
-            // Shard time is stored with each entry. Without one, a shard that often changes its leader would never age.
-            if saved.elapsed() >= TIME_SAVED_EVERY.millis()
-                && state.gate.first(until.clone(), &rows::end_of(b"X"))?.is_some()
-            {
-                state.gate.save_time();
-                saved = Instant::now();
-            }
-            if !writes.is_empty() {
-                leader.submit(&mut state, writes, []);
-            }
-            from = page.next.clone().unwrap_or(until);
-            page.next
-        };
-        match next {
+        for (index, _) in page.rows {
+            expire_row(&leader, index).await?;
+        }
+        failing::review(&leader).await?;
+        // Shard time is stored with each entry. Without one, a shard that often changes its leader would never age.
+        if saved.elapsed() >= TIME_SAVED_EVERY.millis()
+            && leader.first(until.clone(), &rows::end_of(b"X")).await?.is_some()
+        {
+            leader.state().gate.save_time();
+            saved = Instant::now();
+        }
+        from = page.next.clone().unwrap_or(until);
+        match page.next {
             Some(_) => tokio::task::yield_now().await,
             None => {
                 let abandoned = leader.state().mailboxes.take_abandoned();
@@ -61,7 +47,7 @@ pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
     }
 }
 
-/// A page of the index, whose rows only this task deletes. What [`expire_row`] reads for them is then in the cache.
+/// A page of the index, whose rows only this task deletes. It prefetches what [`judge`] reads for them.
 async fn expired(leader: &Leader, span: Span) -> Result<Page, Broken> {
     let reading = leader.state().gate.read(span, PAGE_ROWS.get());
     let (page, mut needed) = (reading.page().await?, Vec::new());
@@ -71,31 +57,55 @@ async fn expired(leader: &Leader, span: Span) -> Result<Page, Broken> {
         }
         needed.push(row);
     }
-    let prefetch = leader.state().gate.prefetch(needed);
-    prefetch.await.map(|()| page)
+    leader.prefetch(needed).await.map(|()| page)
+}
+
+enum Fate {
+    /// The row was deleted, or does not expire any more.
+    Unindexed,
+    /// It is checked again at this shard time.
+    Kept(u64),
+    /// With the writes that remove its key's index entries and collections.
+    Expired(Vec<Write>),
+}
+
+async fn expire_row(leader: &Leader, index: Bytes) -> Result<(), Broken> {
+    let (_, row) = leader.term.health.parsed(rows::parse_index(&index))?;
+    let (mut state, fate) = leader.lock_with(|state, cached| judge(leader, state, cached, &row)).await?;
+    let mut writes = vec![(index, None)];
+    match fate {
+        Fate::Unindexed => {}
+        Fate::Kept(again_ms) => writes.push((rows::expiry(again_ms, &row), Some(Bytes::new()))),
+        Fate::Expired(removals) => {
+            host::reached("a row expires");
+            if let Some(key) = parse_state(&row) {
+                state.gate.counters.keys = state.gate.counters.keys.saturating_sub(1);
+                state.unreadable.forget(&key);
+                state.followers.wake(&key);
+            }
+            writes.push((row, None));
+            writes.extend(removals);
+        }
+    }
+    leader.submit(&mut state, writes, []);
+    Ok(())
 }
 
 /// A row is indexed once, and not each time that it is renewed. So the index may be early, and is then moved.
-fn expire_row(
-    leader: &Leader,
-    state: &mut State,
-    index: &Bytes,
-    writes: &mut Vec<Write>,
-) -> Result<(), Broken> {
-    let (_, row) = leader.term.health.parsed(rows::parse_index(index))?;
-    let Some(Expiring { expires_ms: Some(expires_ms), value: () }) = state.gate.get(&row)? else {
-        return Ok(());
+fn judge(leader: &Leader, state: &State, cached: &Cached<'_>, row: &[u8]) -> Result<Fate, Unread> {
+    let Some(Expiring { expires_ms: Some(expires_ms), value: () }) = cached.get(row)? else {
+        return Ok(Fate::Unindexed);
     };
-    let (now_ms, key) = (state.gate.time_ms(), parse_state(&row));
+    let (now_ms, key) = (state.gate.time_ms(), parse_state(row));
     let (expires_ms, is_in_use) = match &key {
         None => (expires_ms, false),
         // The kind's current setting decides, so a program that keeps keys longer keeps the old ones too.
         Some(key) => match leader.node.kind(key.kind()).ok().and_then(|kind| kind.options().delete_after) {
             None => (expires_ms, true),
             Some(life) => {
-                let item = state.gate.first(scheduled(key), &rows::end_of(&scheduled(key)))?;
-                let is_in_use =
-                    state.mailboxes.activity(key).is_some() || item.is_some() || state.locks.contains(key);
+                let is_in_use = state.mailboxes.activity(key).is_some()
+                    || state.locks.contains(key)
+                    || cached.first(scheduled(key), &rows::end_of(&scheduled(key)))?.is_some();
                 (expires_ms.saturating_add(schedule::milliseconds(life)), is_in_use)
             }
         },
@@ -104,24 +114,14 @@ fn expire_row(
         // A key in use is checked ever more rarely, as its expiry recedes into the past.
         let again_ms =
             expires_ms.max(now_ms + (now_ms.saturating_sub(expires_ms) / 2).min(RECHECK_MS_MAX) + 1);
-        writes.push((rows::expiry(again_ms, &row), Some(Bytes::new())));
-    } else if writes.iter().all(|(written, _)| *written != row) {
-        state.gate.counters.keys = state.gate.counters.keys.saturating_sub(key.is_some().into());
-        host::reached("a row expires");
-        writes.push((row, None));
-        if let Some(key) = &key {
-            remove_key(state, key, writes)?;
-        }
+        return Ok(Fate::Kept(again_ms));
     }
-    Ok(())
-}
-
-fn remove_key(state: &mut State, key: &Key, writes: &mut Vec<Write>) -> Result<(), Broken> {
-    indexes::remove(state, key, writes)?;
-    writes.extend(garbage::if_any_of_key(state, key)?);
-    state.unreadable.forget(key);
-    state.followers.wake(key);
-    Ok(())
+    let mut removals = Vec::new();
+    if let Some(key) = &key {
+        indexes::Entries::read(cached, key)?.remove(key, &mut removals);
+        removals.extend(garbage::may_have_rows(cached, key)?.then(|| garbage::of_key(state, key)));
+    }
+    Ok(Fate::Expired(removals))
 }
 
 const PAGE_ROWS: Limit = Limit::new("rows of a page of expired rows", 256, 1);

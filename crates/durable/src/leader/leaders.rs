@@ -10,8 +10,8 @@ use tokio::time::Instant;
 use super::Leader;
 use crate::catalog;
 use crate::node::Node;
-use crate::reminders::crashes;
-use crate::status::{Problem, Status};
+use crate::reminders::{crashes, overdue};
+use crate::status::{DueItem, Problem, Status};
 use crate::sync::locked;
 
 /// Runs durable servers on the shards that this node leads.
@@ -38,6 +38,16 @@ impl Leaders {
         }
     }
 
+    pub(crate) async fn due_items(&self) -> Result<Vec<DueItem>, Broken> {
+        let mut items = Vec::new();
+        for leader in self.all() {
+            if !leader.term.is_read_only && !leader.state().is_over {
+                items.extend(overdue::sample(&leader).await?);
+            }
+        }
+        Ok(items)
+    }
+
     pub(crate) fn report(&self, status: &mut Status) {
         for (key_type, wrapper) in &*locked(&self.node.client.unsorted) {
             status.problems.push(Problem::UnsortedKeys {
@@ -56,6 +66,7 @@ impl Leaders {
             status.counts.outbox_bytes += state.gate.counters.outbox_bytes;
             status.problems.extend(state.failing.list().map(Problem::Failing));
             status.problems.extend(state.mailboxes.stuck());
+            status.problems.extend(state.overdue.problems());
             status.problems.extend(state.outbox.full_inboxes());
             status.problems.extend(state.unreadable.problems().chain(state.indexes.problems()));
             state.streams.problems(&leader).into_iter().for_each(|problem| status.add_once(problem));

@@ -11,23 +11,25 @@ pub(crate) mod mailbox;
 mod operations;
 mod queries;
 pub(crate) mod reads;
+mod rows;
 mod splitting;
 #[cfg(test)]
 pub(crate) mod testing;
 mod version;
 
 use std::sync::atomic::AtomicU32;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use keyed::Key;
 use netkernel::{BoxFuture, Refusal, Responder, Role};
-use shards::{Broken, Gate, KeyHash, Leadership, Rule, Serving, ShardId, ShardMap};
+use shards::{Broken, Gate, KeyHash, Leadership, Locked, Rule, Serving, ShardId, ShardMap};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::Instant;
 
 use self::backups::Backups;
 pub(crate) use self::leaders::Leaders;
 use self::mailbox::Mailboxes;
+pub(crate) use self::rows::Cached;
 use crate::collections::garbage;
 use crate::collections::leader::Followers;
 use crate::effects::Publication;
@@ -40,10 +42,10 @@ use crate::node::Node;
 use crate::registers::feed::{self, Feed};
 use crate::reminders::crashes::{Marks, Takeover};
 use crate::reminders::failing::{self, Failures};
+use crate::reminders::overdue::{self, Overdue};
 use crate::reminders::standby;
 use crate::reminders::timers::{self, Timers};
 use crate::streams::leader::{self as streams, Streams};
-use crate::sync::locked;
 use crate::transactions::home::{self, Held, Running};
 use crate::transactions::locks::{self, Locks};
 use crate::turns::stored::Unreadable;
@@ -79,6 +81,7 @@ pub(crate) struct State {
     pub(crate) mailboxes: Mailboxes,
     pub(crate) timers: Timers,
     pub(crate) failing: Failures,
+    pub(crate) overdue: Overdue,
     pub(crate) marks: Marks,
     pub(crate) inboxes: Inboxes,
     pub(crate) outbox: Outbox,
@@ -92,6 +95,8 @@ pub(crate) struct State {
     pub(crate) transactions: Running,
     /// A split waits for the leader to become quiet.
     is_paused: bool,
+    /// A split waits for the prepared turns to finish.
+    is_draining: bool,
     is_over: bool,
 }
 
@@ -129,10 +134,12 @@ impl Leader {
     fn start(node: Arc<Node>, term: Leadership) -> Result<Arc<Self>, Broken> {
         let gate = term.gate()?;
         let takeover = Takeover::now(&term, &gate);
+        let decisions = crate::format::rows::all(&gate, b"Q")?;
         let state = State {
             mailboxes: Mailboxes::new(scale(&term)),
             timers: Timers::new(&gate)?,
             failing: Failures::default(),
+            overdue: Overdue::default(),
             marks: Marks::default(),
             inboxes: Inboxes::default(),
             outbox: Outbox::new(term.store),
@@ -145,6 +152,7 @@ impl Leader {
             locks: Locks::load(&term, &gate)?,
             transactions: Running::default(),
             is_paused: false,
+            is_draining: false,
             is_over: false,
             gate,
         };
@@ -165,10 +173,13 @@ impl Leader {
             version: AtomicU32::new(1),
             began: Instant::now(),
         });
-        outbox::resume(&leader).and_then(|()| home::resume(&leader)).inspect_err(|Broken| leader.end())?;
+        outbox::resume(&leader)
+            .and_then(|()| home::resume(&leader, decisions))
+            .inspect_err(|Broken| leader.end())?;
         if !leader.term.is_read_only {
             leader.spawn(timers::run(Arc::clone(&leader)));
             leader.spawn(failing::retry_once(Arc::clone(&leader)));
+            leader.spawn(overdue::watch(Arc::clone(&leader)));
             leader.spawn(standby::take_over(Arc::clone(&leader)));
             leader.spawn(expiry::run(Arc::clone(&leader)));
             leader.spawn(streams::run(Arc::clone(&leader)));
@@ -264,8 +275,8 @@ impl Leader {
         self.node.client.router.is_undone(self.term.store.id, shard, None)
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        locked(&self.state)
+    pub(crate) fn state(&self) -> Locked<'_, State> {
+        Locked::new(&self.state)
     }
 }
 
@@ -307,6 +318,19 @@ impl Serving for Leader {
         for job in waiting {
             Reply::retry(LEADER_CHANGED).send(job.responder);
         }
+    }
+
+    fn duties_done(&self) -> BoxFuture<'_, Result<(), Broken>> {
+        Box::pin(splitting::duties_done(self))
+    }
+
+    /// A prepared turn may wait for a transaction that still needs a turn here, so turns go on.
+    fn drain(&self, is_draining: bool) {
+        self.state().is_draining = is_draining;
+    }
+
+    fn is_drained(&self) -> bool {
+        self.state().locks.any_prepared().is_none()
     }
 
     fn pause(&self, is_paused: bool) {

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use netkernel::Responder;
 
 use super::mailbox::{self, Job};
-use super::{Leader, State, backups, catalog, queries, reads};
+use super::{Cached, Leader, State, backups, catalog, queries, reads};
 use crate::collections::leader as collections;
 use crate::error::Error;
-use crate::format::rows::turns;
 use crate::format::wire::{Operation, Reply, Table, declared_tags};
 use crate::indexes;
 use crate::messages::inbox;
@@ -68,66 +67,59 @@ impl Leader {
             return Reply::Failed(Error::read_only()).send(responder);
         }
         // A failed disk drops the responder, so the caller retries.
-        let _broken = match operation {
-            Operation::Call(call) => return mailbox::admit(self, Job::new(call, trailer, responder)),
+        let leader = || Arc::clone(self);
+        match operation {
+            Operation::Call(call) => mailbox::admit(self, Job::new(call, trailer, responder)),
             Operation::Deliver { source, generation, messages } => {
-                return inbox::receive(self, (source, generation), messages, responder);
+                self.spawn(inbox::receive(leader(), (source, generation), messages, responder));
             }
             Operation::Scan { prefix, from, limit, with_states } => {
-                queries::scan(self, (&prefix, &from), limit, with_states, responder)
+                let _broken = queries::scan(self, (&prefix, &from), limit, with_states, responder);
             }
-            Operation::Inspect(key) => return queries::inspect(self, key, responder),
-            Operation::Changes { prefix, cursor } => return feed::changes(self, &prefix, cursor, responder),
+            Operation::Inspect(key) => self.spawn(queries::inspect(leader(), key, responder)),
+            Operation::Changes { prefix, cursor } => feed::changes(self, &prefix, cursor, responder),
             Operation::Backup(id, step) => backups::step(self, (id, trailer), step, responder),
-            Operation::Inbox(key) => inbox::check(self, &key, responder),
+            Operation::Inbox(key) => self.spawn(inbox::check(leader(), key, responder)),
             Operation::Retry { kind, key, from } => {
-                failing::retry(self, (&kind, key.as_ref()), &from, responder)
+                self.spawn(failing::retry(leader(), (kind, key), from, responder));
             }
-            Operation::EndTurn(key) => return running::end_turn(self, &key, responder),
+            Operation::EndTurn(key) => running::end_turn(self, &key, responder),
             Operation::Page { table, span, limit } => {
-                let (leader, limit) = (Arc::clone(self), usize::try_from(limit).unwrap_or(usize::MAX));
-                let needs = match &table {
-                    Table::Collection { key, .. } => vec![turns::state(key.as_str())],
-                    Table::Index { .. } => Vec::new(),
-                };
-                let find = move |state: &State| match &table {
+                let (leader, limit) = (leader(), usize::try_from(limit).unwrap_or(usize::MAX));
+                let find = move |state: &State, cached: &Cached<'_>| match &table {
                     Table::Collection { key, field } => {
-                        collections::page(&leader, state, key, field, span.clone(), limit)
+                        collections::page(&leader, (state, cached), key, field, span.clone(), limit)
                     }
                     Table::Index { kind, name } => {
                         Ok(indexes::page(&leader, state, (kind, name), &span, limit))
                     }
                 };
-                return reads::answer(self, needs, find, responder);
+                reads::answer(self, find, responder);
             }
-            Operation::Follow { key, field, from } => {
-                return collections::follow(self, key, field, from, responder);
-            }
-            Operation::Events { stream, from, waits } => {
-                return streams::read(self, stream, from, waits, responder);
-            }
+            Operation::Follow { key, field, from } => collections::follow(self, key, field, from, responder),
+            Operation::Events { stream, from, waits } => streams::read(self, stream, from, waits, responder),
             Operation::RemoveConsumer { stream, consumer } => {
-                return streams::remove_consumer(self, &stream, &consumer, responder);
+                streams::remove_consumer(self, &stream, &consumer, responder);
             }
             Operation::SkipEvent { stream, consumer, event } => {
-                streams::skip_event(self, (&stream, &consumer), &event, responder)
+                self.spawn(streams::skip_event(leader(), (stream, consumer), event, responder));
             }
-            Operation::Catalog => catalog::answer(self, responder),
+            Operation::Catalog => self.spawn(catalog::answer(leader(), responder)),
             Operation::Transact { parts, identity } => {
-                return home::begin(self, (parts, &identity), trailer, responder);
+                home::begin(self, (parts, &identity), trailer, responder);
             }
             Operation::Prepare { attempt, keys } => {
                 let state = &mut *self.state();
                 let is_prepared = locks::prepare(self, state, attempt, &keys);
-                return self.reply(state, responder, Reply::done(&is_prepared));
+                self.reply(state, responder, Reply::done(&is_prepared));
             }
             Operation::Finish { attempt, keys, commits } => {
-                let state = &mut *self.state();
-                locks::finish(self, state, attempt, &keys, commits)
-                    .map(|()| self.reply(state, responder, Reply::done(&())))
+                self.spawn(locks::finish_all(leader(), (attempt, keys), commits, responder));
             }
-            Operation::Resolve(attempt) => home::resolve(self, attempt, responder),
-            Operation::Settle { key, commits } => locks::settle(self, key, commits, responder),
-        };
+            Operation::Resolve(attempt) => self.spawn(home::resolve(leader(), attempt, responder)),
+            Operation::Settle { key, commits } => {
+                self.spawn(locks::settle(leader(), key, commits, responder))
+            }
+        }
     }
 }

@@ -11,7 +11,7 @@ use shards::Broken;
 use shards::rows::{Page, Span};
 
 use super::reads::{self, Found};
-use super::{Leader, State};
+use super::{Cached, Leader, State};
 use crate::client::caller::NO_KIND;
 use crate::format::encoding;
 use crate::format::rows::reminders::{Scheduled, parse_scheduled, scheduled};
@@ -39,26 +39,34 @@ pub(super) fn scan(
         }
         Reply::done(&page)
     };
-    let find = move |state: &State| {
+    let find = move |state: &State, _: &Cached<'_>| {
         Ok(Found::Later(Box::new(state.gate.read(span.clone(), limit)), usize::MAX, Box::new(reply)))
     };
-    reads::answer(leader, Vec::new(), find, responder);
+    reads::answer(leader, find, responder);
     Ok(())
 }
 
-pub(super) fn inspect(leader: &Arc<Leader>, key: Key, responder: Responder) {
-    let (needs, inspecting) = (vec![state(key.as_str()), scheduled(&key)], Arc::clone(leader));
-    let find = move |state: &State| inspected(&inspecting, state, &key).map(Found::Now);
-    reads::answer(leader, needs, find, responder);
+pub(super) async fn inspect(leader: Arc<Leader>, key: Key, responder: Responder) -> Result<(), Broken> {
+    let _place = leader.running_reads.acquire().await;
+    leader.room().await;
+    if !responder.is_cancelled() {
+        let reply = inspected(&leader, &key).await?;
+        leader.reply(&mut leader.state(), responder, reply);
+    }
+    Ok(())
 }
 
-fn inspected(leader: &Leader, State { gate, .. }: &State, key: &Key) -> Result<Reply, Broken> {
+async fn inspected(leader: &Leader, key: &Key) -> Result<Reply, Broken> {
     let (term, prefix, mut pending) = (&leader.term, scheduled(key), Vec::new());
     let (mut details, mut spare_bytes) = (Details::default(), MESSAGES_BYTES_MAX);
-    let stored = gate.get::<Expiring<Tagged>>(&state(key.as_str()))?;
-    let (end, mut next) = (rows::end_of(&prefix), Some(prefix));
-    while let Some(from) = next.filter(|_| pending.len() < PENDING_MAX) {
-        let page = gate.scan(&from, &end, PENDING_MAX - pending.len())?;
+    let mut span = Span::new(prefix.clone(), rows::end_of(&prefix));
+    let (lookup, items) = {
+        let gate = &leader.state().gate;
+        (gate.look_up(state(key.as_str())), gate.snapshot(&span))
+    };
+    let stored = lookup.get::<Expiring<Tagged>>().await?;
+    while !span.is_empty() && pending.len() < PENDING_MAX {
+        let page = items.scan(span.from.clone(), span.until.clone(), PENDING_MAX - pending.len()).await?;
         for (row, value) in page.rows {
             let Scheduled { due_ms, message, repeat, failures, last_error, .. } =
                 term.health.decode(&value)?;
@@ -77,7 +85,7 @@ fn inspected(leader: &Leader, State { gate, .. }: &State, key: &Key) -> Result<R
                 json: None,
             });
         }
-        next = page.next;
+        span.advance(page.next);
     }
     let (state, collections) = stored.map(|stored| leader.node.show(key, &stored.value)).unzip();
     details.collections = collections.unwrap_or_default();

@@ -8,11 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use netkernel::{Responder, host};
 use shards::rows::Span;
-use shards::{Broken, Reading};
+use shards::{Broken, Reading, Unread};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::{Leader, State};
+use super::{Cached, Leader, State};
 use crate::error::Error;
 use crate::format::encoding::ordered;
 use crate::format::rows::{self, Page};
@@ -52,31 +52,22 @@ impl Found {
     }
 }
 
-/// `needs`: the rows that `find` reads itself.
 pub(crate) fn answer(
     leader: &Arc<Leader>,
-    needs: Vec<Bytes>,
-    find: impl Fn(&State) -> Result<Found, Broken> + Send + Sync + 'static,
+    find: impl Fn(&State, &Cached<'_>) -> Result<Found, Unread> + Send + Sync + 'static,
     responder: Responder,
 ) {
     let reading = Arc::clone(leader);
     leader.spawn(async move {
-        prefetch(&reading, needs).await?;
-        attempt(&reading, &|state| find(state).map(Some), responder).await.map(drop)
+        attempt(&reading, &|state, cached| find(state, cached).map(Some), responder).await.map(drop)
     });
-}
-
-pub(crate) async fn prefetch(leader: &Leader, rows: Vec<Bytes>) -> Result<(), Broken> {
-    let _place = leader.running_reads.acquire().await;
-    let prefetch = leader.state().gate.prefetch(rows);
-    prefetch.await
 }
 
 /// Replies as soon as something is found. It looks again whenever `changed` notifies. After a while it replies `none`.
 pub(crate) async fn await_rows(
     leader: &Leader,
     changed: &Notify,
-    find: impl Fn(&State) -> Result<Ready, Broken> + Sync,
+    find: impl Fn(&State, &Cached<'_>) -> Result<Ready, Unread> + Sync,
     none: Reply,
     mut responder: Responder,
 ) -> Result<(), Broken> {
@@ -103,7 +94,7 @@ pub(crate) async fn await_rows(
 /// Returns the responder if there is nothing to reply yet.
 async fn attempt(
     leader: &Leader,
-    find: &(impl Fn(&State) -> Result<Ready, Broken> + Sync),
+    find: &(impl Fn(&State, &Cached<'_>) -> Result<Ready, Unread> + Sync),
     responder: Responder,
 ) -> Result<Option<Responder>, Broken> {
     let _place = leader.running_reads.acquire().await;
@@ -111,7 +102,7 @@ async fn attempt(
     if responder.is_cancelled() {
         return Ok(None);
     }
-    let found = find(&leader.state())?;
+    let found = leader.lock_with(find).await?.1;
     let reply = match found {
         None => return Ok(Some(responder)),
         Some(Found::Now(reply)) => reply,

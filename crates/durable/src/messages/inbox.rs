@@ -16,24 +16,31 @@ use crate::format::rows::reminders::{Scheduled, message, reschedule, scheduled};
 use crate::format::rows::{self, Write};
 use crate::format::wire::{FullInbox, Message, Reply};
 use crate::kind;
-use crate::leader::{Leader, Release, State};
+use crate::leader::{Leader, Release};
 use crate::reminders::failing;
 
 /// The sizes of the inboxes that are in use or long. Any other is cheap to count.
 #[derive(Default)]
 pub(crate) struct Inboxes(BTreeMap<Key, Size>);
 
-#[derive(Clone, Copy, Default)]
+/// The size of the first messages of an inbox. They leave at its front and arrive at its end, so a count can pause between pages.
+#[derive(Clone)]
 struct Size {
     messages: usize,
     bytes: usize,
-    /// The count stopped at a limit, so there are more.
-    is_partial: bool,
+    /// The row at which the count continues. `None` if it has reached the end.
+    uncounted: Option<Bytes>,
+    /// A task counts the rest.
+    has_task: bool,
 }
 
 impl Size {
-    fn reaches(self, messages: usize) -> bool {
+    fn reaches(&self, messages: usize) -> bool {
         self.messages >= messages || self.bytes >= INBOX_BYTES_MAX
+    }
+
+    fn is_long(&self) -> bool {
+        self.messages >= LONG_MESSAGES || self.bytes >= LONG_BYTES
     }
 }
 
@@ -46,7 +53,7 @@ impl Inboxes {
         key: &Key,
         sent: Tagged,
     ) -> Bytes {
-        if let Some(size) = self.0.get_mut(key) {
+        if let Some(size) = self.0.get_mut(key).filter(|size| size.uncounted.is_none()) {
             (size.messages, size.bytes) = (size.messages + 1, size.bytes + sent.body.len());
         }
         let row = message(key, gate.next_number());
@@ -57,79 +64,119 @@ impl Inboxes {
     /// A message of this size has left a key's inbox.
     pub(crate) fn dequeue(&mut self, key: &Key, bytes: usize) {
         if let Some(size) = self.0.get_mut(key) {
-            assert!(size.is_partial || size.messages > 0, "a message leaves the inbox that has counted it");
+            assert!(
+                size.uncounted.is_some() || size.messages > 0,
+                "a message leaves the inbox that has counted it"
+            );
             (size.messages, size.bytes) = (size.messages.saturating_sub(1), size.bytes.saturating_sub(bytes));
         }
     }
 
     /// The key is not in memory.
     pub(crate) fn forget_if_short(&mut self, key: &Key) {
-        if self.0.get(key).is_some_and(|size| size.messages < LONG_MESSAGES && size.bytes < LONG_BYTES) {
+        if self.0.get(key).is_some_and(|size| !size.is_long()) {
             self.0.remove(key);
         }
+    }
+
+    fn size(&mut self, key: &Key) -> &mut Size {
+        let unknown = || Size { messages: 0, bytes: 0, uncounted: Some(message(key, 0)), has_task: false };
+        self.0.entry(key.clone()).or_insert_with(unknown)
     }
 }
 
 /// Whether at least `limit` messages wait for a key, or the most bytes that an inbox takes.
-pub(crate) fn is_full(leader: &Leader, state: &mut State, key: &Key, limit: usize) -> Result<bool, Broken> {
-    if let Some(size) = state.inboxes.0.get(key).filter(|size| !size.is_partial || size.reaches(limit)) {
-        return Ok(size.reaches(limit));
-    }
-    let (mut size, end, mut next) = (Size::default(), rows::end_of(&scheduled(key)), Some(message(key, 0)));
-    // It counts beyond the limit, so that an inbox which is far too long is not counted again for each message.
-    let is_enough = |size: Size| size.messages / 2 >= limit || size.bytes / 2 >= INBOX_BYTES_MAX;
-    while let Some(from) = next.take_if(|_| !is_enough(size)) {
-        let page = state.gate.scan(&from, &end, PAGE_ROWS.get())?;
-        for (_, value) in &page.rows {
-            size.bytes += leader.term.health.decode::<Scheduled>(value)?.message.body.len();
+pub(crate) async fn is_full(leader: &Leader, key: &Key, limit: usize) -> Result<bool, Broken> {
+    Ok(count(leader, key, |size| size.reaches(limit)).await?.reaches(limit))
+}
+
+/// Continues the count of an inbox to its end, or until it has enough. Several tasks may do that at once.
+async fn count(leader: &Leader, key: &Key, is_enough: impl Fn(&Size) -> bool) -> Result<Size, Broken> {
+    let mut size = leader.state().inboxes.size(key).clone();
+    while let Some(from) = size.uncounted.clone().filter(|_| !is_enough(&size)) {
+        tokio::task::coop::consume_budget().await;
+        let end = rows::end_of(&scheduled(key));
+        let (mut state, page) =
+            leader.lock_with(|_, cached| cached.scan(&from, &end, PAGE_ROWS.get())).await?;
+        let current = state.inboxes.size(key);
+        if current.uncounted == Some(from) {
+            for (_, value) in &page.rows {
+                current.bytes += leader.term.health.decode::<Scheduled>(value)?.message.body.len();
+            }
+            current.messages += page.rows.len();
+            current.uncounted = page.next;
         }
-        (size.messages, next) = (size.messages + page.rows.len(), page.next);
+        size = current.clone();
     }
-    state.inboxes.0.insert(key.clone(), Size { is_partial: next.is_some(), ..size });
-    Ok(size.reaches(limit))
+    Ok(size)
+}
+
+async fn count_rest(leader: Arc<Leader>, key: Key) -> Result<(), Broken> {
+    count(&leader, &key, |_| false).await?;
+    forget_if_unused(&leader, &key);
+    Ok(())
+}
+
+fn forget_if_unused(leader: &Leader, key: &Key) {
+    let mut state = leader.state();
+    if state.mailboxes.activity(key).is_none() {
+        state.inboxes.forget_if_short(key);
+    }
 }
 
 /// Stores the messages of a shard and generation that are new.
-pub(crate) fn receive(
-    leader: &Arc<Leader>,
+///
+/// It takes no place among the running reads: those wait during the pause of a split, which in turn waits for these messages.
+pub(crate) async fn receive(
+    leader: Arc<Leader>,
     (source, generation): (ShardId, u64),
     messages: Vec<(u64, Message)>,
     responder: Responder,
-) {
-    if messages.iter().any(|(_, sent)| !leader.owns(&sent.to)) {
-        Reply::Failed(Error::invalid("a message belongs to another shard")).send(responder);
-        return;
-    }
-    // It takes no place among the running reads: those wait during the pause of a split, which in turn waits for these messages.
-    let prefetch = {
-        let state = leader.state();
-        let keys = messages.iter().map(|(_, sent)| &sent.to);
-        let uncounted = keys.filter(|key| !state.inboxes.0.contains_key(*key));
-        state.gate.prefetch(uncounted.map(|key| message(key, 0)).collect())
-    };
-    let receiving = Arc::clone(leader);
-    leader.spawn(async move {
-        prefetch.await?;
-        store(&receiving, received(source, generation), messages, responder)
-    });
-}
-
-/// `source` is the row with the highest number that their sender has delivered.
-fn store(
-    leader: &Arc<Leader>,
-    source: Bytes,
-    messages: Vec<(u64, Message)>,
-    responder: Responder,
 ) -> Result<(), Broken> {
-    let mut state = leader.state();
-    if state.refuses_messages() || state.mailboxes.is_full() {
-        drop(state);
+    let keys: BTreeSet<_> = messages.iter().map(|(_, sent)| sent.to.clone()).collect();
+    if keys.iter().any(|key| !leader.owns(key)) {
+        Reply::Failed(Error::invalid("a message belongs to another shard")).send(responder);
+        return Ok(());
+    }
+    let source = received(source, generation);
+    let mut needed = vec![source.clone()];
+    needed.extend(keys.iter().filter(|key| !leader.state().inboxes.0.contains_key(*key)).map(scheduled));
+    leader.prefetch(needed).await?;
+    if !store(&leader, source, messages, &keys).await? {
         Reply::retry("the shard is temporarily not accepting messages").send(responder);
         return Ok(());
     }
+    let mut full = Vec::new();
+    for key in keys {
+        // The sender's messages to all other keys wait for this reply. So if the count takes long, a later reply has its result.
+        let size = count(&leader, &key, Size::is_long).await?;
+        if size.uncounted.is_some()
+            && !std::mem::replace(&mut leader.state().inboxes.size(&key).has_task, true)
+        {
+            leader.spawn(count_rest(Arc::clone(&leader), key.clone()));
+        }
+        forget_if_unused(&leader, &key);
+        if size.reaches(limit(&leader, &key)) {
+            full.push(report(&leader, key).await?);
+        }
+    }
+    leader.reply(&mut leader.state(), responder, Reply::done(&full));
+    Ok(())
+}
+
+/// `source` is the row with the highest number that their sender has delivered. Returns false if the shard takes no messages now.
+async fn store(
+    leader: &Leader,
+    source: Bytes,
+    messages: Vec<(u64, Message)>,
+    keys: &BTreeSet<Key>,
+) -> Result<bool, Broken> {
+    let (mut state, seen) = leader.lock_with(|_, cached| cached.get::<u64>(&source)).await?;
+    if state.refuses_messages() || state.mailboxes.is_full() {
+        return Ok(false);
+    }
     let state = &mut *state;
-    let seen = state.gate.get::<u64>(&source)?.filter(|_| leader.term.keeps(Rule::DeliverOnce));
-    let keys: BTreeSet<_> = messages.iter().map(|(_, sent)| sent.to.clone()).collect();
+    let seen = seen.filter(|_| leader.term.keeps(Rule::DeliverOnce));
     let (mut writes, mut highest) = (Vec::new(), None);
     for (number, sent) in messages.into_iter().filter(|(number, _)| Some(*number) > seen) {
         state.inboxes.enqueue(&state.gate, &mut writes, &sent.to, sent.message);
@@ -137,43 +184,72 @@ fn store(
     }
     writes.extend(highest.map(|highest| (source, Some(encode(&highest)))));
     leader.submit(state, writes, keys.iter().map(|key| Release::Wake(key.clone(), 0)));
-    let full = keys
-        .iter()
-        .filter_map(|key| report(leader, state, key).transpose())
-        .collect::<Result<Vec<_>, _>>()?;
-    leader.reply(state, responder, Reply::done(&full));
-    Ok(())
+    Ok(true)
 }
 
 /// Answers a shard that waits for room in an inbox, or a caller that needs the version.
-pub(crate) fn check(leader: &Leader, key: &Key, responder: Responder) -> Result<(), Broken> {
+pub(crate) async fn check(leader: Arc<Leader>, key: Key, responder: Responder) -> Result<(), Broken> {
     if leader.is_version_imminent()? {
         Reply::retry("the version of a new store is rising").send(responder);
         return Ok(());
     }
     let version = leader.term.version()?;
-    let mut state = leader.state();
-    let full = report(leader, &mut state, key)?;
-    if state.mailboxes.activity(key).is_none() {
-        state.inboxes.forget_if_short(key);
-    }
-    leader.reply(&mut state, responder, Reply::done(&(full, version)));
+    let is_full = is_full(&leader, &key, limit(&leader, &key)).await?;
+    forget_if_unused(&leader, &key);
+    let full = if is_full { Some(report(&leader, key).await?) } else { None };
+    leader.reply(&mut leader.state(), responder, Reply::done(&(full, version)));
     Ok(())
 }
 
-fn report(leader: &Leader, state: &mut State, key: &Key) -> Result<Option<FullInbox>, Broken> {
-    let limit = leader.node.kind(key.kind()).map_or(kind::INBOX, |kind| kind.options().inbox);
-    if !is_full(leader, state, key, limit)? {
-        return Ok(None);
-    }
+fn limit(leader: &Leader, key: &Key) -> usize {
+    leader.node.kind(key.kind()).map_or(kind::INBOX, |kind| kind.options().inbox)
+}
+
+async fn report(leader: &Leader, key: Key) -> Result<FullInbox, Broken> {
     let mut waits_for = Vec::new();
-    if let Some((row, _)) = state.gate.first(message(key, 0), &rows::end_of(&scheduled(key)))? {
-        waits_for = failing::trouble(leader, state, &row)?.waits_for;
+    if let Some((row, _)) = leader.first(message(&key, 0), &rows::end_of(&scheduled(&key))).await? {
+        waits_for = leader.read(|cached| failing::trouble(leader, cached, &row)).await?.waits_for;
     }
-    Ok(Some(FullInbox { key: key.clone(), waits_for }))
+    Ok(FullInbox { key, waits_for })
 }
 
 const INBOX_BYTES_MAX: usize = 64 << 20;
 const LONG_MESSAGES: usize = 256;
 const LONG_BYTES: usize = 1 << 20;
 const PAGE_ROWS: Limit = Limit::new("rows of a page of an inbox", 1_024, 1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::leader::testing::{key_in, with_leader};
+
+    #[test]
+    fn a_count_is_exact_although_messages_arrive_and_leave_between_its_pages() {
+        with_leader(async |leader, _| {
+            let key = key_in(leader, 0, "idle");
+            let arrive = |_| {
+                let state = &mut *leader.state();
+                let mut writes = Vec::new();
+                let sent = Tagged { tag: "m".to_owned(), version: 1, body: Bytes::from_static(b"abc") };
+                let row = state.inboxes.enqueue(&state.gate, &mut writes, &key, sent);
+                // Without the index, nothing wakes the key.
+                writes.retain(|(written, _)| *written == row);
+                leader.submit(state, writes, []);
+                row
+            };
+            let page = PAGE_ROWS.get();
+            let rows = Vec::from_iter((0..3 * page).map(arrive));
+            assert_eq!(count(leader, &key, Size::is_long).await.unwrap().messages, page);
+            arrive(0);
+            for row in rows.into_iter().take(page + 5) {
+                let state = &mut *leader.state();
+                state.inboxes.dequeue(&key, 3);
+                leader.submit(state, vec![(row, None)], []);
+            }
+            let (one, other) = tokio::join!(count(leader, &key, |_| false), count(leader, &key, |_| false));
+            for size in [one.unwrap(), other.unwrap()] {
+                assert_eq!((size.messages, size.bytes), (2 * page - 4, 3 * (2 * page - 4)));
+            }
+        });
+    }
+}

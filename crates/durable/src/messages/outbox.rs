@@ -47,8 +47,7 @@ pub(crate) struct Outgoing {
 /// Messages that their shard has stored. They are deleted together, because each deletion could cost an entry of the log.
 #[derive(Default)]
 struct Acknowledged {
-    /// With the size of each message.
-    rows: Vec<(Bytes, u64)>,
+    rows: BTreeSet<Bytes>,
     bytes: usize,
     due: Option<Instant>,
 }
@@ -58,25 +57,29 @@ impl Acknowledged {
     fn add(&mut self, found: Vec<(Bytes, Bytes)>) -> bool {
         for (row, value) in found {
             self.bytes += value.len();
-            self.rows.push((row, value.len() as u64));
+            self.rows.insert(row);
         }
         let now = Instant::now();
         let due = *self.due.get_or_insert(now + DELETE_WITHIN);
         due <= now || self.rows.len() >= PAGE_ROWS.get() || self.bytes >= RESERVED_BYTES.get() / 2
     }
 
-    fn delete(&mut self, leader: &Leader, target: ShardId) -> Result<(), Broken> {
-        let (mut state, mut writes, mut bytes) = (leader.state(), Vec::new(), 0);
-        // A task that was started before the last one's deletions were committed finds those rows again.
-        for (row, size) in std::mem::take(self).rows {
-            if state.gate.bytes(&row)?.is_some() {
-                bytes += size;
-                writes.push((row, None));
-            }
+    async fn delete(&mut self, leader: &Leader, target: ShardId) -> Result<(), Broken> {
+        let acknowledged = std::mem::take(self).rows;
+        let Some((first, last)) = acknowledged.first().zip(acknowledged.last()) else { return Ok(()) };
+        let mut span = Span::new(first.clone(), rows::after(last));
+        // A task that was started before the last one's deletions were committed finds those rows again. They count only once.
+        while !span.is_empty() {
+            let (mut state, mut page) = leader
+                .lock_with(|_, cached| cached.scan(&span.from, &span.until, acknowledged.len()))
+                .await?;
+            page.rows.retain(|(row, _)| acknowledged.contains(row));
+            let bytes = page.rows.iter().map(|(_, value)| value.len() as u64).sum();
+            state.gate.counters.outbox_bytes = state.gate.counters.outbox_bytes.saturating_sub(bytes);
+            state.outbox.queued.entry(target).and_modify(|queued| *queued = queued.saturating_sub(bytes));
+            leader.submit(&mut state, page.rows.into_iter().map(|(row, _)| (row, None)).collect(), []);
+            span.advance(page.next);
         }
-        state.gate.counters.outbox_bytes = state.gate.counters.outbox_bytes.saturating_sub(bytes);
-        state.outbox.queued.entry(target).and_modify(|queued| *queued = queued.saturating_sub(bytes));
-        leader.submit(&mut state, writes, []);
         Ok(())
     }
 }
@@ -166,24 +169,32 @@ pub(crate) fn send(state: &mut State, Outgoing { writes, bytes }: Outgoing) -> (
     (writes, bytes.into_keys().map(Release::Forward).collect())
 }
 
-/// Forwards what earlier leaders have left.
+/// Forwards what earlier leaders have left. The leader does not serve yet, so all its rows are committed.
 pub(crate) fn resume(leader: &Arc<Leader>) -> Result<(), Broken> {
-    let (mut state, mut from, mut targets) = (leader.state(), outbox(0, 0), BTreeSet::new());
-    while let Some((row, _)) = state.gate.first(from, &rows::end_of(b"O"))? {
-        let target = leader.term.health.parsed(parse_numbered(&row))?.0;
-        targets.insert(target);
-        from = rows::after(&outbox(target, u64::MAX));
-    }
+    let term = &leader.term;
+    let mut targets = BTreeSet::new();
     let mut has_moved = false;
-    for child in (0..SHARDS_MAX).rev() {
-        let is_undone = targets.contains(&child) && leader.is_undone(child);
-        if let Some(parent) = leader.term.store.parent(child).filter(|_| is_undone) {
-            move_queue(leader, &mut state, child, parent)?;
-            targets.remove(&child);
-            targets.insert(parent);
+    let mut next = Some(outbox(0, 0));
+    while let Some(from) = next {
+        let page = term.scan_committed(&from, &rows::end_of(b"O"), RESUME_ROWS)?;
+        next = page.next;
+        let Some((row, _)) = page.rows.first() else { continue };
+        let queue = term.health.parsed(parse_numbered(row))?.0;
+        let mut target = queue;
+        while target < SHARDS_MAX
+            && leader.is_undone(target)
+            && let Some(parent) = term.store.parent(target)
+        {
+            target = parent;
+        }
+        if target != queue {
+            move_queue(leader, queue, target)?;
             has_moved = true;
         }
+        targets.insert(target);
+        next = Some(rows::after(&outbox(queue, u64::MAX)));
     }
+    let mut state = leader.state();
     for target in &targets {
         let bytes = state.gate.counters.outbox_bytes;
         state.outbox.queued.insert(*target, bytes);
@@ -200,12 +211,19 @@ pub(crate) fn resume(leader: &Arc<Leader>) -> Result<(), Broken> {
 }
 
 /// The messages keep their numbers. That is right even if the child exists again, because a queue may hold older messages for a child.
-fn move_queue(leader: &Leader, state: &mut State, child: ShardId, parent: ShardId) -> Result<(), Broken> {
-    let mut from = outbox(child, 0);
-    while let Some((row, message)) = state.gate.first(from, &outbox(child, u64::MAX))? {
-        let number = leader.term.health.parsed(parse_numbered(&row))?.1;
-        from = rows::after(&row);
-        leader.submit(state, vec![(row, None), (outbox(parent, number), Some(message))], []);
+fn move_queue(leader: &Leader, child: ShardId, ancestor: ShardId) -> Result<(), Broken> {
+    let mut next = Some(outbox(child, 0));
+    while let Some(from) = next {
+        let page = leader.term.scan_committed(&from, &outbox(child, u64::MAX), PAGE_ROWS.get())?;
+        for (row, message) in page.rows {
+            let number = leader.term.health.parsed(parse_numbered(&row))?.1;
+            leader.submit(
+                &mut leader.state(),
+                vec![(row, None), (outbox(ancestor, number), Some(message))],
+                [],
+            );
+        }
+        next = page.next;
     }
     Ok(())
 }
@@ -233,25 +251,26 @@ async fn deliver_all(leader: Arc<Leader>, target: ShardId, more: Arc<Notify>) ->
     let (mut from, until) = (outbox(target, 0), outbox(target, u64::MAX));
     let mut acknowledged = Acknowledged::default();
     loop {
-        // Not through the gate: a message must not leave before its turn is committed.
-        let Page { rows: found, next } = leader.term.scan_committed(&from, &until, PAGE_ROWS.get())?;
+        // A message must not leave before its turn is committed.
+        let Page { rows: found, next } =
+            leader.read(|cached| cached.scan_committed(&from, &until, PAGE_ROWS.get())).await?;
         if let Some((last, _)) = found.last() {
             from = rows::after(last);
             deliver(&leader, &found).await?;
             if acknowledged.add(found) {
-                acknowledged.delete(&leader, target)?;
+                acknowledged.delete(&leader, target).await?;
             }
         } else if let Some(next) = next {
             from = next;
         } else if let Some(due) = acknowledged.due {
             if timeout_at(due, more.notified()).await.is_err() {
-                acknowledged.delete(&leader, target)?;
+                acknowledged.delete(&leader, target).await?;
             }
         } else {
-            let mut state = leader.state();
+            let (mut state, later) = leader.lock_with(|_, cached| cached.first(from.clone(), &until)).await?;
             if more.notified().now_or_never().is_none() {
                 state.outbox.forwarding.remove(&target);
-                if state.gate.first(from, &until)?.is_none() {
+                if later.is_none() {
                     state.outbox.queued.remove(&target);
                 }
                 return Ok(());
@@ -270,7 +289,7 @@ async fn await_ancestors(leader: &Leader, target: ShardId) -> Result<(), Broken>
             let page = reading.page().await?;
             for (row, value) in page.rows {
                 let is_older = keys.owns(KeyHash::of(term.health.decode::<Message>(&value)?.to.as_str()));
-                while is_older && leader.state().gate.bytes(&row)?.is_some() {
+                while is_older && leader.read(|cached| cached.bytes(&row)).await?.is_some() {
                     host::reached("a message for a child waits for an older one");
                     tokio::time::sleep(OLDER_CHECK).await;
                 }
@@ -345,6 +364,8 @@ const RESERVED_BYTES: Limit = Limit::new("bytes of the outbox for each shard", 2
 /// A longer cycle of full inboxes is not detected.
 const WAITS_FOR_MAX: usize = 32;
 const PAGE_ROWS: Limit = Limit::new("rows of a page of the outbox", 256, 1);
+/// A new leader needs only the first message of each queue, but many deleted rows may precede it.
+const RESUME_ROWS: usize = 32;
 /// Until then a new leader would send the messages again, and their shard would drop them.
 const DELETE_WITHIN: Duration = Duration::from_millis(100);
 const SEND_WITHIN: Duration = Duration::from_secs(5);

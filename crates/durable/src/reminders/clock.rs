@@ -16,7 +16,7 @@ use super::timers::CLOCK_CHECK;
 use crate::format::rows::reminders::{Fallback, LATEST_SET, Scheduled, due, fallback, parse_scheduled};
 use crate::format::rows::{self, Write};
 use crate::leader::mailbox::{Advance, Room};
-use crate::leader::{Leader, Release, State};
+use crate::leader::{Cached, Leader, Release, State};
 
 pub(super) struct Corrections {
     /// Within a second of the latest time from which a delay was counted, among the items without a fallback.
@@ -41,6 +41,16 @@ impl Corrections {
         })
     }
 
+    /// Where to search next. It begins a search if the clock has gone back.
+    fn next_search(&mut self, now: Time) -> Option<Bytes> {
+        let is_rested = self.searched.is_none_or(|searched| searched.elapsed() >= CLOCK_CHECK);
+        if self.search.is_none() && is_rested && is_ahead(self.latest_set_ms, now) {
+            // The search skips the items that are due. They may not have run when the clock goes back again.
+            (self.search, self.remaining_ms) = (Some(due(now.earliest_ms, &[])), now.earliest_ms);
+        }
+        self.search.clone()
+    }
+
     /// Notes that a due time was counted from `set_ms`, and returns the write that stores this, at most once a second.
     pub(super) fn counted_from(&mut self, set_ms: u64) -> Option<Write> {
         self.remaining_ms = self.remaining_ms.max(set_ms);
@@ -53,25 +63,10 @@ impl Corrections {
 }
 
 /// Takes the next step. Returns when to take another, or `None` if only the clock can cause one.
-pub(super) fn correct(
-    leader: &Arc<Leader>,
-    state: &mut State,
-    now: Time,
-) -> Result<Option<Duration>, Broken> {
-    let (corrections, mut writes) = (&mut state.timers.corrections, Vec::new());
-    let is_rested = corrections.searched.is_none_or(|searched| searched.elapsed() >= CLOCK_CHECK);
-    if corrections.search.is_none() && is_rested && is_ahead(corrections.latest_set_ms, now) {
-        // The search skips the items that are due. They may not have run when the clock goes back again.
-        (corrections.search, corrections.remaining_ms) = (Some(due(now.earliest_ms, &[])), now.earliest_ms);
-    }
-    search(leader, state, now, &mut writes)?;
-    if !writes.is_empty() {
-        leader.submit(state, std::mem::take(&mut writes), []);
-    }
-    fire(leader, state, now, &mut writes)?;
-    if !writes.is_empty() {
-        leader.submit(state, writes, []);
-    }
+pub(super) async fn correct(leader: &Arc<Leader>) -> Result<Option<Duration>, Broken> {
+    search(leader, leader.term.clock.now()).await?;
+    fire(leader).await?;
+    let state = leader.state();
     let (Corrections { search, next_ms, .. }, time_ms) = (&state.timers.corrections, state.gate.time_ms());
     let pause_ms = if search.is_some() { 0 } else { next_ms.saturating_sub(time_ms) };
     Ok((search.is_some() || *next_ms < u64::MAX).then(|| Duration::from_millis(pause_ms)))
@@ -82,29 +77,42 @@ fn is_ahead(set_ms: u64, now: Time) -> bool {
 }
 
 /// Gives a fallback to those items in the next page of the index that were set in what is now the future.
-fn search(leader: &Leader, state: &mut State, now: Time, writes: &mut Vec<Write>) -> Result<(), Broken> {
-    let Some(from) = state.timers.corrections.search.clone() else { return Ok(()) };
-    let (page, health) = (state.gate.scan(&from, &rows::end_of(b"D"), PAGE_ROWS.get())?, &leader.term.health);
-    for (index, value) in page.rows.into_iter().filter(|(_, value)| !value.is_empty()) {
+async fn search(leader: &Leader, now: Time) -> Result<(), Broken> {
+    let Some(from) = leader.state().timers.corrections.next_search(now) else { return Ok(()) };
+    let health = &leader.term.health;
+    let page = leader.read(|cached| cached.scan(&from, &rows::end_of(b"D"), PAGE_ROWS.get())).await?;
+    for (index, value) in page.rows {
+        if value.is_empty() {
+            continue;
+        }
         let (set_ms, (_, row)) = (health.decode(&value)?, health.parsed(rows::parse_index(&index))?);
-        let item = if is_ahead(set_ms, now) { state.gate.get(&row)? } else { None };
+        // A turn may have changed the item since the page was read.
+        let read = |_: &State, cached: &Cached<'_>| {
+            let is_wrong = is_ahead(set_ms, now) && cached.bytes(&index)?.as_ref() == Some(&value);
+            if is_wrong { cached.get::<Scheduled>(&row) } else { Ok(None) }
+        };
+        let (mut state, item) = leader.lock_with(read).await?;
+        let state = &mut *state;
         let corrections = &mut state.timers.corrections;
         let Some(item) = item else {
             corrections.remaining_ms = corrections.remaining_ms.max(set_ms);
             continue;
         };
+        let mut writes = vec![(index, Some(Bytes::new()))];
         if let Some((wait_ms, entry)) = plan(&item, set_ms, now) {
             let time_ms = state.gate.time_ms().saturating_add(wait_ms);
             corrections.next_ms = corrections.next_ms.min(time_ms);
             writes.push((fallback(time_ms, &row), Some(encode(&entry))));
         }
-        writes.push((index, Some(Bytes::new())));
+        leader.submit(state, writes, []);
     }
+    let mut state = leader.state();
     let corrections = &mut state.timers.corrections;
     (corrections.search, corrections.searched) = (page.next, Some(Instant::now()));
     if corrections.search.is_none() {
         corrections.latest_set_ms = corrections.remaining_ms;
-        writes.push((LATEST_SET, Some(encode(&corrections.latest_set_ms))));
+        let write = (LATEST_SET, Some(encode(&corrections.latest_set_ms)));
+        leader.submit(&mut state, vec![write], []);
     }
     Ok(())
 }
@@ -126,41 +134,39 @@ fn plan(item: &Scheduled, set_ms: u64, now: Time) -> Option<(u64, Fallback)> {
     is_correction.then(|| (run_ms - now_ms, Fallback { due_ms, cron: Some((set_ms, run_ms)) }))
 }
 
-/// Advances the items of the next page of fallbacks that are due.
-fn fire(leader: &Arc<Leader>, state: &mut State, now: Time, writes: &mut Vec<Write>) -> Result<(), Broken> {
-    let (time_ms, health) = (state.gate.time_ms(), &leader.term.health);
-    if time_ms < state.timers.corrections.next_ms {
+/// Advances the items of the next page of fallbacks that are due. Only this task writes fallbacks.
+async fn fire(leader: &Arc<Leader>) -> Result<(), Broken> {
+    let health = &leader.term.health;
+    let time_ms = leader.state().gate.time_ms();
+    if time_ms < leader.state().timers.corrections.next_ms {
         return Ok(());
     }
-    let (future, mut next_ms) = (fallback(time_ms + 1, &[]), u64::MAX);
-    let mut from = Some(fallback(0, &[]));
-    while let Some(first) = from.take_if(|_| writes.is_empty()) {
-        let page = state.gate.scan(&first, &future, PAGE_ROWS.get())?;
-        for (index, value) in page.rows {
-            let ((_, row), Fallback { due_ms, cron }) =
-                (health.parsed(rows::parse_index(&index))?, health.decode(&value)?);
-            // A cron schedule needs no help once the clock has passed the time at which it was set.
-            let is_needed = cron.is_none_or(|(set_ms, _)| now.latest_ms < set_ms);
-            if is_needed && state.gate.get::<Scheduled>(&row)?.is_some_and(|item| item.due_ms == due_ms) {
-                let (key, _) = health.parsed(parse_scheduled(&row))?;
-                let to_ms = cron.map_or(now.earliest_ms, |(_, run_ms)| run_ms);
-                // It stays until the item has moved, because this leader may end before that.
-                next_ms = time_ms + RECHECK_MS;
-                writes.push((fallback(next_ms, &row), Some(value)));
-                if state.mailboxes.room_to_remind(&key) == Room::Free {
-                    state.mailboxes.advance(leader, &key, row, Advance { from_ms: due_ms, to_ms });
-                }
+    let end = rows::end_of(b"T");
+    let first = leader.first(fallback(0, &[]), &end).await?.map_or_else(|| end.clone(), |(index, _)| index);
+    let page =
+        leader.read(|cached| cached.scan(&first, &fallback(time_ms + 1, &[]), PAGE_ROWS.get())).await?;
+    for (index, value) in page.rows {
+        let ((_, row), Fallback { due_ms, cron }) =
+            (health.parsed(rows::parse_index(&index))?, health.decode(&value)?);
+        let (mut state, item) = leader.lock_with(|_, cached| cached.get::<Scheduled>(&row)).await?;
+        let now = leader.term.clock.now();
+        let mut writes = vec![(index, None)];
+        // A cron schedule needs no help once the clock has passed the time at which it was set.
+        let is_needed = cron.is_none_or(|(set_ms, _)| now.latest_ms < set_ms);
+        if is_needed && item.is_some_and(|item| item.due_ms == due_ms) {
+            let (key, _) = health.parsed(parse_scheduled(&row))?;
+            let to_ms = cron.map_or(now.earliest_ms, |(_, run_ms)| run_ms);
+            // It stays until the item has moved, because this leader may end before that.
+            writes.push((fallback(time_ms + RECHECK_MS, &row), Some(value)));
+            if state.mailboxes.room_to_remind(&key) == Room::Free {
+                state.mailboxes.advance(leader, &key, row, Advance { from_ms: due_ms, to_ms });
             }
-            writes.push((index, None));
         }
-        from = page.next;
+        leader.submit(&mut state, writes, []);
     }
-    let later = state.gate.first(future, &rows::end_of(b"T"))?;
-    let later_ms = later.map(|(index, _)| health.parsed(rows::parse_index(&index))).transpose()?;
-    state.timers.corrections.next_ms = match from {
-        Some(_) => 0,
-        None => later_ms.map_or(next_ms, |(later_ms, _)| later_ms.min(next_ms)),
-    };
+    let next = leader.first(first, &end).await?;
+    let next = next.map(|(index, _)| health.parsed(rows::parse_index(&index))).transpose()?;
+    leader.state().timers.corrections.next_ms = next.map_or(u64::MAX, |(next_ms, _)| next_ms);
     Ok(())
 }
 

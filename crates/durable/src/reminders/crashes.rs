@@ -94,22 +94,25 @@ impl Watch {
     ) -> Result<Verdict, Broken> {
         let leader = Arc::clone(&self.leader);
         let may_be_held = item.name.is_some() || item.scheduled.failures > 0;
-        let crashes =
-            if may_be_held { failing::trouble(&leader, &leader.state(), &item.row)?.crashes } else { 0 };
+        let crashes = if may_be_held {
+            leader.read(|cached| failing::trouble(&leader, cached, &item.row)).await?.crashes
+        } else {
+            0
+        };
         if crashes > 0 && item.scheduled.failures == 0 {
             // A turn has set the reminder again, which must not lift its hold.
             return Ok(Verdict::Hold(Box::new(item.clone()), crashes));
         }
         if !leader.takeover.suspects(item) {
             if !matches!(self.phase, Phase::Off)
-                && !items.any_due(until_ms, |item| leader.takeover.suspects(item))?
+                && !items.any_due(until_ms, |item| leader.takeover.suspects(item)).await?
             {
                 self.end();
             }
             return Ok(Verdict::Run(None));
         }
         if matches!(self.phase, Phase::Off)
-            && let Some(hold) = self.read_mark(items)?
+            && let Some(hold) = self.read_mark(items).await?
         {
             return Ok(hold);
         }
@@ -133,9 +136,9 @@ impl Watch {
     }
 
     /// Judges the mark that an earlier leader has left.
-    fn read_mark(&mut self, items: &Items) -> Result<Option<Verdict>, Broken> {
+    async fn read_mark(&mut self, items: &Items) -> Result<Option<Verdict>, Broken> {
         let (leader, row) = (&self.leader, mark(&self.key));
-        let Some(Mark { running_on, item, mut ended }) = leader.state().gate.get(&row)? else {
+        let Some(Mark { running_on, item, mut ended }) = leader.get(&row).await? else {
             return Ok(None);
         };
         ended.extend(running_on.clone().filter(|process| !ended.contains(process)));
@@ -143,9 +146,9 @@ impl Watch {
         ended.retain(|process| !is_running(&leader.node, process));
         ended.drain(..ended.len().saturating_sub(CRASHES_MAX as usize));
         if let Some(marked) = item.filter(|_| running_on.is_some_and(|process| ended.contains(&process)))
-            && let Some(item) = items.read(marked)?
+            && let Some(item) = items.read(marked).await?
         {
-            let before = failing::trouble(leader, &leader.state(), &item.row)?.crashes;
+            let before = leader.read(|cached| failing::trouble(leader, cached, &item.row)).await?.crashes;
             if before > 0 || ended.len() >= CRASHES_MAX as usize {
                 leader.submit(&mut leader.state(), vec![(row, None)], []);
                 return Ok(Some(Verdict::Hold(Box::new(item), before.saturating_add(1).max(CRASHES_MAX))));

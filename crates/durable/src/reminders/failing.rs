@@ -11,7 +11,7 @@ use bytes::Bytes;
 use keyed::Key;
 use netkernel::Responder;
 use netkernel::host::Limit;
-use shards::Broken;
+use shards::{Broken, Unread};
 
 use super::timers::BUSY_PAUSE;
 use super::{Retry, crashes};
@@ -22,7 +22,7 @@ use crate::format::rows::reminders::{
 use crate::format::rows::{self, Write};
 use crate::format::wire::{Reply, Retried};
 use crate::leader::mailbox::{Advance, Room};
-use crate::leader::{Leader, State};
+use crate::leader::{Cached, Leader};
 use crate::status::{Failing, REPORTED_MAX};
 
 /// Why the turn of an item has not committed.
@@ -120,23 +120,45 @@ impl Failures {
 }
 
 /// What the index says of the item in `row`.
-pub(crate) fn trouble(leader: &Leader, state: &State, row: &[u8]) -> Result<Trouble, Broken> {
-    let value = state.gate.bytes(&failing(row))?.filter(|value| !value.is_empty());
+pub(crate) fn trouble(leader: &Leader, cached: &Cached<'_>, row: &[u8]) -> Result<Trouble, Unread> {
+    let value = cached.bytes(&failing(row))?.filter(|value| !value.is_empty());
     Ok(value.map(|value| leader.term.health.decode(&value)).transpose()?.unwrap_or_default())
 }
 
-/// Reads the next page of the index, and adds the writes that delete its outdated rows.
-pub(crate) fn review(leader: &Leader, state: &mut State, writes: &mut Vec<Write>) -> Result<(), Broken> {
+fn read_item(
+    leader: &Leader,
+    cached: &Cached<'_>,
+    row: &[u8],
+) -> Result<Option<(Scheduled, Trouble)>, Unread> {
+    let Some(item) = cached.get(row)? else { return Ok(None) };
+    Ok(Some((item, trouble(leader, cached, row)?)))
+}
+
+/// The rows of the items in one page of the index, and where the next page begins.
+async fn read_page(
+    leader: &Leader,
+    from: &[u8],
+    prefix: &[u8],
+) -> Result<(Vec<Bytes>, Option<Bytes>), Broken> {
+    let page = leader.read(|cached| cached.scan(from, &rows::end_of(prefix), PAGE_ROWS.get())).await?;
+    let items: Vec<_> =
+        leader.term.health.parsed(page.rows.iter().map(|(index, _)| parse_failing(index)).collect())?;
+    leader.prefetch(items.clone()).await?;
+    Ok((items, page.next))
+}
+
+/// Reads the next page of the index, and deletes its outdated rows.
+pub(crate) async fn review(leader: &Leader) -> Result<(), Broken> {
     let first = failing(&[]);
-    let from = state.failing.next.take().unwrap_or_else(|| first.clone());
-    let page = state.gate.scan(&from, &rows::end_of(&first), PAGE_ROWS.get())?;
-    state.failing.next = page.next;
-    for (index, _) in page.rows {
-        let row = leader.term.health.parsed(parse_failing(&index))?;
-        match state.gate.get::<Scheduled>(&row)? {
-            Some(item) if item.failures > 0 => state.failing.record(&row, &item),
-            Some(_) if trouble(leader, state, &row)?.crashes > 0 => {}
-            _ => writes.push((index, None)),
+    let from = leader.state().failing.next.take().unwrap_or_else(|| first.clone());
+    let (page, next) = read_page(leader, &from, &first).await?;
+    leader.state().failing.next = next;
+    for row in page {
+        let (mut state, item) = leader.lock_with(|_, cached| read_item(leader, cached, &row)).await?;
+        match item {
+            Some((item, _)) if item.failures > 0 => state.failing.record(&row, &item),
+            Some((_, trouble)) if trouble.crashes > 0 => {}
+            _ => leader.submit(&mut state, vec![(failing(&row), None)], []),
         }
     }
     Ok(())
@@ -154,7 +176,7 @@ pub(crate) async fn retry_once(leader: Arc<Leader>) -> Result<(), Broken> {
         let mut next = Some(failing(&[]));
         while let Some(from) = next.clone() {
             leader.room().await;
-            let retried = retry_page(&leader, &mut leader.state(), (&from, &failing(&[])), &is_wanted)?;
+            let retried = retry_page(&leader, (&from, &failing(&[])), &is_wanted).await?;
             match retried {
                 Some(retried) => next = retried.next,
                 None => tokio::time::sleep(BUSY_PAUSE).await,
@@ -167,38 +189,34 @@ pub(crate) async fn retry_once(leader: Arc<Leader>) -> Result<(), Broken> {
 }
 
 /// Retries one page of the failing items of a kind or a key, for an operator.
-pub(crate) fn retry(
-    leader: &Arc<Leader>,
-    (kind, key): (&str, Option<&Key>),
-    from: &Bytes,
+pub(crate) async fn retry(
+    leader: Arc<Leader>,
+    (kind, key): (String, Option<Key>),
+    from: Bytes,
     responder: Responder,
 ) -> Result<(), Broken> {
-    let (prefix, mut state) = (failing(&key.map(scheduled).unwrap_or_default()), leader.state());
-    let retried =
-        retry_page(leader, &mut state, (from.max(&prefix), &prefix), &|key, _, _| key.kind() == kind)?;
+    let prefix = failing(&key.as_ref().map(scheduled).unwrap_or_default());
+    let from = from.max(prefix.clone());
+    let retried = retry_page(&leader, (&from, &prefix), &|key, _, _| key.kind() == kind).await?;
     let reply = retried
         .map_or_else(|| Reply::retry("the shard is busy with due items"), |retried| Reply::done(&retried));
-    leader.reply(&mut state, responder, reply);
+    leader.reply(&mut leader.state(), responder, reply);
     Ok(())
 }
 
 /// Makes the wanted items of one page of the index due now. `None` if the shard is too busy for that.
-fn retry_page(
+async fn retry_page(
     leader: &Arc<Leader>,
-    state: &mut State,
     (from, prefix): (&[u8], &[u8]),
     is_wanted: &(dyn Fn(&Key, &Scheduled, &Trouble) -> bool + Sync),
 ) -> Result<Option<Retried>, Broken> {
-    let (page, health) =
-        (state.gate.scan(from, &rows::end_of(prefix), PAGE_ROWS.get())?, &leader.term.health);
+    let (page, next) = read_page(leader, from, prefix).await?;
     let (now_ms, mut items) = (leader.term.clock.now().earliest_ms, 0);
-    for (index, _) in page.rows {
-        let row = health.parsed(parse_failing(&index))?;
-        let Some(item) = state.gate.get::<Scheduled>(&row)?.filter(|item| item.failures > 0) else {
-            continue;
-        };
-        let (key, _) = health.parsed(parse_scheduled(&row))?;
-        if is_wanted(&key, &item, &trouble(leader, state, &row)?) {
+    for row in page {
+        let (mut state, item) = leader.lock_with(|_, cached| read_item(leader, cached, &row)).await?;
+        let Some((item, trouble)) = item.filter(|(item, _)| item.failures > 0) else { continue };
+        let (key, _) = leader.term.health.parsed(parse_scheduled(&row))?;
+        if is_wanted(&key, &item, &trouble) {
             if state.mailboxes.room_to_remind(&key) != Room::Free {
                 return Ok(None);
             }
@@ -206,7 +224,7 @@ fn retry_page(
             items += 1;
         }
     }
-    Ok(Some(Retried { items, next: page.next }))
+    Ok(Some(Retried { items, next }))
 }
 
 const PAGE_ROWS: Limit = Limit::new("rows of a page of failing reminders", 256, 1);

@@ -94,9 +94,10 @@ impl Items {
     ///
     /// A reminder's side effects must follow its commit. And if an item ended the process before it was stored, its sender would
     /// bring it to every new leader. Only a cast from outside runs at once, so that its sender's next call sees its effect.
-    pub(crate) fn next_due(&mut self, until_ms: u64) -> Result<Option<Item>, Broken> {
+    pub(crate) async fn next_due(&mut self, until_ms: u64) -> Result<Option<Item>, Broken> {
         for is_inbox in [self.is_inbox_first, !self.is_inbox_first] {
-            let first = if is_inbox { self.first_message()? } else { self.first_reminder(until_ms)? };
+            let first =
+                if is_inbox { self.first_message().await? } else { self.first_reminder(until_ms).await? };
             let Some(item) = first.filter(|item| item.scheduled.due_ms <= until_ms) else { continue };
             let wake = || Release::Wake(self.key.clone(), until_ms);
             let is_cast = self.casts.front() == Some(&item.row) && self.casts.pop_front().is_some();
@@ -109,21 +110,26 @@ impl Items {
     }
 
     /// Whether the first message or the earliest reminder is due, and passes a test.
-    pub(super) fn any_due(&mut self, until_ms: u64, test: impl Fn(&Item) -> bool) -> Result<bool, Broken> {
-        let first = [self.first_message()?, self.first_reminder(until_ms)?];
+    pub(super) async fn any_due(
+        &mut self,
+        until_ms: u64,
+        test: impl Fn(&Item) -> bool,
+    ) -> Result<bool, Broken> {
+        let first = [self.first_message().await?, self.first_reminder(until_ms).await?];
         Ok(first.iter().flatten().any(|item| item.scheduled.due_ms <= until_ms && test(item)))
     }
 
-    fn first_reminder(&mut self, until_ms: u64) -> Result<Option<Item>, Broken> {
-        let earliest = self.reminders()?.iter().min_by_key(|(_, due_ms)| **due_ms);
+    async fn first_reminder(&mut self, until_ms: u64) -> Result<Option<Item>, Broken> {
+        let earliest = self.reminders().await?.iter().min_by_key(|(_, due_ms)| **due_ms);
         let name = earliest.filter(|(_, due_ms)| **due_ms <= until_ms).map(|(name, _)| name.clone());
-        name.map(|name| self.leader.term.health.parsed(self.read(reminder(&self.key, &name))?)).transpose()
+        let Some(name) = name else { return Ok(None) };
+        self.leader.term.health.parsed(self.read(reminder(&self.key, &name)).await?).map(Some)
     }
 
     /// A message that has failed holds up the later ones.
-    fn first_message(&mut self) -> Result<Option<Item>, Broken> {
+    async fn first_message(&mut self) -> Result<Option<Item>, Broken> {
         let end = rows::end_of(&scheduled(&self.key));
-        let Some((row, value)) = self.leader.state().gate.first(self.inbox_from.clone(), &end)? else {
+        let Some((row, value)) = self.leader.first(self.inbox_from.clone(), &end).await? else {
             return Ok(None);
         };
         self.inbox_from = row.clone();
@@ -135,18 +141,18 @@ impl Items {
         }))
     }
 
-    pub(crate) fn read(&self, row: Bytes) -> Result<Option<Item>, Broken> {
-        let Some(scheduled) = self.leader.state().gate.get(&row)? else { return Ok(None) };
+    pub(crate) async fn read(&self, row: Bytes) -> Result<Option<Item>, Broken> {
+        let Some(scheduled) = self.leader.get(&row).await? else { return Ok(None) };
         let (key, name) = self.leader.term.health.parsed(parse_scheduled(&row))?;
         Ok(Some(Item { key, name: name.map(str::to_owned), row, scheduled }))
     }
 
-    fn reminders(&mut self) -> Result<&BTreeMap<String, u64>, Broken> {
+    async fn reminders(&mut self) -> Result<&BTreeMap<String, u64>, Broken> {
         if self.reminders.is_none() {
             let (health, prefix) = (&self.leader.term.health, reminder(&self.key, ""));
             let (mut reminders, end, mut next) = (BTreeMap::new(), rows::end_of(&prefix), Some(prefix));
             while let Some(from) = next {
-                let page = self.leader.state().gate.scan(&from, &end, 256)?;
+                let page = self.leader.read(|cached| cached.scan(&from, &end, 256)).await?;
                 for (row, value) in page.rows {
                     let name = health.parsed(parse_scheduled(&row).and_then(|(_, name)| name))?;
                     reminders.insert(name.to_owned(), health.decode::<Scheduled>(&value)?.due_ms);
@@ -164,10 +170,10 @@ impl Items {
     }
 
     /// Keeps `init` from postponing reminders. It runs whenever the key is loaded, also for a reminder that is due.
-    pub(crate) fn protect_from_init(&self, wanted: &mut Wanted, plan: &mut Plan) -> Result<(), Broken> {
+    pub(crate) async fn protect_from_init(&self, wanted: &mut Wanted, plan: &mut Plan) -> Result<(), Broken> {
         for (name, new) in wanted.clone() {
             let (Some(new), Some(Item { row, scheduled: old, .. })) =
-                (new, self.read(reminder(&self.key, &name))?)
+                (new, self.read(reminder(&self.key, &name)).await?)
             else {
                 continue;
             };
@@ -187,7 +193,7 @@ impl Items {
     }
 
     /// Plans the reminders that a turn changes, and the end of the item that it has handled.
-    pub(crate) fn plan_turn(
+    pub(crate) async fn plan_turn(
         &mut self,
         mut wanted: Wanted,
         is_stopped: bool,
@@ -196,7 +202,7 @@ impl Items {
     ) -> Result<Result<(), Error>, Broken> {
         for (name, new) in wanted.clone() {
             let Some(new) = new.filter(|new| new.repeat.is_some()) else { continue };
-            let old = self.leader.state().gate.get::<Scheduled>(&reminder(&self.key, &name))?;
+            let old = self.leader.get::<Scheduled>(&reminder(&self.key, &name)).await?;
             if old.is_some_and(|old| new.repeats_as(&old)) {
                 wanted.remove(&name);
             }
@@ -216,7 +222,7 @@ impl Items {
             return Ok(Ok(()));
         }
         let (key, is_own) = (self.key.clone(), |name: &String| !name.starts_with(SET_ASIDE));
-        let current = self.reminders()?;
+        let current = self.reminders().await?;
         if is_stopped {
             wanted.values_mut().for_each(|new| *new = None);
             wanted.extend(current.keys().filter(|name| is_own(name)).map(|name| (name.clone(), None)));
@@ -246,10 +252,10 @@ impl Items {
     }
 
     /// Plans to delete the items whose last turn has failed. Returns their number too.
-    pub(crate) fn plan_discard(&mut self) -> Result<(Plan, u64), Broken> {
-        let (mut items, mut plan) = (Vec::from_iter(self.first_message()?), Plan::default());
-        for name in self.reminders()?.clone().into_keys() {
-            items.push(self.leader.term.health.parsed(self.read(reminder(&self.key, &name))?)?);
+    pub(crate) async fn plan_discard(&mut self) -> Result<(Plan, u64), Broken> {
+        let (mut items, mut plan) = (Vec::from_iter(self.first_message().await?), Plan::default());
+        for name in self.reminders().await?.clone().into_keys() {
+            items.push(self.leader.term.health.parsed(self.read(reminder(&self.key, &name)).await?)?);
         }
         items.retain(|item| item.scheduled.failures > 0);
         for item in &items {
@@ -259,15 +265,15 @@ impl Items {
         Ok((plan, items.len() as u64))
     }
 
-    pub(crate) fn has_messages(&mut self) -> Result<bool, Broken> {
-        Ok(self.first_message()?.is_some())
+    pub(crate) async fn has_messages(&mut self) -> Result<bool, Broken> {
+        Ok(self.first_message().await?.is_some())
     }
 
     /// Plans to delete all reminders, and the messages that are set aside.
-    pub(crate) fn plan_deletion(&mut self) -> Result<Plan, Broken> {
+    pub(crate) async fn plan_deletion(&mut self) -> Result<Plan, Broken> {
         let mut plan = Plan::default();
-        for name in self.reminders()?.clone().into_keys() {
-            let item = self.leader.term.health.parsed(self.read(reminder(&self.key, &name))?)?;
+        for name in self.reminders().await?.clone().into_keys() {
+            let item = self.leader.term.health.parsed(self.read(reminder(&self.key, &name)).await?)?;
             plan.change(&item, None);
             plan.clear_trouble(&item);
         }
@@ -297,7 +303,7 @@ impl Items {
     }
 
     /// Has an item that has failed retried later, or sets it aside.
-    pub(crate) fn postpone(&mut self, item: &Item, failure: Failure) -> Result<(), Broken> {
+    pub(crate) async fn postpone(&mut self, item: &Item, failure: Failure) -> Result<(), Broken> {
         let (leader, old) = (Arc::clone(&self.leader), &item.scheduled);
         let retry =
             leader.node.kind(self.key.kind()).map_or_else(|_| Retry::default(), |kind| kind.options().retry);
@@ -310,8 +316,10 @@ impl Items {
             ..old.clone()
         };
         let is_set_aside =
-            retry.sets_aside(failures) && failure.is_own_fault() && self.can_set_aside(item)?;
-        let (mut state, mut plan, mut row) = (leader.state(), Plan::default(), item.row.clone());
+            retry.sets_aside(failures) && failure.is_own_fault() && self.can_set_aside(item).await?;
+        let (mut state, before) =
+            leader.lock_with(|_, cached| failing::trouble(&leader, cached, &item.row)).await?;
+        let (mut plan, mut row) = (Plan::default(), item.row.clone());
         if is_set_aside {
             (new.due_ms, new.set_ms) = (NEVER_MS, None);
         }
@@ -326,40 +334,46 @@ impl Items {
         }
         state.failing.forget(&plan.writes);
         state.failing.record(&row, &new);
-        let trouble = failure.into_trouble(failing::trouble(&leader, &state, &item.row)?);
+        let trouble = failure.into_trouble(before);
         let mut writes = self.apply(&mut state, plan);
         writes.push((failing_row(&row), Some(encode(&trouble))));
         leader.submit(&mut state, writes, []);
         Ok(())
     }
 
-    fn can_set_aside(&mut self, item: &Item) -> Result<bool, Broken> {
+    async fn can_set_aside(&mut self, item: &Item) -> Result<bool, Broken> {
         if item.name.is_some() {
             return Ok(item.scheduled.repeat.is_none());
         }
-        Ok(self.reminders()?.keys().filter(|name| name.starts_with(SET_ASIDE)).count() < SET_ASIDE_MAX)
+        Ok(self.reminders().await?.keys().filter(|name| name.starts_with(SET_ASIDE)).count() < SET_ASIDE_MAX)
     }
 
     /// Whether a reminder waits for the loss of the server. If the server is lost, it makes them due instead.
-    pub(crate) fn watch_server(&mut self, is_loaded: bool) -> Result<bool, Broken> {
+    pub(crate) async fn watch_server(&mut self, is_loaded: bool) -> Result<bool, Broken> {
         if !self.may_stand_by {
             return Ok(false);
         }
-        let mut standing = self.reminders()?.iter().filter(|(_, due_ms)| **due_ms == STANDBY_MS);
+        let reminders = self.reminders().await?;
         if is_loaded {
-            return Ok(standing.next().is_some());
+            return Ok(reminders.values().any(|due_ms| *due_ms == STANDBY_MS));
         }
-        for name in Vec::from_iter(standing.map(|(name, _)| name.clone())) {
+        let mut standing = reminders.clone();
+        standing.retain(|_, due_ms| *due_ms == STANDBY_MS);
+        for name in standing.into_keys() {
             let to_ms = self.leader.term.clock.now().earliest_ms + ROLLBACK_PAUSE_MS;
-            self.advance(reminder(&self.key, &name), Advance { from_ms: STANDBY_MS, to_ms })?;
+            self.advance(reminder(&self.key, &name), Advance { from_ms: STANDBY_MS, to_ms }).await?;
         }
         Ok(false)
     }
 
     /// Moves an item to an earlier time.
-    pub(crate) fn advance(&mut self, row: Bytes, Advance { from_ms, to_ms }: Advance) -> Result<(), Broken> {
+    pub(crate) async fn advance(
+        &mut self,
+        row: Bytes,
+        Advance { from_ms, to_ms }: Advance,
+    ) -> Result<(), Broken> {
         let is_current = |item: &Item| item.scheduled.due_ms == from_ms && to_ms < from_ms;
-        let Some(item) = self.read(row)?.filter(is_current) else { return Ok(()) };
+        let Some(item) = self.read(row).await?.filter(is_current) else { return Ok(()) };
         let (leader, mut plan) = (Arc::clone(&self.leader), Plan::default());
         plan.change(&item, Some(&Scheduled { due_ms: to_ms, set_ms: Some(to_ms), ..item.scheduled.clone() }));
         let mut state = leader.state();

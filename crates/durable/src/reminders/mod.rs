@@ -4,6 +4,7 @@ mod clock;
 pub(crate) mod crashes;
 pub(crate) mod failing;
 pub(crate) mod items;
+pub(crate) mod overdue;
 mod retry;
 pub(crate) mod standby;
 pub(crate) mod timers;

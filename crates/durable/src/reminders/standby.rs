@@ -38,8 +38,9 @@ async fn advance_all(leader: &Arc<Leader>) -> Result<(), Broken> {
     while let Some(from) = next {
         leader.room().await;
         next = {
-            let state = &mut *leader.state();
-            let page = state.gate.scan(&from, &due(STANDBY_MS + 1, &[]), PAGE_ROWS)?;
+            let until = due(STANDBY_MS + 1, &[]);
+            let (mut state, page) =
+                leader.lock_with(|_, cached| cached.scan(&from, &until, PAGE_ROWS)).await?;
             let advance = Advance { from_ms: STANDBY_MS, to_ms: leader.term.clock.now().earliest_ms };
             for (index, _) in page.rows {
                 let (_, row) = health.parsed(rows::parse_index(&index))?;

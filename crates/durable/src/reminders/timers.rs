@@ -14,7 +14,7 @@ use super::clock::{self, Corrections};
 use crate::format::rows;
 use crate::format::rows::reminders::{due, parse_scheduled};
 use crate::leader::mailbox::Room;
-use crate::leader::{Leader, Release, State};
+use crate::leader::{Cached, Leader, Release, State};
 
 /// How far the index of due times has been read.
 pub(crate) struct Timers {
@@ -54,7 +54,7 @@ pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
     let alarm = Arc::clone(&leader.state().timers.alarm);
     loop {
         leader.room().await;
-        let pause = step(&leader, &mut leader.state())?;
+        let pause = step(&leader).await?;
         match pause {
             Some(Duration::ZERO) => tokio::task::yield_now().await,
             Some(pause) => drop(tokio::time::timeout(pause, alarm.notified()).await),
@@ -64,7 +64,16 @@ pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
 }
 
 /// Returns when to look again. `None` if there are no reminders.
-fn step(leader: &Arc<Leader>, state: &mut State) -> Result<Option<Duration>, Broken> {
+async fn step(leader: &Arc<Leader>) -> Result<Option<Duration>, Broken> {
+    let corrected = clock::correct(leader).await?;
+    return_to_skipped(&mut leader.state());
+    let woken = wake_due(leader).await?;
+    let pauses = [woken, corrected, (!leader.state().timers.skipped.is_empty()).then_some(STALLED_PAUSE)];
+    Ok(pauses.into_iter().flatten().min().map(|pause| pause.min(CLOCK_CHECK)))
+}
+
+/// Goes back to the rows of the kinds that have room again.
+fn return_to_skipped(state: &mut State) {
     let Timers { from, skipped, .. } = &mut state.timers;
     skipped.retain(|_, (key, row)| {
         let is_stalled = state.mailboxes.room_to_remind(key) == Room::Stalled;
@@ -73,15 +82,19 @@ fn step(leader: &Arc<Leader>, state: &mut State) -> Result<Option<Duration>, Bro
         }
         is_stalled
     });
-    let now = leader.term.clock.now();
-    let (woken, corrected) = (wake_due(leader, state, now.earliest_ms)?, clock::correct(leader, state, now)?);
-    let pauses = [woken, corrected, (!state.timers.skipped.is_empty()).then_some(STALLED_PAUSE)];
-    Ok(pauses.into_iter().flatten().min().map(|pause| pause.min(CLOCK_CHECK)))
 }
 
-fn wake_due(leader: &Arc<Leader>, state: &mut State, now_ms: u64) -> Result<Option<Duration>, Broken> {
-    let (health, future) = (&leader.term.health, due(now_ms.saturating_add(1), &[]));
-    let page = state.gate.scan(&state.timers.from, &future, PAGE_ROWS.get())?;
+async fn wake_due(leader: &Arc<Leader>) -> Result<Option<Duration>, Broken> {
+    let health = &leader.term.health;
+    let read = |state: &State, cached: &Cached<'_>| {
+        let now_ms = leader.term.clock.now().earliest_ms;
+        let future = due(now_ms.saturating_add(1), &[]);
+        let page = cached.scan(&state.timers.from, &future, PAGE_ROWS.get())?;
+        let next =
+            if page.next.is_none() { cached.first(future.clone(), &rows::end_of(b"D"))? } else { None };
+        Ok((now_ms, future, page, next))
+    };
+    let (mut state, (now_ms, future, page, next)) = leader.lock_with(read).await?;
     for (row, _) in page.rows {
         let key =
             health.parsed(rows::parse_index(&row).and_then(|(_, row)| Some(parse_scheduled(&row)?.0)))?;
@@ -102,7 +115,6 @@ fn wake_due(leader: &Arc<Leader>, state: &mut State, now_ms: u64) -> Result<Opti
         state.timers.from = next;
         return Ok(Some(Duration::ZERO));
     }
-    let next = state.gate.first(future.clone(), &rows::end_of(b"D"))?;
     let next_ms =
         next.map(|(row, _)| health.parsed(rows::parse_index(&row))).transpose()?.map(|(due_ms, _)| due_ms);
     (state.timers.from, state.timers.wakes_ms) = (future, next_ms.unwrap_or(u64::MAX));

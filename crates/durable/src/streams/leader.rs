@@ -20,7 +20,7 @@ use crate::format::rows::transactions::Emitted;
 use crate::format::rows::{self, Write};
 use crate::format::wire::{Entries, Position, Reply};
 use crate::leader::reads::{self, Found, Ready};
-use crate::leader::{Leader, Release, State};
+use crate::leader::{Cached, Leader, Release, State};
 use crate::status::Problem;
 
 /// The streams that a shard has events of, by name.
@@ -237,7 +237,7 @@ async fn trim(leader: Arc<Leader>, name: String, declared: Arc<Declared>) -> Res
 /// Answers a reader with the events from a number on, or from the oldest.
 pub(crate) fn read(leader: &Arc<Leader>, name: String, from: Option<u64>, waits: bool, responder: Responder) {
     let (reading, is_declared) = (Arc::clone(leader), leader.node.stream(&name).is_some());
-    let find = move |state: &State| match state.streams.head(&name) {
+    let find = move |state: &State, _: &Cached<'_>| match state.streams.head(&name) {
         None if !is_declared => {
             let cause = Error::invalid(format_args!("there is no stream `{name}`"));
             Ok(Some(Found::Now(Reply::Retry { leader: None, cause })))
@@ -291,17 +291,22 @@ pub(crate) fn remove_consumer(leader: &Leader, stream: &str, name: &str, respond
 }
 
 /// Moves a consumer past its next event, if that has this id.
-pub(crate) fn skip_event(
-    leader: &Leader,
-    (stream, name): (&str, &str),
-    id: &str,
+pub(crate) async fn skip_event(
+    leader: Arc<Leader>,
+    (stream, name): (String, String),
+    id: String,
     responder: Responder,
 ) -> Result<(), Broken> {
-    let state = &mut *leader.state();
+    let (stream, name) = (stream.as_str(), name.as_str());
+    let read_next = |state: &State, cached: &Cached<'_>| {
+        let consumer = state.streams.head(stream).and_then(|head| head.consumers.get(name));
+        consumer.map_or(Ok(None), |consumer| cached.get::<StoredEvent>(&event(stream, consumer.next.number)))
+    };
+    let (mut state, next) = leader.lock_with(read_next).await?;
     let mut head = state.streams.head(stream).cloned().unwrap_or_default();
     let mut is_next = false;
     if let Some(consumer) = head.consumers.get_mut(name)
-        && let Some(stored) = state.gate.get::<StoredEvent>(&event(stream, consumer.next.number))?
+        && let Some(stored) = next
     {
         consumer.next = Place { number: consumer.next.number + 1, offset: stored.end_offset };
         consumer.missed = consumer.missed.saturating_add(1);
@@ -310,9 +315,9 @@ pub(crate) fn skip_event(
     if is_next {
         tracing::warn!(stream, consumer = name, event = id, "an operator has skipped an event");
         state.streams.0.get_mut(stream).expect("it has a head").waiting.remove(name);
-        store(leader, state, stream, head, Vec::new());
+        store(&leader, &mut state, stream, head, Vec::new());
     }
-    leader.reply(state, responder, Reply::done(&is_next));
+    leader.reply(&mut state, responder, Reply::done(&is_next));
     Ok(())
 }
 

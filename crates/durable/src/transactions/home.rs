@@ -13,7 +13,7 @@ use genserver::Callers;
 use keyed::Key;
 use netkernel::trace::Trace;
 use netkernel::{Responder, host};
-use shards::{Broken, KeyHash, Rule, ShardId, encode};
+use shards::{Broken, KeyHash, Rule, ShardId, Unread, encode};
 use tokio::time::Instant;
 
 use super::attempt::Abort;
@@ -21,12 +21,12 @@ use super::locks;
 use crate::client::Target;
 use crate::client::transaction::lock_order;
 use crate::error::Error;
+use crate::format::rows::Expiring;
 use crate::format::rows::transactions::{decision, parse_decision};
 use crate::format::rows::turns::Receipt;
-use crate::format::rows::{self, Expiring};
 use crate::format::wire::{self, Attempt, Decided, Fate, Identity, Operation, Part, Reply, TURN_BYTES_MAX};
-use crate::leader::{Leader, Release, State};
-use crate::turns::receipts::{Answer, RequestId, write_receipt};
+use crate::leader::{Cached, Leader, Release, State};
+use crate::turns::receipts::{Answer, LastCall, RequestId, write_receipt};
 
 /// The transactions that a leader is running.
 #[derive(Default)]
@@ -111,18 +111,14 @@ impl Transaction {
             Reply::Failed(leader.not_upgraded()).send(responder);
             return Ok(());
         }
-        if self.request.is_named {
-            let prefetch = leader.state().gate.prefetch(vec![self.request.row.clone()]);
-            prefetch.await?;
-        }
         loop {
             leader.room().await;
             let attempt =
                 Attempt { id: host::random(), home: leader.term.shard, generation: leader.term.generation };
             {
-                let state = &mut *leader.state();
-                if let Some(reply) = self.replay(state)? {
-                    leader.reply(state, responder, wire::reply(reply));
+                let (mut state, replayed) = leader.lock_with(|_, cached| self.replay(cached)).await?;
+                if let Some(reply) = replayed {
+                    leader.reply(&mut state, responder, wire::reply(reply));
                     return Ok(());
                 }
                 state.transactions.attempts.insert(attempt.id);
@@ -144,7 +140,9 @@ impl Transaction {
                     ))));
                 }
             }
-            let Some(waiting) = self.decide(attempt.id, held, replies, responder)? else { return Ok(()) };
+            let Some(waiting) = self.decide(attempt.id, held, replies, responder).await? else {
+                return Ok(());
+            };
             host::reached("a transaction is attempted again");
             tokio::time::sleep_until((Instant::now() + pause).min(self.deadline)).await;
             (responder, pause) = (waiting, (pause * 2).min(PAUSE_MAX));
@@ -152,15 +150,15 @@ impl Transaction {
     }
 
     /// The reply, if a receipt forbids the transaction.
-    fn replay(&self, state: &State) -> Result<Option<Result<Bytes, Error>>, Broken> {
-        let receipt = state.gate.get::<Expiring<Receipt>>(&self.request.row)?;
+    fn replay(&self, cached: &Cached<'_>) -> Result<Option<Result<Bytes, Error>>, Unread> {
+        let receipt = cached.get::<Expiring<Receipt>>(&self.request.row)?;
         Ok(receipt
             .filter(|_| self.leader.term.keeps(Rule::Receipts))
             .and_then(|receipt| self.request.replay(receipt.value)))
     }
 
     /// Commits or aborts an attempt. Returns the responder if another attempt is to follow.
-    fn decide(
+    async fn decide(
         &self,
         attempt: u64,
         mut held: Held,
@@ -168,19 +166,24 @@ impl Transaction {
         responder: Responder,
     ) -> Result<Option<Responder>, Broken> {
         let (leader, own) = (&self.leader, held.remove(&self.leader.term.shard).unwrap_or_default());
-        let state = &mut *leader.state();
+        let read = |state: &State, cached: &Cached<'_>| {
+            let entries: Result<Vec<_>, _> =
+                own.iter().map(|key| locks::read_entries(state, cached, key)).collect();
+            // A plain call or a later call of this slot may have left a receipt meanwhile.
+            Ok((entries?, self.replay(cached)?, LastCall::read(cached, &self.request.row)?))
+        };
+        let (mut state, (entries, replayed, last)) = leader.lock_with(read).await?;
+        let state = &mut *state;
         assert!(state.transactions.attempts.remove(&attempt), "an attempt is decided once");
         let is_wanted = !responder.is_cancelled() && Instant::now() < self.deadline;
-        // A plain call or a later call of this slot may have left a receipt meanwhile.
-        let replayed = self.replay(state)?;
         let decided = replies.and_then(|replies| match replayed.is_none() && is_wanted {
             true => check(state, attempt, &own, &replies).map(|()| Decided::Committed(replies)),
             false => Err(Abort::Again("it took too long".to_owned())),
         });
         let (commits, mut writes, mut releases) = (decided.is_ok(), Vec::new(), Vec::new());
         let has_effect = commits && own.iter().any(|key| state.locks.bytes_of(key, attempt) > Some(0));
-        for key in &own {
-            locks::free(leader, state, (key, attempt), commits, (&mut writes, &mut releases))?;
+        for key in own.iter().zip(&entries) {
+            locks::free(leader, state, key, (attempt, commits), (&mut writes, &mut releases));
         }
         if commits && !held.is_empty() {
             writes.push((decision(attempt), Some(encode(&held))));
@@ -208,11 +211,8 @@ impl Transaction {
             Err(Abort::Failed(error)) => Err(error),
         };
         if has_effect || !writes.is_empty() || self.request.needs_receipt {
-            write_receipt(
-                state,
-                &Answer { request: self.request.clone(), responder: None, reply: reply.clone() },
-                &mut writes,
-            )?;
+            let answer = Answer { request: self.request.clone(), responder: None, reply: reply.clone() };
+            write_receipt(state, &answer, last, &mut writes);
         }
         releases.insert(0, Release::Reply(responder, wire::reply(reply)));
         leader.submit(state, writes, releases);
@@ -289,8 +289,8 @@ async fn forget(leader: &Leader, attempt: u64) {
 }
 
 /// Announces the decisions that earlier leaders have left.
-pub(crate) fn resume(leader: &Arc<Leader>) -> Result<(), Broken> {
-    let (health, decisions) = (&leader.term.health, rows::all(&leader.state().gate, b"Q")?);
+pub(crate) fn resume(leader: &Arc<Leader>, decisions: Vec<(Bytes, Bytes)>) -> Result<(), Broken> {
+    let health = &leader.term.health;
     for (row, value) in decisions {
         leader.spawn(announce(
             Arc::clone(leader),
@@ -302,16 +302,20 @@ pub(crate) fn resume(leader: &Arc<Leader>) -> Result<(), Broken> {
 }
 
 /// Answers a locked key that asks for its attempt's fate.
-pub(crate) fn resolve(leader: &Leader, attempt: Attempt, responder: Responder) -> Result<(), Broken> {
-    let state = &mut *leader.state();
-    let fate = match state.gate.bytes(&decision(attempt.id))? {
+pub(crate) async fn resolve(
+    leader: Arc<Leader>,
+    attempt: Attempt,
+    responder: Responder,
+) -> Result<(), Broken> {
+    let (mut state, decided) = leader.lock_with(|_, cached| cached.bytes(&decision(attempt.id))).await?;
+    let fate = match decided {
         Some(_) => Fate::Committed,
         None if state.transactions.contains(attempt.id) => Fate::Running,
         None if attempt.generation == leader.term.generation => Fate::Aborted,
         None => Fate::Lost,
     };
     match leader.term.keeps(Rule::ConfirmDecisions) {
-        true => leader.reply(state, responder, Reply::done(&fate)),
+        true => leader.reply(&mut state, responder, Reply::done(&fate)),
         false => Reply::done(&fate).send(responder),
     }
     Ok(())

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use keyed::Key;
 use netkernel::{Responder, host};
-use shards::{Broken, Gate, Leadership, Rule, encode};
+use shards::{Broken, Gate, Leadership, Rule, Unread, encode};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -21,7 +21,8 @@ use crate::error::Error;
 use crate::format::rows::transactions::{Prepared, TurnRecord, parse_prepared, prepared};
 use crate::format::rows::{self, Write};
 use crate::format::wire::{Attempt, Fate, Operation, Reply, Table};
-use crate::leader::{Leader, Release, State};
+use crate::indexes::Entries;
+use crate::leader::{Cached, Leader, Release, State};
 use crate::status::{Problem, REPORTED_MAX};
 
 #[derive(Default)]
@@ -110,6 +111,12 @@ impl Locks {
         self.by_key.iter().find(|(_, lock)| lock.stage != Stage::Ran).map(|(key, _)| key)
     }
 
+    /// The key and the attempt of each prepared turn.
+    pub(crate) fn all_prepared(&self) -> Vec<(Key, u64)> {
+        let prepared = self.by_key.iter().filter(|(_, lock)| lock.stage != Stage::Ran);
+        prepared.map(|(key, lock)| (key.clone(), lock.turn.attempt.id)).collect()
+    }
+
     /// The prepared turns that a read would miss. Their callers may have a reply already.
     pub(crate) fn read_by(&self, operation: &Operation) -> Vec<(Key, u64)> {
         let is_read = |key: &Key, record: &TurnRecord| match operation {
@@ -183,53 +190,80 @@ pub(crate) fn prepare(leader: &Leader, state: &mut State, attempt: u64, keys: &[
     true
 }
 
+/// The index entries that the turn of a locked key replaces if it commits.
+pub(super) fn read_entries(state: &State, cached: &Cached<'_>, key: &Key) -> Result<Entries, Unread> {
+    match state.locks.by_key.get(key) {
+        Some(lock) => lock.turn.record.read_entries(state, cached, key),
+        None => Ok(Entries::default()),
+    }
+}
+
 /// Frees a key. If the turn commits, it adds its writes and releases, which the caller must submit under the same lock.
 pub(super) fn free(
     leader: &Leader,
     state: &mut State,
-    (key, attempt): (&Key, u64),
-    commits: bool,
+    (key, entries): (&Key, &Entries),
+    (attempt, commits): (u64, bool),
     (writes, releases): (&mut Vec<Write>, &mut Vec<Release>),
-) -> Result<(), Broken> {
-    let Some(Lock { turn, stage, outcome, .. }) = state.locks.take(key, attempt) else { return Ok(()) };
+) {
+    let Some(Lock { turn, stage, outcome, .. }) = state.locks.take(key, attempt) else { return };
     writes.extend((stage != Stage::Ran).then(|| (prepared(key), None)));
     if commits {
-        let planned = turn.record.plan_admitted(leader, state, key)?;
+        let planned = turn.record.plan_admitted(leader, state, (key, entries));
         planned.apply(leader, state, (writes, releases));
     }
     let _unless_its_task_has_ended = outcome.map(|outcome| outcome.send(commits));
     leader.unlocked.notify_waiters();
-    Ok(())
 }
 
 /// Carries out a home's decision. It may be repeated.
-pub(crate) fn finish(
-    leader: &Leader,
-    state: &mut State,
-    attempt: u64,
-    keys: &[Key],
+pub(crate) async fn finish_all(
+    leader: Arc<Leader>,
+    (attempt, keys): (u64, Vec<Key>),
     commits: bool,
+    responder: Responder,
 ) -> Result<(), Broken> {
-    for key in keys {
-        // The home has committed only what was prepared.
-        let commits = commits && state.locks.held(key, attempt).is_some_and(|lock| lock.stage != Stage::Ran);
-        let (mut writes, mut releases) = (Vec::new(), Vec::new());
-        free(leader, state, (key, attempt), commits, (&mut writes, &mut releases))?;
-        if !writes.is_empty() {
-            leader.submit(state, writes, releases);
-        }
+    let read = |state: &State, cached: &Cached<'_>| {
+        keys.iter().map(|key| read_entries(state, cached, key)).collect::<Result<Vec<_>, _>>()
+    };
+    let (mut state, entries) = leader.lock_with(read).await?;
+    for key in keys.iter().zip(&entries) {
+        finish(&leader, &mut state, attempt, key, commits);
     }
+    leader.reply(&mut state, responder, Reply::done(&()));
     Ok(())
 }
 
+pub(super) fn finish(
+    leader: &Leader,
+    state: &mut State,
+    attempt: u64,
+    (key, entries): (&Key, &Entries),
+    commits: bool,
+) {
+    // The home has committed only what was prepared.
+    let commits = commits && state.locks.held(key, attempt).is_some_and(|lock| lock.stage != Stage::Ran);
+    let (mut writes, mut releases) = (Vec::new(), Vec::new());
+    free(leader, state, (key, entries), (attempt, commits), (&mut writes, &mut releases));
+    if !writes.is_empty() {
+        leader.submit(state, writes, releases);
+    }
+}
+
 /// Finishes an orphaned key as an operator has decided.
-pub(crate) fn settle(leader: &Leader, key: Key, commits: bool, responder: Responder) -> Result<(), Broken> {
-    let state = &mut *leader.state();
+pub(crate) async fn settle(
+    leader: Arc<Leader>,
+    key: Key,
+    commits: bool,
+    responder: Responder,
+) -> Result<(), Broken> {
+    let (mut state, entries) = leader.lock_with(|state, cached| read_entries(state, cached, &key)).await?;
+    let state = &mut *state;
     let reply = match state.locks.by_key.get(&key).map(|lock| (lock.stage, lock.turn.attempt.id)) {
         None => Reply::done(&false),
         Some((Stage::Orphaned, attempt)) => {
             tracing::warn!(key = key.as_str(), commits, "an operator has resolved a prepared transaction");
-            finish(leader, state, attempt, &[key], commits)?;
+            finish(&leader, state, attempt, (&key, &entries), commits);
             Reply::done(&true)
         }
         Some(_) => Reply::Failed(Error::invalid(format_args!(
@@ -291,7 +325,8 @@ async fn resolve(leader: Arc<Leader>, key: Key, attempt: Attempt) -> Result<(), 
     let is_undone =
         leader.node.client.router.is_undone(term.store.id, attempt.home, Some(attempt.generation));
     let fate = fate.or_else(|error| if is_undone { Ok(Fate::Lost) } else { Err(error) });
-    let state = &mut *leader.state();
+    let (mut state, entries) = leader.lock_with(|state, cached| read_entries(state, cached, &key)).await?;
+    let state = &mut *state;
     let Some(lock) = state.locks.held(&key, attempt.id) else { return Ok(()) };
     lock.is_resolving = false;
     let is_recovered = lock.turn.generation != term.generation;
@@ -307,7 +342,8 @@ async fn resolve(leader: Arc<Leader>, key: Key, attempt: Attempt) -> Result<(), 
         (Ok(Fate::Running) | Err(_), _) => return Ok(()),
     };
     host::reached("a locked key asks its home");
-    finish(&leader, state, attempt.id, &[key], commits)
+    finish(&leader, state, attempt.id, (&key, &entries), commits);
+    Ok(())
 }
 
 /// Far longer than a healthy transaction holds a key.

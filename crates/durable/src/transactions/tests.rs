@@ -12,6 +12,7 @@ use crate::client::transaction::lock_order;
 use crate::error::Error;
 use crate::format::refusals::Refusals;
 use crate::format::wire::{Attempt, Call, Identity, Operation, Part, Ran};
+use crate::indexes::Entries;
 use crate::leader::Leader;
 use crate::leader::testing::{key_in, with_leader};
 
@@ -56,14 +57,14 @@ fn no_key_is_locked_for_a_home_that_does_not_exist() {
 fn every_finished_decision_is_deleted() {
     with_leader(async |leader, caller| {
         let (other, home) = (key_in(leader, 1, "$a"), key_in(leader, 0, "$b"));
-        let decisions = || crate::format::rows::all(&leader.state().gate, b"Q").unwrap().len();
+        let decisions = async || leader.read(|cached| cached.scan(b"Q", b"R", 256)).await.unwrap().rows.len();
         for number in 0..70_u64 {
             let set = |registers, key: &Key| caller.registers(registers).set(key.name(), number);
             caller.atomically((set("a", &other), set("b", &home))).await.unwrap().unwrap();
         }
-        assert!((1..=64).contains(&decisions()));
+        assert!((1..=64).contains(&decisions().await));
         sleep(Duration::from_secs(1)).await;
-        assert_eq!(decisions(), 0);
+        assert_eq!(decisions().await, 0);
     });
 }
 
@@ -84,7 +85,7 @@ fn a_waiting_request_whose_home_has_given_up_takes_no_lock() {
         let (key, moment) = (key_in(leader, 0, "$r"), Duration::from_millis(20));
         assert!(matches!(run(leader, &key, (1, 1), false).await, Ok(Ran::Locked(..))));
         assert!(timeout(moment, run(leader, &key, (2, 1), false)).await.is_err());
-        locks::finish(leader, &mut leader.state(), 1, std::slice::from_ref(&key), false).unwrap();
+        locks::finish(leader, &mut leader.state(), 1, (&key, &Entries::default()), false);
         sleep(moment).await;
         assert!(!leader.state().locks.contains(&key));
     });

@@ -36,7 +36,7 @@ impl Active {
         });
         let reply = match staged {
             Ok(reply) => reply,
-            Err(error) => return self.answer_ask(item, ask, Err(error)),
+            Err(error) => return self.answer_ask(item, ask, Err(error)).await,
         };
         let changes = self.run_handler(false, TURN_TIMEOUT).await;
         let mut earlier = poll_fn(|context| Poll::Ready(self.poll_deferred(context))).await;
@@ -49,16 +49,16 @@ impl Active {
                 match changes {
                     Ok(changes) if self.has_no_effect(&changes) => {
                         self.continue_after(changes.state, None);
-                        self.answer(earlier)?;
+                        self.answer(earlier).await?;
                     }
                     _ => self.unload(earlier),
                 }
-                return self.answer_ask(item, ask, Ok(reply));
+                return self.answer_ask(item, ask, Ok(reply)).await;
             }
             (Ok(mut changes), Ok(reply)) => {
                 changes.unlimited.insert(changes.messages.len());
                 changes.messages.push(ask.answer(Ok(reply)));
-                match self.commit(changes, &mut earlier, false, Some(item))? {
+                match self.commit(changes, &mut earlier, false, Some(item)).await? {
                     Ok(()) => return Ok(()),
                     Err(failure) => failure.error(),
                 }
@@ -66,11 +66,11 @@ impl Active {
             (Err(error), _) | (_, Err(error)) => error,
         };
         self.roll_back(earlier, None, &error);
-        self.answer_ask(item, ask, Err(error))
+        self.answer_ask(item, ask, Err(error)).await
     }
 
     /// Answers a call that has changed nothing.
-    pub(super) fn answer_ask(
+    pub(super) async fn answer_ask(
         &mut self,
         item: &Item,
         ask: &Ask,
@@ -78,9 +78,10 @@ impl Active {
     ) -> Result<(), Broken> {
         let mut record = TurnRecord { messages: vec![ask.answer(reply)], ..TurnRecord::default() };
         self.items
-            .plan_turn(Wanted::new(), false, Some(item), &mut record.items)?
+            .plan_turn(Wanted::new(), false, Some(item), &mut record.items)
+            .await?
             .expect("it sets no reminder");
-        self.commit_record(record, None)
+        self.commit_record(record, None).await
     }
 }
 

@@ -15,7 +15,7 @@ use shards::{Broken, Rule, encode};
 
 use super::changes::Changes;
 use super::key::{Active, Loaded, Waiter};
-use super::receipts::{Answer, RequestId, write_receipt};
+use super::receipts::{Answer, LastCall, RequestId, write_receipt};
 use super::stored::After;
 use crate::collections::{garbage, with_form};
 use crate::error::{Error, unanswered};
@@ -23,7 +23,7 @@ use crate::format::refusals::Refusals;
 use crate::format::rows::transactions::{StateFate, TurnRecord};
 use crate::format::rows::{self, Expiring, Write};
 use crate::format::wire::{self, TURN_BYTES_MAX};
-use crate::leader::{Release, State};
+use crate::leader::{Cached, Release, State};
 use crate::messages::inbox;
 use crate::reminders::failing::Failure;
 use crate::reminders::items::Item;
@@ -75,7 +75,7 @@ impl Active {
                         // With nothing to undo, the server keeps its timers, its tasks and its deferred replies.
                         Ok(true) if !changes.as_ref().is_ok_and(|changes| self.has_no_effect(changes)) => {
                             self.unload(answers);
-                            return self.answer_refusal(answer).map(Ok);
+                            return self.answer_refusal(answer).await.map(Ok);
                         }
                         Ok(_) => {}
                         Err(error) => changes = Err(error),
@@ -90,7 +90,7 @@ impl Active {
             }
         }
         let result = match changes {
-            Ok(changes) => self.commit(changes, &mut answers, is_init, due)?,
+            Ok(changes) => self.commit(changes, &mut answers, is_init, due).await?,
             Err(error) => Err(Failure::Turn(error)),
         };
         let Err(failure) = result else {
@@ -101,7 +101,7 @@ impl Active {
             (answers.split_off(earlier).pop().and_then(|answer| answer.responder), failure.error());
         self.roll_back(answers, own.or(waiter.map(|waiter| waiter.responder)), &error);
         if let Some(item) = due {
-            self.items.postpone(item, failure)?;
+            Box::pin(self.items.postpone(item, failure)).await?;
         }
         Ok(Err(error))
     }
@@ -125,11 +125,12 @@ impl Active {
     }
 
     /// Answers with a handler's `Err`, as after a turn that has changed nothing.
-    fn answer_refusal(&self, answer: Answer) -> Result<(), Broken> {
-        let mut state = self.leader.state();
+    async fn answer_refusal(&mut self, answer: Answer) -> Result<(), Broken> {
+        let row = &answer.request.row;
+        let (mut state, last) = self.leader.lock_with(|_, cached| LastCall::read(cached, row)).await?;
         let mut writes = Vec::new();
         if answer.request.needs_receipt {
-            write_receipt(&state, &answer, &mut writes)?;
+            write_receipt(&state, &answer, last, &mut writes);
         }
         self.submit(&mut state, writes, vec![answer], Vec::new());
         Ok(())
@@ -153,7 +154,7 @@ impl Active {
     }
 
     /// Submits a turn, unless it exceeds a limit. Only then does it take the answers.
-    pub(super) fn commit(
+    pub(super) async fn commit(
         &mut self,
         changes: Changes,
         answers: &mut Vec<Answer>,
@@ -161,19 +162,28 @@ impl Active {
         due: Option<&Item>,
     ) -> Result<Result<(), Failure>, Broken> {
         let (leader, key, name_bytes) = (Arc::clone(&self.leader), self.key.clone(), changes.name_bytes);
-        let (record, Remainder { after, row, releases: later }) = match self.record(changes, is_init, due)? {
-            Ok(recorded) => recorded,
-            Err(error) => return Ok(Err(Failure::Turn(error))),
+        let (record, Remainder { after, row, releases: later }) =
+            match self.record(changes, is_init, due).await? {
+                Ok(recorded) => recorded,
+                Err(error) => return Ok(Err(Failure::Turn(error))),
+            };
+        let receipts = Vec::from_iter(answers.iter().map(|answer| &answer.request.row));
+        let read = |state: &State, cached: &Cached<'_>| {
+            let last_calls: Result<Vec<_>, _> =
+                receipts.iter().map(|row| LastCall::read(cached, row)).collect();
+            Ok((last_calls?, record.read_entries(state, cached, &key)?))
         };
-        let mut state = leader.state();
+        let (mut state, (last_calls, entries)) = leader.lock_with(read).await?;
         let is_draining = due.is_some_and(|item| item.name.is_none());
-        let planned = match record.plan(&leader, &mut state, (&key, is_draining))? {
+        let planned = match record.plan(&leader, &mut state, (&key, &entries), is_draining) {
             Ok(planned) => planned,
             Err(failure) => return Ok(Err(failure)),
         };
         let (has_effect, mut writes) = (planned.bytes() > 0 || !later.is_empty(), Vec::new());
-        for answer in answers.iter().filter(|answer| has_effect || answer.request.needs_receipt) {
-            write_receipt(&state, answer, &mut writes)?;
+        for (answer, last) in answers.iter().zip(last_calls) {
+            if has_effect || answer.request.needs_receipt {
+                write_receipt(&state, answer, last, &mut writes);
+            }
         }
         let bytes = (planned.bytes() + shards::rows::size(&writes)).saturating_sub(name_bytes);
         if bytes > TURN_BYTES_MAX {
@@ -190,16 +200,31 @@ impl Active {
     }
 
     /// Submits a record that no handler has made.
-    pub(super) fn commit_record(&mut self, record: TurnRecord, answer: Option<Answer>) -> Result<(), Broken> {
+    pub(super) async fn commit_record(
+        &mut self,
+        record: TurnRecord,
+        answer: Option<Answer>,
+    ) -> Result<(), Broken> {
         let leader = Arc::clone(&self.leader);
-        let state = &mut *leader.state();
+        let key = &self.key;
+        let receipt = answer.as_ref().map(|answer| &answer.request.row);
+        let read = |state: &State, cached: &Cached<'_>| {
+            let last = receipt.map(|row| LastCall::read(cached, row)).transpose()?;
+            Ok((last, record.read_entries(state, cached, key)?))
+        };
+        let (mut state, (last, entries)) = leader.lock_with(read).await?;
+        let state = &mut *state;
         let (mut writes, mut releases) = (Vec::new(), Vec::new());
         self.found = None;
-        if let Some(answer) = &answer {
-            write_receipt(state, answer, &mut writes)?;
+        if let Some((answer, last)) = answer.as_ref().zip(last) {
+            write_receipt(state, answer, last, &mut writes);
         }
         self.items.remember(&record.items);
-        record.plan_admitted(&leader, state, &self.key)?.apply(&leader, state, (&mut writes, &mut releases));
+        record.plan_admitted(&leader, state, (key, &entries)).apply(
+            &leader,
+            state,
+            (&mut writes, &mut releases),
+        );
         self.submit(state, writes, Vec::from_iter(answer), releases);
         Ok(())
     }
@@ -213,7 +238,7 @@ impl Active {
     }
 
     /// Works out what a turn writes for its own key.
-    pub(super) fn record(
+    pub(super) async fn record(
         &mut self,
         changes: Changes,
         is_init: bool,
@@ -228,9 +253,9 @@ impl Active {
         let Changes { state: mut after, mut reminders, messages, unlimited, events, releases, .. } = changes;
         let mut record = TurnRecord { messages, unlimited, events, ..TurnRecord::default() };
         if is_init {
-            self.items.protect_from_init(&mut reminders, &mut record.items)?;
+            self.items.protect_from_init(&mut reminders, &mut record.items).await?;
         }
-        if let Err(error) = self.items.plan_turn(reminders, after.is_none(), due, &mut record.items)? {
+        if let Err(error) = self.items.plan_turn(reminders, after.is_none(), due, &mut record.items).await? {
             return Ok(Err(error));
         }
         let row = self.write_state(after.as_mut(), &mut record);
@@ -293,21 +318,22 @@ impl Active {
     }
 
     /// Submits replies that a task of the server has sent between two turns.
-    pub(super) fn answer(&self, answers: Vec<Answer>) -> Result<(), Broken> {
-        let mut state = self.leader.state();
+    pub(super) async fn answer(&mut self, answers: Vec<Answer>) -> Result<(), Broken> {
         for mut answer in answers {
             if answer.reply.as_ref().is_ok_and(|reply| reply.len() > TURN_BYTES_MAX) {
                 answer.reply = Err(Error::UnreadableReply);
             }
+            let row = &answer.request.row;
+            let (mut state, last) = self.leader.lock_with(|_, cached| LastCall::read(cached, row)).await?;
             let mut writes = Vec::new();
-            write_receipt(&state, &answer, &mut writes)?;
+            write_receipt(&state, &answer, last, &mut writes);
             self.submit(&mut state, writes, vec![answer], Vec::new());
         }
         Ok(())
     }
 
     /// Puts a cast from outside into the inbox, and acknowledges it.
-    pub(super) fn store_cast(
+    pub(super) async fn store_cast(
         &mut self,
         request: RequestId,
         responder: Responder,
@@ -315,12 +341,13 @@ impl Active {
     ) -> Result<(), Broken> {
         let capacity = self.loaded.as_ref().expect("its server has checked the cast").kind.options().mailbox;
         let (leader, mut writes) = (Arc::clone(&self.leader), Vec::new());
-        let mut state = leader.state();
+        let is_full = inbox::is_full(&leader, &self.key, capacity).await?;
+        let (mut state, last) = leader.lock_with(|_, cached| LastCall::read(cached, &request.row)).await?;
         if !leader.term.health.has_room(leader.term.shard) {
             leader.reply(&mut state, responder, wire::reply(Err(Error::disk_full())));
             return Ok(());
         }
-        if inbox::is_full(&leader, &mut state, &self.key, capacity)? {
+        if is_full {
             leader.reply(&mut state, responder, wire::reply(Err(Error::Overloaded)));
             return Ok(());
         }
@@ -329,36 +356,34 @@ impl Active {
             &mut state,
             writes,
             Answer { request, responder: Some(responder), reply: Ok(Bytes::new()) },
-        )
+            last,
+        );
+        Ok(())
     }
 
     /// Deletes the items that keep failing, for an operator.
-    pub(super) fn discard(&mut self, request: RequestId, responder: Responder) -> Result<(), Broken> {
-        let (leader, (plan, count)) = (Arc::clone(&self.leader), self.items.plan_discard()?);
+    pub(super) async fn discard(&mut self, request: RequestId, responder: Responder) -> Result<(), Broken> {
+        let (leader, (plan, count)) = (Arc::clone(&self.leader), self.items.plan_discard().await?);
         if count > 0 {
             tracing::warn!(key = self.key.as_str(), count, "failing reminders or messages were discarded");
         }
-        let mut state = leader.state();
+        let (mut state, last) = leader.lock_with(|_, cached| LastCall::read(cached, &request.row)).await?;
         state.failing.forget(&plan.writes);
         let writes = self.items.apply(&mut state, plan);
         self.answer_and_wake(
             &mut state,
             writes,
             Answer { request, responder: Some(responder), reply: Ok(encode(&count)) },
-        )
+            last,
+        );
+        Ok(())
     }
 
     /// Submits a change of the inbox that no handler has made.
-    fn answer_and_wake(
-        &self,
-        state: &mut State,
-        mut writes: Vec<Write>,
-        answer: Answer,
-    ) -> Result<(), Broken> {
-        write_receipt(state, &answer, &mut writes)?;
+    fn answer_and_wake(&self, state: &mut State, mut writes: Vec<Write>, answer: Answer, last: LastCall) {
+        write_receipt(state, &answer, last, &mut writes);
         self.submit(state, writes, vec![answer], Vec::new());
         state.mailboxes.wake(&self.leader, &self.key, 0);
-        Ok(())
     }
 
     pub(super) fn submit(

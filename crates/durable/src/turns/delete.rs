@@ -2,14 +2,12 @@
 
 use bytes::Bytes;
 use netkernel::Responder;
-use shards::rows::Span;
 use shards::{Broken, encode};
 
 use super::key::Active;
 use super::receipts::{Answer, RequestId};
 use crate::collections::garbage;
 use crate::error::Error;
-use crate::format::rows::collections::elements;
 use crate::format::rows::transactions::{StateFate, TurnRecord};
 use crate::format::rows::turns::{Receipt, is_meaning, named_receipt, state};
 use crate::format::rows::{self, Expiring};
@@ -18,7 +16,7 @@ use crate::format::wire::Reply;
 impl Active {
     pub(super) async fn delete(&mut self, request: RequestId, responder: Responder) -> Result<(), Broken> {
         // Those messages were acknowledged. Dropping them would lose their effects, and keeping them would bring the key back.
-        if self.items.has_messages()? {
+        if self.items.has_messages().await? {
             let cause =
                 Error::unavailable("messages wait for the key: if the first one fails, retry or discard it");
             Reply::Retry { leader: None, cause }.send(responder);
@@ -26,12 +24,13 @@ impl Active {
         }
         self.unload(Vec::new());
         self.erase_replies().await?;
-        self.prefetch_collections().await?;
-        let mut record = TurnRecord { items: self.items.plan_deletion()?, ..TurnRecord::default() };
+        let mut record = TurnRecord { items: self.items.plan_deletion().await?, ..TurnRecord::default() };
         let row = state(self.key.as_str());
-        let has_state = self.leader.state().gate.bytes(&row)?.is_some();
+        let has_state = self.leader.read(|cached| cached.bytes(&row)).await?.is_some();
         // Without a state it may still have rows that were being put back.
-        record.writes.extend(garbage::if_any_of_key(&self.leader.state(), &self.key)?);
+        if self.leader.read(|cached| garbage::may_have_rows(cached, &self.key)).await? {
+            record.writes.push(garbage::of_key(&self.leader.state(), &self.key));
+        }
         if has_state {
             record.writes.push((row, None));
             record.fate = StateFate::Deleted;
@@ -40,12 +39,7 @@ impl Active {
             record,
             Some(Answer { request, responder: Some(responder), reply: Ok(encode(&has_state)) }),
         )
-    }
-
-    pub(super) async fn prefetch_collections(&mut self) -> Result<(), Broken> {
-        let prefetch =
-            self.leader.state().gate.prefetch(vec![state(self.key.as_str()), elements(&self.key, 0)]);
-        prefetch.await
+        .await
     }
 
     /// The replies under idempotency keys may hold the key's data, and backups have them. The keys themselves stay used.
@@ -54,11 +48,8 @@ impl Active {
         let (end, mut next) = (rows::end_of(&prefix), Some(prefix));
         while let Some(from) = next {
             self.leader.room().await;
-            let reading = self.leader.state().gate.read(Span::new(from.clone(), end.clone()), PAGE_ROWS);
-            let _now_in_the_cache = reading.page().await?;
-            // A receipt may have expired meanwhile.
-            let state = &mut *self.leader.state();
-            let page = state.gate.scan(&from, &end, PAGE_ROWS)?;
+            let (mut state, page) =
+                self.leader.lock_with(|_, cached| cached.scan(&from, &end, PAGE_ROWS)).await?;
             let mut writes = Vec::new();
             for (row, value) in page.rows.into_iter().filter(|(row, _)| !is_meaning(row)) {
                 let mut receipt: Expiring<Receipt> = self.leader.term.health.decode(&value)?;
@@ -67,7 +58,7 @@ impl Active {
                     writes.push((row, Some(encode(&receipt))));
                 }
             }
-            self.submit(state, writes, Vec::new(), Vec::new());
+            self.submit(&mut state, writes, Vec::new(), Vec::new());
             next = page.next;
         }
         Ok(())

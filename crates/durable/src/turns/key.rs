@@ -23,7 +23,7 @@ use crate::effects::Effects;
 use crate::error::{Error, unanswered};
 use crate::format::refusals::Refusals;
 use crate::format::registers::KIND_PREFIX;
-use crate::format::rows::reminders::{mark, message, scheduled};
+use crate::format::rows::reminders::{mark, scheduled};
 use crate::format::rows::turns::{Receipt, state};
 use crate::format::rows::{Expiring, indexes};
 use crate::format::wire::{self, Ask, Call, Delete, Identity, PutBack};
@@ -48,6 +48,9 @@ pub(super) struct Active {
     pub(super) found: Option<Found>,
     pub(super) items: Items,
     watch: Watch,
+    /// The latest time that the key was woken for. The timers wake it only once for each item, even if that has to wait. So every
+    /// later wake-up covers this time too.
+    woken_ms: u64,
     /// A reminder waits for the loss of the server, which therefore stays in memory.
     stands_by: bool,
     /// Calls whose handler has kept its `ReplyTo`.
@@ -88,6 +91,7 @@ pub(crate) async fn run(leader: Arc<Leader>, key: Key, activity: Arc<Activity>) 
         found: None,
         items,
         watch,
+        woken_ms: 0,
         stands_by: false,
         deferred: Vec::new(),
     };
@@ -98,12 +102,12 @@ pub(crate) async fn run(leader: Arc<Leader>, key: Key, activity: Arc<Activity>) 
     loop {
         active.leader.room().await;
         tokio::task::coop::consume_budget().await;
-        active.stands_by = active.items.watch_server(active.loaded.is_some())?;
+        active.stands_by = active.items.watch_server(active.loaded.is_some()).await?;
         // Calls, items and the server's own messages take turns, so that none starves.
         let (Work { job, advances }, is_crowded) = active.take(&mut due_ms);
         let is_busy = job.is_some() || due_ms.is_some();
         for (row, advance) in advances {
-            active.items.advance(row, advance)?;
+            active.items.advance(row, advance).await?;
         }
         if let Some(job) = job {
             active.call(job).await?;
@@ -126,7 +130,7 @@ pub(crate) async fn run(leader: Arc<Leader>, key: Key, activity: Arc<Activity>) 
         };
         match event {
             Poll::Ready(Event::Staged) => drop(active.turn(Cause::Own).await?),
-            Poll::Ready(Event::Answered(answers)) => active.answer(answers)?,
+            Poll::Ready(Event::Answered(answers)) => active.answer(answers).await?,
             Poll::Ready(Event::Idle) if active.retire() => return Ok(()),
             Poll::Ready(Event::Idle | Event::Woken) | Poll::Pending => {}
         }
@@ -217,20 +221,20 @@ impl Active {
             return Ok(());
         }
         if is_discard {
-            return self.discard(request, responder);
+            return Box::pin(self.discard(request, responder)).await;
         }
         if call.message.is::<Delete>() {
             return Box::pin(self.delete(request, responder)).await;
         }
         if call.message.is::<PutBack>() {
-            return self.put_back(&call.message.body, request, responder).await;
+            return Box::pin(self.put_back(&call.message.body, request, responder)).await;
         }
         let (server, timeout) = (self.load(false).await?, responder.remaining());
         request.meaning = server.as_ref().ok().and_then(|server| meaning(&**server, &call, &request));
         let error = match server {
             Err(error) => error,
             Ok(_) if call.is_cast => match self.check_cast(&call.message).await {
-                Ok(message) => return self.store_cast(request, responder, message),
+                Ok(message) => return self.store_cast(request, responder, message).await,
                 Err(error) => error,
             },
             Ok(_) if timeout.is_zero() => Error::timed_out_waiting(),
@@ -263,13 +267,7 @@ impl Active {
         call: &Call,
         request: &mut RequestId,
     ) -> Result<Option<Result<Bytes, Error>>, Broken> {
-        // The few receipts of callers' slots are in a cache, and the tasks of other keys change them.
-        let receipt: Option<Expiring<Receipt>> = if request.is_named {
-            let lookup = self.leader.state().gate.look_up(request.row.clone());
-            lookup.get().await?
-        } else {
-            self.leader.state().gate.get(&request.row)?
-        };
+        let receipt = self.leader.get::<Expiring<Receipt>>(&request.row).await?;
         let Some(Expiring { value: receipt, .. }) =
             receipt.filter(|_| self.leader.term.keeps(Rule::Receipts))
         else {
@@ -281,7 +279,7 @@ impl Active {
                 Err(error) => return Ok(Some(Err(error))),
             };
             if let Some(meaning) = meaning
-                && meaning.is_that_of(&self.leader.state(), &request.row, receipt.call)?
+                && self.leader.read(|cached| meaning.is_that_of(cached, &request.row, receipt.call)).await?
             {
                 request.call = receipt.call;
             }
@@ -310,22 +308,24 @@ impl Active {
         if self.leader.term.is_read_only {
             return Ok(false);
         }
+        let woken_ms = woken_ms.max(self.woken_ms);
         // The clock may have gone back since the key was woken.
         let until_ms = if woken_ms > 0 { woken_ms.min(self.leader.term.clock.now().earliest_ms) } else { 0 };
         if until_ms < woken_ms {
             self.leader.state().timers.expect_due(until_ms);
         }
-        let Some(item) = self.items.next_due(until_ms)? else {
+        self.woken_ms = until_ms;
+        let Some(item) = self.items.next_due(until_ms).await? else {
             self.watch.end();
             return Ok(false);
         };
         // A node may lead before its program spawns the kind. That attempt runs no code, and so clears no suspicion.
         if let Err(error) = self.leader.node.kind(self.key.kind()) {
-            return self.fail(&item, Failure::Turn(error)).map(|()| true);
+            return self.fail(&item, Failure::Turn(error)).await.map(|()| true);
         }
         match self.watch.examine(&mut self.items, &item, until_ms).await? {
             Verdict::Later => return Ok(false),
-            Verdict::Hold(item, crashes) => self.fail(&item, Failure::Crashes(crashes))?,
+            Verdict::Hold(item, crashes) => self.fail(&item, Failure::Crashes(crashes)).await?,
             Verdict::Run(alone) => {
                 self.run_item(&item, until_ms).await?;
                 alone.into_iter().for_each(|alone| self.watch.finish(alone));
@@ -338,10 +338,11 @@ impl Active {
         let mut changed = None;
         if self.loaded.is_none() {
             if let Err(error) = self.load(item.scheduled.failures > 0).await? {
-                return self.fail(item, Failure::Turn(error));
+                return self.fail(item, Failure::Turn(error)).await;
             }
             // `init` may have cancelled it, or given it another message.
-            changed = self.items.read(item.row.clone())?.filter(|item| item.scheduled.due_ms <= until_ms);
+            changed =
+                self.items.read(item.row.clone()).await?.filter(|item| item.scheduled.due_ms <= until_ms);
             if changed.is_none() {
                 return Ok(());
             }
@@ -357,17 +358,17 @@ impl Active {
             Ok(()) => self.turn(Cause::Due(item)).await.map(drop),
             Err(error) => {
                 server.effects().due_ms = None;
-                self.fail(item, Failure::Turn(error))
+                self.fail(item, Failure::Turn(error)).await
             }
         }
     }
 
     /// Postpones an item that gets no turn. The sender of a call decides itself whether to retry it.
-    fn fail(&mut self, item: &Item, failure: Failure) -> Result<(), Broken> {
+    async fn fail(&mut self, item: &Item, failure: Failure) -> Result<(), Broken> {
         self.report(&failure.error());
         match Ask::of(item) {
-            Some(ask) => self.answer_ask(item, &ask, Err(failure.error())),
-            None => self.items.postpone(item, failure),
+            Some(ask) => Box::pin(self.answer_ask(item, &ask, Err(failure.error()))).await,
+            None => Box::pin(self.items.postpone(item, failure)).await,
         }
     }
 
@@ -380,11 +381,11 @@ impl Active {
         self.leader.node.failed_turns.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Reads the state, and prefetches the rows that turns read under the leader's lock. Only this task changes the state, and it does
+    /// Reads the state, and prefetches the other rows that turns read. Only this task changes the state, and it does
     /// not expire while the task runs.
     fn find(&self) -> impl Future<Output = Result<Found, Broken>> + use<> {
         let key = &self.key;
-        let beside = vec![scheduled(key), message(key, 0), mark(key), indexes::of_key(key)];
+        let beside = vec![scheduled(key), mark(key), indexes::of_key(key)];
         let lookup = self.leader.state().gate.look_up(state(key.as_str())).prefetching(beside);
         async { lookup.get().await.map(Found) }
     }
@@ -392,6 +393,8 @@ impl Active {
     /// The key's server. If it is not in memory, it is read and its `init` has a turn. `is_retry`: for an item that has failed.
     pub(super) async fn load(&mut self, is_retry: bool) -> Result<Result<&mut dyn Server, Error>, Broken> {
         if self.loaded.is_none() {
+            // The new server would hide the loss of the last one.
+            self.items.watch_server(false).await?;
             let Found(row) = match self.found.take() {
                 Some(found) => found,
                 None => self.find().await?,

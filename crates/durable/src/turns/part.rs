@@ -17,7 +17,9 @@ use crate::client::conclusion::Conclusion;
 use crate::error::{Error, unanswered};
 use crate::format::refusals::Refusals;
 use crate::format::wire::{Attempt, Ran, Reply, TURN_BYTES_MAX};
+use crate::indexes::Entries;
 use crate::leader::mailbox::Job;
+use crate::leader::{Cached, State};
 use crate::transactions::locks;
 
 impl Active {
@@ -28,7 +30,7 @@ impl Active {
         (attempt, refusals, prepares): (Attempt, Refusals, bool),
     ) -> Result<(), Broken> {
         let Job { call, callers, responder, trace } = job;
-        if attempt.home != self.leader.term.shard && self.leader.state().backups.is_paused() {
+        if attempt.home != self.leader.term.shard && self.leader.state().refuses_prepares() {
             // It could not be prepared.
             Reply::done(&Ran::Again).send(responder);
             return Ok(());
@@ -57,7 +59,7 @@ impl Active {
             {
                 self.continue_after(changes.state, None);
                 self.send_refusal(responder, reply);
-                return self.answer(earlier);
+                return self.answer(earlier).await;
             }
             (_, Ok(reply)) if refusals.include(&reply) => {
                 self.unload(earlier);
@@ -71,7 +73,7 @@ impl Active {
             }
         };
         let Some((outcome, Remainder { after, row, releases })) =
-            self.lock(changes, (attempt, prepares), reply, responder)?
+            self.lock(changes, (attempt, prepares), reply, responder).await?
         else {
             self.unload(earlier);
             return Ok(());
@@ -85,7 +87,7 @@ impl Active {
         if !releases.is_empty() {
             self.leader.submit(&mut self.leader.state(), Vec::new(), releases);
         }
-        self.answer(earlier)
+        self.answer(earlier).await
     }
 
     /// The refusal rests on this shard's rows, which may not be committed.
@@ -101,7 +103,7 @@ impl Active {
     }
 
     /// Locks the key and replies. `None` if the turn exceeds a limit, or if its home has given up.
-    fn lock(
+    async fn lock(
         &mut self,
         changes: Changes,
         (attempt, prepares): (Attempt, bool),
@@ -109,12 +111,19 @@ impl Active {
         responder: Responder,
     ) -> Result<Option<(tokio::sync::oneshot::Receiver<bool>, Remainder)>, Broken> {
         let (leader, name_bytes) = (Arc::clone(&self.leader), changes.name_bytes);
-        let recorded = self.record(changes, false, None)?;
-        let state = &mut *leader.state();
+        let recorded = self.record(changes, false, None).await?;
+        let key = &self.key;
+        let record = recorded.as_ref().ok().map(|(record, _)| record);
+        let read = |state: &State, cached: &Cached<'_>| match record {
+            Some(record) => record.read_entries(state, cached, key),
+            None => Ok(Entries::default()),
+        };
+        let (mut state, entries) = leader.lock_with(read).await?;
+        let state = &mut *state;
         let planned = match recorded {
             Ok(_) if state.locks.is_full() => Err(Error::Overloaded),
             Ok((record, remainder)) => {
-                let planned = record.plan(&leader, state, (&self.key, false))?;
+                let planned = record.plan(&leader, state, (key, &entries), false);
                 planned.map(|planned| (planned, remainder)).map_err(|failure| failure.error())
             }
             Err(error) => Err(error),

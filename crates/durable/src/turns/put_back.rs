@@ -31,14 +31,13 @@ impl Active {
         request: RequestId,
         responder: Responder,
     ) -> Result<(), Broken> {
-        self.prefetch_collections().await?;
-        match self.plan_put_back(step)? {
+        match self.plan_put_back(step).await? {
             Ok((record, staging)) => {
                 if matches!(record.fate, StateFate::Written { .. }) {
                     self.unload(Vec::new());
                 }
                 let answer = Answer { request, responder: Some(responder), reply: Ok(encode(&staging)) };
-                self.commit_record(record, Some(answer))
+                self.commit_record(record, Some(answer)).await
             }
             Err(error) => {
                 self.refuse(responder, Err(error));
@@ -47,7 +46,7 @@ impl Active {
         }
     }
 
-    fn plan_put_back(&self, step: &[u8]) -> Result<Result<(TurnRecord, u64), Error>, Broken> {
+    async fn plan_put_back(&mut self, step: &[u8]) -> Result<Result<(TurnRecord, u64), Error>, Broken> {
         if !self.leader.has_version(READABLE_VERSION)? {
             return Ok(Err(self.leader.lacks_version("repairs from an archive", READABLE_VERSION)));
         }
@@ -56,7 +55,7 @@ impl Active {
             Err(error) => return Ok(Err(error)),
         };
         let staging = match continued {
-            Some(staging) if self.is_staging(staging)? => staging,
+            Some(staging) if self.is_staging(staging).await? => staging,
             Some(_) => return Ok(Err(Error::unavailable("the key was deleted or put back meanwhile"))),
             None => self.leader.state().gate.numbers().fetch_add(ids.len() as u64 + 2, Ordering::Relaxed) + 1,
         };
@@ -67,7 +66,8 @@ impl Active {
         }
         record.writes.push((elements(&self.key, staging), state.is_none().then(Bytes::new)));
         if let Some(state) = state
-            && let Err(error) = self.plan_state(&*kind, (renumbered(state, &new_id), staging), &mut record)?
+            && let Err(error) =
+                self.plan_state(&*kind, (renumbered(state, &new_id), staging), &mut record).await?
         {
             return Ok(Err(error));
         }
@@ -97,15 +97,17 @@ impl Active {
     }
 
     /// Whether no garbage has covered the marker.
-    fn is_staging(&self, staging: u64) -> Result<bool, Broken> {
-        let (gate, marker) = (&self.leader.state().gate, elements(&self.key, staging));
-        let swept_until = gate.bytes(&ordered::joined(GARBAGE, &elements(&self.key, 0)))?;
-        Ok(gate.bytes(&marker)?.is_some() && swept_until.is_none_or(|until| until <= marker))
+    async fn is_staging(&mut self, staging: u64) -> Result<bool, Broken> {
+        let marker = elements(&self.key, staging);
+        let sweep = ordered::joined(GARBAGE, &elements(&self.key, 0));
+        let (stored, swept_until) =
+            self.leader.read(|cached| Ok((cached.bytes(&marker)?, cached.bytes(&sweep)?))).await?;
+        Ok(stored.is_some() && swept_until.is_none_or(|until| until <= marker))
     }
 
     /// Adds the writes that replace the state, and that have all earlier collections deleted.
-    fn plan_state(
-        &self,
+    async fn plan_state(
+        &mut self,
         kind: &dyn AnyKind,
         (value, staging): (Tagged, u64),
         record: &mut TurnRecord,
@@ -114,9 +116,9 @@ impl Active {
             Ok(indexed) => indexed,
             Err(error) => return Ok(Err(error)),
         };
-        let (gate, row) = (&self.leader.state().gate, turns::state(self.key.as_str()));
-        let old = gate.get::<Expiring<Tagged>>(&row)?;
-        if gate.first(elements(&self.key, 0), &elements(&self.key, staging))?.is_some() {
+        let row = turns::state(self.key.as_str());
+        let old = self.leader.get::<Expiring<Tagged>>(&row).await?;
+        if self.leader.first(elements(&self.key, 0), &elements(&self.key, staging)).await?.is_some() {
             record.writes.push(garbage(&elements(&self.key, 0), elements(&self.key, staging)));
         }
         // Turns between the steps may have made further collections.
@@ -126,7 +128,8 @@ impl Active {
             record.writes.push(garbage(&prefix, rows::end_of(&prefix)));
         }
         let life_ms = kind.options().delete_after.map(schedule::milliseconds);
-        let expires_ms = life_ms.map(|life_ms| gate.time_ms().saturating_add(life_ms / 8));
+        let expires_ms =
+            life_ms.map(|life_ms| self.leader.state().gate.time_ms().saturating_add(life_ms / 8));
         if let (Some(used_ms), Some(life_ms), None) =
             (expires_ms, life_ms, old.as_ref().and_then(|old| old.expires_ms))
         {

@@ -10,7 +10,7 @@ use genserver::{JsonRequest, Tagged};
 use keyed::Key;
 use netkernel::{Executed, Responder};
 use serde::Serialize;
-use shards::{Broken, encode};
+use shards::{Unread, encode};
 
 use crate::client::RETRY_TIME_MAX;
 use crate::error::Error;
@@ -18,7 +18,7 @@ use crate::format::registers::without_names;
 use crate::format::rows::turns::{Receipt, meaning, named_receipt, slot_receipt};
 use crate::format::rows::{self, Expiring, Write};
 use crate::format::wire::{Call, Identity, Part};
-use crate::leader::State;
+use crate::leader::{Cached, State};
 use crate::schedule;
 
 /// Where the receipt of a call is kept.
@@ -51,9 +51,9 @@ impl Meaning {
     }
 
     /// Whether the receipt in `row`, which has the hash `call`, is for a message with this meaning.
-    pub(super) fn is_that_of(self, state: &State, row: &[u8], call: u64) -> Result<bool, Broken> {
+    pub(super) fn is_that_of(self, cached: &Cached<'_>, row: &[u8], call: u64) -> Result<bool, Unread> {
         let stored =
-            state.gate.get::<Expiring<Receipt>>(&meaning(row))?.filter(|stored| stored.value.call == call);
+            cached.get::<Expiring<Receipt>>(&meaning(row))?.filter(|stored| stored.value.call == call);
         let hashes =
             stored.and_then(|stored| postcard::from_bytes::<(u64, u64)>(&stored.value.reply.ok()?).ok());
         Ok(hashes.is_some_and(|(value, message)| value == self.value || message == self.message))
@@ -121,13 +121,27 @@ impl RequestId {
     }
 }
 
-pub(crate) fn write_receipt(state: &State, answer: &Answer, writes: &mut Vec<Write>) -> Result<(), Broken> {
+/// The call whose receipt a row has. Other keys write the rows of slots too, so use it under the lock that has read it.
+#[derive(Clone, Copy)]
+pub(crate) struct LastCall(Option<u64>);
+
+impl LastCall {
+    pub(crate) fn read(cached: &Cached<'_>, row: &[u8]) -> Result<Self, Unread> {
+        Ok(Self(cached.get::<Expiring<u64>>(row)?.map(|receipt| receipt.value)))
+    }
+}
+
+pub(crate) fn write_receipt(
+    state: &State,
+    answer: &Answer,
+    LastCall(old): LastCall,
+    writes: &mut Vec<Write>,
+) {
     let Answer { request, reply, .. } = answer;
-    let old = state.gate.get::<Expiring<u64>>(&request.row)?;
     // The caller has abandoned a slow call, and its slot has a later receipt. That one refuses the retries of both.
-    let is_superseded = !request.is_named && old.as_ref().is_some_and(|old| old.value > request.call);
+    let is_superseded = !request.is_named && old.is_some_and(|old| old > request.call);
     if is_superseded || reply.as_ref().is_err_and(|error| error.executed() == Executed::No) {
-        return Ok(());
+        return;
     }
     // Twice as long as a caller may retry.
     let life = if request.is_named { IDEMPOTENCY_KEY_LIFE } else { 2 * RETRY_TIME_MAX.millis() };
@@ -141,7 +155,6 @@ pub(crate) fn write_receipt(state: &State, answer: &Answer, writes: &mut Vec<Wri
     if let Some(Meaning { value, message }) = request.meaning {
         write(meaning(&request.row), old.is_none(), Ok(encode(&(value, message))));
     }
-    Ok(())
 }
 
 const IDEMPOTENCY_KEY_LIFE: Duration = Duration::from_secs(24 * 3_600);

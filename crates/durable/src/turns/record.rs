@@ -2,13 +2,13 @@
 //! leader can apply it without the program.
 
 use keyed::Key;
-use shards::Broken;
+use shards::Unread;
 
 use crate::collections::garbage;
 use crate::format::rows::Write;
 use crate::format::rows::transactions::{StateFate, TurnRecord};
-use crate::indexes;
-use crate::leader::{Leader, Release, State};
+use crate::indexes::{self, Entries};
+use crate::leader::{Cached, Leader, Release, State};
 use crate::messages::outbox::{self, Outgoing};
 use crate::reminders::failing::Failure;
 use crate::streams::leader as streams;
@@ -28,20 +28,33 @@ impl TurnRecord {
         !self.writes.is_empty() || !matches!(self.fate, StateFate::Unchanged)
     }
 
+    /// The index entries that it replaces.
+    pub(crate) fn read_entries(
+        &self,
+        state: &State,
+        cached: &Cached<'_>,
+        key: &Key,
+    ) -> Result<Entries, Unread> {
+        let replaces = match self.fate {
+            StateFate::Written { .. } => state.indexes.of_kind(key.kind()).next().is_some(),
+            StateFate::Deleted => true,
+            StateFate::Unchanged => false,
+        };
+        if replaces { Entries::read(cached, key) } else { Ok(Entries::default()) }
+    }
+
     /// It fails if the outbox, an inbox or a stream has no room. `is_draining`: the turn takes a message from its own inbox.
     pub(super) fn plan<'a>(
         self,
         leader: &Leader,
         state: &mut State,
-        (key, is_draining): (&'a Key, bool),
-    ) -> Result<Result<Planned<'a>, Failure>, Broken> {
+        (key, entries): (&'a Key, &Entries),
+        is_draining: bool,
+    ) -> Result<Planned<'a>, Failure> {
         let is_limited = |place| !self.unlimited.contains(&place);
-        let outgoing = match outbox::prepare(leader, state, (key, is_draining), &self.messages, is_limited) {
-            Ok(outgoing) => outgoing,
-            Err(failure) => return Ok(Err(failure)),
-        };
-        let planned = self.plan_with(leader, state, key, outgoing)?;
-        Ok(planned.emitted.check(leader, state).map(|()| planned).map_err(Failure::Turn))
+        let outgoing = outbox::prepare(leader, state, (key, is_draining), &self.messages, is_limited)?;
+        let planned = self.plan_with(leader, state, (key, entries), outgoing);
+        planned.emitted.check(leader, state).map(|()| planned).map_err(Failure::Turn)
     }
 
     /// For a turn whose limits were checked when it ran. It must commit now.
@@ -49,34 +62,34 @@ impl TurnRecord {
         self,
         leader: &Leader,
         state: &State,
-        key: &'a Key,
-    ) -> Result<Planned<'a>, Broken> {
+        (key, entries): (&'a Key, &Entries),
+    ) -> Planned<'a> {
         let outgoing = outbox::number(leader, state, &self.messages);
-        self.plan_with(leader, state, key, outgoing)
+        self.plan_with(leader, state, (key, entries), outgoing)
     }
 
     fn plan_with<'a>(
         self,
         leader: &Leader,
         state: &State,
-        key: &'a Key,
+        (key, entries): (&'a Key, &Entries),
         outgoing: Outgoing,
-    ) -> Result<Planned<'a>, Broken> {
+    ) -> Planned<'a> {
         let mut indexed = indexes::Planned::default();
         match &self.fate {
             StateFate::Written { version, indexed: values, .. } => {
-                indexed = indexes::plan(state, key, *version, values)?;
+                indexed = indexes::plan(state, (key, entries), *version, values);
             }
-            StateFate::Deleted => indexes::remove(state, key, &mut indexed.writes)?,
+            StateFate::Deleted => entries.remove(key, &mut indexed.writes),
             StateFate::Unchanged => {}
         }
-        Ok(Planned {
+        Planned {
             emitted: streams::plan(leader, state, key, &self.events),
             key,
             record: self,
             outgoing,
             indexed,
-        })
+        }
     }
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use durable::Error;
 use sim::{SECOND, World};
 
-use super::notebook::Step::{Call, FailWhile, Hang};
-use super::notebook::{App, Do, on_nodes};
+use super::notebook::Step::{Call, FailWhile, Hang, Send};
+use super::notebook::{App, Do, on_nodes, with_kind};
 
 #[test]
 fn the_calls_that_wait_for_a_key_that_hangs_leave_room_for_other_keys() {
@@ -56,4 +56,30 @@ fn a_call_that_would_wait_for_itself_fails_at_once() {
         );
         Ok(())
     });
+}
+
+#[test]
+fn no_delivery_waits_for_the_count_of_a_cold_inbox_and_a_later_one_finds_it_full() {
+    with_kind(
+        1,
+        |kind| kind.inbox(1_500),
+        |site, _| async move {
+            let send = |count| site.call("n1", "sender", vec![Send("stuck".into(), Do(vec![Hang])); count]);
+            for _ in 0..3 {
+                send(500).await?;
+            }
+            site.world.run_for(SECOND).await;
+            assert_eq!(send(1).await, Err(Error::Overloaded));
+            site.world.shutdown("n1").await;
+            site.world.restart("n1");
+            site.world.run_for(3 * SECOND).await;
+            // The first delivery begins the count, and the reply to the second has its result.
+            for _ in 0..2 {
+                send(1).await?;
+                site.world.run_for(SECOND).await;
+            }
+            assert_eq!(send(1).await, Err(Error::Overloaded));
+            Ok(())
+        },
+    );
 }

@@ -31,3 +31,4 @@ mod transactions;
 mod undone_splits;
 mod values;
 mod versions;
+mod wake_ups;

@@ -56,6 +56,7 @@ pub(super) enum Step {
     Hang,
     Stop,
     Panic,
+    RemindAfterLoss(Do),
 }
 
 pub(super) fn write(line: &str) -> Do {
@@ -81,6 +82,7 @@ impl Notebook {
                 Step::Write(line) => self.lines.push(line),
                 Step::Remind(name, delay, then) => cx.remind(&name, delay, then),
                 Step::Repeat(name, schedule, then) => cx.remind_on(&name, &schedule, then),
+                Step::RemindAfterLoss(then) => cx.remind_after_loss("lost", then),
                 Step::Cancel(name) => cx.cancel_reminder(&name),
                 Step::Send(key, then) => {
                     let to = cx.get(NOTES).key(key);

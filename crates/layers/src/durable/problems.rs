@@ -2,11 +2,14 @@
 
 use control::{Finding, Severity};
 use durable::{Failing, Problem, ShardStatus};
-use netkernel::NodeId;
 
 use super::report::SUBJECT;
 
 pub(super) fn finding(problem: &Problem, shards: &[ShardStatus]) -> Option<Finding> {
+    if let Problem::TwoStores { reason, remedy, rejects_calls } = problem {
+        let severity = if *rejects_calls { Severity::NotReady } else { Severity::Fault };
+        return Some(Finding::new("two-stores", severity, SUBJECT, reason.clone(), remedy));
+    }
     let (code, severity, text, advice) =
         of_files(problem).or_else(|| of_cluster(problem)).or_else(|| of_data(problem, shards))?;
     let finding = Finding::new(code, severity, SUBJECT, text, advice);
@@ -18,6 +21,7 @@ fn key_of(problem: &Problem) -> Option<(&str, &str)> {
     match problem {
         Problem::Failing(Failing { key, .. })
         | Problem::Stuck { key, .. }
+        | Problem::Overdue { key, .. }
         | Problem::FullInbox { key }
         | Problem::Unreadable { key, .. }
         | Problem::IndexFailing { key, .. }
@@ -90,7 +94,7 @@ fn of_files(problem: &Problem) -> Option<Described> {
 
 fn of_cluster(problem: &Problem) -> Option<Described> {
     Some(match problem {
-        // Not `NotReady`: the founder may be started after this node is ready.
+        // Not `NotReady`: the founder or its seeds may be started after this node is ready.
         Problem::NotFounded { reason } => {
             ("not-founded", Severity::Fault, format!("is not founded: {reason}"), NOT_FOUNDED)
         }
@@ -100,9 +104,8 @@ fn of_cluster(problem: &Problem) -> Option<Described> {
             format!("is not on this node, and `{node}`, which may have it, has not answered"),
             STORE_UNKNOWN,
         ),
-        Problem::OtherStore { nodes } => {
-            let nodes: Vec<_> = nodes.iter().map(NodeId::as_str).collect();
-            ("two-stores", Severity::Fault, format!("is a different one on {}", nodes.join(", ")), TWO_STORES)
+        Problem::NoFounder { reason } => {
+            ("not-founded", Severity::NotReady, format!("is not founded: {reason}"), NO_FOUNDER)
         }
         Problem::ReplicasDiffer { shards } => (
             "replicas-differ",
@@ -146,6 +149,16 @@ fn of_cluster(problem: &Problem) -> Option<Described> {
 /// None is `NotReady`: the trouble is the data's or the program's, and would follow the shard to any other node.
 fn of_data(problem: &Problem, shards: &[ShardStatus]) -> Option<Described> {
     let (code, problem, advice) = match problem {
+        Problem::Overdue { key, reminder, waiting } => {
+            let item = reminder
+                .as_ref()
+                .map_or("the next message".to_owned(), |name| format!("the reminder {name:?}"));
+            let problem = format!(
+                "has not completed {item} of {key:?}, which has been due for at least {} s",
+                waiting.as_secs()
+            );
+            return Some(("reminder-overdue", Severity::Warning, problem, OVERDUE));
+        }
         Problem::Unreadable { key, reason } => {
             ("unreadable-state", format!("cannot read the data of {key:?}: {reason:?}"), UNREADABLE)
         }
@@ -214,12 +227,15 @@ const IN_DOUBT: &str = "this ends when all other replicas of these shards have a
 const DISK: &str = "free space or repair the disk; the node retries automatically";
 const RESTORED: &str =
     "stop the node, delete its folder `durable`, and start it: the other replicas rebuild it";
-const NOT_FOUNDED: &str = "the node keeps retrying";
-const STORE_UNKNOWN: &str = "start that member with the store open, or remove it if it is gone";
-const TWO_STORES: &str =
-    "two stores never merge: stop the nodes of the wrong one, delete their folders `durable`, and start them";
+const NOT_FOUNDED: &str =
+    "start the founder and the other members, or correct that setting; the node keeps retrying";
+const STORE_UNKNOWN: &str =
+    "start that member with the store open, or remove it if it is gone; resolve `two-stores` first";
+const NO_FOUNDER: &str =
+    "start the founder, or give that setting the id of one member, the same on all, and restart them";
 const MISSING_KIND: &str = "spawn the same kinds on every node that opens the store";
 const FAILING: &str = "fix its handler and run `clusterluck durable retry <kind> <key>`, or drop it with `durable discard`; other keys are not affected";
+const OVERDUE: &str = "look for a slow turn or a lock on this key, or a backlog of its kind; if there is none, restart this node: the next leader runs all that is due";
 const STUCK: &str = "end it with `clusterluck durable end-turn <kind> <key>`, and give the kind a `turn_timeout`; other keys are not affected";
 const FULL_INBOX: &str = "`clusterluck durable get <kind> <key>` shows whether its first message fails; otherwise its handler is too slow";
 const UNREADABLE: &str = "the data is unchanged, and `clusterluck durable get <kind> <key>` shows it: deploy a build whose types can read it; other keys are not affected";
@@ -232,6 +248,6 @@ const ORPHANED: &str = "check whether the transaction has taken effect on its ot
 const WRONG_CLOCK: &str = "check the time synchronisation of all members; reminders follow the majority, and may be late without one";
 const UNSORTED_KEYS: &str =
     "wrap the key in that type: give an index a new name, and copy a map to a new field";
-const ARCHIVE_FAILING: &str = "calls still work, and the node keeps trying: check the archive's address, credentials and space, and give every node the same one";
+const ARCHIVE_FAILING: &str = "calls still work, and the node keeps trying: check the archive's address, credentials and space, and give every node the same one; CLUSTERLUCK_ARCHIVE overrides `App::archive`";
 const OPEN_GAP: &str = "see `archive-failing` on all nodes; a first image may still be uploading, and `clusterluck durable backup` works meanwhile";
 const PAST_GAP: &str = "all later times can be restored: `clusterluck durable archive` lists them; this ends when the gap is older than `keep`";

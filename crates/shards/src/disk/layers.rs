@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadableTable};
 use serde::de::DeserializeOwned;
 
+use super::cache::{Segments, Source};
 use super::health::{Broken, Health};
 use crate::format::rows::{BATCH_BYTES_MAX, Page, Span, Write};
+use crate::sync::assert_unlocked;
 
 /// Changes by row. `None` hides the row in the layers below.
 pub(crate) type Layer = BTreeMap<Bytes, Option<Bytes>>;
@@ -30,37 +32,48 @@ pub(crate) struct View {
     /// What the running checkpoint writes.
     pub(super) frozen: Arc<Layer>,
     pub(super) table: Table,
+    /// Copies of rows of that table.
+    pub(super) cache: Arc<Mutex<Segments>>,
     pub(crate) health: Health,
 }
 
 impl View {
     pub(super) fn new(table: Table, health: Health) -> Self {
-        Self { fresh: Layer::new(), frozen: Arc::default(), table, health }
+        Self { fresh: Layer::new(), frozen: Arc::default(), table, cache: Arc::default(), health }
     }
 
     pub(crate) fn get(&self, row: &[u8]) -> Result<Option<Bytes>, Broken> {
-        match self.in_memory(row) {
-            Some(value) => Ok(value),
-            None => stored(&self.table, row, &self.health),
+        self.look_up([], Bytes::copy_from_slice(row)).finish()
+    }
+
+    /// A snapshot of one span under several layers. The first is on top.
+    pub(crate) fn part<'a>(&'a self, tops: impl IntoIterator<Item = &'a Layer>, span: &Span) -> Self {
+        let mut part = Self::new(Arc::clone(&self.table), self.health.clone());
+        for layer in tops.into_iter().chain([&self.fresh, &self.frozen]) {
+            for (row, value) in layer.range(span.from.clone()..).take_while(|(row, _)| **row < span.until) {
+                part.fresh.entry(row.clone()).or_insert_with(|| value.clone());
+            }
         }
+        part
     }
 
     /// Begins to read a row under several layers. The first is on top.
     pub(crate) fn look_up<'a>(&self, tops: impl IntoIterator<Item = &'a Layer>, row: Bytes) -> Lookup {
         let value = tops.into_iter().find_map(|top| top.get(&row)).cloned().or_else(|| self.in_memory(&row));
-        let place = value.map_or_else(|| Place::Disk(Arc::clone(&self.table), row), Place::Memory);
+        let place = value.map_or_else(|| Place::Disk(Box::new(Source::of(self)), row), Place::Memory);
         Lookup { place, beside: Vec::new(), health: self.health.clone() }
     }
 
-    /// Brings the pages of these rows into the cache, away from the runtime's workers.
+    /// Brings these rows into the cache, away from the runtime's workers.
     pub(crate) fn prefetch(&self, mut rows: Vec<Bytes>) -> impl Future<Output = Result<(), Broken>> + use<> {
-        rows.retain(|row| self.in_memory(row).is_none());
-        let (table, health) = (Arc::clone(&self.table), self.health.clone());
+        let source = Source::of(self);
+        rows.retain(|row| self.in_memory(row).is_none() && !source.is_cached(row));
+        let health = self.health.clone();
         async move {
             if rows.is_empty() {
                 return Ok(());
             }
-            health.clone().look_up(move || touch(&table, &rows, &health)).await
+            health.look_up(move || source.prefetch(rows)).await
         }
     }
 
@@ -97,7 +110,7 @@ pub struct Lookup {
 
 enum Place {
     Memory(Option<Bytes>),
-    Disk(Table, Bytes),
+    Disk(Box<Source>, Bytes),
 }
 
 impl Lookup {
@@ -114,14 +127,23 @@ impl Lookup {
     pub async fn get<T: DeserializeOwned>(self) -> Result<Option<T>, Broken> {
         let value = match self.place {
             Place::Memory(value) => value,
-            Place::Disk(table, row) => {
+            Place::Disk(source, row) => {
                 let (beside, health) = (self.beside, self.health.clone());
                 let read =
-                    move || touch(&table, &beside, &health).and_then(|()| stored(&table, &row, &health));
+                    move || source.prefetch(beside).and_then(|()| stored(&source.table, &row, &health));
                 self.health.look_up(read).await?
             }
         };
         value.map(|value| self.health.decode(&value)).transpose()
+    }
+
+    /// Reads the encoded value on this thread.
+    pub(crate) fn finish(self) -> Result<Option<Bytes>, Broken> {
+        assert_unlocked();
+        match self.place {
+            Place::Memory(value) => Ok(value),
+            Place::Disk(source, row) => stored(&source.table, &row, &self.health),
+        }
     }
 }
 
@@ -134,10 +156,6 @@ impl fmt::Debug for Lookup {
 fn stored(table: &Table, row: &[u8], health: &Health) -> Result<Option<Bytes>, Broken> {
     let value = table.get(row).map_err(|error| unreadable(health, &error))?;
     Ok(value.map(|value| Bytes::copy_from_slice(value.value())))
-}
-
-fn touch(table: &Table, rows: &[Bytes], health: &Health) -> Result<(), Broken> {
-    rows.iter().try_for_each(|row| table.get(&row[..]).map(drop).map_err(|error| unreadable(health, &error)))
 }
 
 /// A page of rows as they were at one moment. What is not in memory has yet to be read from the disk.
@@ -182,6 +200,7 @@ impl Reading {
 
     /// Reads the page on this thread.
     pub(crate) fn finish(self) -> Result<Page, Broken> {
+        assert_unlocked();
         let Self { mut merge, table, health, filter } = self;
         let span = merge.begin_layer();
         if !span.is_empty() {
@@ -203,12 +222,12 @@ impl fmt::Debug for Reading {
     }
 }
 
-fn unreadable(health: &Health, error: &redb::StorageError) -> Broken {
+pub(super) fn unreadable(health: &Health, error: &redb::StorageError) -> Broken {
     health.fail(format_args!("cannot read state.redb: {error}"))
 }
 
 /// Merges layers from the top down. Each is read up to the limit, and the page ends where the first of them was cut off.
-struct Merge {
+pub(super) struct Merge {
     rows: Layer,
     span: Span,
     is_cut: bool,
@@ -218,21 +237,29 @@ struct Merge {
 }
 
 impl Merge {
-    fn new(span: Span, limit: usize) -> Self {
+    pub(super) fn new(span: Span, limit: usize) -> Self {
         Self { rows: Layer::new(), span, is_cut: false, limit: limit.max(1), taken: (0, 0) }
     }
 
     /// Returns what to read of the layer.
-    fn begin_layer(&mut self) -> Span {
+    pub(super) fn begin_layer(&mut self) -> Span {
         self.taken = (0, 0);
         self.span.clone()
     }
 
-    /// Returns whether the layer may give another row.
-    fn add(&mut self, key: &[u8], value: Option<&[u8]>) -> bool {
-        if self.taken.0 >= self.limit || self.taken.1 >= BATCH_BYTES_MAX {
+    /// Whether the layer may give another row. If not, the page ends before `key`.
+    pub(super) fn admits(&mut self, key: &[u8]) -> bool {
+        let is_full = self.taken.0 >= self.limit || self.taken.1 >= BATCH_BYTES_MAX;
+        if is_full {
             self.span.stop_before(key);
             self.is_cut = true;
+        }
+        !is_full
+    }
+
+    /// Returns whether the row was admitted.
+    pub(super) fn add(&mut self, key: &[u8], value: Option<&[u8]>) -> bool {
+        if !self.admits(key) {
             return false;
         }
         self.taken = (self.taken.0 + 1, self.taken.1 + key.len() + value.map_or(0, <[u8]>::len));
@@ -241,7 +268,7 @@ impl Merge {
         true
     }
 
-    fn underlay(&mut self, layer: &Layer) {
+    pub(super) fn underlay(&mut self, layer: &Layer) {
         if layer.is_empty() || self.span.is_empty() {
             return;
         }
@@ -253,7 +280,7 @@ impl Merge {
         }
     }
 
-    fn finish_with(self, filter: Option<&Filter>) -> Page {
+    pub(super) fn finish_with(self, filter: Option<&Filter>) -> Page {
         let mut page = self.finish();
         page.rows.retain(|(row, _)| filter.is_none_or(|is_shown| is_shown(row)));
         page

@@ -8,13 +8,14 @@ use bytes::Bytes;
 use consensus::{Applied, BoxFuture, Entry, Payload, Pressure, Snapshot, StateMachine};
 use tokio::time::Instant;
 
+use super::cache::{Attempt, Loader, Loaders};
 use super::layers::{Layer, Table, View};
 use super::log::ReplicaLog;
 use super::state::Head;
 use super::{Broken, Disk, Health};
 use crate::format::ShardId;
 use crate::format::rows::{AUDIT_MARKER, PIN, Write};
-use crate::sync::locked;
+use crate::sync::{Locked, locked};
 
 /// The rows of one replica.
 pub(crate) struct Rows(Mutex<Current>);
@@ -29,6 +30,7 @@ struct Current {
     /// While a split copies the rows, what was applied since it last asked, and the size of those entries.
     changes: Option<(Layer, usize)>,
     pins: Vec<Pin>,
+    loaders: Loaders,
 }
 
 /// The rows at one entry, for a backup.
@@ -68,12 +70,24 @@ impl Rows {
             marked: None,
             changes: None,
             pins: Vec::new(),
+            loaders: Loaders::default(),
         }))
     }
 
-    /// Reads the applied rows. Nothing is applied meanwhile.
+    /// Reads the applied rows. Nothing is applied meanwhile, so `read` must not wait for the disk.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&View) -> T) -> T {
-        read(&locked(&self.0).view)
+        read(&Locked::new(&self.0).view)
+    }
+
+    /// Reads one applied row on this thread.
+    pub(crate) fn get(&self, row: &[u8]) -> Result<Option<Bytes>, Broken> {
+        self.read(|view| view.look_up([], Bytes::copy_from_slice(row))).finish()
+    }
+
+    /// Reads the applied rows that are in memory.
+    pub(crate) fn attempt<T>(&self, loader: &Loader, read: impl FnOnce(Attempt<'_>) -> T) -> T {
+        let Current { view, loaders, .. } = &mut *Locked::new(&self.0);
+        read(Attempt::new(view, loaders, loader))
     }
 
     pub(crate) fn applied_index(&self) -> Option<u64> {
@@ -81,12 +95,12 @@ impl Rows {
     }
 
     /// The index of the last applied entry, and some rows as of that entry.
-    pub(crate) fn get_with_index(
-        &self,
-        [one, other]: [&[u8]; 2],
-    ) -> Result<(u64, [Option<Bytes>; 2]), Broken> {
-        let Current { view, applied, .. } = &*locked(&self.0);
-        Ok((applied.position.map_or(0, |position| position.index), [view.get(one)?, view.get(other)?]))
+    pub(crate) fn get_with_index(&self, rows: [&[u8]; 2]) -> Result<(u64, [Option<Bytes>; 2]), Broken> {
+        let current = Locked::new(&self.0);
+        let index = current.applied.position.map_or(0, |position| position.index);
+        let [one, other] = rows.map(|row| current.view.look_up([], Bytes::copy_from_slice(row)));
+        drop(current);
+        Ok((index, [one.finish()?, other.finish()?]))
     }
 
     /// Renews a pin, and returns its rows.
@@ -133,14 +147,19 @@ impl Rows {
         let mut current = locked(&self.0);
         (current.view.table, current.stored) = (table, stored);
         let frozen = std::mem::take(&mut current.view.frozen);
-        drop(current);
-        drop(frozen);
+        if !frozen.is_empty() {
+            current.loaders.stored(&frozen);
+            let outdated = std::mem::take(&mut current.view.cache);
+            drop(current);
+            drop((frozen, outdated));
+        }
     }
 
     /// Continues from an installed snapshot.
     pub(super) fn replace(&self, stored: Head, table: Table) {
         let mut current = locked(&self.0);
         let view = View::new(table, current.view.health.clone());
+        current.loaders.restart();
         *current = Current {
             view,
             applied: stored.applied.clone(),
@@ -148,6 +167,7 @@ impl Rows {
             marked: None,
             changes: None,
             pins: Vec::new(),
+            loaders: Loaders::default(),
         };
     }
 }

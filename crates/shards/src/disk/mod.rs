@@ -7,6 +7,7 @@
 //! The methods of [`Disk`] block, unless they only read memory.
 
 mod aside;
+mod cache;
 mod health;
 mod journal;
 mod layers;
@@ -38,6 +39,7 @@ use redb::WriteTransaction;
 use storage::Checksums;
 
 pub(crate) use self::aside::{condemn, set_aside};
+pub use self::cache::{Loader, Unread};
 pub use self::health::{Broken, Health};
 use self::journal::Journal;
 pub(crate) use self::layers::{Filter, Layer, View};
@@ -101,6 +103,11 @@ impl Disk {
 
     pub(crate) fn store(&self) -> Option<StoreInfo> {
         locked(&self.identity).1
+    }
+
+    /// The file that lists the members with another store. It exists only while there are some, and earlier releases ignore it.
+    pub(crate) fn rivals_file(&self) -> PathBuf {
+        self.path.join("state.rivals")
     }
 
     /// No release that lacks this version of the store can open the files.

@@ -54,11 +54,7 @@ fn recovered(volume: &Volume) -> Option<u64> {
         assert_eq!(machine.rows.applied_index(), Some(entry.position.index - 1), "the log has a gap");
         machine.apply(&entry);
     }
-    let number = machine
-        .rows
-        .read(|view| view.get(b"n"))
-        .unwrap()
-        .map_or(0, |row| postcard::from_bytes(&row).unwrap());
+    let number = machine.rows.get(b"n").unwrap().map_or(0, |row| postcard::from_bytes(&row).unwrap());
     assert_eq!(machine.log.state().last.map(|last| last.index), Some(number));
     Some(number)
 }

@@ -42,7 +42,7 @@ fn numbers(view: &View) -> Vec<u32> {
 
 fn reopened(volume: &Volume) -> Result<Vec<u32>, OpenError> {
     let _process = volume.mount().enter();
-    Ok(open_as("a")?.1.pop().map_or_else(Vec::new, |machine| machine.rows.read(numbers)))
+    Ok(open_as("a")?.1.pop().map_or_else(Vec::new, |machine| numbers(&machine.rows.read(View::clone))))
 }
 
 fn rot(volume: &Volume, number: u32) {
@@ -144,7 +144,7 @@ fn a_rewrite_returns_space_and_keeps_concurrent_writes_and_snapshots() {
     drop(snapshot);
     assert!(disk.close_replaced());
     assert!(volume.used_bytes() < before / 2, "{} of {before}", volume.used_bytes());
-    assert_eq!(machine.rows.read(numbers), expected);
+    assert_eq!(numbers(&machine.rows.read(View::clone)), expected);
     volume.crash_images(2).for_each(|image| assert_eq!(reopened(&image).unwrap(), expected));
     rot(&volume, 500);
     assert!((0..20).any(|_| disk.scrub.step().is_err()), "the scrub follows the new file");
@@ -161,7 +161,7 @@ fn a_rewrite_that_runs_out_of_space_leaves_the_old_file_in_use() {
     assert_eq!(disk.rewrite(false), Ok(Rewrite::Abandoned));
     assert!(!storage::exists(&path("state.new")));
     store(&machine, [0], false);
-    assert_eq!(machine.rows.read(numbers).len(), 99);
+    assert_eq!(numbers(&machine.rows.read(View::clone)).len(), 99);
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn free_pages_are_compacted_by_reopening_when_the_volume_has_no_other_space() {
     drop((disk, machine));
     let (disk, machines) = open_as("a").unwrap();
     assert!(matches!(measure(&disk), Some(Problem::DiskLow { .. })), "{:?}", disk.room.usage());
-    assert_eq!(machines[0].rows.read(numbers).len(), 210);
+    assert_eq!(numbers(&machines[0].rows.read(View::clone)).len(), 210);
 }
 
 #[test]

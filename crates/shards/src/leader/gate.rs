@@ -1,5 +1,7 @@
 //! The output gate: a leader's writes that are not committed yet, and what waits for them.
 
+mod cached;
+
 use std::collections::VecDeque;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
@@ -12,8 +14,10 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+pub use self::cached::Cached;
+use super::Snapshot;
 use crate::clock::Clock;
-use crate::disk::{Broken, Filter, Health, Layer, Lookup, Reading, Rows, View};
+use crate::disk::{Broken, Filter, Health, Layer, Loader, Lookup, Reading, Rows, View};
 use crate::format::encode;
 use crate::format::rows::{self, BATCH_BYTES_MAX, Counters, Page, Span, Write};
 use crate::stamps::Stamps;
@@ -23,7 +27,8 @@ use crate::stamps::Stamps;
 /// The leader reads through the gate, so it works on while its last writes are on their way to the disks. Batches commit in order,
 /// one at a time. A release therefore never leaves before a write that it has seen.
 ///
-/// Every read fails with [`Broken`] if the node's files have failed.
+/// Every read fails with [`Broken`] if the node's files have failed. [`get`](Self::get), [`bytes`](Self::bytes), [`scan`](Self::scan) and
+/// [`first`](Self::first) wait for the disk. Under a lock that other work needs, use [`cached`](Self::cached).
 pub struct Gate<R> {
     rows: Arc<Rows>,
     /// A gate is unwind safe, and the filter has no state that a panic could break.
@@ -65,7 +70,7 @@ struct Batch<R> {
 
 impl<R: Release> Gate<R> {
     pub(crate) fn new(rows: Arc<Rows>, health: Health, generation: u64) -> Result<Self, Broken> {
-        let stored = rows.read(|view| view.get(&rows::COUNTERS))?;
+        let stored = rows.get(&rows::COUNTERS)?;
         let counters: Counters = stored.map(|stored| health.decode(&stored)).transpose()?.unwrap_or_default();
         let Counters { time_ms, next_number, keys, outbox_bytes } = counters;
         if [time_ms, next_number, keys, outbox_bytes].into_iter().any(|counter| counter > COUNTER_MAX) {
@@ -94,10 +99,21 @@ impl<R: Release> Gate<R> {
 
     /// The encoded value of a row.
     pub fn bytes(&self, row: &[u8]) -> Result<Option<Bytes>, Broken> {
-        match self.batches.iter().rev().find_map(|batch| batch.writes.get(row)) {
-            Some(value) => Ok(value.clone()),
-            None => self.rows.read(|view| view.get(row)),
-        }
+        self.look_up(Bytes::copy_from_slice(row)).finish()
+    }
+
+    /// Reads that never wait for the disk.
+    #[must_use]
+    pub fn cached<'a>(&'a self, loader: &'a Loader) -> Cached<'a, R> {
+        Cached { gate: self, loader }
+    }
+
+    /// The rows of a span as they are now, with the writes that are not committed. Its other rows are outdated.
+    #[must_use]
+    pub fn snapshot(&self, span: &Span) -> Snapshot {
+        let part =
+            self.rows.read(|view| view.part(self.batches.iter().rev().map(|batch| &batch.writes), span));
+        Snapshot(Arc::new(part), self.filter.0.clone())
     }
 
     /// Begins to read a row. Unlike [`get`](Self::get), it does not wait for the disk.
@@ -105,7 +121,8 @@ impl<R: Release> Gate<R> {
         self.rows.read(|view| view.look_up(self.batches.iter().rev().map(|batch| &batch.writes), row))
     }
 
-    /// Brings the places of these rows into the cache, so that reading them under a lock does not wait for the disk.
+    /// Brings these rows into the cache in one step, as far as they fit. For a row that does not exist, it takes the first rows that
+    /// begin with it.
     pub fn prefetch(&self, rows: Vec<Bytes>) -> impl Future<Output = Result<(), Broken>> + use<R> {
         self.rows.read(|view| view.prefetch(rows))
     }
@@ -124,16 +141,7 @@ impl<R: Release> Gate<R> {
 
     /// The first row of `from..until`.
     pub fn first(&self, from: Bytes, until: &[u8]) -> Result<Option<(Bytes, Bytes)>, Broken> {
-        let (mut next, mut limit) = (Some(from), 1);
-        while let Some(from) = next {
-            let page = self.scan(&from, until, limit)?;
-            if let Some(first) = page.rows.into_iter().next() {
-                return Ok(Some(first));
-            }
-            // Deleted rows stay in the layers until a checkpoint.
-            (next, limit) = (page.next, (limit * 4).min(1_024));
-        }
-        Ok(None)
+        first(from, |from, limit| self.scan(from, until, limit))
     }
 
     /// The [shard time](Counters::time_ms).
@@ -255,6 +263,22 @@ impl<R: Release> Gate<R> {
     pub fn abandon(&mut self) -> Vec<R> {
         self.batches.iter_mut().flat_map(|batch| std::mem::take(&mut batch.releases)).collect()
     }
+}
+
+fn first<E>(
+    from: Bytes,
+    scan: impl Fn(&[u8], usize) -> Result<Page, E>,
+) -> Result<Option<(Bytes, Bytes)>, E> {
+    let (mut next, mut limit) = (Some(from), 1);
+    while let Some(from) = next {
+        let page = scan(&from, limit)?;
+        if let Some(first) = page.rows.into_iter().next() {
+            return Ok(Some(first));
+        }
+        // Deleted rows stay in the layers until a checkpoint.
+        (next, limit) = (page.next, (limit * 4).min(1_024));
+    }
+    Ok(None)
 }
 
 impl<R> AsMut<Self> for Gate<R> {

@@ -19,7 +19,7 @@ use serde::Serialize;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-pub use self::gate::{Entry, Gate, Release};
+pub use self::gate::{Cached, Entry, Gate, Release};
 pub use self::rounds::Round;
 pub(crate) use self::rounds::Rounds;
 pub use self::splitting::{Addressee, Owner, Owners, Splitting};
@@ -67,6 +67,19 @@ pub trait Serving: Send + Sync {
     /// Drops all that it has in memory, because that may rest on writes that never commit.
     fn end(&self);
 
+    /// Returns when the duties to other shards that it has now are done. A split disturbs no caller before that.
+    fn duties_done(&self) -> BoxFuture<'_, Result<(), Broken>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// While it drains, it accepts no duty that a [pause](Self::pause) would keep from ending. All other work goes on.
+    fn drain(&self, _is_draining: bool) {}
+
+    /// Whether no such duty is left.
+    fn is_drained(&self) -> bool {
+        true
+    }
+
     /// Begins no further work while it is paused, so that it becomes [quiet](Self::is_quiet) for a split. A pause lasts a second at most.
     fn pause(&self, _is_paused: bool) {}
 
@@ -95,7 +108,7 @@ pub struct Leadership {
     pub generation: u64,
     /// The health of this node's files.
     pub health: Health,
-    /// For the application's tasks. They also stop with the replica.
+    /// For the application's tasks. They also stop with the replica. If one panics, the application is ended and begun again.
     pub tasks: Tasks,
     /// The time of day.
     pub clock: Arc<Clock>,
@@ -129,7 +142,7 @@ impl Ticks {
     }
 }
 
-/// The committed rows of a shard at one moment. The database cannot reuse their pages until it is dropped.
+/// The rows of a shard at one moment. The database cannot reuse their pages until it is dropped.
 #[derive(Clone)]
 pub struct Snapshot(Arc<View>, Option<Filter>);
 
@@ -242,7 +255,7 @@ impl Leadership {
     ///
     /// The node's files have failed.
     pub fn version(&self) -> Result<u32, Broken> {
-        let stored = self.rows.read(|view| view.get(&rows::VERSION))?;
+        let stored = self.rows.get(&rows::VERSION)?;
         stored.map_or(Ok(1), |stored| self.health.decode(&stored))
     }
 

@@ -195,7 +195,7 @@ impl Node {
 
 impl Shard {
     pub(super) fn read_row<T: DeserializeOwned>(&self, row: &[u8]) -> Result<Option<T>, Broken> {
-        let value = self.machine.rows.read(|view| view.get(row))?;
+        let value = self.machine.rows.get(row)?;
         value.map(|value| self.machine.disk.health.decode(&value)).transpose()
     }
 

@@ -28,7 +28,7 @@ impl Shard {
         let (rules, rows) = (node.settings.rules, &self.machine.rows);
         loop {
             self.await_superseded(node, false).await;
-            let is_replicated = rows.read(|view| view.get(&rows::REPLICATED))?.is_some();
+            let is_replicated = rows.get(&rows::REPLICATED)?.is_some();
             if !is_replicated && rules.keep(Rule::ReplicateFirst) {
                 self.await_voters(node).await;
             }
@@ -43,7 +43,7 @@ impl Shard {
         }
     }
 
-    /// Until an entry fails, the shard splits, or a recovery supersedes it.
+    /// Until an entry fails, one of its tasks panics, the shard splits, or a recovery supersedes it.
     async fn run_application(&self, node: &Arc<Node>, term: Term, shape: Shape) -> Result<(), Broken> {
         let route = Route { store: self.store.id, shard: self.number, depth: shape.depth };
         let filter = shape.has_foreign_rows.then(|| self.filter(node, route)).transpose()?;
@@ -54,12 +54,14 @@ impl Shard {
         }
         let leadership = self.leadership(node, (term, route), hidden)?;
         let is_read_only = leadership.is_read_only;
+        let tasks = leadership.tasks.clone();
         let serving = node.context.application.lead(leadership)?;
         self.enter(Phase::Serving(Arc::clone(&serving), route));
         node.news.notify_one();
         // In one task, so that no batch is dispatched once the application was found quiet.
         let split = host::select! {
             biased;
+            () = tasks.panicked() => None,
             () = Arc::clone(&serving).commit() => None,
             () = self.await_writable(), if is_read_only => None,
             () = self.await_superseded(node, true) => None,
@@ -96,7 +98,7 @@ impl Shard {
             is_read_only: self.is_read_only()?,
             generation: self.generation,
             health: node.disk.health.clone(),
-            tasks: self.tasks.child(),
+            tasks: self.tasks.supervised(),
             clock: Arc::clone(&node.clock),
             net: Arc::clone(&node.context.net),
             stamps: Arc::clone(node.stamps()),

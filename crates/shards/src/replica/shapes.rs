@@ -101,7 +101,7 @@ impl Shard {
     }
 
     pub(super) fn grows(&self) -> Result<bool, Broken> {
-        Ok(self.machine.rows.read(|view| view.get(&rows::GROWS))?.is_some_and(|row| row != rows::STOPPED))
+        Ok(self.machine.rows.get(&rows::GROWS)?.is_some_and(|row| row != rows::STOPPED))
     }
 
     pub(super) fn is_read_only(&self) -> Result<bool, Broken> {
@@ -133,12 +133,13 @@ impl Shard {
             && lineage.undone_by(self.store, (self.number, self.generation)).is_some_and(is_led)
     }
 
-    /// Returns when a recovery is known to have given its keys to another Raft group, or when that is no longer so.
+    /// Returns when a recovery is known to have given its keys to another Raft group or the node rejects calls, or when
+    /// that is no longer so.
     pub(super) async fn await_superseded(&self, node: &Node, is_superseded: bool) {
         loop {
             let reshaped = node.reshaped.notified();
             let is_replaced = locked(&node.lineage).generation_of(self.number) > self.generation;
-            if (is_replaced || self.is_undone(node)) == is_superseded {
+            if (is_replaced || self.is_undone(node) || node.rejects_calls()) == is_superseded {
                 return;
             }
             reshaped.await;

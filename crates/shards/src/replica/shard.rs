@@ -112,22 +112,30 @@ impl Shard {
     }
 
     async fn run(self: Arc<Self>, node: Arc<Node>) {
+        self.follow_and_lead(&node).await;
+        if !self.machine.log.is_closed() {
+            node.disk
+                .health
+                .fail(self.replica.status().failure.as_deref().unwrap_or("a replica has stopped"));
+        }
+    }
+
+    /// Returns when the replica has stopped, or cannot serve.
+    async fn follow_and_lead(&self, node: &Arc<Node>) {
+        let panics = node.context.net.panics();
         loop {
             let status = self.observe();
             if status.role == Role::Stopped {
-                if !self.machine.log.is_closed() {
-                    node.disk.health.fail(status.failure.as_deref().unwrap_or("a replica has stopped"));
-                }
                 return;
             }
             if let Some(term) = self.replica.leading() {
                 node.news.notify_one();
                 host::select! {
                     () = self.stay_leader(term) => {}
-                    () = self.place(&node) => {}
-                    _broken = self.serve(&node, term) => return,
-                    _broken = Box::pin(self.archive(&node)) => return,
-                    never = Box::pin(self.keep_archive(&node)) => match never {},
+                    () = self.place(node) => {}
+                    _broken = self.serve(node, term) => return,
+                    _broken = panics.restart("the archive", || self.archive(node)) => return,
+                    never = panics.restart("the archive", || self.keep_archive(node)) => match never {},
                 }
                 self.enter(Phase::Following);
                 *locked(&self.split) = None;
@@ -167,7 +175,7 @@ impl Shard {
             // The host hands over instead, if it can.
             self.host.request_heartbeat();
         }
-        let counters = self.machine.rows.read(|view| view.get(&rows::COUNTERS)).ok()?;
+        let counters = self.machine.rows.get(&rows::COUNTERS).ok()?;
         let counters = counters.and_then(|counters| postcard::from_bytes::<Counters>(&counters).ok());
         let mut state = locked(&self.state);
         state.announced = [applied, state.announced[0]];

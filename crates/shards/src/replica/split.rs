@@ -1,7 +1,7 @@
 //! One split. The leader copies half of its rows into an ordinary new Raft group, and commits one row that gives them away.
 //!
 //! ```text
-//!   parent   Whole ──▶ Copying ──pause, end, last rows──▶ Decided ──the child is open──▶ Whole, with foreign rows ──sweep──▶ Whole
+//!   parent   Whole ──▶ Copying ──drain, pause, and end──▶ Decided ──the child is open──▶ Whole, with foreign rows ──sweep──▶ Whole
 //!              ▲          │
 //!              └──────────┘ any failure, under a higher attempt
 //!   child    Closed ──its parent has decided its generation──▶ Whole
@@ -11,6 +11,8 @@
 //! The child is founded on the parent's node, and must stay led there. So the parent writes to it as to its own log: no page is lost,
 //! repeated or reordered. Each side learns the other's stage from heartbeats, which carry only what is committed.
 
+use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +23,7 @@ use tokio::time::Instant;
 
 use super::Node;
 use super::shard::{RETRY, Shard};
-use crate::disk::{Broken, Changes, Filter, Layer};
+use crate::disk::{Broken, Changes, Filter};
 use crate::format::rows::{self, BATCH_BYTES_MAX, Counters, Page, Span, Write};
 use crate::format::{Route, Shape, SplitStage, encode};
 use crate::leader::{Owner, Owners, Serving};
@@ -208,7 +210,8 @@ impl Shard {
                 let page = self
                     .machine
                     .rows
-                    .read(|view| view.scan(&Layer::new(), &from, &rows::end_of(prefix), 256))?;
+                    .read(|view| view.begin([], Span::new(from, rows::end_of(prefix)), 256))
+                    .finish()?;
                 all.extend(page.rows);
                 next = page.next;
             }
@@ -272,8 +275,7 @@ impl Split<'_> {
         self.keys += counted.iter().filter(|(_, exists)| *exists).count() as u64;
         if !are_new && !counted.is_empty() {
             let rows = Arc::clone(&child.machine.rows);
-            let had =
-                move |(row, _): &(Bytes, bool)| Ok(u64::from(rows.read(|view| view.get(row))?.is_some()));
+            let had = move |(row, _): &(Bytes, bool)| Ok(u64::from(rows.get(row)?.is_some()));
             let replaced = move || counted.iter().map(had).sum::<Result<u64, Broken>>();
             self.keys -= self.node.disk.health.blocking(replaced).await?;
         }
@@ -294,31 +296,67 @@ impl Split<'_> {
 
     /// The application stays paused if it succeeds.
     async fn await_quiet(&mut self, serving: &dyn Serving) -> Result<(), Setback> {
-        for _ in 0..PAUSES_MAX {
+        if !self.node.settings.rules.keep(Rule::SplitWhenQuiet) {
+            return Ok(());
+        }
+        let deadline = Instant::now() + QUIET_WITHIN;
+        let mut rest = ATTEMPT_PAUSE.millis() / 5;
+        loop {
+            // While a duty is stuck, a pause would only stall the callers.
+            if self.copy_until(serving.duties_done(), Instant::now() + REPORTED_AFTER).await?.is_none() {
+                self.parent.0.show_obstacle(self.node, Some(NOT_QUIET.to_owned()));
+                self.copy_until(serving.duties_done(), deadline).await?.ok_or(NOT_QUIET)??;
+            }
             for _ in 0..ROUNDS_MAX {
                 if self.copy_changes().await? <= PAGE_ROWS.get() {
                     break;
                 }
             }
-            serving.pause(true);
-            let deadline = Instant::now() + PAUSE_MAX;
-            while Instant::now() < deadline {
-                if serving.is_quiet() || !self.node.settings.rules.keep(Rule::SplitWhenQuiet) {
-                    return Ok(());
-                }
-                tokio::time::sleep(QUIET_CHECK).await;
+            serving.drain(true);
+            let paused = self.pause_when_drained(serving).await;
+            serving.drain(false);
+            if paused? {
+                return Ok(());
             }
-            serving.pause(false);
             self.parent.0.show_obstacle(self.node, Some(NOT_QUIET.to_owned()));
             // Chance keeps two shards apart that wait for each other.
-            let until =
-                Instant::now() + ATTEMPT_PAUSE.millis() + Duration::from_millis(host::random() % 1_000);
-            while Instant::now() < until {
-                self.copy_changes().await?;
-                tokio::time::sleep(RETRY).await;
+            let next = Instant::now() + rest + Duration::from_millis(host::random() % 1_000);
+            if next >= deadline {
+                return Err(NOT_QUIET.into());
             }
+            self.copy_until(pending::<()>(), next).await?;
+            rest *= 4;
         }
-        Err(NOT_QUIET.into())
+    }
+
+    /// Returns whether the application is paused and quiet.
+    async fn pause_when_drained(&mut self, serving: &dyn Serving) -> Result<bool, Setback> {
+        let drained = until(|| serving.is_drained());
+        if self.copy_until(drained, Instant::now() + DRAIN_MAX).await?.is_none() {
+            return Ok(false);
+        }
+        serving.pause(true);
+        let is_quiet = tokio::time::timeout(PAUSE_MAX, until(|| serving.is_quiet())).await.is_ok();
+        if !is_quiet {
+            serving.pause(false);
+        }
+        Ok(is_quiet)
+    }
+
+    /// Keeps the child up to date while it waits. `None` at the deadline.
+    async fn copy_until<T>(
+        &mut self,
+        done: impl Future<Output = T>,
+        deadline: Instant,
+    ) -> Result<Option<T>, Setback> {
+        let mut done = pin!(done);
+        while Instant::now() < deadline {
+            if let Ok(output) = tokio::time::timeout(RETRY, &mut done).await {
+                return Ok(Some(output));
+            }
+            self.copy_changes().await?;
+        }
+        Ok(None)
     }
 
     /// The application has ended. The next barrier shows whether the split has happened.
@@ -403,6 +441,12 @@ impl Node {
     }
 }
 
+async fn until(holds: impl Fn() -> bool) {
+    while !holds() {
+        tokio::time::sleep(QUIET_CHECK).await;
+    }
+}
+
 const LEADER_CHANGED: &str = "a leader has changed";
 const NOT_QUIET: &str = "it waits for other shards, or a backup is beginning";
 /// Turns wait behind one page of deletions.
@@ -412,6 +456,11 @@ const REPLICAS_WITHIN: Duration = Duration::from_secs(30);
 const ROUNDS_MAX: usize = 16;
 /// Callers wait for it.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-const PAUSES_MAX: usize = 30;
+/// Transactions across shards wait for it and for the pause, within their default timeout of 5 s.
+const DRAIN_MAX: Duration = Duration::from_secs(3);
+/// Far longer than a healthy shard has one duty.
+const REPORTED_AFTER: Duration = Duration::from_secs(2);
+/// Then it gives up its child, so that this node's other shards can split.
+const QUIET_WITHIN: Duration = Duration::from_secs(300);
 const QUIET_CHECK: Duration = Duration::from_millis(1);
 const ATTEMPT_PAUSE: Limit = Limit::new("ms between the pauses of a split", 10_000, 500);

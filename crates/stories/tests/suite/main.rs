@@ -10,6 +10,7 @@ mod layers;
 #[path = "../../../durable/tests/suite/one_seed.rs"]
 mod one_seed;
 mod operations;
+mod overdue;
 mod seeds;
 mod upkeep;
 mod workflows;

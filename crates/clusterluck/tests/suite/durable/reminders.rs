@@ -8,7 +8,7 @@ use clusterluck::durable::Error;
 use clusterluck::genserver::{Cx, GenServer, HandleCast, Outcome, Routes};
 use clusterluck::sim::SECOND;
 
-use super::notebook::Step::{Cancel, Panic, Publish, Remind, Write};
+use super::notebook::Step::{Cancel, Panic, Publish, Remind, Sleep, Write};
 use super::notebook::{App, Do, Site, on_nodes, write};
 use super::one_seed::in_a_world;
 
@@ -28,6 +28,22 @@ fn a_reminder_that_always_panics_is_reported_and_holds_up_nothing() {
             "{findings}"
         );
         site.call("n1", "ada", [Cancel("bad".into())]).await?;
+        assert_eq!(site.findings("n1").await, "");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_reminder_that_stays_due_is_reported_until_it_has_run() {
+    on_nodes(1, |site| async move {
+        site.call("n1", "ada", [Remind("mail".into(), SECOND, write("sent"))]).await?;
+        site.cast("n1", "ada", [Sleep(50 * SECOND)]).await?;
+        site.world.run_for(45 * SECOND).await;
+        let findings = site.findings("n1").await;
+        let overdue =
+            r#"reminder-overdue: the durable store has not completed the reminder "mail" of "notes/ada""#;
+        assert!(findings.contains(overdue), "{findings}");
+        site.world.run_for(7 * SECOND).await;
         assert_eq!(site.findings("n1").await, "");
         Ok(())
     });

@@ -62,7 +62,7 @@ fn messages_are_kept_and_counted_until_their_shard_accepts_them() {
         backup(leader, BackupStep::Resume).await;
         sleep(SEND_WITHIN).await;
         assert_eq!((received(&caller, &to).await, queued(leader)), (count, (0, None)));
-        assert_eq!(leader.state().gate.first(outbox(1, 0), b"P").unwrap(), None);
+        assert_eq!(leader.first(outbox(1, 0), b"P").await.unwrap(), None);
 
         // The next task must pass over the deleted rows.
         turn(leader, &[message(&to, 9)], true);

@@ -20,12 +20,18 @@ fn named(number: u64) -> RequestId {
 }
 
 /// Returns the number of writes, and the call and the remaining minutes of the receipt in the row afterwards.
-fn store(leader: &Leader, request: &RequestId, reply: Result<Bytes, Error>) -> (usize, Option<(u64, u64)>) {
-    let (mut state, mut writes) = (leader.state(), Vec::new());
-    write_receipt(&state, &Answer { request: request.clone(), responder: None, reply }, &mut writes).unwrap();
+async fn store(
+    leader: &Leader,
+    request: &RequestId,
+    reply: Result<Bytes, Error>,
+) -> (usize, Option<(u64, u64)>) {
+    let (mut state, last) = leader.lock_with(|_, cached| LastCall::read(cached, &request.row)).await.unwrap();
+    let mut writes = Vec::new();
+    write_receipt(&state, &Answer { request: request.clone(), responder: None, reply }, last, &mut writes);
     let count = writes.len();
     leader.submit(&mut state, writes, []);
-    let stored = state.gate.get::<Expiring<Receipt>>(&request.row).unwrap();
+    let stored =
+        state.gate.cached(&shards::Loader::default()).get::<Expiring<Receipt>>(&request.row).unwrap();
     (
         count,
         stored
@@ -36,24 +42,29 @@ fn store(leader: &Leader, request: &RequestId, reply: Result<Bytes, Error>) -> (
 #[test]
 fn a_slot_keeps_its_latest_receipt_for_an_hour_and_is_indexed_once() {
     with_leader(async |leader, _| {
-        let stored = [5, 4, 5, 6].map(|number| store(leader, &in_slot(1, number), Ok(Bytes::new())));
-        assert_eq!(stored, [(2, Some((5, 60))), (0, Some((5, 60))), (1, Some((5, 60))), (1, Some((6, 60)))]);
+        for (number, writes, kept) in [(5, 2, 5), (4, 0, 5), (5, 1, 5), (6, 1, 6)] {
+            assert_eq!(
+                store(leader, &in_slot(1, number), Ok(Bytes::new())).await,
+                (writes, Some((kept, 60)))
+            );
+        }
     });
 }
 
 #[test]
 fn an_idempotency_key_lasts_a_day_and_its_hashes_have_no_order() {
     with_leader(async |leader, _| {
-        let stored = [5, 4].map(|hash| store(leader, &named(hash), Ok(Bytes::new())));
-        assert_eq!(stored, [(2, Some((5, 1_440))), (1, Some((4, 1_440)))]);
+        for (hash, writes) in [(5, 2), (4, 1)] {
+            assert_eq!(store(leader, &named(hash), Ok(Bytes::new())).await, (writes, Some((hash, 1_440))));
+        }
     });
 }
 
 #[test]
 fn only_a_call_that_certainly_was_not_executed_leaves_no_receipt() {
     with_leader(async |leader, _| {
-        assert_eq!(store(leader, &in_slot(1, 1), Err(Error::Overloaded)), (0, None));
-        assert_eq!(store(leader, &in_slot(1, 1), Err(Error::UnreadableReply)), (2, Some((1, 60))));
+        assert_eq!(store(leader, &in_slot(1, 1), Err(Error::Overloaded)).await, (0, None));
+        assert_eq!(store(leader, &in_slot(1, 1), Err(Error::UnreadableReply)).await, (2, Some((1, 60))));
     });
 }
 
@@ -82,10 +93,11 @@ fn json_is_the_same_message_if_its_value_or_what_the_server_reads_is_the_same() 
     };
     with_leader(async |leader, _| {
         let request = RequestId { meaning: Some(meaning("[1]", b"a")), ..named(5) };
-        store(leader, &request, Ok(Bytes::new()));
-        let is_same =
-            |meaning: Meaning, call| meaning.is_that_of(&leader.state(), &request.row, call).unwrap();
-        assert!(is_same(meaning("[ 1 ]", b"b"), 5) && is_same(meaning("[2]", b"a"), 5));
-        assert!(!is_same(meaning("[2]", b"b"), 5) && !is_same(meaning("[1]", b"a"), 6));
+        store(leader, &request, Ok(Bytes::new())).await;
+        let is_same = async |meaning: Meaning, call| {
+            leader.read(|cached| meaning.is_that_of(cached, &request.row, call)).await.unwrap()
+        };
+        assert!(is_same(meaning("[ 1 ]", b"b"), 5).await && is_same(meaning("[2]", b"a"), 5).await);
+        assert!(!is_same(meaning("[2]", b"b"), 5).await && !is_same(meaning("[1]", b"a"), 6).await);
     });
 }

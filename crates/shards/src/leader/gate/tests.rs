@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Mutex;
 use std::time::Duration;
 
+use consensus::{Payload, StateMachine};
 use proptest::prelude::*;
 
 use super::*;
-use crate::disk::{Disk, Head};
+use crate::disk::{Disk, Head, Machine, Unread};
 use crate::format::StoreInfo;
+use crate::sync::Locked;
 
 /// A release of this many bytes. It must not leave before this number of submissions is committed.
 #[derive(Debug, PartialEq)]
@@ -22,13 +25,17 @@ impl Release for Waits {
 
 /// Runs a test with the gate of an empty shard.
 fn with_gate(test: impl AsyncFnOnce(Gate<Waits>)) {
+    with_machine(async |gate, _| test(gate).await);
+}
+
+fn with_machine(test: impl AsyncFnOnce(Gate<Waits>, &Machine)) {
     let _process = storage::sim::Disk::new(1).mount().enter();
     let node = "a".parse().unwrap();
     let (disk, _) = Disk::open(Path::new("/durable"), &node).unwrap();
     let heads = BTreeMap::from([(0, Head::founding(0, &node))]);
     let machine = disk.join(StoreInfo { id: 7, shards: 1, copies: 1 }, heads, &[]).unwrap().remove(0);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(async { test(successor(&machine.rows, &disk.health, 0)).await });
+    runtime.unwrap().block_on(async { test(successor(&machine.rows, &disk.health, 0), &machine).await });
 }
 
 fn successor(rows: &Arc<Rows>, health: &Health, generation: u64) -> Gate<Waits> {
@@ -179,4 +186,117 @@ fn the_first_row_is_found_behind_many_deleted_ones() {
         gate.submit((0..=200).map(|number| (row(number), (number == 200).then(Bytes::new))).collect(), []);
         assert_eq!(gate.first(row(0), b"s").unwrap(), Some((row(200), Bytes::new())));
     });
+}
+
+/// Commits all batches, and moves their rows to the table.
+fn checkpoint(gate: &mut Gate<Waits>, machine: &Machine) {
+    while let Some(Entry(entry)) = gate.dispatch() {
+        let mut position = machine.applied().position.unwrap();
+        position.index += 1;
+        machine.apply(&consensus::Entry { position, payload: Payload::Command(entry.unwrap()) });
+        gate.committed();
+    }
+    machine.disk.checkpoint().unwrap();
+}
+
+fn cached_rows(cached: &Cached<'_, Waits>, from: Bytes, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Unread> {
+    let mut rows = Vec::new();
+    let mut next = Some(from);
+    while let Some(from) = next {
+        let page = cached.scan(&from, b"s", limit)?;
+        rows.extend(page.rows);
+        next = page.next;
+    }
+    Ok(rows)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+    #[test]
+    fn cached_reads_are_current_whatever_happens_between_a_miss_and_its_load(
+        steps in proptest::collection::vec((0..12_u8, 0..12_u8, 0..2_usize), 0..200),
+    ) {
+        with_machine(async |mut gate, machine| {
+            let mut model = BTreeMap::new();
+            let mut readers = [(Loader::default(), None), (Loader::default(), None)];
+            for (step, (kind, number, reader)) in (0_u8..).zip(steps) {
+                let (loader, missed) = &mut readers[reader];
+                let later = Vec::from_iter(model.clone().split_off(&row(number)));
+                match kind {
+                    0..=2 => {
+                        // Two of the large ones end a read-ahead.
+                        let value = (kind > 0).then(|| Bytes::from(vec![step; 1 + 9_000 * reader]));
+                        model.remove(&row(number));
+                        model.extend(value.clone().map(|value| (row(number), value)));
+                        gate.submit(vec![(row(number), value)], []);
+                    }
+                    3 => checkpoint(&mut gate, machine),
+                    4 => {
+                        gate.prefetch(vec![row(number)]).await.unwrap();
+                        let snapshot = gate.snapshot(&Span::new(row(number), row(99)));
+                        assert!(snapshot.scan(row(number), row(99), 99).await.unwrap().rows == later);
+                    }
+                    _ if missed.is_some() => loader.load(missed.take().unwrap()).await.unwrap(),
+                    5..=8 => match gate.cached(loader).bytes(&row(number)) {
+                        Ok(value) => assert!(value.as_ref() == model.get(&row(number))),
+                        Err(unread) => *missed = Some(unread),
+                    },
+                    _ => match cached_rows(&gate.cached(loader), row(number), usize::from(kind - 8)) {
+                        Ok(rows) => assert!(rows == later),
+                        Err(unread) => *missed = Some(unread),
+                    },
+                }
+            }
+        });
+    }
+}
+
+#[test]
+fn a_load_outlasts_eight_checkpoints_and_is_repeated_after_more() {
+    for (checkpoints, is_kept) in [(8, true), (9, false)] {
+        with_machine(async |mut gate, machine| {
+            let mut loader = Loader::default();
+            let unread = gate.cached(&loader).scan(b"r", b"s", 99).unwrap_err();
+            for number in 0..checkpoints {
+                gate.submit(vec![(row(number), Some(Bytes::new()))], []);
+                checkpoint(&mut gate, machine);
+            }
+            loader.load(unread).await.unwrap();
+            let read = gate.cached(&loader).scan(b"r", b"s", 99);
+            assert_eq!(read.is_ok(), is_kept);
+            if let Err(unread) = read {
+                loader.load(unread).await.unwrap();
+            }
+            assert_eq!(
+                gate.cached(&loader).scan(b"r", b"s", 99).unwrap().rows.len(),
+                usize::from(checkpoints)
+            );
+        });
+    }
+}
+
+#[test]
+fn the_shared_cache_is_bounded() {
+    with_machine(async |mut gate, machine| {
+        gate.submit((0..8).map(|number| (row(number), Some(vec![0; 200_000].into()))).collect(), []);
+        checkpoint(&mut gate, machine);
+        let is_cached = |number| gate.cached(&Loader::default()).bytes(&row(number)).is_ok();
+        for number in 0..8 {
+            gate.prefetch(vec![row(number)]).await.unwrap();
+            assert!(is_cached(number));
+        }
+        assert!(!is_cached(0));
+    });
+}
+
+#[test]
+#[should_panic = "no row is read from disk under a shard's lock"]
+fn a_blocking_scan_under_a_lock_is_found() {
+    with_gate(async |gate| drop(Locked::new(&Mutex::new(gate)).scan(b"r", b"s", 1)));
+}
+
+#[test]
+#[should_panic = "no row is read from disk under a shard's lock"]
+fn a_blocking_read_under_the_lock_of_the_applied_rows_is_found() {
+    with_gate(async |gate| drop(gate.rows.read(|view| view.get(b"r"))));
 }
