@@ -23,6 +23,12 @@ pub(crate) fn forks() -> u64 {
     FORKS.load(Ordering::Relaxed)
 }
 
+/// Lets the signals that have no handler end a container's process 1.
+#[pyfunction]
+pub(crate) fn obey_signals() {
+    clusterluck::control::first_process::obey_signals();
+}
+
 /// Records that this process is a forked child. The threads of every runtime stayed in the parent.
 #[pyfunction]
 pub(crate) fn forked() {
@@ -63,6 +69,10 @@ impl Host {
     }
 
     /// Runs work in the background, until it completes or this is closed.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a call reports its panic, and a dead exporter fails its probes"
+    )]
     pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> PyResult<AbortHandle> {
         let work = trace_here().run(work);
         Ok(self.tasks.spawn_on(work, self.handle()?).abort_handle())

@@ -78,6 +78,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
         py.get_type::<errors::RunFailed>(),
     ];
     serving::import_context(py)?;
+    host::obey_signals();
     module.add_class::<peer::Peer>()?;
     module.add_class::<peer::UnderWay>()?;
     module.add_class::<rows::Memory>()?;
@@ -92,6 +93,8 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<workflows::Runs>()?;
     module.add_class::<operating::Queue>()?;
     module.add_function(wrap_pyfunction!(environment::variable, module)?)?;
+    module.add_function(wrap_pyfunction!(operating::typed_time, module)?)?;
     module.add_function(wrap_pyfunction!(ordering::sortable, module)?)?;
+    module.add_function(wrap_pyfunction!(host::obey_signals, module)?)?;
     module.add_function(wrap_pyfunction!(host::forked, module)?)
 }

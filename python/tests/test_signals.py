@@ -1,6 +1,7 @@
 """`Node.run` shuts a node down gracefully when its process is told to stop."""
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -95,6 +96,26 @@ def test_a_signal_hands_keyed_state_to_another_node(
             child.kill()
     assert child.returncode == 0
     assert counter.call("add", 0, timeout=30) == 3
+
+
+@pytest.mark.parametrize(
+    ("statement", "code"),
+    [("pass", 143), ("node.close(); node.run()", 143), ("signal.signal(signal.SIGTERM, lambda *_: sys.exit(7))", 7)],
+    ids=["before run", "after run", "own handler"],
+)
+def test_the_first_process_of_a_container_obeys_sigterm(cookie_file: Path, statement: str, code: int) -> None:
+    container = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child"]
+    if not shutil.which("unshare") or subprocess.run([*container, "true"], check=False).returncode != 0:
+        pytest.skip("it needs PID namespaces")
+    program = f"""
+import contextlib, signal, sys
+from clusterluck import Error, Node
+node = Node("child", cookie_file={str(cookie_file)!r})
+with contextlib.suppress(Error):
+    {statement}
+signal.raise_signal(signal.SIGTERM)
+"""
+    assert subprocess.run([*container, sys.executable, "-c", program], timeout=60, check=False).returncode == code
 
 
 def test_run_returns_when_another_thread_closes_the_node(node_of: NodeOf) -> None:

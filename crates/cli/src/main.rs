@@ -70,6 +70,7 @@ use crate::command_line::{Cli, Command};
 use crate::output::{Format, print_failure};
 
 fn main() -> ExitCode {
+    clusterluck::control::first_process::obey_signals();
     let cli = match command_line::parse() {
         Ok(cli) => cli,
         Err(ended) => return ended,
@@ -102,13 +103,11 @@ fn run(cli: Cli, format: Format) -> Result<()> {
             log::begin("off")?;
             // Not a current-thread runtime: completion asks the node from within the line editor, by its handle.
             let runtime = runtime(Builder::new_multi_thread())?;
-            end_when_terminated(&runtime);
             session::run(options, format, &runtime)
         }
         Some(Command::Node(command)) => {
             log::begin("off")?;
             let runtime = runtime(Builder::new_current_thread())?;
-            end_when_terminated(&runtime);
             on(runtime, command.run(options, format))
         }
         Some(Command::Start(start)) => {
@@ -142,22 +141,6 @@ fn on(runtime: Runtime, work: impl Future<Output = Result<()>>) -> Result<()> {
     // Only a blocked read of standard input can still be running, so do not wait.
     runtime.shutdown_timeout(Duration::ZERO);
     result
-}
-
-/// Exits on SIGTERM even if the system ignores it by default, as for process 1 in a container.
-fn end_when_terminated(runtime: &Runtime) {
-    #[cfg(unix)]
-    if std::process::id() == 1 {
-        drop(runtime.spawn(async {
-            use tokio::signal::unix::{SignalKind, signal};
-            let Ok(mut terminate) = signal(SignalKind::terminate()) else { return };
-            terminate.recv().await;
-            // The exit code that a shell reports for a process killed by a signal.
-            std::process::exit(128 + SignalKind::terminate().as_raw_value());
-        }));
-    }
-    #[cfg(not(unix))]
-    let _ = runtime;
 }
 
 /// Raises the limit of open files for a large mesh. Shells and services start with a soft limit of 1,024.

@@ -33,6 +33,8 @@ extern crate self as control;
 mod client;
 #[cfg(test)]
 mod corpus;
+#[doc(hidden)]
+pub mod first_process;
 mod health;
 pub mod metrics;
 mod node;

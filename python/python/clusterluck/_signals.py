@@ -6,6 +6,7 @@ import threading
 from collections.abc import Callable, Iterator
 
 from clusterluck._errors import Error
+from clusterluck._native import obey_signals
 
 GRACE = 25.0
 """The seconds that `run` gives a node to shut down. Kubernetes kills a pod 30 s after SIGTERM."""
@@ -39,3 +40,4 @@ def stop_signals() -> Iterator[Callable[[], bool]]:
         for number, handler in previous.items():
             # `None` stands for a handler that native code installed, which Python cannot restore.
             signal.signal(number, signal.SIG_DFL if handler is None else handler)
+        obey_signals()  # in process 1, `SIG_DFL` discards the signal

@@ -69,6 +69,7 @@ struct Settings {
     leave_on_exit: bool,
     metrics_listen: Option<Address>,
     holder: Option<exporter::Holder>,
+    signals: Option<Signals>,
 }
 
 impl Builder {
@@ -120,7 +121,8 @@ impl Cluster {
     /// Runs until SIGTERM, SIGINT or SIGHUP, and then stops the node within its [grace period](Builder::grace).
     ///
     /// Call it once the program has started its servers: only then can the node be [ready](Builder::metrics_listen), and serve metrics.
-    /// Its signal handlers stay installed until the process exits.
+    /// An earlier signal ends the process at once. A container's process 1 obeys signals from the [node's start](Builder::start) on.
+    /// This method's signal handlers stay installed until the process exits.
     ///
     /// # Errors
     ///
@@ -128,11 +130,18 @@ impl Cluster {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped before a signal, the node keeps running. If it is dropped later, the shutdown is incomplete.
+    /// If the future is dropped before a signal, the node keeps running, and the next call obeys a signal that came in between.
+    /// If it is dropped later, the shutdown is incomplete.
     pub async fn run_until_signal(&self) -> Result<(), RunError> {
         let (grace, leave_on_exit, metrics_listen) = self.run_settings();
         let mut signals = Signals::listen().map_err(RunError::Signals)?;
+        // The handlers outlive this future, so the node keeps a listener that never reads. It has the signals between two calls.
+        let witness = Signals::listen().map_err(RunError::Signals)?;
+        if let Some(earlier) = self.with_settings(|settings| settings.signals.replace(witness)) {
+            signals = earlier;
+        }
         host::select! {
+            biased;
             () = signals.next() => {}
             error = self.export(metrics_listen) => return Err(error),
         }
