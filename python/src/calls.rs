@@ -156,6 +156,10 @@ impl Sender {
 }
 
 impl Failure {
+    pub(crate) fn panicked() -> Self {
+        Self { reason: "the call panicked".to_owned(), executed: Executed::Maybe, class: Class::Failed }
+    }
+
     /// The message was not executed.
     pub(crate) fn unsent(reason: String) -> Self {
         Self { reason, executed: Executed::No, class: Class::Failed }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use clusterluck::durable::Archive;
 use clusterluck::durable::{Stream, Value};
 use clusterluck::genserver::JsonRequest;
+use clusterluck::netkernel::host::catch_panic;
 use clusterluck::netkernel::{Net, NodeId, ServerName};
 use clusterluck::service::{Exporter, RunError};
 use clusterluck::table::Json;
@@ -20,7 +21,7 @@ use pyo3::prelude::*;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
-use crate::calls::{Message, Outcome, Place, Sender};
+use crate::calls::{Failure, Message, Outcome, Place, Sender};
 use crate::errors::Error;
 use crate::host::{self, Host};
 use crate::serving::{Object, Queue, Served, Turn, Work};
@@ -378,8 +379,8 @@ impl Shared {
     ) -> PyResult<UnderWay> {
         let shared = Arc::clone(self);
         let work = async move {
-            let outcome = work.await;
-            shared.finished.put(number, outcome);
+            let outcome = catch_panic("a call", Box::pin(work)).await;
+            shared.finished.put(number, outcome.unwrap_or_else(|| Err(Failure::panicked())));
         };
         Ok(UnderWay(self.host.spawn(work)?))
     }

@@ -42,6 +42,9 @@ pub(crate) struct Parts {
     pub(crate) holds_store_version: bool,
     #[cfg(feature = "durable")]
     pub(crate) archive: Option<durable::Archive>,
+    /// `None` unless the node's settings state it.
+    #[cfg(feature = "durable")]
+    pub(crate) expected_members: Option<usize>,
 }
 
 impl Running {
@@ -75,6 +78,10 @@ impl Running {
         if let Some(archive) = parts.archive {
             layers.durable.set_archive(archive);
         }
+        #[cfg(feature = "durable")]
+        if let Some(members) = parts.expected_members {
+            layers.durable.set_expected_members(members);
+        }
         let (members, kernel, routes) = (Arc::clone(&away), base.kernel.clone(), Arc::clone(&relay));
         layers.keyed.fail_calls_across_cuts(move |node| {
             members.is_cut_off(&kernel, node) && routes.has_no_route(node)
@@ -91,6 +98,30 @@ impl Running {
         };
         let (control, runtime) = (Server::start(operated).await, tokio::runtime::Handle::current());
         (Self { base, relay, layers, control, names: OnceLock::new(), stop, runtime }, searching, away)
+    }
+
+    /// A node that has lost a vital task gives its keys and shards to the others. It keeps running, so that it can report the
+    /// cause, and its replicas still count towards their quorums.
+    pub(crate) fn hand_over_after_failure(&self) -> impl Future<Output = ()> + use<> {
+        let panics = self.base.kernel.panics();
+        let gossip = self.base.gossip.clone();
+        let layers = self.layers.all();
+        async move {
+            panics.failed().await;
+            tracing::error!(
+                part = panics.failure(),
+                "this node has lost a task, and is not ready: restart it"
+            );
+            // A single node has no successor, and serves what it still can.
+            if gossip.watch().until(|view| view.members().len() > 1).await.is_none() {
+                return;
+            }
+            // If gossip itself has failed, the others find this node down.
+            let _told = tokio::time::timeout(HAND_OVER_MAX, gossip.set_draining(true)).await;
+            for layer in layers {
+                netkernel::host::catch_panic("the hand-over", layer.hand_over(HAND_OVER_MAX)).await;
+            }
+        }
     }
 
     pub(crate) async fn shutdown(&self, within: Duration) -> Stopped {
@@ -126,6 +157,7 @@ impl Running {
 }
 
 impl Drop for Running {
+    #[expect(clippy::disallowed_methods, reason = "no node is left to report a panic to")]
     fn drop(&mut self) {
         self.stop.cancel();
         self.control.stop();
@@ -145,5 +177,7 @@ impl Drop for Running {
     }
 }
 
+/// For each layer. The one that has failed may never finish, and the next waits for it.
+const HAND_OVER_MAX: Duration = Duration::from_secs(5);
 /// A limit that keeps the deadline from overflowing.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);

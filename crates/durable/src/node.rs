@@ -48,8 +48,8 @@ impl Node {
     pub(crate) fn new(client: Arc<Client>, groups: Groups) -> Self {
         Self {
             system: client.system.clone(),
+            tasks: client.system.tasks("the durable store"),
             client,
-            tasks: Tasks::on_current_runtime(),
             turns: 0.into(),
             failed_turns: 0.into(),
             dropped_publications: 0.into(),
@@ -68,10 +68,17 @@ impl Node {
             return Err(SpawnError::Name { kind: kind.to_owned() });
         }
         SpawnError::check_names(how.indexes())?;
+        // The program's file is read now, and not while the node serves a report.
+        drop(how.options().build());
         let is_new = self.kinds.send_if_modified(|kinds| {
             !kinds.contains_key(kind) && kinds.insert(kind.to_owned(), how).is_none()
         });
         if is_new { Ok(()) } else { Err(SpawnError::AlreadySpawned { kind: kind.to_owned() }) }
+    }
+
+    pub(crate) fn builds(&self) -> Vec<(String, String)> {
+        let kinds = self.kinds.borrow();
+        kinds.iter().filter_map(|(name, kind)| Some((name.clone(), kind.options().build()?))).collect()
     }
 
     pub(crate) fn kind(&self, kind: &str) -> Result<Arc<dyn AnyKind>, Error> {
@@ -162,9 +169,11 @@ impl Node {
         let publications = self.publications.get_or_init(|| {
             let (groups, (sender, mut receiver)) =
                 (self.groups.clone(), mpsc::channel::<Publication>(PUBLICATIONS_MAX));
+            let panics = self.system.panics();
             self.tasks.spawn(async move {
                 while let Some(publication) = receiver.recv().await {
-                    publication(groups.clone()).await;
+                    // It runs the user's `Serialize`.
+                    panics.contain("a publication to a group", publication(groups.clone())).await;
                 }
             });
             sender

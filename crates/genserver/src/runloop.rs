@@ -321,6 +321,9 @@ impl<S: GenServer> Hands<S> {
 
 impl<S: GenServer> Drop for Life<S> {
     fn drop(&mut self) {
+        if let (Some(part), Exit::Panicked { .. } | Exit::Failed { .. }) = (S::VITAL_TO, &self.exit) {
+            self.process.system.panics().fail(part);
+        }
         let exit = self.exit.clone();
         self.refuse_all(&exit);
         if exit.is_failure() {

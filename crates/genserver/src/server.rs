@@ -37,6 +37,10 @@ pub type InitError = Box<dyn std::error::Error + Send + Sync>;
     note = "write `#[clusterluck::server]` above `impl {Self}`, or implement `GenServer` by hand"
 )]
 pub trait GenServer: Sized + Send + 'static {
+    /// For a layer's own server, which nothing restarts: the part of the node that fails with it.
+    #[doc(hidden)]
+    const VITAL_TO: Option<&'static str> = None;
+
     /// Initialises the server. Start timers and monitors here. The name is already registered, and messages wait until this
     /// returns.
     ///

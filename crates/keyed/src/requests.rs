@@ -150,7 +150,8 @@ impl Outgoing {
                     to: to.clone(),
                     room: Arc::clone(&self.room),
                 };
-                self.tasks.spawn_on(asking.ask(together.to_vec()), &self.runtime);
+                let ask = Box::pin(asking.ask(together.to_vec()));
+                self.tasks.spawn_on(self.system.panics().vital(crate::shared::PART, ask), &self.runtime);
             }
         }
     }

@@ -171,3 +171,6 @@ impl Waiting {
         self.message.failed(exit);
     }
 }
+
+/// This layer, in the reports of panics.
+pub(crate) const PART: &str = "the keyed layer";

@@ -213,7 +213,8 @@ impl Slots {
     fn end_after(&mut self, key: Key, state: PendingState, handled: u64) {
         while self.pending.try_join_next().is_some() {}
         let watch = Watch { keeper: Weak::clone(&self.keeper), key };
-        self.pending.spawn_on(async move { watch.ended(state.await, handled) }, &self.runtime);
+        let end = Box::pin(async move { watch.ended(state.await, handled) });
+        self.pending.spawn_on(self.shared.system.panics().vital(crate::shared::PART, end), &self.runtime);
     }
 
     /// Asks a running server to stop.

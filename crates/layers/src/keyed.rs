@@ -61,7 +61,7 @@ impl KeyedLayer {
             if !waits || search.borrow().was_ready {
                 servers.place(members(&gossip.view()));
             }
-            self.base.tasks.spawn(async move {
+            self.base.spawn("the keyed layer", async move {
                 if waits {
                     netkernel::host::select! {
                         _ = views.until(|view| view.members().len() > 1) => {}

@@ -17,6 +17,7 @@ mod keyed;
 #[cfg(feature = "locks")]
 mod locks;
 pub mod names;
+mod panics;
 #[cfg(any(feature = "durable", feature = "locks", feature = "table"))]
 mod retry;
 #[cfg(feature = "table")]
@@ -67,6 +68,18 @@ pub struct Base {
     pub holds_store_version: bool,
 }
 
+impl Base {
+    /// Runs a task that a shutdown waits for. Its panic is the node's failure.
+    #[expect(clippy::disallowed_methods, reason = "the task is made vital here")]
+    fn spawn(
+        &self,
+        part: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> tokio::task::JoinHandle<()> {
+        self.tasks.spawn(self.kernel.panics().vital(part, Box::pin(task)))
+    }
+}
+
 /// Declares [`Layers`], with a field for each layer.
 macro_rules! layers {
     ($($(#[$feature:meta])? $visibility:vis $name:ident: $layer:ty,)+) => {
@@ -98,4 +111,5 @@ layers! {
     #[cfg(feature = "locks")] pub locks: LockLayer,
     discovery: discovery::Discovery,
     disk: disk::Disk,
+    panics: panics::PanicReport,
 }

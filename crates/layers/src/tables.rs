@@ -84,7 +84,7 @@ impl TableLayer {
             // Any two nodes are a majority of three. A single one is held back below, unless its seeds name only itself.
             let expected = search.borrow().expected_members;
             tables.found_with(if expected > 3 { expected / 2 + 1 } else { 0 });
-            self.base.tasks.spawn(async move {
+            self.base.spawn("the table layer", async move {
                 let mut views = gossip.watch();
                 // A node that has met nobody yet may have lost its disk. It would take itself for the only replica, and answer
                 // that there is nothing.
@@ -170,7 +170,7 @@ impl Layer for TableLayer {
         self.operator.forget_watches();
         let tables = self.tables.clone();
         // A task, so that the files are closed even if that takes longer.
-        let closed = self.base.tasks.spawn(async move { tables.shutdown().await });
+        let closed = self.base.spawn("the table layer", async move { tables.shutdown().await });
         let is_unused = !self.used.is_completed();
         Box::pin(async move { is_unused || tokio::time::timeout(within, closed).await.is_ok() })
     }

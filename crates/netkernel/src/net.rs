@@ -18,6 +18,7 @@ pub use status::{Dropped, PeerState, PeerStatus, Queued, Traffic};
 use crate::call::{Call, Opening, Responder};
 use crate::error::{CallError, ConnectError, Refusal, SendError};
 use crate::events::PeerEvents;
+use crate::host::Panics;
 use crate::node::{Address, Incarnation, Node, NodeId, Role, ServerName};
 
 /// A boxed future, so that [`Net`] can be used as `Arc<dyn Net>`.
@@ -30,6 +31,12 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 pub trait Net: Send + Sync + fmt::Debug + 'static {
     /// This node, with its present incarnation.
     fn local(&self) -> Node;
+
+    /// Where the layers on this network record the panics of their tasks. The default implementation returns a new record each
+    /// time, so they are only logged.
+    fn panics(&self) -> Panics {
+        Panics::default()
+    }
 
     /// Sets a new incarnation. Sessions with nodes close gracefully and reconnect. Sessions with clients and operators
     /// continue. A lower incarnation is ignored.

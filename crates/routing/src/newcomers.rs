@@ -56,6 +56,7 @@ impl Newcomers {
             return responder.refuse(Refusal::Overloaded);
         };
         let (mut views, stop) = (self.gossip.watch(), self.stop.clone());
+        #[expect(clippy::disallowed_methods, reason = "it serves one call, whose caller learns of a panic")]
         self.tasks.spawn(Trace::current().run(async move {
             let _place = place;
             let known = views.until(|view| view.member(&from.node.id).is_some());

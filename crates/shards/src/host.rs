@@ -68,13 +68,13 @@ impl Host {
     ) -> Self {
         Self(Arc::new(Shared {
             me: net.local().id,
+            tasks: Tasks::new("the durable store", net.panics()),
             net,
             router,
             topology,
             folder: data_dir.map(disk::folder_in),
             phase: Mutex::new(Phase::Closed),
             settings: OnceCell::new(),
-            tasks: Tasks::on_current_runtime(),
             opening: tokio::sync::RwLock::new(()),
             rebuilds: AtomicU64::new(0),
         }))

@@ -6,7 +6,7 @@
 #[path = "../examples/key-value/store.rs"]
 mod store;
 
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
@@ -47,6 +47,47 @@ async fn a_store_is_restored_from_a_bucket_and_wrong_credentials_are_named() {
             ("AWS_SECRET_ACCESS_KEY", secret),
         ]);
         assert!(client.status().unwrap().success(), "with the {secret}");
+    }
+}
+
+#[tokio::test]
+async fn a_variable_is_refused_at_once_or_its_requests_reach_the_server() {
+    let parse = || LOCATION.parse::<Archive>();
+    match std::env::var(ROLE).as_deref() {
+        Ok("accepted") => {
+            let error = parse().unwrap().history().await.map(drop).unwrap_err().to_string();
+            return assert!(error.contains("refused the credentials"), "{error}");
+        }
+        Ok(name) => return assert!(parse().unwrap_err().to_string().contains(name)),
+        Err(_) => {}
+    }
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = server.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for mut client in server.incoming().flatten() {
+            BufReader::new(&client).lines().find(|line| line.as_ref().unwrap().is_empty());
+            client.write_all(b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n").unwrap();
+        }
+    });
+    for (name, value, is_accepted) in [
+        ("AWS_ENDPOINT", address.as_str(), false),
+        ("AWS_ENDPOINT", &format!("'http://{address}/'\n"), true),
+        ("AWS_ALLOW_HTTP", "", false),
+        ("AWS_ACCESS_KEY_ID", "dummy\n", true),
+        ("AWS_REGION", "us-east-1\r", true),
+        ("AWS_SESSION_TOKEN", "two\nlines", false),
+    ] {
+        let [program, arguments @ ..] =
+            this_test("a_variable_is_refused_at_once_or_its_requests_reach_the_server");
+        let mut client = Command::new(program);
+        client.args(arguments).env_clear().env("AWS_ENDPOINT", format!("http://{address}"));
+        client.envs([
+            ("AWS_ALLOW_HTTP", "true"),
+            ("AWS_ACCESS_KEY_ID", "dummy"),
+            ("AWS_SECRET_ACCESS_KEY", "dummy"),
+        ]);
+        client.env(name, value).env(ROLE, if is_accepted { "accepted" } else { name });
+        assert!(client.status().unwrap().success(), "{name}={value:?}");
     }
 }
 

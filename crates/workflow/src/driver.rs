@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -15,8 +15,19 @@ use crate::polling::{Function, text_of};
 use crate::replay::{End, Replay, Rest};
 
 pub(crate) async fn run(execution: Arc<Execution>) {
+    let panics = execution.definition.store.system().panics();
+    // A journal that causes a panic would do so on every node, so only its run stops.
+    let end = panics.contain("a workflow's replay", pin!(drive(&execution))).await;
+    let shared = &mut *execution.lock();
+    shared.end =
+        Some(end.unwrap_or_else(|| shared.replay.finish(End::Paused("its replay panicked".to_owned()))));
+    shared.release_conclusion();
+    execution.flush(shared);
+}
+
+async fn drive(execution: &Arc<Execution>) -> End {
     let mut driver = Driver {
-        execution: &execution,
+        execution,
         function: execution.function(),
         linger: None,
         patience: None,
@@ -33,10 +44,7 @@ pub(crate) async fn run(execution: Arc<Execution>) {
     }
     let end = execution.lock().replay.finish(end);
     let _reported_by_the_hook = catch_unwind(AssertUnwindSafe(|| drop(driver)));
-    let shared = &mut *execution.lock();
-    shared.end = Some(end);
-    shared.release_conclusion();
-    execution.flush(shared);
+    end
 }
 
 struct Driver<'a> {

@@ -153,6 +153,7 @@ impl Execution {
         server: Option<LocalAddr<Server>>,
     ) -> Arc<Self> {
         Arc::new(Self {
+            tasks: definition.store.system().tasks("the workflow layer"),
             definition,
             key,
             nonce,
@@ -163,7 +164,6 @@ impl Execution {
             form: if replay.mode() == Mode::Legacy { Form::Compact } else { Form::Readable },
             unordered: OnceLock::new(),
             polls: Arc::default(),
-            tasks: Tasks::on_current_runtime(),
             shared: Mutex::new(Shared { replay, ..Shared::default() }),
             server,
         })

@@ -19,13 +19,13 @@ use crate::definition::{Admission, Check, Definition, Function, InputType, OfInp
 use crate::error::Error;
 use crate::failure::{Failure, shortened};
 use crate::function::Workflow;
+use crate::names;
 use crate::payload::Payload;
 use crate::retry::Retry;
 use crate::server::Server;
 use crate::slots::Slots;
 use crate::timetable::Overlap;
 use crate::wave::Wave;
-use crate::{build_id, names};
 
 /// A workflow function with the input `I` and the result `O`, for [`Workflows::spawn`](crate::Workflows::spawn).
 ///
@@ -237,12 +237,15 @@ where
             store: store.clone(),
             runs,
             process,
-            build: self.build.unwrap_or_else(|| build_id::default(process)),
+            build: self
+                .build
+                .or_else(durable::build_of_program)
+                .unwrap_or_else(|| format!("{:012x}", process >> 16)),
             is_strict: self.is_strict,
             early_signals: self.early_signals,
             admission: self.admission,
             schedules,
-            records: Arc::default(),
+            records: Arc::new(crate::handover::Records::new(store.system().tasks("the workflow layer"))),
             busy_keys: BusyKeys::new(),
             wave: Wave::default(),
             logged: Mutex::default(),

@@ -36,6 +36,7 @@ pub fn reply(request: Bytes, casts: u64) -> Bytes {
 }
 
 /// Starts a task of this process, which ends with its measurement.
+#[expect(clippy::disallowed_methods, reason = "it is no task of a node")]
 pub fn spawn<T: Send + 'static>(
     task: impl Future<Output = T> + Send + 'static,
 ) -> tokio::task::JoinHandle<T> {

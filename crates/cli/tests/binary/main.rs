@@ -19,6 +19,8 @@ mod durable_faults;
 mod echo;
 mod errors;
 mod files;
+#[cfg(target_os = "linux")]
+mod first_process;
 mod forming;
 mod golden;
 mod groups;

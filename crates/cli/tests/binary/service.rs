@@ -26,7 +26,7 @@ async fn status_of(port: &str, path: &str) -> Option<String> {
 }
 
 /// Has a store's next start wait for a writer of the returned pipe, as it would for a large file.
-async fn slow_store(place: &Place) -> PathBuf {
+pub(crate) async fn slow_store(place: &Place) -> PathBuf {
     let folder = place.path().to_str().unwrap();
     let node = place.node("n1", &["--durable", "n1", "--data-dir", folder]).await;
     node.signal(Signal::TERM);
@@ -98,6 +98,25 @@ async fn a_program_without_an_app_is_live_while_its_store_opens_and_then_frees_t
     let (node, ()) = tokio::join!(start, probe_during_start(&port, pipe));
     let _node = node.unwrap();
     assert_eq!(readiness(&port).await, None);
+}
+
+#[tokio::test]
+async fn a_node_that_has_lost_a_task_fails_both_probes_and_the_doctor_names_it() {
+    let place = Place::new();
+    let port = place.reserve_port();
+    let builder = Cluster::builder("n1").cookie_file(place.cookie());
+    let node = builder.metrics_listen(format!("127.0.0.1:{port}")).start().await.unwrap();
+    node.servers().tasks("a layer").spawn(async { panic!("a bug") });
+    node.servers().panics().failed().await;
+    let mut exporter = node.exporter().await.unwrap().unwrap();
+    for probe in ["/ready", "/live"] {
+        tokio::select! {
+            () = exporter.serve(&node) => unreachable!(),
+            status = status_of(&port, probe) => assert!(status.unwrap().contains("503")),
+        }
+    }
+    let found = place.run_at(&node.address().port().to_string(), &["doctor"]).await;
+    assert!(!found.success && found.out.contains("a layer on n1 has lost a task"), "{}", found.out);
 }
 
 #[tokio::test]

@@ -52,6 +52,7 @@ use self::declarations::Declarations;
 pub use self::deploy_check::CheckError;
 pub use self::node::Node;
 use crate::builder::Builder;
+use crate::features::durable::{FOUNDER_VARIABLE, founder_variable, overriding};
 use crate::start_error::StartError;
 
 /// The durable servers, streams and workflows of a service. Every node of its cluster declares the same.
@@ -170,10 +171,11 @@ impl App {
         self
     }
 
-    /// Names the node that founds the store, in place of the variable `CLUSTERLUCK_DURABLE`. It must be the same on all nodes.
+    /// Names the node that founds the store. It overrides the variable `CLUSTERLUCK_DURABLE`. It must be the same on all nodes.
     ///
     /// By default a node without seeds founds the store. That suits one node. In a cluster, give every node seeds and name the founder:
-    /// without seeds, a node that has lost its folder founds a second store.
+    /// without seeds or [`expect`](Builder::expect), a node cannot tell a lost folder from a first start. It founds a second store, which
+    /// rejects calls once it has met the first.
     pub fn founder(mut self, id: impl Into<String>) -> Self {
         self.founder = Some(id.into());
         self
@@ -190,6 +192,7 @@ impl App {
     /// [`StartError`]. The stored data is unchanged.
     #[cfg(feature = "service")]
     pub async fn open(self, folder: impl AsRef<std::path::Path>) -> Result<Node, StartError> {
+        control::first_process::obey_signals();
         let builder = Builder::in_folder(folder.as_ref(), std::env::vars_os())?;
         self.start(builder).await
     }
@@ -211,7 +214,13 @@ impl App {
         Box::pin(async move {
             let declarations = declarations.check()?;
             settings.check()?;
+            warn_of_disagreements(&settings, &builder);
+            let setting = founder_setting(founder.is_some(), &builder);
             let founder = founder.or_else(|| builder.founder.clone());
+            let settings = match &founder {
+                Some(founder) => settings.named_founder(founder, &setting),
+                None => settings,
+            };
             let mut builder = builder.declare(|cluster| async move {
                 let layer = &cluster.layers().durable;
                 for declaration in declarations {
@@ -228,6 +237,26 @@ impl App {
             let starting = builder.start();
             Ok(Node::of(starting.await?))
         })
+    }
+}
+
+/// Where an operator changes the founder.
+fn founder_setting(is_named_by_app: bool, builder: &Builder) -> String {
+    let variable = builder.variables.get("DURABLE").cloned().or_else(founder_variable);
+    match is_named_by_app {
+        true => overriding("`App::founder`", variable.as_deref()),
+        false if variable == builder.founder => FOUNDER_VARIABLE.to_owned(),
+        false => overriding("the `Builder`", variable.as_deref()),
+    }
+}
+
+fn warn_of_disagreements(settings: &Settings, builder: &Builder) {
+    let (archive, holds_version) = settings.overridable();
+    if let (Some(in_code), Some(applied)) = (archive, &builder.archive) {
+        builder.warn_of_disagreement("ARCHIVE", &in_code.to_string(), &applied.to_string());
+    }
+    if holds_version {
+        builder.warn_of_disagreement("HOLD_STORE_VERSION", "true", "true");
     }
 }
 

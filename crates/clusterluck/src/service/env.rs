@@ -29,6 +29,7 @@ pub struct EnvError {
 
 impl Builder {
     /// Reads the environment variables of `clusterluck start`, with the same defaults. Later calls on the builder override them.
+    /// For an address, a folder, the cookie's source, the membership or the store, the start then logs a warning with both values.
     ///
     /// | `CLUSTERLUCK_…` | sets |
     /// |---|---|
@@ -49,6 +50,7 @@ impl Builder {
     ///
     /// [`EnvError`] names the first variable that is wrong.
     pub fn from_env() -> Result<Self, EnvError> {
+        control::first_process::obey_signals();
         Self::from_vars(std::env::vars_os())
     }
 
@@ -75,7 +77,15 @@ impl Builder {
         let is_alone = !is_set("ID") && !is_set("MEET");
         let mut builder = Self::new(if is_alone { "local".to_owned() } else { env.id()? });
         builder.takes_any_port = is_alone && !is_set("LISTEN") && !is_set("ADVERTISE");
-        env.configure(builder.data_dir(folder))
+        let builder = env.configure(builder.data_dir(folder))?;
+        // Every deployment replaces the folder. That matters only if it has data.
+        if let Some(applied) = builder.variables.get("DATA_DIR")
+            && std::path::absolute(applied).ok() != std::path::absolute(folder).ok()
+            && storage::exists(&folder.join("durable"))
+        {
+            builder.warn_of_disagreement("DATA_DIR", &folder.display().to_string(), applied);
+        }
+        Ok(builder)
     }
 }
 
@@ -97,7 +107,10 @@ impl Env {
     }
 
     fn configure(&self, builder: Builder) -> Result<Builder, EnvError> {
-        self.features(self.process(self.membership(self.network(builder)?)?)?)
+        let mut builder = self.features(self.process(self.membership(self.network(builder)?)?)?)?;
+        builder.variables = builder.settings();
+        builder.variables.retain(|name, _| matches!(self.text(name), Ok(Some(text)) if !text.is_empty()));
+        Ok(builder)
     }
 
     fn network(&self, builder: Builder) -> Result<Builder, EnvError> {
@@ -158,7 +171,9 @@ impl Env {
         let builder = self.apply(builder, "TLS", parse::<String>, Builder::tls)?;
         #[cfg(feature = "durable")]
         let builder = self.apply(builder, "DURABLE", parse::<NodeId>, |builder, founder| {
-            builder.open_store(founder, |open| open)
+            builder.open_store(founder.clone(), move |open| {
+                open.founder_from(founder.as_str(), "CLUSTERLUCK_DURABLE")
+            })
         })?;
         #[cfg(feature = "durable")]
         let builder =

@@ -146,6 +146,9 @@ async fn respond(request: Request<Incoming>, cluster: Option<&Cluster>) -> Respo
         ("/metrics", Some(cluster)) => {
             (StatusCode::OK, OPEN_METRICS, open_metrics(&cluster.checked_metrics().await))
         }
+        ("/live", Some(cluster)) if cluster.servers().panics().failure().is_some() => {
+            (StatusCode::SERVICE_UNAVAILABLE, TEXT, "the node has lost a task: restart it\n".to_owned())
+        }
         // The node shares this runtime, so an answer proves that it is running. A restart fixes no other fault.
         ("/live", _) => (StatusCode::OK, TEXT, "live\n".to_owned()),
         ("/ready", Some(cluster)) => match cluster.health().await {

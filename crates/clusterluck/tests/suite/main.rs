@@ -22,6 +22,8 @@ mod cut_link;
 mod dns;
 #[cfg(all(feature = "durable", feature = "sim"))]
 mod durable;
+#[cfg(all(feature = "durable", feature = "locks", feature = "service", feature = "sim"))]
+mod founding;
 #[cfg(all(feature = "sim", feature = "workflow"))]
 mod golden_store;
 mod groups;
@@ -39,6 +41,8 @@ mod memory;
 mod names;
 #[cfg(all(feature = "locks", feature = "table"))]
 mod operations;
+#[cfg(all(feature = "durable", feature = "sim"))]
+mod panics;
 mod releases;
 mod seeds;
 #[cfg(all(feature = "sim", feature = "table"))]

@@ -68,10 +68,11 @@ impl Driver {
                 is_shut_down,
             };
             let store = MachineStore::new(machine.clone(), in_use);
-            let raft = Raft::new(id.0, Arc::new(settings(&config)), network, log, store)
-                .await
-                .map(Quiet::new)
-                .map_err(Error::stopped)?;
+            let raft =
+                super::linked::scope(Raft::new(id.0, Arc::new(settings(&config)), network, log, store))
+                    .await
+                    .map(Quiet::new)
+                    .map_err(Error::stopped)?;
             // openraft publishes its first status before it serves this request.
             raft.is_initialized().await.map_err(Error::stopped)?;
             let (progress, server) = (raft.metrics(), raft.server_metrics());

@@ -3,6 +3,7 @@
 mod convert;
 mod driver;
 mod lease;
+mod linked;
 mod log;
 mod machine;
 mod network;

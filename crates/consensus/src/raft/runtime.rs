@@ -33,7 +33,7 @@ impl AsyncRuntime for Runtime {
     {
         // Without its type, so that tokio's code for a task is compiled once for each output.
         let future: BoxFuture<'static, T::Output> = Box::pin(future);
-        Tokio::spawn(Quiet::new(future))
+        super::linked::spawn(future, |future| Tokio::spawn(Quiet::new(future)))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -18,6 +18,7 @@ struct AwkwardLog {
     log: MemoryLog,
     flush_time: Duration,
     is_broken: AtomicBool,
+    next_read_panics: AtomicBool,
     flushes: TaskTracker,
 }
 
@@ -27,9 +28,11 @@ impl Log for AwkwardLog {
     }
 
     fn entries(&self, indexes: Range<u64>) -> BoxFuture<'_, io::Result<Vec<Entry>>> {
+        assert!(!self.next_read_panics.swap(false, Ordering::Relaxed), "a bug in the log");
         self.log.entries(indexes.start..indexes.start + 1)
     }
 
+    #[expect(clippy::disallowed_methods, reason = "it is no task of a node")]
     fn write(&self, write: LogWrite, flushed: Option<Flushed>) {
         self.log.write(write, None);
         if let Some(flushed) = flushed.filter(|_| !self.is_broken.load(Ordering::Relaxed)) {
@@ -145,4 +148,23 @@ async fn a_dropped_write_stops_the_replica_and_is_not_acknowledged() {
     assert_eq!((status.role, replica.leading()), (Role::Stopped, None));
     assert!(status.failure.unwrap().contains("dropped a write"));
     assert!(group.commands(A).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_stops_when_the_task_that_replicates_to_a_follower_panics() {
+    let group = Group::default();
+    let logs = [A, B].map(|id| (id, Arc::new(AwkwardLog::default())));
+    for (id, log) in logs.clone() {
+        group.start(id, log, Some(state_at(position(0, A, 0), &[A, B]))).await.unwrap();
+    }
+    group.elect(A).await;
+    settle().await;
+    logs[0].1.next_read_panics.store(true, Ordering::Relaxed);
+    let leader = group.replica(A);
+    let write = leader.propose(leader.leading().unwrap(), "one".into());
+    assert!(tokio::time::timeout(Duration::from_secs(60), write).await.unwrap().is_err());
+    settle().await;
+    assert_eq!(leader.status().role, Role::Stopped);
+    assert!(leader.status().failure.unwrap().contains("panicked"));
+    tokio::time::timeout(Duration::from_secs(60), leader.shutdown()).await.unwrap();
 }

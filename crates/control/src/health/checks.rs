@@ -14,15 +14,17 @@ pub(crate) fn begin_check(node: &Arc<Operated>) {
     }
     let checked = Arc::clone(node);
     let check = async move {
-        let health = tokio::time::timeout(CHECKED_WITHIN, readiness::health(&checked));
-        let health = checked.stop.run_until_cancelled(health).await.and_then(Result::ok);
+        let panics = checked.servers.panics();
+        let health = panics.contain("the health check", Box::pin(readiness::health(&checked)));
+        let health = tokio::time::timeout(CHECKED_WITHIN, health);
+        let health = checked.stop.run_until_cancelled(health).await.and_then(Result::ok).flatten();
         // A node that hangs or stops fails its probe too.
         let is_ready = health.as_ref().is_some_and(Health::is_ready);
         *checked.last_health.metrics() =
             of_health(is_ready, &health.map(|health| health.findings).unwrap_or_default());
         checked.last_health.is_checking.send_replace(false);
     };
-    node.tasks.spawn_on(check, &node.last_health.runtime);
+    node.tasks.spawn(check);
 }
 
 /// Waits for a check. If it is slow, the metrics show the one before.

@@ -60,8 +60,12 @@ pub(crate) async fn leave(node: &Arc<Operated>, deadline: Option<Instant>) -> Re
     let cancelled = node.stop.child_token();
     let _on_drop = cancelled.clone().drop_guard();
     let drain = Drain { node: Arc::clone(node), deadline, cancelled };
+    let (sender, drained) = tokio::sync::oneshot::channel();
+    node.tasks.spawn(async move {
+        let _unless_cancelled = sender.send(drain.run().await);
+    });
     netkernel::host::select! {
-        left = node.tasks.spawn(drain.run()) => left.unwrap_or(Err(Unavailable::Stopped.into())),
+        left = drained => left.unwrap_or(Err(Unavailable::Stopped.into())),
         // The hand-over has ended by then. Gossip's wait for acknowledgements cannot be cut short.
         () = until(deadline.and_then(|deadline| deadline.checked_add(UNDONE_WITHIN))) => {
             Err(LeaveError::Blocked { reasons: vec!["no member has acknowledged its leave in time".to_owned()] })
@@ -100,7 +104,7 @@ impl Drain {
         if !undo(&self.node, lowered).await {
             tracing::error!(target: LOG, "this node cannot undo its drain, as its disk rejects writes; retrying");
             let node = Arc::clone(&self.node);
-            self.node.tasks.spawn(stop.clone().run_until_cancelled_owned(async move {
+            let retries = stop.clone().run_until_cancelled_owned(async move {
                 loop {
                     tokio::time::sleep(RETRY_EVERY).await;
                     let _no_drain = node.draining.lock().await;
@@ -108,7 +112,10 @@ impl Drain {
                         break;
                     }
                 }
-            }));
+            });
+            self.node.tasks.spawn(async {
+                retries.await;
+            });
         }
         left
     }

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use netkernel::host::watch;
-use tokio::runtime::Handle;
 
 use crate::metrics::{Kind, Metric, Sample, gauge, metric};
 use crate::protocol::status::{Finding, Severity};
@@ -16,14 +15,12 @@ use crate::protocol::status::{Finding, Severity};
 pub(crate) struct LastHealth {
     metrics: Mutex<Vec<Metric>>,
     pub(crate) is_checking: watch::Sender<bool>,
-    /// An exporter may read the metrics from any thread.
-    pub(crate) runtime: Handle,
 }
 
 impl LastHealth {
     pub(crate) fn new() -> Self {
         let metrics = Mutex::new(of_health(false, &[]));
-        Self { metrics, is_checking: watch::channel(false).0, runtime: Handle::current() }
+        Self { metrics, is_checking: watch::channel(false).0 }
     }
 
     pub(crate) fn metrics(&self) -> MutexGuard<'_, Vec<Metric>> {

@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use genserver::System;
 use gossip::{Gossip, Member, Status, View};
+use netkernel::host::Tasks;
 use netkernel::{Kernel, Net, NodeId, PeerStatus, Role};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use self::cookies::Keys;
 use self::journal::Journal;
@@ -43,7 +43,7 @@ pub(crate) struct Operated {
     pub(crate) keys: Keys,
     pub(crate) started: Instant,
     pub(crate) journal: Arc<Journal>,
-    pub(crate) tasks: TaskTracker,
+    pub(crate) tasks: Tasks,
     /// The node is shutting down.
     pub(crate) stop: CancellationToken,
     /// The node has been ready before, while other members were present.

@@ -28,7 +28,6 @@ use netkernel::{Kernel, KeyRing, Net, NodeId, Refusal, Responder};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 pub use self::large_answers::MESSAGE_BYTES_MAX;
 pub use crate::node::caller::Caller;
@@ -89,13 +88,16 @@ impl Server {
     /// Sets the server up, and undoes a leave that a crash has interrupted.
     pub async fn start(parts: Parts) -> Self {
         let Parts { kernel, gossip, servers, layers, release, keys, data_dir } = parts;
-        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+        let (tasks, stop) = (servers.tasks("the control server"), CancellationToken::new());
         activity::measure_syncs(&servers);
         let mut commands = built_in();
         layers.iter().for_each(|layer| Arc::clone(layer).register(&mut commands));
         let journal = Arc::new(Journal::new(kernel.local().incarnation.0));
         let (kept, events) = (Arc::clone(&journal), Events::new(gossip.events(), kernel.events()));
-        tasks.spawn(stop.clone().run_until_cancelled_owned(async move { kept.keep(events).await }));
+        let stopped = stop.clone();
+        tasks.spawn(async move {
+            stopped.run_until_cancelled(kept.keep(events)).await;
+        });
         let stored_weight = StoredWeight::new(data_dir.as_deref());
         stored_weight.recover(&gossip, &kernel.local().id).await;
         let node = Operated {
@@ -133,7 +135,7 @@ impl Server {
             return responder.refuse(Refusal::Overloaded);
         };
         let (shared, from) = (Arc::clone(&self.0), from.clone());
-        self.0.node.tasks.spawn(async move {
+        self.0.node.tasks.spawn_request(async move {
             let (request, stop) = (Request::read(&body), &shared.node.stop);
             // Long polls have a separate limit, so that they cannot block other commands.
             let permit = match &request {
@@ -170,7 +172,6 @@ impl Server {
     /// Rejects further commands, and cancels those that are running.
     pub fn stop(&self) {
         self.0.node.stop.cancel();
-        self.0.node.tasks.close();
     }
 
     /// Waits until all tasks have ended, after [`stop`](Self::stop).

@@ -148,7 +148,9 @@ impl Search {
         let mut searches = JoinSet::new();
         for name in search.wanted.seeds.iter().cloned() {
             let search = Arc::clone(&search);
-            searches.spawn(async move { search.seek(name).await });
+            searches.spawn(async move {
+                search.net.panics().restart("the search for seeds", || search.seek(name.clone())).await;
+            });
         }
         // By then no name server may have answered.
         tokio::time::sleep(ALONE_MAX).await;

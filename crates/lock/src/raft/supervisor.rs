@@ -49,7 +49,7 @@ impl Supervisor {
     /// Starts a voter with tasks of its own, and makes it the current one.
     async fn open(&self, settings: &Settings) -> io::Result<(Arc<Voter>, Tasks)> {
         let Settings { net, path, voters, timing, tasks } = settings;
-        let (number, tasks) = (host::try_random()?, tasks.child());
+        let (number, tasks) = (host::try_random()?, tasks.supervised());
         let voter =
             Voter::start(Arc::clone(net), path.as_deref(), number, voters.clone(), *timing, &tasks).await?;
         *self.voter.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&voter));
@@ -58,7 +58,7 @@ impl Supervisor {
 
     /// After a failure nothing in memory is trusted. The voter restarts from its file, as after a restart of the process.
     async fn supervise(self: Arc<Self>, (mut voter, mut tasks): (Arc<Voter>, Tasks), settings: Settings) {
-        let (mut why, mut reopening) = (voter.stopped().await, Reopening::new(PAUSE_MAX));
+        let (mut why, mut reopening) = (failure(&voter, &tasks).await, Reopening::new(PAUSE_MAX));
         while !voter.has_resigned() {
             tracing::error!(
                 why,
@@ -74,13 +74,21 @@ impl Supervisor {
                 let Some(started) = reopening.retry(reopen).await else { return };
                 tasks.stop();
                 (voter, tasks) = started;
-                if timeout(Reopening::STABLE_AFTER, voter.stopped()).await.is_err() {
+                if timeout(Reopening::STABLE_AFTER, failure(&voter, &tasks)).await.is_err() {
                     break;
                 }
             }
             tracing::info!("this node votes on locks again");
-            why = voter.stopped().await;
+            why = failure(&voter, &tasks).await;
         }
+    }
+}
+
+/// Waits until a voter has stopped or lost a task, and returns the cause.
+async fn failure(voter: &Voter, tasks: &Tasks) -> Option<String> {
+    host::select! {
+        why = voter.stopped() => why,
+        () = tasks.panicked() => Some("one of its tasks panicked".to_owned()),
     }
 }
 

@@ -28,6 +28,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod panics;
 mod rare;
 #[cfg(feature = "sim")]
 pub mod sim;
@@ -47,6 +48,7 @@ use tokio::task::{JoinError, JoinHandle};
 #[doc(inline)]
 pub use crate::host_select as select;
 
+pub use self::panics::{Panics, catch_panic};
 pub use self::rare::{Limit, reached};
 pub use self::tasks::{StopGuard, Tasks};
 #[cfg(feature = "sim")]

@@ -140,6 +140,7 @@ impl Transport for Tampering {
                     }
                 }
             };
+            #[expect(clippy::disallowed_methods, reason = "it is no task of a node")]
             RELAYS.with(|relays| relays.spawn(relay));
             Ok(Connection::new(connection.read, near, connection.remote))
         })

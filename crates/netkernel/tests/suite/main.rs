@@ -57,6 +57,7 @@ mod storm;
 mod storm_closing;
 mod streams;
 mod successors;
+mod tasks;
 mod tls;
 mod traces;
 mod waiting;

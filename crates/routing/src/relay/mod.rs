@@ -43,7 +43,7 @@ pub struct Relay {
 impl Relay {
     /// Call it on the runtime of the node or client.
     pub fn new(kernel: Kernel, members: Arc<dyn Members>) -> Arc<Self> {
-        let (names, tasks) = (Names::default(), Tasks::on_current_runtime());
+        let (names, tasks) = (Names::default(), Tasks::new("the relay", kernel.panics()));
         let routes = Arc::new(Routes::new(kernel.clone(), members, names.clone(), tasks.clone()));
         let (local, calls) = (kernel.local().id, Arc::new(Semaphore::new(serve::CALLS_MAX)));
         Arc::new(Self { kernel, local, names, routes, tasks, calls })
@@ -83,6 +83,10 @@ impl Relay {
 }
 
 impl Net for Relay {
+    fn panics(&self) -> host::Panics {
+        self.kernel.panics()
+    }
+
     fn call(&self, to: &NodeId, server: &ServerName, body: Bytes, timeout: Duration) -> Call {
         let Some(layer) = self.layer(to, server) else { return self.kernel.call(to, server, body, timeout) };
         let Departure { relay, lost } = self.routes.for_call(to, layer.resends(&body));

@@ -83,7 +83,7 @@ impl Relay {
         responder: Responder,
         place: OwnedSemaphorePermit,
     ) {
-        self.tasks.spawn(async move {
+        self.tasks.spawn_request(async move {
             let _place = place;
             let outcome = host::select! {
                 biased;

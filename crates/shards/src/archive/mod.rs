@@ -10,6 +10,7 @@
 //! | `group` | the objects of one Raft group |
 //! | `layout` | the names and contents of objects |
 //! | `folder`, `s3`, `memory` | the places for them |
+//! | `s3_settings` | the checks of the `AWS_` variables |
 
 mod error;
 mod folder;
@@ -21,16 +22,19 @@ mod memory;
 mod reading;
 #[cfg(feature = "s3")]
 mod s3;
+#[cfg(any(feature = "s3", test))]
+mod s3_settings;
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::PathBuf;
+use std::pin::pin;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::Bytes;
-use netkernel::BoxFuture;
+use netkernel::{BoxFuture, host};
 
 pub use self::error::ArchiveError;
 pub(crate) use self::group::Group;
@@ -53,7 +57,7 @@ use crate::format::StoreInfo;
 /// ```
 ///
 /// All nodes must reach the same place, and each store needs its own. `s3://bucket/prefix` needs the feature `s3`, and takes its
-/// region, endpoint and credentials from the usual `AWS_` variables or the machine's role.
+/// region, endpoint and credentials from the usual `AWS_` variables or the machine's role. Parsing checks those variables.
 #[derive(Clone)]
 pub struct Archive {
     location: Arc<str>,
@@ -137,12 +141,12 @@ impl Archive {
     }
 
     pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), ArchiveError> {
-        within(REQUEST_MAX, self.objects.put(name, bytes)).await.map_err(|error| self.unusable(&error))
+        within(REQUEST_MAX, || self.objects.put(name, bytes)).await.map_err(|error| self.unusable(&error))
     }
 
     /// `None` if it is missing.
     pub(crate) async fn get(&self, name: &str) -> Result<Option<Bytes>, ArchiveError> {
-        match within(REQUEST_MAX, self.objects.get(name)).await {
+        match within(REQUEST_MAX, || self.objects.get(name)).await {
             Ok(bytes) => Ok(Some(bytes)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(self.unusable(&error)),
@@ -150,16 +154,17 @@ impl Archive {
     }
 
     async fn list_top(&self) -> Result<Vec<String>, ArchiveError> {
-        within(REQUEST_MAX, self.objects.list_top()).await.map_err(|error| self.unusable(&error))
+        within(REQUEST_MAX, || self.objects.list_top()).await.map_err(|error| self.unusable(&error))
     }
 
     pub(crate) async fn list(&self, group: GroupId) -> Result<Group, ArchiveError> {
-        let files = within(LISTING_MAX, self.objects.list(&group.folder())).await;
+        let folder = group.folder();
+        let files = within(LISTING_MAX, || self.objects.list(&folder)).await;
         Ok(Group::of(&files.map_err(|error| self.unusable(&error))?))
     }
 
     async fn delete(&self, name: &str) -> Result<(), ArchiveError> {
-        within(REQUEST_MAX, self.objects.delete(name)).await.map_err(|error| self.unusable(&error))
+        within(REQUEST_MAX, || self.objects.delete(name)).await.map_err(|error| self.unusable(&error))
     }
 
     fn unusable(&self, error: &io::Error) -> ArchiveError {
@@ -167,7 +172,15 @@ impl Archive {
     }
 }
 
-async fn within<T>(limit: Duration, request: BoxFuture<'_, io::Result<T>>) -> io::Result<T> {
+/// Makes a request. One that hangs or panics has failed.
+async fn within<'a, T>(
+    limit: Duration,
+    begin: impl FnOnce() -> BoxFuture<'a, io::Result<T>>,
+) -> io::Result<T> {
+    let request = async {
+        let answer = host::catch_panic("the archive", pin!(async { begin().await })).await;
+        answer.unwrap_or_else(|| Err(io::Error::other("its client panicked; the log has the cause")))
+    };
     let timed_out = |_| Err(io::Error::other(format!("it has not answered within {limit:?}")));
     tokio::time::timeout(limit, request).await.unwrap_or_else(timed_out)
 }
@@ -179,7 +192,9 @@ impl FromStr for Archive {
     fn from_str(text: &str) -> Result<Self, ArchiveError> {
         let invalid = |reason: &str| ArchiveError::Setting { reason: reason.to_owned() };
         let (location, options) = text.split_once('?').map_or((text, None), |(at, rest)| (at, Some(rest)));
-        let keep = match options.map(|options| options.strip_prefix("keep=").map(humantime::parse_duration)) {
+        // A node of release 0.1.4 with `keep=6M` must still start. Months are the reading that deletes nothing early.
+        let period = |text: &str| netkernel::input::time::period(&text.replace('M', "months"));
+        let keep = match options.map(|options| options.strip_prefix("keep=").map(period)) {
             None => KEEP,
             Some(Some(Ok(keep))) if keep >= KEEP_TYPED_MIN => keep,
             Some(_) => return Err(invalid("its only option is `keep`, of a minute or more: `?keep=7d`")),

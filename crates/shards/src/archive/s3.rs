@@ -10,7 +10,7 @@ use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, RetryConfig};
 
-use super::Objects;
+use super::{Objects, s3_settings};
 
 pub(super) struct Bucket {
     client: AmazonS3,
@@ -21,9 +21,13 @@ impl Bucket {
     /// `path` is `bucket/prefix`. It sends nothing.
     pub(super) fn new(path: &str) -> Result<Self, String> {
         let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
-        let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
-        if bucket.is_empty() || !bucket.chars().all(is_allowed) {
-            return Err("the name of a bucket has letters, digits, dots and hyphens".to_owned());
+        s3_settings::check_bucket(bucket)?;
+        let mut builder = AmazonS3Builder::new();
+        for (name, value) in s3_settings::read(std::env::vars_os())? {
+            // The other variables belong to other tools.
+            if let Ok(key) = name.to_ascii_lowercase().parse() {
+                builder = builder.with_config(key, value);
+            }
         }
         let prefix = Path::parse(prefix).map_err(|_| "its prefix has an empty part, `.` or `..`")?;
         // The HTTP client needs a provider for the whole process. One that the program has installed stays.
@@ -35,7 +39,7 @@ impl Bucket {
         // The callers retry too, and report a failure meanwhile.
         let retry =
             RetryConfig { max_retries: 3, retry_timeout: Duration::from_secs(10), ..RetryConfig::default() };
-        let client = AmazonS3Builder::from_env().with_bucket_name(bucket).with_retry(retry).build();
+        let client = builder.with_bucket_name(bucket).with_retry(retry).build();
         Ok(Self { client: client.map_err(|error| without_secrets(error).to_string())?, prefix })
     }
 

@@ -66,7 +66,8 @@ impl Shard {
         let Some(archive) = &node.settings.archive else { return std::future::pending().await };
         let report = |failure| self.report(|uploads| uploads.failure = failure);
         let uploads = Uploads { archived: Archived::default(), complete_at: Instant::now(), failure: None };
-        *locked(&self.uploads) = Some(uploads);
+        // A restart after a panic does not reset the lag.
+        locked(&self.uploads).get_or_insert(uploads);
         while !node.may_stamp() {
             report(Some("it needs version 3 of the store in every shard".to_owned()));
             sleep(POLL / 5).await;

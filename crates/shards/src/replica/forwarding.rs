@@ -72,7 +72,7 @@ impl Node {
         let request = Request::LeadAt { store: owner.store, shard: owner.shard, depth, stamp };
         let (node, request) = (Arc::clone(self), [&encode(&request), operation].concat());
         netkernel::host::reached("a split shard forwards a call");
-        self.tasks.spawn(Trace::current().run(async move {
+        self.tasks.spawn_request(Trace::current().run(async move {
             let call =
                 node.context.net.call(&leader.node, &node.layer, request.into(), responder.remaining());
             let reply = netkernel::host::select! {

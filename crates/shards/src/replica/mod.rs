@@ -7,6 +7,7 @@ mod checkpoints;
 mod configuration;
 mod doubt;
 mod forwarding;
+mod founding;
 mod growth;
 mod heartbeat;
 mod hosting;
@@ -16,6 +17,7 @@ mod placement;
 mod recovery;
 mod report;
 mod retention;
+mod rivals;
 mod serving;
 mod shapes;
 mod shard;
@@ -41,6 +43,7 @@ use self::placement::Layout;
 pub use self::recovery::Recovery;
 pub(crate) use self::recovery::has_quorum;
 use self::retention::Uploaded;
+use self::rivals::Rivals;
 use self::shard::Shard;
 use self::upkeep::FullPeers;
 use crate::clock::Clock;
@@ -74,6 +77,7 @@ pub(crate) struct Node {
     /// Held while a replica is created or deleted.
     hosting: tokio::sync::Mutex<()>,
     peers: Mutex<Peers>,
+    rivals: Rivals,
     audits: Audits,
     full_peers: Mutex<FullPeers>,
     clock: Arc<Clock>,
@@ -94,6 +98,8 @@ pub(crate) struct Node {
     is_upgrading: AtomicBool,
     is_stopping: AtomicBool,
     is_restored: AtomicBool,
+    /// It has got its store from another node since it opened its files.
+    has_joined: AtomicBool,
     pages_staged: AtomicU64,
     uploaded: Uploaded,
 }
@@ -105,15 +111,17 @@ impl Node {
         disk: Arc<Disk>,
         machines: Vec<Machine>,
     ) -> Arc<Self> {
+        let tasks = Tasks::new("the durable store", context.net.panics()).supervised();
         let node = Arc::new(Self {
             context,
             settings,
             disk,
             layer: server_name(),
-            tasks: Tasks::on_current_runtime(),
+            tasks,
             shards: Mutex::default(),
             hosting: tokio::sync::Mutex::new(()),
             peers: Mutex::default(),
+            rivals: Rivals::default(),
             audits: Audits::default(),
             full_peers: Mutex::default(),
             clock: Arc::default(),
@@ -128,12 +136,15 @@ impl Node {
             is_upgrading: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             is_restored: AtomicBool::new(false),
+            has_joined: AtomicBool::new(false),
             pages_staged: AtomicU64::new(0),
             uploaded: Uploaded::default(),
         });
         // A start that is cancelled must leave no replica running, and no file locked.
         let unfinished = node.tasks.guard();
         node.tasks.spawn(Arc::clone(&node.disk.journal).run());
+        // The supervisor finds the failure.
+        let _broken = node.load_rivals().await;
         for machine in machines {
             // The supervisor finds the failure.
             let _broken = node.start_replica(machine).await;
@@ -148,13 +159,19 @@ impl Node {
         node.tasks.spawn(heartbeat::follow_sessions(Arc::clone(&node)));
         node.spawn(Arc::clone(&node).hash_marked_rows());
         node.tasks.spawn(Arc::clone(&node).audit_periodically());
+        node.spawn(Arc::clone(&node).store_rivals());
         unfinished.disarm();
         node
     }
 
-    /// Waits until this node can no longer use its files.
+    /// Waits until this node can no longer use its files, or has lost a task.
     pub(crate) async fn failure(&self) -> Problem {
-        self.disk.health.failed().await;
+        netkernel::host::select! {
+            () = self.disk.health.failed() => {}
+            () = self.tasks.panicked() => {
+                self.disk.health.fail("a task panicked, so it reopens them");
+            }
+        }
         match self.is_restored.load(Ordering::Relaxed) {
             true => Problem::RestoredFolder,
             false => self.disk.health.problem(),
@@ -191,13 +208,17 @@ impl Node {
         match request {
             Request::Hello(heartbeat) => {
                 self.hear(from, heartbeat, postcard::from_bytes(rest).ok());
-                let (mut heartbeat, trailer, splits) = self.heartbeat();
+                let (mut heartbeat, trailer, splits, origin) = self.heartbeat();
                 heartbeat.folders_seen = locked(&self.disk.seen).folders(from);
-                Answer::done(&(Greeting::Open(heartbeat), trailer, splits)).send(responder);
+                Answer::done(&(Greeting::Open(heartbeat), trailer, splits, origin)).send(responder);
             }
             Request::Room { is_full } => {
                 self.hear_room(from, is_full);
                 Answer::done(&()).send(responder);
+            }
+            // A retry finds the store that serves, unless its caller belongs to this one.
+            Request::Map | Request::Lead { .. } | Request::LeadAt { .. } if self.rejects_calls() => {
+                Answer::Retry { leader: None, cause: self.rejection() }.send(responder);
             }
             Request::Map => match self.map() {
                 Some(map) => {

@@ -4,6 +4,7 @@
 mod archive;
 mod last_record;
 mod members;
+mod panics;
 mod returning;
 mod rules;
 mod site;

@@ -185,6 +185,8 @@ impl Keeper {
 }
 
 impl GenServer for Keeper {
+    const VITAL_TO: Option<&'static str> = Some("the workflow layer");
+
     async fn init(&mut self, _: &mut Cx<Self>) -> Result<(), InitError> {
         let tasks = self.records().tasks();
         tasks.spawn(server::declare_schedules(Arc::clone(&self.definition)));

@@ -16,7 +16,7 @@ mod keeper;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use durable::{Committed, Work};
@@ -53,12 +53,10 @@ pub(crate) struct Tenure {
 pub(crate) type Piece = Option<Payload>;
 
 /// The attempts of one kind on one node, from their beginning until their outcomes are committed.
-#[derive(Default)]
 pub(crate) struct Records {
     all: Mutex<BTreeMap<AttemptId, (Arc<Record>, Work)>>,
     executions: AtomicU64,
-    /// A kind may be declared outside a runtime.
-    tasks: OnceLock<Tasks>,
+    tasks: Tasks,
 }
 
 /// Identifies an attempt on its node.
@@ -146,13 +144,17 @@ impl AttemptId {
 }
 
 impl Records {
+    pub(crate) fn new(tasks: Tasks) -> Self {
+        Self { all: Mutex::default(), executions: AtomicU64::new(0), tasks }
+    }
+
     pub(crate) fn next_execution(&self) -> u64 {
         self.executions.fetch_add(1, Ordering::Relaxed)
     }
 
     /// They end with the node.
     pub(crate) fn tasks(&self) -> &Tasks {
-        self.tasks.get_or_init(Tasks::on_current_runtime)
+        &self.tasks
     }
 
     fn of(&self, execution: u64) -> Vec<Arc<Record>> {
