@@ -2,6 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
+use clusterluck::host;
+use clusterluck::netkernel::input::time::{YEAR_10000, since_1970};
 use clusterluck::workflow::{
     Action, Filter, Limits, QueueHandle, QueueSummary, Rate, Resume, Selection, Status,
 };
@@ -117,9 +119,19 @@ pub(crate) fn named<T: DeserializeOwned>(noun: &str, name: &str) -> PyResult<T> 
         .map_err(|error| PyValueError::new_err(format!("that is no {noun}: {error}")))
 }
 
+/// The seconds since 1970 of a time as the command line takes it.
+#[pyfunction]
+pub(crate) fn typed_time(text: &str) -> PyResult<f64> {
+    let time = since_1970(text, host::time_of_day())
+        .map_err(|mistake| PyValueError::new_err(mistake.to_string()))?;
+    // Filters have whole milliseconds. The middle of one stays in it, however the float is rounded.
+    Ok((time.as_millis() as f64 + 0.5) / 1e3)
+}
+
 fn system_time(since_1970: f64) -> PyResult<SystemTime> {
     let time = Duration::try_from_secs_f64(since_1970)
         .ok()
+        .filter(|since| *since < YEAR_10000)
         .and_then(|since| SystemTime::UNIX_EPOCH.checked_add(since));
     time.ok_or_else(|| PyValueError::new_err("a time is in seconds since 1970, as `time.time()` returns it"))
 }

@@ -3,6 +3,7 @@
 import asyncio
 import time
 from collections.abc import Callable
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
@@ -46,6 +47,14 @@ def test_failed_runs_are_counted_resumed_rewound_and_deleted(client: Client) -> 
         prints.matching().delete()
     with pytest.raises(ValueError, match="seconds since 1970"):
         prints.matching(since=-1).count()
+    with pytest.raises(ValueError, match="seconds since 1970"):
+        prints.matching(until=(began - 60) * 1000).delete()
+    earlier = datetime.fromtimestamp(began - 60, timezone(timedelta(hours=2)))
+    for typed in (earlier, earlier.isoformat(), "1h ago"):
+        assert prints.matching(prefix="acme/", since=typed).count() == 3
+    for ambiguous in (earlier.replace(tzinfo=None), "2026-01-31T09:00:00 IST"):
+        with pytest.raises(ValueError, match="time zone is ambiguous"):
+            prints.matching(until=ambiguous)
     assert prints.matching(prefix="acme/").delete().changed == 3
     assert [prints["bolt/1"].delete(), prints["bolt/1"].delete()] == [True, False]
     with pytest.raises(NoSuchRun):

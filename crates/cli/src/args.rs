@@ -153,6 +153,8 @@ mod tests {
             ("500ms", 500),
             ("5", 5_000),
             ("5s", 5_000),
+            ("1.5s", 1_500),
+            ("4m 10s", 250_000),
             ("2m", 120_000),
             ("1440m", 86_400_000),
             ("24h", 86_400_000),
@@ -160,7 +162,7 @@ mod tests {
         ] {
             assert_eq!(duration(text), Ok(Duration::from_millis(millis)), "{text}");
         }
-        for text in ["", "0", "0h", "-1", "1.5s", "5w", "s", "366d", "99999999999999999999"] {
+        for text in ["", "0", "0h", "-1", "1.5", "5M", "1us", "s", "366d", "99999999999999999999"] {
             assert!(duration(text).is_err(), "{text:?} was accepted");
         }
     }

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use clusterluck::netkernel::input::time::since_1970;
+
 /// The time of an event of this age, as `2026-01-02T03:04:05.678Z`.
 #[expect(clippy::disallowed_methods, reason = "the driver's clock: what people read has a time of day")]
 pub(crate) fn time_of_day(ago: Duration) -> String {
@@ -19,20 +21,12 @@ pub(crate) fn shown_time(time: SystemTime) -> String {
     shown(time, Duration::ZERO)
 }
 
-/// The milliseconds since 1970 of a time that a person has typed: a date, a time in UTC, or how long ago it was.
+/// The milliseconds since 1970 of a time that a person has typed: a date, a time with its offset, or how long ago it was.
 #[expect(clippy::disallowed_methods, reason = "the driver's clock: people count back from the time of day")]
 pub(crate) fn typed_ms(typed: &str) -> Result<u64, String> {
-    parsed_ms(typed, SystemTime::now())
-}
-
-fn parsed_ms(typed: &str, now: SystemTime) -> Result<u64, String> {
-    let since_1970 = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let absolute = |text: &str| humantime::parse_rfc3339_weak(text).map(since_1970).ok();
-    let time = absolute(typed).or_else(|| absolute(&format!("{typed} 00:00:00")));
-    let time = time.or_else(|| Some(since_1970(now).saturating_sub(humantime::parse_duration(typed).ok()?)));
-    let time = time.ok_or(
-        "expected an age such as 2h, a date such as 2026-01-31, or a time such as 2026-01-31T09:00:00Z",
-    )?;
+    // Zero is the same age in every unit.
+    let typed = if typed == "0" { "0s" } else { typed };
+    let time = since_1970(typed, SystemTime::now()).map_err(|mistake| mistake.to_string())?;
     Ok(time.as_millis().try_into().unwrap_or(u64::MAX))
 }
 
@@ -47,16 +41,27 @@ const LATEST: Duration = Duration::from_secs(253_402_214_400);
 
 #[cfg(test)]
 mod tests {
+    use clusterluck::netkernel::input::time::period;
+
     use super::*;
+    use crate::render::text::{span, time};
 
     #[test]
-    fn a_typed_time_is_an_age_or_in_utc() {
-        let parsed = |typed| parsed_ms(typed, UNIX_EPOCH + Duration::from_secs(10_000)).ok();
-        assert_eq!(
-            ["2h", "1970-01-02", "1970-01-01T00:00:01.5Z", "9y"].map(parsed),
-            [2_800_000, 86_400_000, 1_500, 0].map(Some)
-        );
-        assert_eq!(["", "7", "yesterday", "1970-01-01T00:00:00+02:00"].map(parsed), [None; 4]);
+    fn a_time_is_read_as_it_is_printed() {
+        for ms in (0..253_402_300_799_000).step_by(9_876_543_211) {
+            assert_eq!(typed_ms(&rfc_3339(ms)), Ok(ms));
+        }
+    }
+
+    #[test]
+    fn a_period_is_read_as_it_is_printed() {
+        for length in [480, 12_300, 1_250_000, 250_000_000].map(Duration::from_micros) {
+            assert_eq!([period(&time(length)), period(&format!("{length:?}"))], [Ok(length); 2]);
+        }
+        for length in [0, 59, 10_920, 1_051_200, 40_003_200].map(Duration::from_secs) {
+            let of_rate = humantime::format_duration(length).to_string();
+            assert_eq!([period(&span(length)), period(&of_rate)], [Ok(length); 2]);
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@ from typing import Any, Generic, TypeVar, overload
 from clusterluck import _native, _operating, _runs, _values
 from clusterluck._aio_durable import Wait, _Items
 from clusterluck._keys import Kind
-from clusterluck._operating import Conditions, Resumed, Tally, Undone
+from clusterluck._operating import Conditions, Resumed, Tally, Time, Undone, since_1970
 from clusterluck._peer import TIMEOUT
 from clusterluck._reading import AsyncReader
 from clusterluck._runs import JournalEntry, ListedRun, Overlap, Progress, RunStatus, RunSummary
@@ -214,8 +214,11 @@ class Workflows(Kind[Run[T]]):
         status: RunStatus | None = None,
         label: str | None = None,
         prefix: str = "",
-        since: float | None = None,
-        until: float | None = None,
+        since: Time | None = None,
+        until: Time | None = None,
     ) -> Selection:
-        """The runs that meet all conditions. `since` and `until` limit their start, as `time.time()` counts it."""
-        return Selection(self._runs, self._wait, (status, label, prefix, since, until))
+        """The runs that meet all conditions. `since` and `until` limit their start.
+
+        Each is seconds since 1970, an aware `datetime`, or a text such as `2h` or `2026-01-31T09:00:00+02:00`.
+        """
+        return Selection(self._runs, self._wait, (status, label, prefix, since_1970(since), since_1970(until)))

@@ -4,6 +4,7 @@ import contextlib
 import dataclasses
 import math
 import threading
+import warnings
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime
@@ -67,7 +68,10 @@ class Turn:
         self._remind(name, {"after": _seconds(delay)}, message, value)
 
     def remind_at(self, name: str, due: datetime | float, message: str, value: object = None) -> None:
-        """Like `remind`, at a time of the leader's wall clock: a `datetime`, or seconds since 1970."""
+        """Like `remind`, at a time of the leader's wall clock: an aware `datetime`, or seconds since 1970."""
+        if isinstance(due, datetime) and due.utcoffset() is None:
+            advice = "a naive `datetime` is read in the time zone of whichever node leads: give it a `tzinfo`"
+            warnings.warn(advice, FutureWarning, stacklevel=2)
         self._remind(name, {"at": _seconds(due.timestamp() if isinstance(due, datetime) else due)}, message, value)
 
     def remind_every(self, name: str, period: float, message: str, value: object = None) -> None:

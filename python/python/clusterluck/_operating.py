@@ -2,11 +2,14 @@
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from datetime import datetime
 
-from clusterluck import _values
+from clusterluck import _native, _values
 
 Rate = tuple[int, float]
 """A number of permits, and their period in seconds."""
+Time = float | datetime | str
+"""Seconds since 1970, an aware `datetime`, or a text as the command line takes it."""
 Conditions = tuple[str | None, str | None, str, float | None, float | None]
 Choices = tuple[str | None, list[tuple[str, str]], list[str], bool, list[str], bool]
 Undone = Mapping[str, str] | Iterable[tuple[str, str]]
@@ -76,6 +79,15 @@ class QueueSummary:
     """All permits so far."""
     tenants: dict[str, TenantSummary]
     """The first 100 by name that hold a permit, wait for one, or have their own limits."""
+
+
+def since_1970(time: Time | None) -> float | None:
+    """An age is read now, so that a selection keeps its limits."""
+    if isinstance(time, datetime):
+        if time.utcoffset() is None:
+            raise ValueError("the time zone is ambiguous: give the `datetime` a `tzinfo`")
+        time = time.isoformat()
+    return _native.typed_time(time) if isinstance(time, str) else time
 
 
 def choices(

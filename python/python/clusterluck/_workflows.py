@@ -6,7 +6,7 @@ from typing import Any, Generic, TypeVar, overload
 from clusterluck import _native, _operating, _runs, _values
 from clusterluck._durable import _Items, run
 from clusterluck._keys import Kind
-from clusterluck._operating import Conditions, Resumed, Tally, Undone
+from clusterluck._operating import Conditions, Resumed, Tally, Time, Undone, since_1970
 from clusterluck._peer import TIMEOUT, Base
 from clusterluck._reading import Reader
 from clusterluck._runs import JournalEntry, ListedRun, Overlap, Progress, RunStatus, RunSummary
@@ -255,8 +255,11 @@ class Workflows(Kind[Run[T]]):
         status: RunStatus | None = None,
         label: str | None = None,
         prefix: str = "",
-        since: float | None = None,
-        until: float | None = None,
+        since: Time | None = None,
+        until: Time | None = None,
     ) -> Selection:
-        """The runs that meet all conditions. `since` and `until` limit their start, as `time.time()` counts it."""
-        return Selection(self._caller, self._kind, (status, label, prefix, since, until))
+        """The runs that meet all conditions. `since` and `until` limit their start.
+
+        Each is seconds since 1970, an aware `datetime`, or a text such as `2h` or `2026-01-31T09:00:00+02:00`.
+        """
+        return Selection(self._caller, self._kind, (status, label, prefix, since_1970(since), since_1970(until)))

@@ -66,7 +66,7 @@ enum Online {
         /// The key
         #[arg(id = "name", value_name = "KEY")]
         key: String,
-        /// Read it from the archive, as it was at this time in UTC or this long ago: 2026-01-31T09:00:00Z, 10m
+        /// Read it from the archive, as it was at this time or this long ago: 2026-01-31T09:00:00Z, 10m
         #[arg(long, value_name = "TIME", value_parser = typed_ms)]
         at: Option<u64>,
     },

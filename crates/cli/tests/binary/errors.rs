@@ -169,7 +169,7 @@ async fn a_node_refuses_what_makes_no_sense_and_goes_on() {
         (&["inspct"], &["unrecognized subcommand 'inspct'", "did you mean `inspect`?"]),
         (&["frobnicate"], &["unrecognized subcommand 'frobnicate'", "--help"]),
         (&["ping", "--jsn"], &["unexpected argument '--jsn'", "--json"]),
-        (&["ping", "--timeout", "5w"], &["from 1ms to 365d"]),
+        (&["ping", "--timeout", "5x"], &["from 1ms to 365d"]),
         (&["owner", "k", "-n", "0"], &["0 is not in 1.."]),
         (&["insert", "x"], &["<HOST> <PORT>"]),
         (&["ping", "--output", "yaml"], &["invalid value 'yaml'", "json"]),
@@ -262,7 +262,7 @@ async fn what_stands_in_a_variable_is_said_to_stand_there() {
     let place = Place::new();
     let wrong: &[(&[&str], &str, &[u8], &str)] = &[
         (&["ping"], "CLUSTERLUCK_NODE_PORT", b"tcp://192.0.2.1:7022", "'tcp://192.0.2.1:7022' for '--port"),
-        (&["ping"], "CLUSTERLUCK_TIMEOUT", b"5w", "from 1ms to 365d"),
+        (&["ping"], "CLUSTERLUCK_TIMEOUT", b"5x", "from 1ms to 365d"),
         (&["ping"], "CLUSTERLUCK_HOSTNAME", b"\xff", "is not UTF-8"),
         (&["start", "x"], "CLUSTERLUCK_MEET", b"192.0.2.1:7022,nowhere", "'nowhere' for '--meet"),
         (&["start", "x"], "CLUSTERLUCK_WEIGHT", b"2.5", "whole number"),

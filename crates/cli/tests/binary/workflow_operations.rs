@@ -90,6 +90,7 @@ async fn an_operator_resumes_limits_schedules_and_erases_runs() {
 
     operator.queue_and_release_runs().await;
     operator.make_mistakes().await;
+    operator.type_times().await;
     operator.resume_a_wave_of_failures().await;
     operator.run_a_schedule().await;
     operator.use_the_page().await;
@@ -170,6 +171,9 @@ impl Operator<'_> {
             ("workflow delete jobs --prefix acme/", "this will delete 6 runs of `jobs`"),
             ("workflow delete jbos --prefix acme/ --yes", "no workflow `jbos`"),
             ("workflow count jobs --since yesterday", "expected an age"),
+            ("workflow delete jobs --until 2999-01-01T09:00:00IST --yes", "the time zone is ambiguous"),
+            ("workflow delete jobs --since 10M --yes", "minutes or months"),
+            ("workflow delete jobs --until 7 --yes", "expected an age"),
             ("workflow list jobs --prefix a --after 7", "cursor"),
             ("workflow rewind jobs acme/0 --to pay", "no operation `pay`, only `ask`, `debit`, `publish`"),
             ("workflow resume jobs acme/0 --undoes refund", "expected two names"),
@@ -185,7 +189,28 @@ impl Operator<'_> {
             assert!(!success && (out.contains(said) || err.contains(said)), "{command}: {out}{err}");
         }
         self.until_count("jobs --since 1h --until 2999-01-01", 12).await;
+        self.until_count("jobs --since 2001-01-01T09:00:00 --until 0", 12).await;
         self.until_count("jobs --until 1h", 0).await;
+    }
+
+    async fn type_times(&self) {
+        // Without its offset, this time would be an hour ahead.
+        let hour_ago = clusterluck::host::time_of_day() - DAY / 24;
+        let read = humantime::format_rfc3339_millis(hour_ago).to_string();
+        let typed = humantime::format_rfc3339_millis(hour_ago + DAY / 12).to_string().replace('Z', "+02:00");
+        let tally = self.data(&format!("workflow delete jobs --until {typed} --yes")).await;
+        assert_eq!((&tally["matched"], &tally["until"]), (&json!(0), &json!(read)));
+
+        let started = format!("started at or after {read}");
+        let question = self.run(&format!("workflow delete jobs --since {typed}")).await.failure();
+        assert!(question.contains(&started), "{question}");
+        self.shows(&format!("workflow delete jobs --since {typed} --dry-run"), &[&started]).await;
+
+        let shown = self.run("workflow show jobs acme/0 --text").await.out;
+        let printed = shown.lines().find_map(|line| line.strip_prefix("started")).unwrap();
+        for time in printed.split(',') {
+            self.node.data(&["workflow", "count", "jobs", "--since", time, "--timeout", "60s"]).await;
+        }
     }
 
     async fn resume_a_wave_of_failures(&self) {
@@ -247,7 +272,7 @@ impl Operator<'_> {
         browser.open(&page.url).await;
         browser.click("Workflows").await;
         browser.shows(&["failed 8", "completed 8"]).await;
-        browser.run("window.confirm = () => true").await;
+        browser.run("window.confirm = question => window.asked = question").await;
         browser.submit("[name=prefix]", "cora/").await;
         assert!(!browser.shows(&["Runs that match", "cora/1"]).await.contains("acme/0"));
         browser.click("cora/1").await;
@@ -263,10 +288,14 @@ impl Operator<'_> {
         browser.shows(&["completed", "↺ publish", "✓ publish"]).await;
         browser.click("jobs").await;
         browser.click("failed").await;
+        browser.shows(&["bolt/1"]).await;
+        browser.run("document.querySelector('[name=since]').value = '2001-01-01T02:00:00.250+02:00'").await;
         browser.submit("[name=prefix]", "bolt/").await;
         browser.shows(&["Runs that match"]).await;
         browser.click("Resume").await;
         browser.shows(&["resumed 5 runs", "no runs"]).await;
+        let asked = browser.run("window.asked").await.to_string();
+        assert!(asked.contains("started at or after 2001-01-01T00:00:00.250Z"), "{asked}");
 
         browser.click("Queues").await;
         browser.click("Pause").await;

@@ -5,28 +5,21 @@ mod signals;
 
 use std::time::Duration;
 
+use netkernel::input::time::{Mistake, period};
+
 pub use acceptor::Acceptor;
 pub use signals::Signals;
 
-/// Reads `500ms`, `5s`, `1m`, `24h`, `7d` or a plain number of seconds.
+/// Reads a timeout or an interval: a [`period`], or a plain number of seconds.
 ///
 /// # Errors
 ///
 /// The text describes the valid format.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let digits = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let number: u64 = number.parse().map_err(|_| TIME_FORMAT.to_owned())?;
-    let millis = match unit {
-        "ms" => 1,
-        "" | "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err(TIME_FORMAT.to_owned()),
-    };
-    match number.checked_mul(millis).map(Duration::from_millis) {
-        Some(time) if !time.is_zero() && time <= TIME_MAX => Ok(time),
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_digit());
+    match if is_plain { period(&format!("{text}s")) } else { period(text) } {
+        Ok(time) if (Duration::from_millis(1)..=TIME_MAX).contains(&time) => Ok(time),
+        Err(mistake @ Mistake::AmbiguousUnit) => Err(mistake.to_string()),
         _ => Err(TIME_FORMAT.to_owned()),
     }
 }

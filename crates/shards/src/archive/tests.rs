@@ -204,6 +204,7 @@ fn the_content_of_an_object_is_valid_only_under_its_own_name() {
 
 #[test]
 fn a_mistaken_setting_is_refused_without_being_quoted() {
+    assert_eq!("backups?keep=1M".parse::<Archive>().unwrap().keep.as_secs() / 86_400, 30);
     assert_eq!("backups?keep=2h".parse::<Archive>().unwrap().keep, Duration::from_secs(7_200));
     for text in [
         "",
@@ -212,6 +213,7 @@ fn a_mistaken_setting_is_refused_without_being_quoted() {
         "s3:/secret",
         "a?keep=secret",
         "a?keep=5s",
+        "a?keep=1 2h",
         "a?secret",
     ] {
         let refusal = text.parse::<Archive>().unwrap_err().to_string();

@@ -28,7 +28,7 @@ pub(super) struct Restore {
     /// The archive: a folder, or s3://bucket/prefix
     #[arg(long, value_name = "LOCATION", value_parser = Trimmed(Location))]
     archive: Option<Archive>,
-    /// The archive's point: a time in UTC such as 2026-01-31T09:00:00Z, or an age such as 10m [default: the latest]
+    /// The archive's point: a time such as 2026-01-31T09:00:00Z, or an age such as 10m [default: the latest]
     #[arg(long, value_name = "TIME", value_parser = typed_ms, conflicts_with = "file")]
     at: Option<u64>,
     /// The id of the node that starts with this data directory

@@ -25,7 +25,7 @@ pub(super) struct PutBack {
     /// All keys that began with this; '' is the whole kind
     #[arg(long)]
     prefix: Option<String>,
-    /// A time in UTC such as 2026-01-31T09:00:00Z, or an age such as 10m
+    /// A time such as 2026-01-31T09:00:00Z, or an age such as 10m
     #[arg(long, value_name = "TIME", value_parser = typed_ms)]
     at: u64,
     #[command(flatten)]

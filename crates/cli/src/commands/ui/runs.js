@@ -30,13 +30,14 @@ function enterRuns(query) {
   $("acted").hidden = true;
 }
 
-/** Handles all pages of the open view's runs. It stops if the view is left. */
-async function sweep(action, began, onPage) {
-  const tally = { changed: 0, unchanged: 0, refused: 0, refusals: [] };
+/** Handles all pages of the open view's runs. It stops if the view is left. An age is read once, so that no later run comes to match it. */
+async function sweep(action, began, times, onPage) {
+  const tally = { changed: 0, unchanged: 0, refused: 0, refusals: [], times };
   for (let after = ""; after !== null && began === visit;) {
-    const page = JSON.parse(await ask(`workflows/all/${action}?${new URLSearchParams({ ...began.query, after, limit: 256 })}`, ""));
+    const page = JSON.parse(await ask(`workflows/all/${action}?${new URLSearchParams({ ...began.query, ...tally.times, after, limit: 256 })}`, ""));
     for (const name of ["changed", "unchanged", "refused"]) tally[name] += page[name];
     tally.refusals = [...tally.refusals, ...page.refusals].slice(0, 10);
+    tally.times = Object.fromEntries(["since", "until"].filter(name => page[name]).map(name => [name, page[name]]));
     after = page.next;
     onPage?.(tally.changed + tally.unchanged + tally.refused);
   }
@@ -47,12 +48,14 @@ async function changeAll({ target: { value: action, textContent: verb, dataset: 
   const began = visit, say = (text, style) => { if (began === visit) reply(text, "acted").className = `wide ${style}`; };
   $("changes").disabled = true;
   try {
-    const { unchanged: matched } = await sweep("count", began);
-    if (!matched) return say("no run matches", "note");
-    if (began !== visit || !confirm(`${verb} ${counted(matched, "run")} of ${began.query.kind}? ${warning}`)) return;
+    const { unchanged: matched, times } = await sweep("count", began, {});
+    const limits = [times.since && `at or after ${times.since}`, times.until && `before ${times.until}`].filter(Boolean).join(" and ");
+    const started = limits && ` started ${limits}`;
+    if (!matched) return say(`no run${started} matches`, "note");
+    if (began !== visit || !confirm(`${verb} ${counted(matched, "run")} of ${began.query.kind}${started}? ${warning}`)) return;
     Object.assign($("progress"), { max: matched, value: 0, hidden: false });
-    const { changed, refused, refusals } = await sweep(action, began, done => $("progress").value = done);
-    const lines = [`${past} ${counted(changed, "run")}${refused ? `; ${whole(refused)} refused:` : ""}`, ...refusals.map(([key, reason]) => `${key}: ${reason}`)];
+    const { changed, refused, refusals } = await sweep(action, began, times, done => $("progress").value = done);
+    const lines = [`${past} ${counted(changed, "run")}${started}${refused ? `; ${whole(refused)} refused:` : ""}`, ...refusals.map(([key, reason]) => `${key}: ${reason}`)];
     say(lines.join("\n"), refused ? "bad" : "good");
   } catch ({ message }) {
     say(`${message}\nSome runs may have changed. Repeat it for the rest.`, "bad");

@@ -11,7 +11,7 @@ use serde_json::{Value, json, to_string};
 use super::store::{ask, invalid, limit, optional};
 use super::target::Target;
 use crate::client::Session;
-use crate::clock::typed_ms;
+use crate::clock::{rfc_3339, typed_ms};
 use crate::commands::durable::documents::Json;
 use crate::commands::workflow::documents::{Queue, Queues, Runs, Shown};
 use crate::commands::workflow::queues::parsed_rate;
@@ -123,7 +123,16 @@ impl Request {
             Self::ChangeAll(command) => {
                 let control::RunsChanged { changed, unchanged, refused, refusals, next, .. } =
                     ask(session, member, &command).await?;
-                json!({"changed": changed, "unchanged": unchanged, "refused": refused, "refusals": refusals, "next": next}).to_string()
+                let page = json!({
+                    "changed": changed,
+                    "unchanged": unchanged,
+                    "refused": refused,
+                    "refusals": refusals,
+                    "next": next,
+                    "since": command.filter.since_ms.map(rfc_3339),
+                    "until": command.filter.until_ms.map(rfc_3339),
+                });
+                page.to_string()
             }
             Self::Queues => to_string(&Queues {
                 queues: each(&ask(session, member, &control::ListQueues {}).await?, Queue::new),

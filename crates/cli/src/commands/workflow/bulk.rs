@@ -9,7 +9,7 @@ use super::documents::{Changed, Counted, Refusal, Tally};
 use super::resume::{self, Choices};
 use super::{Run, answer, statuses};
 use crate::client::Session;
-use crate::clock::typed_ms;
+use crate::clock::{rfc_3339, typed_ms};
 use crate::commands::durable::ask;
 use crate::confirmation::Confirmation;
 use crate::output::Answer;
@@ -28,7 +28,7 @@ pub(crate) struct Filter {
     /// Only runs whose keys begin with this
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     prefix: Option<String>,
-    /// Only runs that were started then or later: 2h for two hours ago, 2026-01-31, or a time in UTC
+    /// Only runs that were started then or later: 2h for two hours ago, 2026-01-31, or 2026-01-31T09:00:00+02:00
     #[arg(long, value_name = "TIME", value_parser = typed_ms)]
     since: Option<u64>,
     /// Only runs that were started before then
@@ -94,13 +94,22 @@ impl Target {
         let (Self { kind, filter, confirmation, .. }, (verb, past)) = (self, change.verbs());
         let (filter, dry_run) = (RunFilter::from(filter), confirmation.dry_run);
         let matched = matching(session, &kind, &filter).await?;
-        let mut tally =
-            Tally { matched, dry_run, changed: 0, unchanged: 0, refused: 0, refusals: Vec::new() };
+        let mut tally = Tally {
+            matched,
+            dry_run,
+            changed: 0,
+            unchanged: 0,
+            refused: 0,
+            refusals: Vec::new(),
+            since: filter.since_ms.map(rfc_3339),
+            until: filter.until_ms.map(rfc_3339),
+        };
+        let started = started(&tally);
         if matched == 0 {
-            return Ok(Answer::new(tally, "no run matches"));
+            return Ok(Answer::new(tally, format!("no run{started} matches")));
         }
         confirmation.obtain(&format!(
-            "this will {verb} {} of `{kind}`{}",
+            "this will {verb} {} of `{kind}`{started}{}",
             counted(matched, "run"),
             change.consequence()
         ))?;
@@ -110,7 +119,7 @@ impl Target {
                 let examples = examples(session, kind, filter, matched).await?;
                 return Ok(Answer::new(
                     tally,
-                    format!("would {verb} up to {}\n{examples}", counted(matched, "run")),
+                    format!("would {verb} up to {}{started}\n{examples}", counted(matched, "run")),
                 ));
             }
             Change::Cancel => RunsAction::Cancel,
@@ -120,7 +129,7 @@ impl Target {
         let command = control::ChangeRuns { kind, filter, action, after: None, limit: RUNS_AT_ONCE };
         apply(session, command, &mut tally).await.with_context(|| {
             format!(
-                "stopped after at least {}; repeat the command for the rest",
+                "stopped after at least {}{started}; repeat the command for the rest",
                 counted(tally.changed, "run")
             )
         })?;
@@ -200,10 +209,20 @@ async fn examples(session: &Session, kind: String, filter: RunFilter, matched: u
     Ok(lines.chain(and_more(matched, runs.len())).collect())
 }
 
+/// The filter's times as they were read, to follow the word "runs".
+fn started(tally: &Tally) -> String {
+    match (&tally.since, &tally.until) {
+        (None, None) => String::new(),
+        (Some(since), None) => format!(" started at or after {since}"),
+        (None, Some(until)) => format!(" started before {until}"),
+        (Some(since), Some(until)) => format!(" started at or after {since} and before {until}"),
+    }
+}
+
 fn tally_text(tally: &Tally, verb: &str) -> String {
     let unchanged = (tally.unchanged > 0).then(|| format!("; {} needed no change", count(tally.unchanged)));
     let refused = (tally.refused > 0).then(|| format!("; {BAD}{} refused{BAD:#}:", count(tally.refused)));
-    let mut text = format!("{verb} {}", counted(tally.changed, "run"));
+    let mut text = format!("{verb} {}{}", counted(tally.changed, "run"), started(tally));
     text.extend(unchanged.into_iter().chain(refused).chain(["\n".to_owned()]));
     let refusals = tally
         .refusals

@@ -172,6 +172,10 @@ document! {
         refused: u64,
         /// The first ten of those.
         refusals: Vec<Refusal>,
+        /// `--since` as it was read, in UTC.
+        since: Option<String>,
+        /// `--until` as it was read, in UTC.
+        until: Option<String>,
     }
 
     struct Refusal { key: String, reason: String }

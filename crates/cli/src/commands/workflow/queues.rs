@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{ArgGroup, Args};
 use clusterluck::control::{self, QueueChange, QueueInfo, QueueLimits};
+use clusterluck::netkernel::input::time;
 
 use super::documents;
 use super::list::between;
@@ -140,9 +141,11 @@ pub(super) fn shown_rate((permits, period_ms): (u32, u64)) -> String {
 
 pub(crate) fn parsed_rate(typed: &str) -> Result<(u32, u64), String> {
     let rate = typed.split_once('/').and_then(|(permits, period)| {
-        let period =
-            humantime::parse_duration(period).or_else(|_| humantime::parse_duration(&format!("1{period}")));
-        Some((permits.parse().ok()?, period.ok()?.as_millis().try_into().ok()?))
+        let is_unit = period.trim_start().starts_with(char::is_alphabetic);
+        let period = if is_unit { time::period(&format!("1{period}")) } else { time::period(period) };
+        // A limit has whole milliseconds, and rounding would raise it.
+        let period = period.ok().filter(|period| period.subsec_nanos().is_multiple_of(1_000_000))?;
+        Some((permits.parse().ok()?, period.as_millis().try_into().ok()?))
     });
     rate.filter(|rate| matches!(rate, (1.., 1..)))
         .ok_or_else(|| "expected permits and a period, such as 100/1m or 5/s".to_owned())
@@ -158,6 +161,10 @@ mod tests {
             assert_eq!(parsed_rate(&shown_rate(rate)), Ok(rate));
         }
         assert_eq!(parsed_rate("5/s"), Ok((5, 1_000)));
-        assert!(["5", "5/", "0/s", "5/0s", "-1/s", "5/1us"].iter().all(|typed| parsed_rate(typed).is_err()));
+        assert!(
+            ["5", "5/", "0/s", "5/0s", "-1/s", "5/1us", "5/M", "5/.5s", "5/1.9ms"]
+                .iter()
+                .all(|typed| parsed_rate(typed).is_err())
+        );
     }
 }
