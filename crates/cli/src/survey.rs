@@ -103,6 +103,11 @@ impl Survey {
         self.members.iter().filter_map(|(id, member)| Some((id.as_str(), member.said.as_ref()?)))
     }
 
+    /// The members that did not answer.
+    pub(crate) fn silent(&self) -> Vec<&str> {
+        self.members.iter().filter(|(_, member)| member.said.is_none()).map(|(id, _)| id.as_str()).collect()
+    }
+
     /// The responding members' views of a member.
     pub(crate) fn views<'a>(&'a self, of: &'a str) -> impl Iterator<Item = (&'a str, &'a MemberInfo)> {
         self.said().filter_map(move |(id, said)| Some((id, said.members.get(of)?)))

@@ -71,11 +71,20 @@ pub(crate) struct Options {
     pub(crate) rolls_back_on_err: bool,
     /// Its states agree with those of other keys and with messages, so an older one alone would be wrong.
     pub(crate) forbids_put_back: bool,
+    build: Option<String>,
     resources: Resources,
     check_cast: Option<Box<CheckCast>>,
 }
 
 impl Options {
+    /// The build of the kind's code. The file of an interpreter says nothing about a server in another language.
+    pub(crate) fn build(&self) -> Option<String> {
+        if self.check_cast.is_some() {
+            return None;
+        }
+        self.build.clone().or_else(crate::build_of_program)
+    }
+
     /// Begins the check of a cast from outside, if it is for a server in another language.
     pub(crate) fn check_foreign_cast(
         &self,
@@ -106,6 +115,7 @@ impl<S: GenServer + Wire> Kind<S> {
                 retry: Retry::default(),
                 rolls_back_on_err: false,
                 forbids_put_back: false,
+                build: None,
                 resources: Resources::default(),
                 check_cast: None,
             },
@@ -224,6 +234,14 @@ impl<S: GenServer + Wire> Kind<S> {
     #[must_use]
     pub fn forbid_put_back(mut self) -> Self {
         self.options.forbids_put_back = true;
+        self
+    }
+
+    /// Names the build that the node reports for this kind, in place of the hash of the program's file.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn build_id(mut self, id: &str) -> Self {
+        self.options.build = Some(id.to_owned());
         self
     }
 

@@ -120,6 +120,12 @@ impl Service {
         self.0.node.kinds()
     }
 
+    /// Each spawned kind whose build is known, with that build: a hash of the program's file, or a workflow's `build_id`.
+    #[must_use]
+    pub fn builds(&self) -> Vec<(String, String)> {
+        self.0.node.builds()
+    }
+
     /// The store as this node sees it. `None` if no program has opened it here.
     #[must_use]
     pub fn status(&self) -> Option<Status> {

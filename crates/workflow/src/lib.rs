@@ -59,7 +59,6 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod attempt;
-mod build_id;
 mod busy_keys;
 mod check;
 mod client;

@@ -9,7 +9,7 @@ use clap::Args;
 use clusterluck::control::process::Signals;
 
 use crate::args::{Options, duration};
-use crate::doctor::{CONFIRM_AFTER, Finding, Found, Rounds, Severity, passed};
+use crate::doctor::{CONFIRM_AFTER, Finding, Found, Rounds, Severity};
 use crate::output::{self, Answer, Format, WRITE_FAILED, print_as, print_failure};
 use crate::render::json::{document, each, success};
 use crate::render::text::{BAD, FAINT, GOOD, NOTE, STRONG, counted, printable};
@@ -46,17 +46,24 @@ impl Doctor {
 
     async fn look(&self, options: &Options, format: Format) -> Result<Answer> {
         let mut rounds = Rounds::begin(Survey::take(options, format).await?);
-        if !rounds.suspected().is_empty() {
-            // Many findings are transient.
+        // Many findings are transient.
+        let mut is_settled = rounds.suspected().is_empty() && rounds.now().silent().is_empty();
+        for _ in 1..ROUNDS_MAX {
+            if is_settled {
+                break;
+            }
             tokio::time::sleep(CONFIRM_AFTER).await;
             rounds.next_round(rounds.now().again(options, format).await?);
+            is_settled = has_fault(&rounds.findings()) || rounds.suspected().is_empty();
         }
         let findings = rounds.findings();
-        let worst = findings.first().map(|finding| finding.severity);
-        let fails = worst == Some(Severity::Fault) || self.strict && worst.is_some();
-        let survey = rounds.now();
-        Ok(Answer::new(Document::new(survey, &findings), text(survey, &findings)).failing(fails))
+        let fails = has_fault(&findings) || self.strict && !findings.is_empty();
+        Ok(Answer::new(Document::new(rounds.now(), &rounds), text(&rounds)).failing(fails))
     }
+}
+
+fn has_fault(findings: &[Finding]) -> bool {
+    findings.iter().any(|finding| finding.severity == Severity::Fault)
 }
 
 /// Prints findings as they appear and disappear.
@@ -84,7 +91,9 @@ async fn watch(options: &Options, format: Format, pause: Duration) -> Result<()>
         if mem::take(&mut is_lost) {
             print_reachable_again(rounds.now(), format)?;
         }
-        let findings = rounds.findings();
+        let mut findings = rounds.findings();
+        // A watcher reports the silence itself, and then that it is over.
+        findings.retain(|finding| finding.code != "was-silent");
         // A finding that has spread or changed its code is reported again, and not as resolved.
         for finding in findings.iter().filter(|finding| !known.iter().any(|known| finding.is_like(known))) {
             print(finding, true, format)?;
@@ -123,13 +132,20 @@ fn answered_summary(survey: &Survey) -> String {
     format!("{answered} of {} of `{}`", counted(all as u64, "member"), printable(&survey.ring))
 }
 
-fn text(survey: &Survey, findings: &[Finding]) -> String {
-    let mut text: String = findings.iter().map(lines).collect();
-    let checks = if findings.is_empty() { "check" } else { "other check" };
-    let passed = counted(passed(findings).len() as u64, checks);
-    writeln!(text, "{GOOD}✓{GOOD:#} {passed} found nothing; {} answered", answered_summary(survey))
-        .expect("a String takes all");
-    text
+fn text(rounds: &Rounds) -> String {
+    let mut text: String = rounds.findings().iter().map(lines).collect();
+    let suspected = rounds.suspected();
+    for Finding { code, found, .. } in &suspected {
+        text += &format!("? {}  {FAINT}{code}: new, and may be transient{FAINT:#}\n", printable(&found.says));
+    }
+    let checks = if text.is_empty() { "check" } else { "other check" };
+    let passed = counted(rounds.passed().len() as u64, checks);
+    let is_complete = rounds.now().silent().is_empty() && suspected.is_empty();
+    let (mark, style) = if is_complete { ('✓', GOOD) } else { ('?', NOTE) };
+    format!(
+        "{text}{style}{mark}{style:#} {passed} found nothing; {} answered\n",
+        answered_summary(rounds.now())
+    )
 }
 
 /// A finding, its advice and its evidence.
@@ -152,17 +168,19 @@ pub(crate) fn lines(finding: &Finding) -> String {
 }
 
 document! {
-    struct Document(survey: &Survey, findings: &[Finding]) {
+    struct Document(survey: &Survey, rounds: &Rounds) {
         ring: String,
         /// The number of members queried.
         #[cfg_attr(test, schemars(range(min = 1)))]
         asked: usize = survey.members.len(),
         /// Members that did not answer.
-        silent: Vec<String> = each(survey.members.iter().filter(|(_, member)| member.said.is_none()), |(id, _)| id.clone()),
+        silent: Vec<String> = each(survey.silent(), str::to_owned),
         /// Faults first, then warnings.
-        findings: Vec<FindingDocument> = each(findings, FindingDocument::new),
+        findings: Vec<FindingDocument> = each(&rounds.findings(), FindingDocument::new),
         /// The codes of the checks that found nothing.
-        passed: Vec<&'static str> = passed(findings),
+        passed: Vec<&'static str> = rounds.passed(),
+        /// Problems that only the last round has seen. They may be transient, and do not affect the exit code.
+        suspected: Vec<FindingDocument> = each(&rounds.suspected(), FindingDocument::new),
     }
 
     struct FindingDocument(finding: &Finding) {
@@ -193,3 +211,6 @@ document! {
     /// A line of `--watch`: this member answers, after none did.
     struct AskedAgain { asked_again: String }
 }
+
+/// The third confirms a problem that first appears in the second, as on a member that was silent before.
+const ROUNDS_MAX: usize = 3;

@@ -113,7 +113,10 @@ async fn name(which: &str) -> Result<KeyName> {
 async fn retire(options: &Options, members: &AllMembers<'_>, name: KeyName, force: bool) -> Result<Answer> {
     let retire = RetireKey { name: name.to_string(), force, asks: true };
     let table = Uses::of(&members.run(&retire).await);
-    let Some(key) = table.keys.get(&retire.name) else { bail!("no member accepts the key {name}") };
+    let Some(key) = table.keys.get(&retire.name) else {
+        let which = if table.missed.is_empty() { "" } else { " that has answered" };
+        bail!("no member{which} accepts the key {name}")
+    };
     if !key.primary_on.is_empty() {
         let dials = if key.primary_on.len() == 1 { "dials" } else { "dial" };
         bail!(
@@ -159,7 +162,7 @@ fn done(name: KeyName, what: &str, answers: &Answers<KeysInfo>) -> Answer {
 fn list(answers: &Answers<KeysInfo>) -> Answer {
     let uses = Uses::of(answers);
     let mut table = Table::new(["key", "accepted by", "primary on", "needed by"]);
-    let all = uses.answered.len();
+    let all = answers.len();
     let of_all = |ids: &BTreeSet<String>| match ids.len() {
         0 => Cell::from("-"),
         some if some == all => Cell::styled(format!("all {all}"), GOOD),

@@ -39,11 +39,17 @@ fn answer(survey: &Survey, id: &str) -> Result<Answer> {
         .collect();
     events.sort_by_key(|(age, ..)| *age);
     let seen = survey.said().filter(|(on, _)| *on != id).collect::<Vec<_>>();
+    let mut silent = survey.silent();
+    silent.retain(|other| *other != id);
+    let unanswered =
+        if silent.is_empty() { String::new() } else { format!("; no answer from {}", listed(&silent)) };
     if !survey.members.contains_key(id) && events.is_empty() {
-        bail!("no member knows `{id}` or has a record of its removal: `clusterluck nodes` lists the members");
+        bail!(
+            "no member knows `{id}` or has a record of its removal{unanswered}: `clusterluck nodes` lists the members"
+        );
     }
     events.truncate(EVENTS_MAX);
-    let says = says(survey, id, &events);
+    let says = says(survey, id, &events) + &unanswered;
     let mut text = format!("{STRONG}{}{STRONG:#}\n", printable(&says));
     if survey.members.contains_key(id) {
         let mut table = Table::new(["seen by", "status", "liveness", "link", ">round trip", ""]);
@@ -135,6 +141,7 @@ fn says(survey: &Survey, id: &str, events: &[(Duration, &str, &WatchedEvent)]) -
         .map(|(by, _)| by)
         .collect();
     match (&member.said, without.is_empty()) {
+        (Some(_), true) if !survey.silent().is_empty() => format!("{id} answers"),
         (Some(_), true) => format!("{id} answers, and all members reach it"),
         (Some(_), false) => format!("{id} answers, but is unreachable from {}", listed(&without)),
         (None, _) => {

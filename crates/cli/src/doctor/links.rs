@@ -15,7 +15,7 @@ pub(super) fn silent(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     let found = away(now).filter_map(|(id, member)| {
         let alive: Vec<&str> = now
             .views(id)
-            .filter(|(_, seen)| seen.liveness != "down" && seen.status == "member")
+            .filter(|(_, seen)| seen.liveness != "down" && (seen.status == "member" || seen.connected))
             .map(|(of, _)| of)
             .collect();
         (!alive.is_empty()).then(|| Found {
@@ -27,6 +27,48 @@ pub(super) fn silent(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
         })
     });
     found.collect()
+}
+
+/// It was silent some seconds ago. One stall need not be a fault, but it shows where a silence has moved from.
+pub(super) fn was_silent(Surveys { now, before }: Surveys<'_>) -> Vec<Found> {
+    let earlier = before.map(|before| silent(Surveys { now: before, before: None })).unwrap_or_default();
+    let ids = earlier.into_iter().flat_map(|found| found.about).filter(|id| now.on(id).is_some());
+    let found = ids.map(|id| Found {
+        says: format!("{id} did not answer some seconds ago, and answers now"),
+        about: vec![id],
+        advice: "check its load, and whether a handler or a step blocks its thread".to_owned(),
+        ..Found::default()
+    });
+    found.collect()
+}
+
+/// It does not answer, and no other check says why. Usually it is restarting, or was just inserted.
+pub(super) fn absent(surveys: Surveys<'_>) -> Vec<Found> {
+    let explained = [silent(surveys), down(surveys), joining_long(surveys), draining_long(surveys)].concat();
+    let others = away(surveys.now).filter(|(id, _)| !explained.iter().any(|found| found.about.contains(id)));
+    let found = others.map(|(id, member)| Found {
+        about: vec![id.clone()],
+        says: format!("{id} has stopped or has yet to start, and was not checked"),
+        evidence: reasons(surveys.now, id),
+        advice: format!("start it at {}, and stop no other member until then", member.address()),
+        ..Found::default()
+    });
+    found.collect()
+}
+
+/// A graceful stop is no fault, unless the checks then miss most of the cluster.
+pub(super) fn most_absent(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
+    let mut stopped = now.silent();
+    stopped.retain(|id| now.views(id).any(|(_, seen)| seen.status == "draining"));
+    if stopped.len() <= now.said().count() {
+        return Vec::new();
+    }
+    vec![Found {
+        about: stopped.iter().map(|id| (*id).to_owned()).collect(),
+        says: format!("more members have stopped than answer: {}", listed(&stopped)),
+        advice: "start them, or remove those that are permanently lost".to_owned(),
+        ..Found::default()
+    }]
 }
 
 /// All responding members consider it down, and it did not stop gracefully.

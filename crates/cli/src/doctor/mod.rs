@@ -1,7 +1,7 @@
 //! Diagnoses a cluster. Each check is a pure function of all members' reports, and has a test.
 //!
 //! Many problems are transient, for example while gossip propagates or a node restarts. A finding therefore counts only once
-//! [`Rounds`] have seen it for some seconds.
+//! [`Rounds`] have seen it for some seconds. A missing answer counts at once, because every other check is incomplete without it.
 
 mod layers;
 mod links;
@@ -74,6 +74,12 @@ impl Finding {
         trouble(self) == trouble(other) && !self.found.pieces().is_disjoint(&other.found.pieces())
     }
 
+    /// Whether an earlier problem goes on in this one. A member's problem may move to another, with a key or a leadership.
+    fn continues(&self, earlier: &Self, current: &[Self]) -> bool {
+        let may_move = self.code == earlier.code && !BROKEN_LINK.contains(&self.code);
+        self.is_same_problem(earlier) || may_move && !current.iter().any(|now| now.is_same_problem(earlier))
+    }
+
     /// Whether both have the same code and subject.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         self.code == other.code && self.found.about == other.found.about
@@ -105,7 +111,7 @@ fn examine(surveys: Surveys<'_>) -> Vec<Finding> {
 }
 
 /// The checks that found nothing.
-pub(crate) fn passed(findings: &[Finding]) -> Vec<&'static str> {
+fn passed(findings: &[Finding]) -> Vec<&'static str> {
     let codes = CHECKS.iter().map(|check| check.code).chain(layers::CODES);
     codes.filter(|code| findings.iter().all(|finding| finding.code != *code)).collect()
 }
@@ -114,6 +120,7 @@ const CHECKS: &[Check] = &[
     Check { code: "silent", severity: Severity::Fault, find: links::silent },
     Check { code: "down", severity: Severity::Fault, find: links::down },
     Check { code: "other-cookie", severity: Severity::Fault, find: links::other_cookie },
+    Check { code: "most-absent", severity: Severity::Fault, find: links::most_absent },
     Check { code: "no-way", severity: Severity::Fault, find: links::no_route },
     Check { code: "one-way", severity: Severity::Fault, find: links::one_way },
     Check { code: "other-ring", severity: Severity::Fault, find: ring::other_ring },
@@ -122,6 +129,8 @@ const CHECKS: &[Check] = &[
     Check { code: "disk", severity: Severity::Fault, find: load::disk },
     Check { code: "not-open", severity: Severity::Fault, find: layers::not_open },
     Check { code: "catching-up", severity: Severity::Warning, find: layers::catching_up },
+    Check { code: "absent", severity: Severity::Warning, find: links::absent },
+    Check { code: "was-silent", severity: Severity::Warning, find: links::was_silent },
     Check { code: "joining-long", severity: Severity::Warning, find: links::joining_long },
     Check { code: "draining-long", severity: Severity::Warning, find: links::draining_long },
     Check { code: "conflict", severity: Severity::Warning, find: ring::conflict },
@@ -132,12 +141,26 @@ const CHECKS: &[Check] = &[
     Check { code: "one-zone", severity: Severity::Warning, find: ring::one_zone },
     Check { code: "few-members", severity: Severity::Warning, find: ring::few_members },
     Check { code: "releases", severity: Severity::Warning, find: ring::releases },
+    Check { code: "builds", severity: Severity::Warning, find: ring::builds },
 ];
+
+/// The codes of members that did not answer.
+const UNANSWERED: &[&str] = &[
+    "silent",
+    "down",
+    "other-cookie",
+    "most-absent",
+    "absent",
+    "was-silent",
+    "joining-long",
+    "draining-long",
+];
+const BROKEN_LINK: &[&str] = &["no-way", "one-way"];
 
 /// The codes that one problem may have in sequence.
 const RELATED_CODES: &[&[&str]] = &[
-    &["silent", "down", "other-cookie"],
-    &["no-way", "one-way"],
+    UNANSWERED,
+    BROKEN_LINK,
     &["views-differ", "keys-differ"],
     &["damaged", "rebuilding"],
     &["disk-low", "disk-full"],

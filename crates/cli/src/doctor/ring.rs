@@ -151,6 +151,31 @@ pub(super) fn releases(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     }]
 }
 
+/// Members run one kind with different builds of the user's program. This is normal during a deploy.
+pub(super) fn builds(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
+    let mut kinds: BTreeMap<&str, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
+    for (id, said) in now.said() {
+        for (labels, _) in said.samples("durable_build") {
+            if let [kind, build] = labels[..] {
+                kinds.entry(kind).or_default().entry(build).or_default().push(id);
+            }
+        }
+    }
+    kinds.retain(|_, builds| builds.len() > 1);
+    if kinds.is_empty() {
+        return Vec::new();
+    }
+    // The kinds of one program have the same lines.
+    let evidence: BTreeSet<String> =
+        kinds.values().flatten().map(|(build, ids)| format!("{build}: {}", listed(ids))).collect();
+    vec![Found {
+        says: format!("members run different builds of {}", listed(&Vec::from_iter(kinds.into_keys()))),
+        evidence: evidence.into_iter().collect(),
+        advice: "finish the deploy, or roll it back".to_owned(),
+        ..Found::default()
+    }]
+}
+
 /// The members that are in the ring, with their reports.
 fn in_ring(surveys: Surveys<'_>) -> Vec<(&str, &Reported)> {
     let Surveys { now, .. } = surveys;

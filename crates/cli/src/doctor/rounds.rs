@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Finding, Surveys, examine};
+use super::{Finding, Surveys, UNANSWERED, examine, passed};
 use crate::survey::Survey;
 
 /// The last survey, and the findings that it shares with earlier ones.
@@ -32,12 +32,12 @@ impl Rounds {
             self.earlier = [Arc::clone(later), Arc::clone(&self.now)];
         }
         let found = examine(Surveys { now: &next, before: Some(&self.earlier[0]) });
-        let with_time = |finding: Finding| {
-            let before = self.found.iter().find(|(earlier, _)| finding.is_same_problem(earlier));
-            let since = before.map_or(next.at, |(_, since)| *since);
-            (finding, since)
+        let with_time = |finding: &Finding| {
+            let before = self.found.iter().filter(|(earlier, _)| finding.continues(earlier, &found));
+            let since = before.map(|(_, since)| *since).min().unwrap_or(next.at);
+            (finding.clone(), since)
         };
-        self.found = found.into_iter().map(with_time).collect();
+        self.found = found.iter().map(with_time).collect();
         self.now = next;
     }
 
@@ -46,7 +46,7 @@ impl Rounds {
         &self.now
     }
 
-    /// The persistent findings.
+    /// The persistent findings, and those of members that did not answer.
     pub(crate) fn findings(&self) -> Vec<Finding> {
         self.found(true)
     }
@@ -56,9 +56,17 @@ impl Rounds {
         self.found(false)
     }
 
+    /// The checks that neither found nor suspect anything.
+    pub(crate) fn passed(&self) -> Vec<&'static str> {
+        passed(&[self.findings(), self.suspected()].concat())
+    }
+
     fn found(&self, lasting: bool) -> Vec<Finding> {
         let lasts = |since: Instant| self.now.at.saturating_duration_since(since) >= CONFIRM_AFTER;
-        let found = self.found.iter().filter(|(_, since)| lasts(*since) == lasting);
+        let found = self
+            .found
+            .iter()
+            .filter(|(finding, since)| (lasts(*since) || UNANSWERED.contains(&finding.code)) == lasting);
         found.map(|(finding, _)| finding.clone()).collect()
     }
 }

@@ -140,7 +140,7 @@ fn a_healthy_cluster_has_no_findings() {
 }
 
 #[test]
-fn a_node_that_restarts_starts_or_has_just_been_inserted_is_no_finding() {
+fn a_node_that_restarts_starts_or_has_just_been_inserted_is_only_a_warning() {
     let restarts = found(|survey| {
         survey.ends("elm");
         survey.seen("elm", |elm| {
@@ -150,7 +150,7 @@ fn a_node_that_restarts_starts_or_has_just_been_inserted_is_no_finding() {
         });
         survey.of("ash").tells("goodbye", "elm", MINUTE);
     });
-    assert_eq!(restarts, []);
+    assert_eq!(restarts, one("absent", "elm has stopped or has yet to start, and was not checked"));
     let inserted = found(|survey| {
         survey.ends("elm");
         survey.seen("elm", |elm| {
@@ -160,7 +160,7 @@ fn a_node_that_restarts_starts_or_has_just_been_inserted_is_no_finding() {
         });
         survey.of("ash").tells("link_unreachable", "elm", MINUTE / 2);
     });
-    assert_eq!(inserted, []);
+    assert_eq!(inserted, one("absent", "elm has stopped or has yet to start, and was not checked"));
 }
 
 #[test]
@@ -241,6 +241,7 @@ fn what_takes_too_long_is_found() {
         survey.seen("elm", |elm| {
             elm.status = "joining".to_owned();
             elm.liveness = "unknown".to_owned();
+            elm.connected = false;
         });
         survey.of("ash").tells("link_unreachable", "elm", 5 * MINUTE);
     });
@@ -388,6 +389,80 @@ fn what_was_wrong_with_a_member_hides_nothing_else() {
     let found = examine(Surveys { now: &now, before: None });
     assert_eq!(found.iter().map(|finding| finding.code).collect::<Vec<_>>(), ["down", "conflict"]);
     assert!(!found[0].is_same_problem(&found[1]) && !found[0].is_like(&found[1]));
-    // It may be transient, and is reported if it persists.
-    assert_eq!(lasting(before, now, CONFIRM_AFTER), (vec!["conflict"], false));
+    assert_eq!(lasting(before, now, CONFIRM_AFTER), (vec!["down", "conflict"], true));
+}
+
+#[test]
+fn a_member_that_does_not_answer_is_a_finding_at_once_whatever_the_others_think_of_it() {
+    for status in ["joining", "member", "draining"] {
+        for liveness in ["alive", "suspect", "down", "unknown"] {
+            for connected in [false, true] {
+                let mut survey = healthy();
+                survey.ends("elm");
+                survey.of("ash").tells("goodbye", "elm", MINUTE);
+                survey.seen("elm", |elm| {
+                    elm.status = status.to_owned();
+                    elm.liveness = liveness.to_owned();
+                    elm.connected = connected;
+                });
+                assert_eq!(Rounds::begin(survey).findings().len(), 1, "{status} {liveness} {connected}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_silence_that_moves_begins_or_ends_is_a_finding() {
+    let without = |id| {
+        let mut survey = healthy();
+        survey.ends(id);
+        survey
+    };
+    assert_eq!(lasting(without("birch"), without("elm"), CONFIRM_AFTER).0, ["silent", "was-silent"]);
+    assert_eq!(lasting(healthy(), without("elm"), CONFIRM_AFTER).0, ["silent"]);
+    assert_eq!(lasting(without("elm"), healthy(), CONFIRM_AFTER).0, ["was-silent"]);
+}
+
+#[test]
+fn a_problem_that_moves_between_members_is_a_finding_and_its_check_never_passes() {
+    let stuck_on = |id| {
+        let mut survey = healthy();
+        survey.of(id).measures("server_busy_seconds", &["orders", "Place"], 12.0);
+        survey
+    };
+    assert_eq!(lasting(stuck_on("birch"), stuck_on("elm"), CONFIRM_AFTER).0, ["stuck-handler"]);
+    assert!(!Rounds::begin(stuck_on("elm")).passed().contains(&"stuck-handler"));
+
+    // One that stays does not confirm another.
+    let mut both = stuck_on("birch");
+    both.of("elm").measures("server_busy_seconds", &["orders", "Place"], 12.0);
+    assert_eq!(lasting(stuck_on("birch"), both, CONFIRM_AFTER), (vec!["stuck-handler"], false));
+}
+
+#[test]
+fn graceful_stops_are_a_fault_if_most_members_have_stopped() {
+    for (stopped, is_fault) in [(&IDS[3..], false), (&IDS[2..], true)] {
+        let mut survey = healthy();
+        for id in stopped {
+            survey.ends(id);
+            survey.seen(id, |seen| {
+                seen.status = "draining".to_owned();
+                seen.connected = false;
+            });
+        }
+        assert_eq!(Rounds::begin(survey).findings()[0].severity == Severity::Fault, is_fault);
+    }
+}
+
+#[test]
+fn builds_are_compared_among_the_members_that_run_a_kind() {
+    let mut survey = healthy();
+    survey.of("ash").measures("durable_build", &["carts", "old"], 1.0);
+    survey.of("birch").measures("durable_build", &["carts", "old"], 1.0);
+    survey.of("elm").measures("durable_build", &["mail", "other"], 1.0);
+    assert_eq!(examine(Surveys { now: &survey, before: None }), []);
+    survey.of("cedar").measures("durable_build", &["carts", "new"], 1.0);
+    let found = &examine(Surveys { now: &survey, before: None })[0].found;
+    assert_eq!(found.says, "members run different builds of carts");
+    assert_eq!(found.evidence, ["new: cedar", "old: ash and birch"]);
 }

@@ -72,6 +72,8 @@ async fn a_member_that_was_killed_is_named_with_the_reason() {
     assert_eq!(finding["about"], json!(["n3"]));
     assert!(finding["evidence"][0].as_str().unwrap().contains("refused"), "{finding}");
 
+    assert_eq!(one.data(&["why", "n2"]).await["says"], "n2 answers; no answer from n3");
+
     one.change(&["remove", "n3", "--wait"]).await;
     let why = one.data(&["why", "n3"]).await;
     assert!(why["says"].as_str().unwrap().starts_with("n3 was removed by n1"), "{why}");
@@ -84,7 +86,7 @@ async fn a_member_that_came_back_with_another_cookie_is_found_at_once() {
     let place = Place::new();
     let [one, _two, three] = three(&place).await;
     let port = three.port.clone();
-    // In good order, as in a rolling change: nobody misses it for ten minutes.
+    // In good order, as in a rolling change, which is no fault.
     three.signal(Signal::TERM);
     assert!(three.ended().await.0);
     let other = place.private_file("other", &"1".repeat(64)).display().to_string();
@@ -145,6 +147,7 @@ async fn both_sides_of_a_partition_and_what_it_leaves_behind_are_found() {
     comes_to_find(one, &["no-way", "views-differ"]).await;
     cluster.order("heal").await;
     cluster.order("until converged").await;
+    cluster.nodes[2].change(&["remove", "n5"]).await;
     let document = comes_to_find(&cluster.nodes[0], &["conflict"]).await;
     let says = "two changes of n4 were made at the same time, and one was chosen";
     assert_eq!(document["data"]["findings"][0]["says"], says);

@@ -182,6 +182,6 @@ async fn a_browser_shows_what_is_wrong_and_reads_nothing_of_it_as_html() {
     page.has_state(|state| state["findings"].to_string().contains("n3 has been down")).await;
     browser.shows(&[" finding", zone]).await;
     browser.run("history.back()").await;
-    browser.shows(&["n3 has been down"]).await;
+    assert!(!browser.shows(&["n3 has been down", "no answer from n3"]).await.contains("all members agree"));
     browser.close().await;
 }

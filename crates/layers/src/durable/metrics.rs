@@ -21,6 +21,17 @@ pub(super) fn of(store: &Status, me: &NodeId) -> Vec<Metric> {
     metrics
 }
 
+pub(super) fn of_builds(builds: Vec<(String, String)>) -> Metric {
+    let sample = |(kind, build)| Sample {
+        labels: vec![("kind".to_owned(), kind), ("build".to_owned(), build)],
+        value: 1.0,
+    };
+    Metric {
+        samples: builds.into_iter().map(sample).collect(),
+        ..metric(Kind::Gauge, "durable_build", "The build of the code that the node runs for the kind")
+    }
+}
+
 fn of_shards(store: &Status, me: &NodeId) -> Vec<Metric> {
     let shards = |wanted: &dyn Fn(&ShardStatus) -> bool| {
         number(store.shards.iter().filter(|shard| wanted(shard)).count())

@@ -207,6 +207,7 @@ pub(crate) fn kind(definition: Arc<Definition>) -> durable::Kind<Server> {
         })
         .idle(IDLE)
         .forbid_put_back()
+        .build_id(&definition.build)
         .resource(definition)
 }
 

@@ -63,7 +63,7 @@ impl Moves {
             format!("{}: about {} keys are copied to other members{size}\n", printable(subject), count(keys))
         };
         let mut text: String = self.moved.iter().map(line).collect();
-        if !self.unknown.is_empty() && !self.moved.is_empty() {
+        if !self.unknown.is_empty() {
             let unknown: Vec<&str> = self.unknown.iter().map(String::as_str).collect();
             text += &format!("not counted, because these members did not answer: {}\n", listed(&unknown));
         }

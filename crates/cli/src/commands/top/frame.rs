@@ -17,8 +17,10 @@ pub(crate) struct Size {
 pub(crate) fn frame(rates: &Rates, status: &str, size: Size) -> String {
     let mut total = Rate::default();
     rates.members.values().for_each(|(_, calls)| total.add(calls));
+    let answered = rates.members.values().filter(|(state, _)| *state != State::Silent).count();
+    let part = if answered < rates.members.len() { format!("{answered} of ") } else { String::new() };
     let title = format!(
-        "{STRONG}{}, {} calls/s, {} errors/s{STRONG:#}  {FAINT}{status}{FAINT:#}",
+        "{STRONG}{part}{}, {} calls/s, {} errors/s{STRONG:#}  {FAINT}{status}{FAINT:#}",
         counted(rates.members.len() as u64, "member"),
         per_second(total.per_second),
         per_second(total.errors_per_second()),

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::clock::time_of_day;
 use crate::commands::doctor::FindingDocument;
-use crate::doctor::{Rounds, passed};
+use crate::doctor::Rounds;
 use crate::placement;
 use crate::render::json::each;
 use crate::survey::{Reported, Survey};
@@ -30,7 +30,8 @@ pub(super) fn picture(rounds: &Rounds, age: Duration, read_only: bool) -> Value 
         "alike": rings.len() == 1,
         "findings": each(&findings, FindingDocument::new),
         "suspected": each(rounds.suspected().iter(), FindingDocument::new),
-        "passed": passed(&findings).len(),
+        "passed": rounds.passed().len(),
+        "silent": survey.silent(),
         "members": members(survey, ring.as_ref()),
         "parts": ring.map(|ring| parts(survey, &ring)).unwrap_or_default(),
         "sent": survey.members.values().map(|member| sent(survey, member.said.as_ref())).collect::<Value>(),

@@ -70,6 +70,9 @@ const findingCard = ({ severity, says, evidence, advice, code, ...about }) => ma
   make("b", {}, says), " ", make("span", { className: "faint" }, code), ...linked(about), make("div", {}, `→ ${advice}`),
   make("ul", {}, ...evidence.map(line => make("li", {}, line))));
 
+/** Qualifies a conclusion that lacks the answers of some members. */
+const unanswered = () => now?.silent.length ? `; no answer from ${now.silent.join(", ")}` : "";
+
 function showFindings() {
   const found = now.findings.map(findingCard);
   for (const one of now.suspected) found.push(make("section", {}, one.says, faint(" – new, and may be transient"), ...linked(one)));
@@ -151,7 +154,7 @@ function showData() {
   $("layers").hidden = !now.data.length;
   $("data").replaceChildren(head("name", ">nodes", ">keys, replicas included", "state"), ...now.data.map(({ subject, nodes, keys, not_serving }) =>
     make("tr", {}, cell(make("b", {}, subject.replaceAll("`", ""))), cell(nodes, "n"), cell(whole(keys), "n"),
-      not_serving.length ? cell(`not serving on ${not_serving.join(", ")}`, "bad") : cell("serving", "good"))));
+      not_serving.length ? cell(`not serving on ${not_serving.join(", ")}`, "bad") : cell(`serving${unanswered()}`, unanswered() ? "note" : "good"))));
   const { kinds } = now.application, select = $("kind");
   $("calling").hidden = now.read_only || !kinds.length;
   if (`${kinds}` === `${[...select.options].map(option => option.value)}`) return;
@@ -203,6 +206,7 @@ function showRates() {
     make("tr", {}, cell(layer.replace("_", " "), "faint"), nameCell(name), cell(operation, "name"), cell(perSecond(rate.per_second), "n"),
       cell(time(rate.p50_seconds), "n"), cell(time(rate.p99_seconds), "n"), cell(String(rate.pending), "n"),
       cell(Object.entries(rate.errors).map(([error, rate]) => `${perSecond(rate)} ${error}`).join(", "), "bad"))), "no recent calls or operations");
+  if (now.silent.length) $("series").append(remark(`not measured, because they do not answer: ${now.silent.join(", ")}`));
   if (old.length) $("series").append(remark(`not measured, because of an older release: ${old.join(", ")}`));
   fill("hot", ["key", "kind", "on", ">per second", ">waiting"], hot_keys.map(({ key, kind, on, per_second, waiting }) =>
     make("tr", {}, nameCell(key, link("find", { key }, key)), cell(kind), cell(on), cell(perSecond(per_second), "n"), cell(waiting ?? "–", "n"))), "no hot keys");
@@ -237,8 +241,9 @@ function show(next) {
   const is_new = !now || next.at_ms > now.at_ms;
   [before, now] = [is_new ? now : before, next];
   write("title", `ring ${now.ring}, ${now.members.length} member${now.members.length === 1 ? "" : "s"}`);
-  $("alike").className = now.alike ? "good" : "bad";
-  $("alike").textContent = now.alike ? `✓ all members agree on the ring: ${now.fingerprint}` : "members disagree on the ring";
+  $("alike").className = !now.alike ? "bad" : unanswered() ? "note" : "good";
+  $("alike").textContent = !now.alike ? "members disagree on the ring"
+    : unanswered() ? `ring ${now.fingerprint}${unanswered()}` : `✓ all members agree on the ring: ${now.fingerprint}`;
   write("live", is_new ? `live, via ${now.asked}` : "some members are slow to answer");
   document.body.className = "";
   $("lost").hidden = true;
@@ -308,7 +313,7 @@ async function enterFind({ key = "" }) {
   $("states").replaceChildren(...found.length ? found.map(({ layer, name, on, state, error }) => make("div", {},
     `${layer} `, make("b", {}, layer === "durable" ? link("durable/key", { kind: name, key }, name) : name), on ? ` on ${on}` : "",
     make("pre", { className: error ? "bad" : "" }, error ?? state)))
-    : [make("div", { className: "faint" }, "no server, name, table or lock has this key")]);
+    : [make("div", { className: "faint" }, `no server, name, table or lock has this key${unanswered()}`)]);
 }
 
 $("find").onsubmit = submitted => {

@@ -7,11 +7,13 @@ use std::sync::OnceLock;
 use netkernel::host;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Twelve digits of the hash of the program's file. The builds of a simulation share one file, so there each process has its own.
-pub(crate) fn default(process: u64) -> String {
+/// Twelve digits of the hash of the program's file, which the first call reads. `None` if it is unreadable, and in a simulation,
+/// whose builds share one file.
+#[must_use]
+pub fn build_of_program() -> Option<String> {
     static EXECUTABLE: OnceLock<Option<u64>> = OnceLock::new();
     let hash = if host::has_simulated_clock() { None } else { *EXECUTABLE.get_or_init(hash_of_executable) };
-    format!("{:012x}", hash.unwrap_or(process) >> 16)
+    Some(format!("{:012x}", hash? >> 16))
 }
 
 fn hash_of_executable() -> Option<u64> {
