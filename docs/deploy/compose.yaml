@@ -5,7 +5,7 @@ x-node: &node
   image: clusterluck
   # The service `ash` builds the image, and the others use it.
   pull_policy: never
-  # Your own program declares its layers itself. Make it the entrypoint of an image built from this one.
+  # For your own program, take the files in the folder `app`.
   command: ["start", "--table", "people", "--locks", "ash,birch,cedar"]
   restart: unless-stopped
   # Longer than CLUSTERLUCK_GRACE.

@@ -72,7 +72,7 @@ spec:
         - name: node
           image: clusterluck:latest
           imagePullPolicy: IfNotPresent
-          # Your own program declares its layers itself, and needs no arguments.
+          # For your own program, take the files in the folder `app`.
           args: ["start", "--table", "people", "--locks", "clusterluck-0,clusterluck-1,clusterluck-2"]
           env:
             - name: CLUSTERLUCK_ID

@@ -16,7 +16,8 @@ pub(crate) fn read(path: &str) -> String {
 /// The files of a folder of the repository.
 pub(crate) fn files_in(folder: &str) -> Vec<String> {
     let path: PathBuf = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(folder);
-    let names = fs::read_dir(path).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let files = fs::read_dir(path).unwrap().map(Result::unwrap).filter(|entry| entry.path().is_file());
+    let names = files.map(|entry| entry.file_name().into_string().unwrap());
     // Pictures say nothing that could be typed.
     names.filter(|name| !name.ends_with(".png")).map(|name| format!("{folder}/{name}")).collect()
 }
@@ -100,7 +101,7 @@ async fn the_binary_takes_every_command_line_that_is_shown() {
 async fn the_binary_knows_every_variable_that_is_shown() {
     let place = Place::new();
     let known = place.run(&["start", "--help"]).await.out + &place.run(&["--help"]).await.out;
-    for file in [files_in("docs/pages"), files_in("docs/deploy")].concat() {
+    for file in [files_in("docs/pages"), files_in("docs/deploy"), files_in("docs/deploy/app")].concat() {
         let text = read(&file);
         let words = text.split(|letter: char| !letter.is_ascii_uppercase() && letter != '_');
         // These are read by the build, and by simulations.
@@ -113,7 +114,7 @@ async fn the_binary_knows_every_variable_that_is_shown() {
 }
 
 /// The arguments given to `clusterluck` by a unit file, a Dockerfile, or a manifest's lists of words.
-fn deployed_lines(text: &str) -> Vec<Vec<String>> {
+pub(crate) fn deployed_lines(text: &str) -> Vec<Vec<String>> {
     let mut found = Vec::new();
     for line in text.lines().map(str::trim) {
         let words = if let Some(command) = line.strip_prefix("ExecStart=") {
@@ -159,12 +160,13 @@ async fn the_binary_takes_what_the_examples_of_deployment_run() {
     );
 }
 
-/// The variables an example sets: `NAME=value` in an environment file, `NAME: value` in Compose, a `name` and a `value`
+/// The variables an example sets: `NAME=value` in an environment file, a unit or an image, `NAME: value` in Compose, a `name` and a `value`
 /// in Kubernetes.
-fn variables(text: &str) -> BTreeMap<String, String> {
+pub(crate) fn variables(text: &str) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     let mut named = None;
     for line in text.lines().map(str::trim) {
+        let line = line.trim_start_matches("ENV ").trim_start_matches("Environment=");
         if let Some(name) = line.strip_prefix("- name: ") {
             named = Some(name.to_owned());
         } else if let Some(value) = line.strip_prefix("value: ") {
@@ -228,7 +230,7 @@ async fn the_examples_of_deployment_run_nodes_that_find_each_other() {
 /// `Builder::from_env` rejects the variable of a feature that the program lacks.
 #[test]
 fn the_examples_of_deployment_set_no_variable_that_needs_a_feature() {
-    for file in files_in("docs/deploy") {
+    for file in files_in("docs/deploy").into_iter().filter(|file| !file.ends_with("app.conf")) {
         let set = variables(&read(&file));
         for name in ["TLS", "DURABLE", "LOCKS", "TABLES"] {
             assert!(!set.contains_key(&format!("CLUSTERLUCK_{name}")), "{file} sets {name}");

@@ -8,6 +8,8 @@ use crate::guide::read;
 use crate::transcripts::Step::{Block, Script, Shell, Typed};
 use crate::transcripts::assert_transcripts;
 
+mod deployed;
+
 mod counters {
     include!("counters.rs");
 
@@ -18,7 +20,7 @@ mod counters {
 
 #[test]
 fn the_counters_survive_the_loss_of_a_node() {
-    // The page's shell function starts this test as each node.
+    // The page's shell function and the tests of `deployed` start this test as each node.
     if std::env::var_os("CLUSTERLUCK_DATA_DIR").is_some() {
         return counters::run();
     }

@@ -1,0 +1,178 @@
+# Three nodes of your program, with a durable store and its archive. They find each other by the headless service's name.
+apiVersion: v1
+kind: Service
+metadata:
+  name: app
+spec:
+  clusterIP: None
+  # DNS must list a node before it is ready, because it becomes ready by reaching the others.
+  publishNotReadyAddresses: true
+  selector:
+    app: app
+  ports:
+    - name: mesh
+      port: 7022
+---
+# With three replicas, a quorum survives the loss of one node. An eviction waits until all are ready.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: app
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app: app
+---
+# All nodes share the archive, so its storage class must support ReadWriteMany.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: app-archive
+spec:
+  accessModes: ["ReadWriteMany"]
+  resources:
+    requests:
+      storage: 30Gi
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: app
+spec:
+  serviceName: app
+  replicas: 3
+  podManagementPolicy: Parallel
+  # A rolling update could stop a second pod while one is not ready. The guide's page on deployment has a safe loop.
+  updateStrategy:
+    type: OnDelete
+  selector:
+    matchLabels:
+      app: app
+  template:
+    metadata:
+      labels:
+        app: app
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      # Longer than CLUSTERLUCK_GRACE.
+      terminationGracePeriodSeconds: 60
+      affinity:
+        podAntiAffinity:
+          # Two nodes on one machine would be a quorum that fails together.
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  app: app
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels:
+                    app: app
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 7022
+        runAsGroup: 7022
+        fsGroup: 7022
+        # Otherwise each start would visit every object of the archive.
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: node
+          image: app:latest
+          imagePullPolicy: IfNotPresent
+          env:
+            - name: CLUSTERLUCK_ID
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: CLUSTERLUCK_COOKIE_FILE
+              value: /etc/clusterluck/cookie
+            - name: CLUSTERLUCK_LISTEN
+              value: 0.0.0.0:7022
+            - name: CLUSTERLUCK_ADVERTISE
+              value: $(CLUSTERLUCK_ID).app:7022
+            - name: CLUSTERLUCK_MEET
+              value: dns:app:7022
+            - name: CLUSTERLUCK_EXPECT
+              value: "3"
+            # The node that founds the store at the first start. `App::founder` in your code would override it.
+            - name: CLUSTERLUCK_DURABLE
+              value: app-0
+            # A restored store needs another folder.
+            - name: CLUSTERLUCK_ARCHIVE
+              value: /archive/store
+            - name: CLUSTERLUCK_DATA_DIR
+              value: /data/node
+            - name: CLUSTERLUCK_GRACE
+              value: 50s
+            - name: CLUSTERLUCK_METRICS_LISTEN
+              value: 0.0.0.0:9122
+          ports:
+            - name: mesh
+              containerPort: 7022
+            - name: metrics
+              containerPort: 9122
+          resources:
+            # See Sizing in the guide. There is no CPU limit: a throttled node misses heartbeats.
+            requests:
+              cpu: 250m
+              memory: 1Gi
+            limits:
+              memory: 1Gi
+          # A node answers `/live` while it verifies its files. This allows its program five minutes until then.
+          startupProbe:
+            httpGet:
+              path: /live
+              port: metrics
+            periodSeconds: 2
+            failureThreshold: 150
+          readinessProbe:
+            httpGet:
+              path: /ready
+              port: metrics
+            periodSeconds: 5
+            timeoutSeconds: 5
+          livenessProbe:
+            httpGet:
+              path: /live
+              port: metrics
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: ["ALL"]
+          volumeMounts:
+            - name: data
+              mountPath: /data
+            - name: archive
+              mountPath: /archive
+            - name: cookie
+              mountPath: /etc/clusterluck
+              readOnly: true
+      volumes:
+        - name: archive
+          persistentVolumeClaim:
+            claimName: app-archive
+        - name: cookie
+          secret:
+            secretName: app-cookie
+            # With fsGroup it becomes 0440. The default, 0644, is refused: others could read the cookie.
+            defaultMode: 0400
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: ["ReadWriteOnce"]
+        resources:
+          requests:
+            # See Sizing in the guide.
+            storage: 10Gi
