@@ -2,17 +2,22 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use keyed::Key;
+use shards::rows::Span;
 use shards::{Addressee, Broken, KeyHash, Owner, Owners, Splitting};
 
-use super::{Leaders, State};
+use super::{Leader, Leaders, State};
 use crate::client::transaction::lock_order;
 use crate::format::encoding::ordered;
 use crate::format::rows::indexes::{Registered, parse_registration};
+use crate::format::rows::messages::outbox;
 use crate::format::rows::parse_keyed;
 use crate::format::wire::{BackupStep, Operation, Table};
+use crate::transactions::locks;
 
 impl Splitting for Leaders {
     fn owners(&self, rows: &dyn Fn(&[u8]) -> Result<Vec<(Bytes, Bytes)>, Broken>) -> Result<Owners, Broken> {
@@ -83,6 +88,28 @@ fn owner(row: &[u8], kinds: &BTreeMap<u64, String>) -> Option<Owner> {
     }
 }
 
+/// Waits until the turns that are prepared now are finished, the messages that wait now are delivered, and no backup is beginning.
+pub(super) async fn duties_done(leader: &Leader) -> Result<(), Broken> {
+    let prepared = leader.state().locks.all_prepared();
+    let next_number = leader.state().gate.numbers().load(Ordering::Relaxed);
+    locks::await_free(leader, prepared).await;
+    for target in leader.shards().routes() {
+        let mut span = Span::new(outbox(target.shard, 0), outbox(target.shard, next_number));
+        while !span.is_empty() && leader.state().gate.counters.outbox_bytes > 0 {
+            let reading = leader.state().gate.read(span.clone(), 1);
+            let page = reading.page().await?;
+            match page.rows.is_empty() {
+                true => span.advance(page.next),
+                false => tokio::time::sleep(DUTY_CHECK).await,
+            }
+        }
+    }
+    while leader.state().backups.is_paused() {
+        tokio::time::sleep(DUTY_CHECK).await;
+    }
+    Ok(())
+}
+
 impl State {
     /// A message in the outbox would be overtaken by the child's. A prepared turn would be finished at the wrong shard.
     pub(super) fn is_quiet(&mut self) -> bool {
@@ -92,7 +119,7 @@ impl State {
 
     /// Whether a backup or a split needs no further key to be prepared.
     pub(crate) fn refuses_prepares(&mut self) -> bool {
-        self.is_paused || self.backups.is_paused()
+        self.is_draining || self.is_paused || self.backups.is_paused()
     }
 
     /// A paused shard still takes messages while it has some to deliver, because the other shard may be paused too.
@@ -100,6 +127,8 @@ impl State {
         (self.is_paused && self.gate.counters.outbox_bytes == 0) || self.backups.is_paused()
     }
 }
+
+const DUTY_CHECK: Duration = Duration::from_millis(20);
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,6 @@
 //! What a split keeps of keys, events and messages, and the rule that each needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use genserver::Cx;
 use serde::{Deserialize, Serialize};
 use sim::{SECOND, Simulation};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::builds::{Build, Site, shards};
 use super::one_seed::in_a_world;
@@ -294,6 +294,99 @@ fn a_paused_shard_delivers_its_own_messages_while_many_reads_wait() {
             }
         });
         assert!(has_split.await, "the first pause has failed");
+        Ok(())
+    });
+}
+
+#[test]
+fn contended_transactions_let_shards_split_within_seconds() {
+    let test = |world: sim::World| async move {
+        let site = Site::start(&world, 3, (build(), shards(2)), None).await?;
+        let takes = [Duration::ZERO, SECOND / 50][usize::from(world.seed() % 2 == 1)];
+        let has_split = site.with(async move |store| {
+            let transact = async |_client| {
+                loop {
+                    let random = || u32::try_from(netkernel::host::random() % 20).unwrap();
+                    let keys = BTreeSet::from([random(), random(), random()]);
+                    let calls = Vec::from_iter(keys.into_iter().map(|key| diary(&store, key).keep(takes)));
+                    store.atomically(calls).timeout(30 * SECOND).await.unwrap().unwrap();
+                }
+            };
+            let splits = async {
+                tokio::time::sleep(SECOND).await;
+                split(&store, 0).await;
+                split(&store, 1).await;
+            };
+            tokio::select! {
+                biased;
+                ended = timeout(7 * SECOND, splits) => ended.is_ok(),
+                _ = join_all((0..16).map(transact)) => unreachable!("the clients never end"),
+            }
+        });
+        assert!(has_split.await);
+        Ok(())
+    };
+    Simulation::new(test).self_check(0).run(0..4);
+}
+
+/// The first keys from a number on that one of two shards owns.
+fn keys_of(shard: u16, from: u32) -> impl Iterator<Item = u32> {
+    let store = shards::StoreInfo { id: 0, shards: 2, copies: 1 };
+    (from..).filter(move |key| store.shard_of(&format!("{DIARIES}/{key}")) == shard)
+}
+
+/// Asks shard 0 to split, and checks for 25 s that it reports an obstacle and delays no call.
+async fn assert_blocked_without_a_pause(store: &Store) {
+    let other = diary(store, keys_of(0, 500).next().unwrap());
+    store.split(0, 1).await.unwrap();
+    for _ in 0..100 {
+        let began = Instant::now();
+        // An idle key takes one call even during a pause.
+        other.read().await.unwrap();
+        other.read().await.unwrap();
+        assert!(began.elapsed() < SECOND / 4, "the shard has paused");
+        tokio::time::sleep(SECOND / 4).await;
+    }
+    let obstacle = store.status().unwrap().shards[0].split.clone().unwrap().obstacle.unwrap();
+    assert!(obstacle.contains("waits for other shards"), "{obstacle}");
+}
+
+#[test]
+fn a_split_that_waits_for_a_transaction_does_not_pause_its_shard() {
+    in_a_world(|world| async move {
+        let site = Site::start(&world, 3, (build(), shards(2)), None).await?;
+        site.with(async |store| {
+            let prepared = diary(&store, keys_of(0, 100).next().unwrap());
+            let slow = diary(&store, keys_of(1, 200).next().unwrap());
+            let transaction = store.atomically((prepared.keep(Duration::ZERO), slow.keep(29 * SECOND)));
+            let blocked = async {
+                tokio::time::sleep(SECOND).await;
+                assert_blocked_without_a_pause(&store).await;
+            };
+            tokio::join!(transaction.timeout(60 * SECOND).into_future(), blocked).0.unwrap().unwrap();
+            tokio::time::sleep(2 * SECOND).await;
+            assert_eq!(store.status().unwrap().shards.len(), 3);
+        })
+        .await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_split_that_waits_for_a_message_does_not_pause_its_shard() {
+    in_a_world(|world| async move {
+        let site = Site::start(&world, 2, (build(), shards(2).copies(1)), None).await?;
+        world.run_for(5 * SECOND).await;
+        world.kill("n2");
+        site.with(async |store| {
+            let [from, to] = [0, 1].map(|shard| diary(&store, keys_of(shard, 0).next().unwrap()));
+            from.pass_on(to, 1).await.unwrap();
+            assert_blocked_without_a_pause(&store).await;
+        })
+        .await;
+        world.restart("n2");
+        world.run_for(10 * SECOND).await;
+        assert_eq!(site.with(async |store| store.status().unwrap().shards.len()).await, 3);
         Ok(())
     });
 }
