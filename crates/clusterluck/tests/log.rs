@@ -171,6 +171,29 @@ async fn a_voter_that_cannot_open_its_file_says_so_once_and_keeps_retrying() {
     assert!(node.health().await.is_ready());
 }
 
+#[cfg(all(feature = "durable", feature = "service"))]
+#[tokio::test]
+async fn a_program_that_disagrees_with_a_variable_logs_both_values() {
+    listen();
+    let folder = tempfile::tempdir().unwrap();
+    let archive = folder.path().join("of-variable").display().to_string();
+    let variables =
+        [("ID", "elm"), ("ZONE", "east"), ("RING", "same"), ("DURABLE", "oak"), ("ARCHIVE", &archive)];
+    let variables = variables.map(|(name, value)| (format!("CLUSTERLUCK_{name}"), value));
+    let builder = clusterluck::Builder::from_vars(variables).unwrap().zone("west").ring("same");
+    let builder = builder.cookie(common::cookie(false)).transport(MemoryNetwork::new().host("elm"));
+    let app = clusterluck::app::App::new().founder("fir");
+    let app = app.archive(clusterluck::durable::Archive::folder(folder.path().join("of-code")));
+    let node = app.start(builder.listen("elm:7").data_dir(folder.path().join("data"))).await.unwrap();
+    node.shutdown(SECOND).await;
+    for both in
+        [["CLUSTERLUCK_ZONE=east", "west"], ["CLUSTERLUCK_DURABLE=oak", "fir"], ["of-variable", "of-code"]]
+    {
+        assert!(log().iter().any(|line| both.iter().all(|value| line.contains(value))), "{both:?}");
+    }
+    assert_eq!(lines("CLUSTERLUCK_RING") + lines("CLUSTERLUCK_LISTEN"), 0);
+}
+
 /// A server that fails with the text that it is sent, or panics with it.
 #[derive(Serialize, Deserialize, clusterluck::Wire)]
 struct Fails;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use genserver::System;
 use groups::Groups;
 use keyed::Owners;
-use netkernel::{Address, Dispatch, Kernel, NodeId, Peer, Refusal, Responder, ServerName};
+use netkernel::{Address, Dispatch, Kernel, Net, NodeId, Peer, Refusal, Responder, ServerName};
 use shards::{FixedMembers, Members, OpenError, Settings};
 
 use crate::service::{Parts, Service};
@@ -26,7 +26,8 @@ pub struct Member {
     service: Service,
     kernel: Kernel,
     groups: Groups,
-    is_founder: bool,
+    /// The first member of the list.
+    founder: NodeId,
 }
 
 impl Member {
@@ -44,7 +45,8 @@ impl Member {
         members: &[(NodeId, Address)],
         data_dir: impl AsRef<Path>,
     ) -> Result<Self, OpenError> {
-        let members = FixedMembers::connect(&kernel, members)?;
+        let list = members;
+        let members = FixedMembers::connect(&kernel, list)?;
         let system = System::new(Arc::new(kernel.clone()), genserver::Config::default());
         let groups = Groups::new(system.clone());
         let service = Service::new(Parts {
@@ -56,7 +58,7 @@ impl Member {
         });
         let named = [(shards::server_name(), service.dispatch()), (groups::server_name(), groups.dispatch())];
         kernel.serve(Arc::new(Layers { named, servers: system.dispatch() }));
-        Ok(Self { service, kernel, groups, is_founder: members.is_first() })
+        Ok(Self { service, kernel, groups, founder: list[0].0.clone() })
     }
 
     /// As [`Service::open`]. The first member of the list founds the store, once all others have answered that they have none.
@@ -65,7 +67,10 @@ impl Member {
     ///
     /// [`OpenError`]
     pub async fn open(&self, settings: Settings) -> Result<Store, OpenError> {
-        self.service.open(settings.founder(self.is_founder)).await
+        let settings = settings.founder(self.founder == self.kernel.local().id);
+        self.service
+            .open(settings.named_founder(self.founder.as_str(), "the order of the list of members"))
+            .await
     }
 
     /// The groups that handlers [publish](crate::DurableCx::publish) to.

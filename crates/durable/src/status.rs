@@ -190,7 +190,7 @@ pub enum Problem {
         /// What it has to be wrapped in, such as [`ByNumber`](crate::ByNumber).
         wrapper: String,
     },
-    /// Members have met, and not exactly one of them is the founder. No store is founded until that changes.
+    /// Members have met, and not exactly one of them is the founder, or the founder expects more. No store is founded until that changes.
     NoFounder {
         /// The founders that their settings name.
         reason: String,

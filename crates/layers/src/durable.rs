@@ -40,6 +40,7 @@ pub struct DurableLayer {
     /// Held by a command that reads the archive, which may take 128 MiB.
     reading_past: tokio::sync::Mutex<()>,
     archive: OnceLock<Archive>,
+    expected_members: OnceLock<usize>,
     /// Whether the node itself retries an `open` that has failed.
     is_retried: AtomicBool,
 }
@@ -62,6 +63,7 @@ impl DurableLayer {
             backups: Mutex::default(),
             reading_past: tokio::sync::Mutex::default(),
             archive: OnceLock::new(),
+            expected_members: OnceLock::new(),
             is_retried: AtomicBool::new(false),
         }
     }
@@ -76,6 +78,11 @@ impl DurableLayer {
         self.archive.get_or_init(|| archive);
     }
 
+    /// A founder without seeds then waits for this many members. Call it before the store is opened.
+    pub fn set_expected_members(&self, members: usize) {
+        self.expected_members.get_or_init(|| members);
+    }
+
     /// The default settings. Only a node without seeds founds a store.
     pub fn settings(&self) -> Settings {
         self.complete(Settings::default(), None)
@@ -83,10 +90,15 @@ impl DurableLayer {
 
     /// Adds the node's own settings to those of a program. Without a `founder`, only a node without seeds founds a store.
     pub fn complete(&self, settings: Settings, founder: Option<&str>) -> Settings {
-        let settings = settings.founder(match founder {
+        let mut settings = settings.founder(match founder {
             Some(founder) => founder == self.node().as_str(),
             None => !self.base.search.borrow().has_seeds(),
         });
+        if let Some(members) = self.expected_members.get()
+            && !self.base.search.borrow().has_seeds()
+        {
+            settings = settings.founding_members(*members);
+        }
         let settings = self.archive.get().cloned().into_iter().fold(settings, Settings::archive);
         if self.base.holds_store_version { settings.hold_version(true) } else { settings }
     }
@@ -207,6 +219,7 @@ impl Layer for DurableLayer {
         #[cfg(feature = "workflow")]
         let store = Paused::measure(store, &self.service.kinds(), &mut metrics);
         metrics.extend(metrics::of(&store, self.node()));
+        metrics.push(metrics::of_builds(self.service.builds()));
         metrics
     }
 }

@@ -74,6 +74,15 @@ impl LockLayer {
         }
     }
 
+    /// Whether this node would found a group by itself, although its seeds may know one.
+    fn would_found_alone<'a>(&self, voters: impl IntoIterator<Item = &'a NodeId>) -> bool {
+        voters.into_iter().all(|voter| *voter == self.me)
+            && !self.search.borrow().may_be_alone
+            && self.gossip.view().members().len() <= 1
+            && self.service.figures().is_none()
+            && !self.service.has_file()
+    }
+
     fn succeed(&self) {
         let mut opened = self.opened();
         (opened.error, opened.has_succeeded) = (None, true);
@@ -97,6 +106,17 @@ impl LockLayer {
         let Opened { voters, error, is_retried, .. } = self.opened().clone();
         if voters.is_empty() {
             return self.report_unopened(status);
+        }
+        if error.is_none() && self.would_found_alone(&voters) {
+            // Not `NotReady`: its seeds may be started after this node is ready.
+            let problem = "is not founded before this node has met a seed".to_owned();
+            return status.findings.push(Finding::new(
+                "not-founded",
+                Severity::Fault,
+                SUBJECT,
+                problem,
+                ALONE,
+            ));
         }
         let leader = if error.is_none() { self.ask_leader().await } else { None };
         let (mut voters, view) = (self.opened().voters.clone(), self.gossip.view());
@@ -328,6 +348,7 @@ const BEHIND_MAX: u64 = 64;
 /// The leader waits half a second for a voter that does not answer.
 const LEADER_WITHIN: Duration = Duration::from_millis(1_500);
 const NO_LEADER: &str = "start a majority of the voters, and check connectivity between them; if most have lost their disks, run `clusterluck locks --recover --voters <voters>`";
+const ALONE: &str = "start another member; a node that is meant to be alone needs no seeds, or `--expect 1`";
 const REPLACE_VOTER: &str = "move its vote: `clusterluck locks --replace <voter> <member>`";
 const UNOPENED: &str = "start the node with the locks open, or delete `locks.redb` if it no longer votes";
 const START_VOTER: &str = "check its log and its disk, and restart it with the locks open";

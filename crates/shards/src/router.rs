@@ -41,6 +41,8 @@ pub struct Router {
     map: Mutex<Option<Known>>,
     /// The store that this node is part of. Its callers never follow a member of another.
     own: OnceLock<u64>,
+    /// Why that store rejects calls. It may have no leader that could say so.
+    rejection: Mutex<Option<Error>>,
     refresh: tokio::sync::Mutex<Refresh>,
     pub(crate) stamps: Arc<Stamps>,
 }
@@ -91,8 +93,8 @@ enum Attempt<E> {
 impl Router {
     /// A router that knows no store yet.
     pub fn new(net: Arc<dyn Net>, members: impl Members) -> Self {
-        let (map, own, refresh, stamps) = Default::default();
-        Self { net, members: Box::new(members), layer: server_name(), map, own, refresh, stamps }
+        let (map, own, rejection, refresh, stamps) = Default::default();
+        Self { net, members: Box::new(members), layer: server_name(), map, own, rejection, refresh, stamps }
     }
 
     /// From now on it has a map, even if nobody calls: the shards that this node leads must know the others.
@@ -103,6 +105,10 @@ impl Router {
         }
         map.get_or_insert_with(|| Known::founding(store));
         self.own.get_or_init(|| store.id);
+    }
+
+    pub(crate) fn set_rejection(&self, rejection: Option<Error>) {
+        *locked(&self.rejection) = rejection;
     }
 
     /// The store that the cluster has, as soon as a member knows it.
@@ -231,7 +237,8 @@ impl Router {
             }
             let is_same = self.leader(store, shard) == asked;
             if !pause(if is_same { wait } else { Duration::ZERO }, last_start).await {
-                break error;
+                let rejection = locked(&self.rejection).clone().filter(|_| !is_unknown);
+                break rejection.map_or(error, E::from);
             }
             wait = (wait * 2).min(PAUSE_MAX);
         };

@@ -9,7 +9,7 @@ use netkernel::NodeId;
 use crate::archive::Archive;
 use crate::error::OpenError;
 use crate::format::rows::{self, Write};
-use crate::format::{DEPTH_MAX, StoreInfo};
+use crate::format::{DEPTH_MAX, NamedFounder, StoreInfo};
 
 /// The members of the cluster, as this node sees them. A wrong answer costs needless moves, and never safety.
 pub trait Topology: Send + Sync + 'static {
@@ -21,6 +21,11 @@ pub trait Topology: Send + Sync + 'static {
 
     /// Whether every seed of this node has answered, so that `members` hides no existing store.
     fn has_met_seeds(&self) -> bool;
+
+    /// Whether other machines can reach this node, although it has no seeds by which to find them. Founding a store alone then logs a warning.
+    fn may_miss_members(&self) -> bool {
+        false
+    }
 }
 
 /// For each shard, the members that may keep a replica, most preferred first.
@@ -30,6 +35,8 @@ pub type Preferences = Arc<Vec<Vec<NodeId>>>;
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub(crate) is_founder: bool,
+    pub(crate) named_founder: Option<NamedFounder>,
+    pub(crate) founding_members: usize,
     pub(crate) shards: u16,
     pub(crate) grows: bool,
     pub(crate) copies: u8,
@@ -50,6 +57,8 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             is_founder: false,
+            named_founder: None,
+            founding_members: 1,
             shards: 16,
             grows: false,
             copies: 3,
@@ -73,6 +82,28 @@ impl Settings {
     pub fn founder(mut self, is_founder: bool) -> Self {
         self.is_founder = is_founder;
         self
+    }
+
+    /// The founder's id, and the setting that names it, for messages. It does not make this node the [founder](Self::founder).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn named_founder(mut self, id: &str, setting: &str) -> Self {
+        self.named_founder = Some(NamedFounder { id: id.to_owned(), setting: setting.to_owned() });
+        self
+    }
+
+    /// How many members the founder waits for, because each of them may have a store already. Default 1.
+    #[must_use]
+    pub fn founding_members(mut self, members: usize) -> Self {
+        self.founding_members = members;
+        self
+    }
+
+    /// The archive and whether the version is held, so that a node can report what its own settings override.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn overridable(&self) -> (Option<&Archive>, bool) {
+        (self.archive.as_ref(), self.holds_version)
     }
 
     /// Founds the store with about one shard for each member, and lets its shards split as the cluster or its data grows. It replaces
@@ -167,6 +198,16 @@ impl Settings {
 
     /// A second `open` must not seem to have changed what the first has set.
     pub(crate) fn check_against(&self, first: &Self) -> Result<(), OpenError> {
+        if let (Some(ignored), Some(founder)) = (&self.named_founder, &first.named_founder)
+            && ignored.id != founder.id
+        {
+            tracing::warn!(
+                founder = founder.id,
+                set_by = founder.setting,
+                ignored = ignored.id,
+                "two settings name different founders of the durable store"
+            );
+        }
         let Self { shards, copies, .. } = *first;
         let archive = |settings: &Self| settings.archive.as_ref().map(|at| (at.to_string(), at.keep));
         let reason = if self.is_chosen && (self.shards, self.copies) != (shards, copies) {

@@ -192,4 +192,18 @@ pub enum Problem {
         /// Whether it lasts until now.
         is_open: bool,
     },
+    /// Members have met, and not exactly one of them is the founder, or the founder expects more. No store is founded until that changes.
+    NoFounder {
+        /// The founders that their settings name.
+        reason: String,
+    },
+    /// What follows from [`OtherStore`](Self::OtherStore). It lasts until those nodes have given up their store or are removed.
+    TwoStores {
+        /// The other store's nodes, and which store is the new one.
+        reason: String,
+        /// What an operator has to do.
+        remedy: String,
+        /// Whether this node rejects calls, and runs nothing on its shards. Its data is unchanged.
+        rejects_calls: bool,
+    },
 }

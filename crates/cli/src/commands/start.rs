@@ -71,10 +71,10 @@ pub(crate) struct Start {
     #[arg(long = "meet", value_name = "HOST:PORT", value_parser = List(seed), env = "CLUSTERLUCK_MEET")]
     seeds: Vec<Items<Address>>,
 
-    /// The expected number of members: DNS names are resolved every few seconds while there are fewer
-    #[arg(long, value_name = "MEMBERS", default_value_t = 2, env = "CLUSTERLUCK_EXPECT")]
+    /// The expected number of members: a founder without seeds waits for all, and DNS names are resolved every few seconds while there are fewer (by default, than 2)
+    #[arg(long, value_name = "MEMBERS", env = "CLUSTERLUCK_EXPECT")]
     #[arg(value_parser = Trimmed(str::parse::<usize>))]
-    expect: usize,
+    expect: Option<usize>,
 
     /// Open a table of JSON values with this replication factor (default 3), the same on every member; may be repeated
     #[arg(long = "table", value_name = "NAME[:REPLICAS]", value_parser = List(table), env = "CLUSTERLUCK_TABLES")]
@@ -267,7 +267,10 @@ impl Start {
         for seed in self.seeds.iter().flatten() {
             builder = builder.meet(seed.to_string());
         }
-        builder = builder.expect(self.expect).hold_store_version(self.hold_store_version);
+        if let Some(members) = self.expect {
+            builder = builder.expect(members);
+        }
+        builder = builder.hold_store_version(self.hold_store_version);
         if let Some(archive) = &self.archive {
             builder = builder.archive(archive.clone());
         }

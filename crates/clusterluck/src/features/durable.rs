@@ -23,8 +23,13 @@ pub struct OpenDurable {
 impl OpenDurable {
     /// Names the node that founds the store, the same on every node. It does so once every member and every seed
     /// has answered that it has no store. Without this, only a node without seeds founds a store.
-    pub fn founder(mut self, id: impl AsRef<str>) -> Self {
-        self.settings = self.settings.founder(self.layer.node().as_str() == id.as_ref());
+    pub fn founder(self, id: impl AsRef<str>) -> Self {
+        self.founder_from(id.as_ref(), &overriding("the program", founder_variable().as_deref()))
+    }
+
+    /// `setting` is where an operator changes it.
+    pub(crate) fn founder_from(mut self, id: &str, setting: &str) -> Self {
+        self.settings = self.settings.founder(self.layer.node().as_str() == id).named_founder(id, setting);
         self
     }
 
@@ -90,7 +95,11 @@ impl Cluster {
     /// Opens the store for `clusterluck start`. Unless the arguments are invalid, a failure is retried in the background.
     #[doc(hidden)]
     pub async fn open_durable_or_retry(&self, founder: &str) -> Result<(), OpenError> {
-        let OpenDurable { layer, settings, .. } = self.durable().founder(founder);
+        let setting = match founder_variable().filter(|variable| variable != founder) {
+            Some(variable) => overriding("`--durable`", Some(&variable)),
+            None => format!("`--durable` or {FOUNDER_VARIABLE}"),
+        };
+        let OpenDurable { layer, settings, .. } = self.durable().founder_from(founder, &setting);
         if let Some(retry) = layer.open_or_retry(settings).await? {
             self.run(retry);
         }
@@ -127,3 +136,19 @@ impl fmt::Debug for OpenDurable {
         formatter.debug_struct("OpenDurable").field("settings", &self.settings).finish_non_exhaustive()
     }
 }
+
+/// Describes a setting of the founder that overrides the variable, which may have a value.
+pub(crate) fn overriding(setting: &str, variable: Option<&str>) -> String {
+    match variable {
+        Some(value) => format!("{setting}, which overrides {FOUNDER_VARIABLE}={value}"),
+        None => format!("{setting}, which overrides {FOUNDER_VARIABLE}"),
+    }
+}
+
+/// Only for messages: an operator may have set it for a program that reads no variables.
+pub(crate) fn founder_variable() -> Option<String> {
+    let raw = std::env::var_os(FOUNDER_VARIABLE)?;
+    netkernel::input::variable::value(FOUNDER_VARIABLE, &raw).ok()?.map(str::to_owned)
+}
+
+pub(crate) const FOUNDER_VARIABLE: &str = "CLUSTERLUCK_DURABLE";

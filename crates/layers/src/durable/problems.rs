@@ -231,8 +231,7 @@ const NOT_FOUNDED: &str =
     "start the founder and the other members, or correct that setting; the node keeps retrying";
 const STORE_UNKNOWN: &str =
     "start that member with the store open, or remove it if it is gone; resolve `two-stores` first";
-const NO_FOUNDER: &str =
-    "start the founder, or give that setting the id of one member, the same on all, and restart them";
+const NO_FOUNDER: &str = "start the missing members, or correct that setting and restart the nodes; all must name the same member as the founder";
 const MISSING_KIND: &str = "spawn the same kinds on every node that opens the store";
 const FAILING: &str = "fix its handler and run `clusterluck durable retry <kind> <key>`, or drop it with `durable discard`; other keys are not affected";
 const OVERDUE: &str = "look for a slow turn or a lock on this key, or a backlog of its kind; if there is none, restart this node: the next leader runs all that is due";

@@ -8,19 +8,31 @@ use super::problems::finding;
 
 pub(super) const SUBJECT: &str = "the durable store";
 
+fn rejects_calls(store: &Status) -> bool {
+    store.problems.iter().any(|problem| matches!(problem, Problem::TwoStores { rejects_calls: true, .. }))
+}
+
 pub(super) fn has_failed(store: &Status) -> bool {
-    store.problems.iter().any(|problem| {
-        matches!(problem, Problem::Disk { .. } | Problem::Damaged { .. } | Problem::RestoredFolder)
-    })
+    rejects_calls(store)
+        || store.problems.iter().any(|problem| {
+            matches!(problem, Problem::Disk { .. } | Problem::Damaged { .. } | Problem::RestoredFolder)
+        })
 }
 
 /// `is_retried` is false if a program's `open` has failed, which only that program can repeat.
 pub(super) fn open(store: &Status, is_retried: bool, status: &mut NodeStatus) {
-    for mut finding in store.problems.iter().filter_map(|problem| finding(problem, &store.shards)) {
+    let lacks_founder = store.problems.iter().any(|problem| matches!(problem, Problem::NoFounder { .. }));
+    let is_repeated = |problem: &Problem| lacks_founder && matches!(problem, Problem::NotFounded { .. });
+    let problems = store.problems.iter().filter(|problem| !is_repeated(problem));
+    for mut finding in problems.filter_map(|problem| finding(problem, &store.shards)) {
         if !is_retried && finding.code == "cannot-open" {
             NOT_RETRIED.clone_into(&mut finding.advice);
         }
         status.findings.push(finding);
+    }
+    if rejects_calls(store) {
+        // Advice about its shards would mislead.
+        return status.datasets.extend(dataset(store));
     }
     let numbers = |wanted: fn(&ShardStatus) -> bool| {
         let numbers: Vec<_> =
@@ -140,8 +152,8 @@ const NOT_REPLICATED: &str =
 const SPLIT_WAITS: &str = "the shard goes on serving: remove the obstacle, or stop the attempts with `clusterluck durable grow off`";
 const READ_ONLY: &str = "it rejects changes, and runs no reminder, message, consumer or workflow; `clusterluck durable writable` ends that";
 const NOT_RETRIED: &str = "fix the cause, and open the store again or restart the node";
-const VERSION_WAITS: &str = "a rollback is still possible; to finish the upgrade, run these members with this release, and without `--hold-store-version`";
-const VERSION_ROSE: &str = "run these members with this release, and without `--hold-store-version`; the store can no longer be rolled back";
+const VERSION_WAITS: &str = "a rollback is still possible; to finish the upgrade, run these members with this release, and without `--hold-store-version`, its variable, or `hold_version` in the code";
+const VERSION_ROSE: &str = "run these members with this release, and without `--hold-store-version`, its variable, or `hold_version` in the code; the store can no longer be rolled back";
 
 #[cfg(test)]
 mod tests {

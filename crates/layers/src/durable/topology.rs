@@ -44,6 +44,13 @@ impl Topology for Ring {
     fn has_met_seeds(&self) -> bool {
         self.search.borrow().has_met_all()
     }
+
+    fn may_miss_members(&self) -> bool {
+        let address = self.kernel.local().address;
+        let is_loopback = address.host() == "localhost"
+            || address.host().parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback());
+        !is_loopback && !self.search.borrow().has_seeds()
+    }
 }
 
 /// The partition table spreads the leaders evenly. The walk of the ring adds the other members, those in other zones first.

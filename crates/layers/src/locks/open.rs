@@ -42,6 +42,14 @@ pub enum LocksError {
     /// The session could not be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
+    /// This node is the only voter, has no state, and has reached none of its seeds. No group was founded.
+    #[error(
+        "the only lock voter has no state, and founds no group before it has met a seed, which may know one: {reason}"
+    )]
+    Alone {
+        /// The result for each seed.
+        reason: String,
+    },
 }
 
 impl OpenLocks {
@@ -88,7 +96,11 @@ impl OpenLocks {
                 _ = search.wait_for(|search| search.may_be_alone) => {}
             }
         };
-        let _alone = tokio::time::timeout(JOINED_WITHIN.min(self.within / 2), has_company).await;
+        let would_found = layer.would_found_alone(voters.ids());
+        let patience = if would_found { self.within } else { JOINED_WITHIN.min(self.within / 2) };
+        if tokio::time::timeout(patience, has_company).await.is_err() && would_found {
+            return Err(LocksError::Alone { reason: layer.search.borrow().reason() });
+        }
         let left = deadline.map_or(self.within, |at| at.saturating_duration_since(Instant::now()));
         let opened = layer.service.open(&voters, self.lease, left).await;
         match &opened {

@@ -13,7 +13,8 @@ pub(crate) use self::map::DEPTH_MAX;
 pub use self::map::{Children, KeyHash, Route, SHARDS_MAX, ShardMap};
 pub(crate) use self::wire::{
     Answer, Archived, Claim, Description, Flag, Greeting, Heartbeat, HeartbeatTrailer, Hosted, Led, Map,
-    Note, ReplicaRequest, Request, RowsHash, Shapes, Splits, Survivor, Trailer, Trailers,
+    NamedFounder, Note, Origin, ReplicaRequest, Request, RowsHash, Shapes, Splits, Survivor, Trailer,
+    Trailers,
 };
 pub use self::wire::{Leader, Reply, SplitStatus, server_name};
 

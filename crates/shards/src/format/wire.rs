@@ -89,7 +89,7 @@ pub(crate) struct Map {
 
 /// What each node casts to each other twice a second. It replaces Raft's heartbeats for all shards.
 ///
-/// Since 0.1.3 a [`HeartbeatTrailer`] follows it in every message, and since 0.1.4 [`Splits`].
+/// Since 0.1.3 a [`HeartbeatTrailer`] follows it in every message, since 0.1.4 [`Splits`], and since 0.1.5 an [`Origin`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Heartbeat {
     pub(crate) store: Option<StoreInfo>,
@@ -128,6 +128,32 @@ pub(crate) struct Splits {
     pub(crate) room_mib: u32,
 }
 
+/// The facts that decide who founds a store, and which of two stores serves.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    /// The sender is configured as the founder, and is not known to have got its store from another node.
+    pub(crate) is_founder: bool,
+    /// The founder that its settings name, and the setting.
+    pub(crate) named: Option<NamedFounder>,
+    /// How many members it waits for before it founds a store.
+    pub(crate) founding_members: u64,
+    /// Its store is known to come from a backup.
+    pub(crate) is_restored: bool,
+    /// Its store is known to have no keys.
+    pub(crate) is_empty: bool,
+    /// The stores whose founders had the sender's store before.
+    pub(crate) later_stores: Vec<u64>,
+    /// It rejects calls because of another store.
+    pub(crate) rejects_calls: bool,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct NamedFounder {
+    pub(crate) id: String,
+    /// Where an operator changes it.
+    pub(crate) setting: String,
+}
+
 /// What belongs to a [`Claim`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Led {
@@ -164,7 +190,7 @@ pub struct SplitStatus {
 }
 
 /// What follows a [`Heartbeat`].
-pub(crate) type Trailers = (HeartbeatTrailer, Trailer<Splits>);
+pub(crate) type Trailers = (HeartbeatTrailer, Trailer<Splits>, Trailer<Origin>);
 
 /// The answer to [`ReplicaRequest::Describe`].
 pub(crate) type Description = (Option<Survivor>, Trailer<Option<Doubt>>, Trailer<Option<Shapes>>);

@@ -1,4 +1,4 @@
-//! The one message that a node sends to each other, and what follows from it: founding, elections and deleted replicas.
+//! The one message that a node sends to each other, and what follows from it: elections and deleted replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,10 +12,9 @@ use super::Node;
 use super::peers::{ROUND, SILENCE, Standing};
 use super::placement::{Layout, Present};
 use crate::clock;
-use crate::disk::{Broken, Head};
 use crate::format::{
-    Answer, Claim, Greeting, Heartbeat, HeartbeatTrailer, Hosted, Request, SHARDS_MAX, ShardId, Splits,
-    Trailer, Trailers, encode,
+    Answer, Claim, Greeting, Heartbeat, HeartbeatTrailer, Hosted, Origin, Request, SHARDS_MAX, ShardId,
+    Splits, Trailer, Trailers, encode,
 };
 use crate::sync::locked;
 
@@ -32,6 +31,7 @@ pub(super) async fn run(node: Arc<Node>) {
         if node.follow_shapes().and_then(|()| node.follow_configuration()).is_err() {
             return;
         }
+        node.review_rivals(&members);
         node.update_layout(&members);
         node.announce(&members);
         if tokio::time::timeout(ROUND, node.news.notified()).await.is_ok() {
@@ -76,7 +76,7 @@ impl Node {
     }
 
     /// It lacks the folders of its receiver.
-    pub(super) fn heartbeat(&self) -> (Heartbeat, HeartbeatTrailer, Splits) {
+    pub(super) fn heartbeat(&self) -> (Heartbeat, HeartbeatTrailer, Splits, Origin) {
         let shards = self.shards();
         let heartbeat = Heartbeat {
             store: self.disk.store(),
@@ -105,13 +105,13 @@ impl Node {
             written: self.stamps().written(),
             room_mib: u32::try_from(self.disk.room.usage().snapshot_room_bytes() >> 20).unwrap_or(u32::MAX),
         };
-        (heartbeat, trailer, splits)
+        (heartbeat, trailer, splits, self.origin())
     }
 
     fn announce(self: &Arc<Self>, members: &[NodeId]) {
         locked(&self.disk.seen).retain(members);
         self.clock.retain(members);
-        let (mut heartbeat, trailer, splits) = self.heartbeat();
+        let (mut heartbeat, trailer, splits, origin) = self.heartbeat();
         let mut peers = locked(&self.peers);
         peers.retain(members);
         heartbeat.claims.iter().for_each(|claim| peers.claimed(claim.clone(), &splits.led));
@@ -123,12 +123,12 @@ impl Node {
         self.reshaped.notify_waiters();
         for member in unknown {
             heartbeat.folders_seen = locked(&self.disk.seen).folders(member);
-            let hello = encode(&(Request::Hello(heartbeat.clone()), &trailer, &splits));
+            let hello = encode(&(Request::Hello(heartbeat.clone()), &trailer, &splits, &origin));
             self.tasks.spawn(Arc::clone(self).greet(member.clone(), hello));
         }
         for member in open {
             heartbeat.folders_seen = locked(&self.disk.seen).folders(member);
-            let body = encode(&(&heartbeat, &trailer, &splits));
+            let body = encode(&(&heartbeat, &trailer, &splits, &origin));
             // The next round repeats it.
             let _lost = self.context.net.try_cast_ahead(member, &self.layer, body);
         }
@@ -162,8 +162,11 @@ impl Node {
         mut heartbeat: Heartbeat,
         trailers: Option<Trailers>,
     ) {
-        let (trailer, splits) = trailers.map(|(trailer, Trailer(splits))| (trailer, splits)).unzip();
-        let splits = splits.flatten();
+        let (trailer, splits, origin) = match trailers {
+            Some((trailer, Trailer(splits), Trailer(origin))) => (Some(trailer), splits, origin),
+            None => (None, None, None),
+        };
+        let names_own_folders = splits.is_some();
         let room_mib = splits.as_ref().map(|splits| splits.room_mib);
         let Splits { lineage, led, written, .. } = splits.unwrap_or_default();
         trailer.iter().for_each(|trailer| self.clock.heard(from, trailer.time_ms));
@@ -174,9 +177,16 @@ impl Node {
             self.disk.health.fail("the folder was restored from a copy");
             return;
         }
-        locked(&self.disk.seen).record(from, heartbeat.folder);
+        if !names_own_folders {
+            heartbeat.folders_seen.clear();
+        }
+        self.hear_store(from, &heartbeat, origin.as_ref());
         let (claims, store) = (std::mem::take(&mut heartbeat.claims), self.disk.store());
         let is_same_store = store.is_some() && heartbeat.store == store;
+        // A recorded folder shows that its node has had this store.
+        if is_same_store || store.is_none() {
+            locked(&self.disk.seen).record(from, heartbeat.folder);
+        }
         if is_same_store {
             self.learn_lineage(&lineage);
             self.stamps().hear_written(written);
@@ -199,7 +209,7 @@ impl Node {
             _ => true,
         };
         peers.heard(from, Standing::Open(heartbeat), trailer);
-        peers.heard_room(from, room_mib);
+        peers.heard_more(from, room_mib, origin);
         drop(peers);
         if is_news {
             self.news.notify_one();
@@ -215,59 +225,6 @@ impl Node {
             locked(&self.peers).claimed(claim, &led);
         }
         self.reshaped.notify_waiters();
-    }
-
-    /// Joins the store that another member has, or founds one.
-    async fn found_or_join(self: &Arc<Self>) -> Result<(), Broken> {
-        let existing = locked(&self.peers).open().find_map(|(_, heartbeat)| heartbeat.store);
-        let (store, heads, rows) = match existing.filter(|store| store.is_valid()) {
-            Some(store) => (store, BTreeMap::new(), Vec::new()),
-            None if self.founding_obstacle().is_none() => {
-                let members = self.context.topology.preferences(1).first().map_or(0, Vec::len);
-                let (store, rows) = self.settings.new_store(members);
-                tracing::info!(shards = store.shards, copies = store.copies, "founding the durable store");
-                let heads =
-                    (0..store.shards).map(|shard: ShardId| (shard, Head::founding(0, &self.context.me)));
-                (store, heads.collect(), rows)
-            }
-            None => return Ok(()),
-        };
-        let (_hosting, disk) = (self.hosting.lock().await, Arc::clone(&self.disk));
-        for machine in self.disk.health.blocking(move || disk.join(store, heads, &rows)).await? {
-            self.start_replica(machine).await?;
-        }
-        Ok(())
-    }
-
-    /// Why this node may not found the store now. A founder that has lost its disk must find the old store, not found a second.
-    fn founding_obstacle(&self) -> Option<String> {
-        if !self.settings.is_founder {
-            return Some("start the founder, or name one with `founder` or CLUSTERLUCK_DURABLE".to_owned());
-        }
-        if !self.context.topology.has_met_seeds() {
-            return Some(
-                "the founder waits until every address to `meet` has answered, and one of them must be another node's"
-                    .to_owned(),
-            );
-        }
-        if !self.context.topology.members().contains(&self.context.me) {
-            return Some("the founder is in no ring".to_owned());
-        }
-        Some(format!("the founder waits until `{}` has answered that it has no store", self.possible_host()?))
-    }
-
-    /// A member that has not answered that it has no store.
-    pub(super) fn possible_host(&self) -> Option<NodeId> {
-        let (members, peers) = (self.context.topology.members(), locked(&self.peers));
-        members.into_iter().find(|member| match peers.standing(member) {
-            Some(Standing::Open(heartbeat)) => heartbeat.store.is_some(),
-            Some(Standing::Closed { has_files }) => *has_files,
-            None => *member != self.context.me,
-        })
-    }
-
-    pub(super) fn founding_waits_for(&self) -> String {
-        self.founding_obstacle().unwrap_or_else(|| "it is being founded".to_owned())
     }
 
     pub(super) fn update_layout(&self, members: &[NodeId]) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use netkernel::NodeId;
 use tokio::time::Instant;
 
-use crate::format::{Claim, Heartbeat, HeartbeatTrailer, Hosted, Leader, Led, ShardId};
+use crate::format::{Claim, Heartbeat, HeartbeatTrailer, Hosted, Leader, Led, Origin, ShardId};
 
 #[derive(Default)]
 pub(super) struct Peers {
@@ -25,6 +25,8 @@ struct Peer {
     trailer: Option<HeartbeatTrailer>,
     /// `None` before release 0.1.4.
     room_mib: Option<u32>,
+    /// `None` before release 0.1.5.
+    origin: Option<Origin>,
     heard: Instant,
 }
 
@@ -38,19 +40,28 @@ pub(super) enum Standing {
 
 impl Peers {
     pub(super) fn heard(&mut self, node: &NodeId, standing: Standing, trailer: Option<HeartbeatTrailer>) {
-        self.peers.insert(node.clone(), Peer { standing, trailer, room_mib: None, heard: Instant::now() });
+        self.peers.insert(
+            node.clone(),
+            Peer { standing, trailer, room_mib: None, origin: None, heard: Instant::now() },
+        );
     }
 
     /// It belongs to what was just heard.
-    pub(super) fn heard_room(&mut self, node: &NodeId, room_mib: Option<u32>) {
+    pub(super) fn heard_more(&mut self, node: &NodeId, room_mib: Option<u32>, origin: Option<Origin>) {
         if let Some(peer) = self.peers.get_mut(node) {
             peer.room_mib = room_mib;
+            peer.origin = origin;
         }
     }
 
     /// The size of the largest child that fits a node's disk.
     pub(super) fn room_mib(&self, node: &NodeId) -> Option<u32> {
         self.peers.get(node)?.room_mib
+    }
+
+    /// What a node has last said about the founding of its store.
+    pub(super) fn origin(&self, node: &NodeId) -> Option<&Origin> {
+        self.peers.get(node)?.origin.as_ref()
     }
 
     /// Its session has ended, so what it said may be void.

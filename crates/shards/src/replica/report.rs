@@ -14,17 +14,14 @@ use crate::sync::locked;
 impl Node {
     pub(crate) fn status(&self) -> Status {
         let Some(map) = self.map() else {
-            let problem = match self.possible_host() {
-                Some(node) => Problem::StoreUnknown { node },
-                None => Problem::NotFounded { reason: self.founding_waits_for() },
-            };
-            return Status { problems: vec![problem], ..Status::default() };
+            return Status { problems: self.founding_problems(), ..Status::default() };
         };
         let store = map.store();
         let mut status = Status { store: Some(store.id), version: self.disk.version(), ..Status::default() };
         status.problems.extend(self.clock.error_ms().map(|ahead_ms| Problem::WrongClock { ahead_ms }));
         status.problems.extend(self.disk.pressure().is_stalled.then_some(Problem::StalledDisk));
         status.problems.extend(self.audits.problem());
+        status.problems.extend(self.rival_problems());
         // A node that has just joined the store must not seem to have nothing to wait for.
         self.update_layout(&self.context.topology.members());
         let (layout, kinds) = (self.layout.borrow().clone(), self.context.application.kinds());
@@ -39,16 +36,11 @@ impl Node {
             local.iter().filter(|(_, local)| local.as_ref().is_some_and(|local| local.replica.is_in_doubt()));
         let shards: Vec<_> = doubted.map(|(route, _)| route.shard).collect();
         status.problems.extend((!shards.is_empty()).then_some(Problem::InDoubt { shards }));
-        let (same, other): (Vec<_>, Vec<_>) =
-            peers.open().partition(|(_, peer)| peer.store.is_none_or(|other| other == store));
+        let same =
+            Vec::from_iter(peers.open().filter(|(_, peer)| peer.store.is_none_or(|other| other == store)));
         let own_pages = self.pages_staged.load(Ordering::Relaxed);
         status.pages_copied =
             same.iter().map(|(_, peer)| peer.pages_staged).fold(own_pages, u64::wrapping_add);
-        if !other.is_empty() {
-            status.problems.push(Problem::OtherStore {
-                nodes: other.into_iter().map(|(node, _)| node.clone()).collect(),
-            });
-        }
         let is_missing = |kind: &&String| !kind.contains('/') && !kinds.contains(kind);
         let missing: BTreeSet<_> = same.iter().flat_map(|(_, peer)| &peer.kinds).filter(is_missing).collect();
         status.problems.extend(missing.into_iter().map(|kind| Problem::MissingKind { kind: kind.clone() }));

@@ -1,0 +1,163 @@
+//! A node without a store joins that of the members, or founds one when no member can have one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use netkernel::NodeId;
+
+use super::Node;
+use super::peers::Standing;
+use crate::disk::{Broken, Head};
+use crate::format::{NamedFounder, ShardId, StoreInfo};
+use crate::status::Problem;
+use crate::sync::locked;
+
+impl Node {
+    /// Joins the store that another member has, or founds one.
+    pub(super) async fn found_or_join(self: &Arc<Self>) -> Result<(), Broken> {
+        let (store, heads, rows) = match self.existing_store() {
+            Some(store) => {
+                self.has_joined.store(true, Ordering::Relaxed);
+                (store, BTreeMap::new(), Vec::new())
+            }
+            None if self.founding_obstacle().is_none() => {
+                let members = self.context.topology.preferences(1).first().map_or(0, Vec::len);
+                let (store, rows) = self.settings.new_store(members);
+                tracing::info!(shards = store.shards, copies = store.copies, "founding the durable store");
+                if members <= 1 && self.context.topology.may_miss_members() {
+                    tracing::warn!(
+                        "founding a durable store without seeds: if this node has lost its folder, this is a second store; in a cluster, set CLUSTERLUCK_MEET"
+                    );
+                }
+                let heads =
+                    (0..store.shards).map(|shard: ShardId| (shard, Head::founding(0, &self.context.me)));
+                (store, heads.collect(), rows)
+            }
+            None => return Ok(()),
+        };
+        let (_hosting, disk) = (self.hosting.lock().await, Arc::clone(&self.disk));
+        for machine in self.disk.health.blocking(move || disk.join(store, heads, &rows)).await? {
+            self.start_replica(machine).await?;
+        }
+        Ok(())
+    }
+
+    /// Why this node has no store.
+    pub(super) fn founding_problems(&self) -> Vec<Problem> {
+        if let Some(node) = self.possible_host() {
+            return vec![Problem::StoreUnknown { node }];
+        }
+        let mut problems = vec![Problem::NotFounded { reason: self.founding_waits_for() }];
+        let members = self.context.topology.members();
+        if members.len() > 1 {
+            let reason = self.founder_mistake().or_else(|| self.missing_members(&members));
+            problems.extend(reason.map(|reason| Problem::NoFounder { reason }));
+        }
+        problems
+    }
+
+    pub(super) fn founding_waits_for(&self) -> String {
+        self.founding_obstacle().unwrap_or_else(|| "it is being founded".to_owned())
+    }
+
+    /// Of two stores, a node joins only the one that serves.
+    fn existing_store(&self) -> Option<StoreInfo> {
+        let peers = locked(&self.peers);
+        let serving =
+            peers.open().filter(|(node, _)| peers.origin(node).is_none_or(|origin| !origin.rejects_calls));
+        serving.filter_map(|(_, heartbeat)| heartbeat.store).find(|store| store.is_valid())
+    }
+
+    /// Why this node may not found the store now. A founder that has lost its disk must find the old store, not found a second.
+    fn founding_obstacle(&self) -> Option<String> {
+        // In this order: the seeds introduce the members, and the members' answers show the founders.
+        let has_met_seeds = self.context.topology.has_met_seeds();
+        let members = self.context.topology.members();
+        let possible_host = self.possible_host();
+        if let Some(mistake) = self.founder_mistake().or_else(|| self.missing_members(&members)) {
+            Some(mistake)
+        } else if !self.settings.is_founder {
+            Some("this node waits for the founder, which must open the store".to_owned())
+        } else if !has_met_seeds {
+            Some(UNMET_SEEDS.to_owned())
+        } else if !members.contains(&self.context.me) {
+            Some("the founder is in no ring".to_owned())
+        } else {
+            Some(format!("the founder waits until `{}` has answered that it has no store", possible_host?))
+        }
+    }
+
+    /// Says so if the founder expects more members.
+    fn missing_members(&self, members: &[NodeId]) -> Option<String> {
+        let peers = locked(&self.peers);
+        let founders =
+            members.iter().filter_map(|member| peers.origin(member)).filter(|origin| origin.is_founder);
+        let own = self.settings.is_founder.then_some(self.settings.founding_members as u64);
+        let expected = founders.map(|origin| origin.founding_members).chain(own).max()?;
+        let known = members.len() as u64;
+        (1..expected).contains(&known).then(|| {
+            format!("the founder has no seeds, and knows {known} of the {expected} members of `expect` or CLUSTERLUCK_EXPECT: the others may have a store")
+        })
+    }
+
+    /// A member that has not answered that it has no store.
+    fn possible_host(&self) -> Option<NodeId> {
+        let (members, peers) = (self.context.topology.members(), locked(&self.peers));
+        members.into_iter().find(|member| match peers.standing(member) {
+            Some(Standing::Open(heartbeat)) => heartbeat.store.is_some(),
+            Some(Standing::Closed { has_files }) => *has_files,
+            None => *member != self.context.me,
+        })
+    }
+
+    /// Why the members do not have exactly one founder. Two founders would each hear that the other has no store.
+    fn founder_mistake(&self) -> Option<String> {
+        let members = self.context.topology.members();
+        let (me, peers) = (&self.context.me, locked(&self.peers));
+        let mut founders = BTreeSet::from_iter(self.settings.is_founder.then_some(me));
+        let mut named = BTreeMap::from_iter(self.settings.named_founder.as_ref().map(|named| (me, named)));
+        let mut unknown = Vec::new();
+        for member in members.iter().filter(|member| *member != me) {
+            if let Some(origin) = peers.origin(member) {
+                founders.extend(origin.is_founder.then_some(member));
+                named.extend(origin.named.as_ref().map(|named| (member, named)));
+            } else {
+                unknown.push(member.as_str());
+            }
+        }
+        match founders.len() {
+            1 => None,
+            // It has not opened the store yet, or runs an earlier release.
+            0 if named.values().any(|named| unknown.contains(&named.id.as_str())) => None,
+            0 if named.is_empty() => Some(UNNAMED.to_owned()),
+            0 => Some(format!("no member is its founder{}", describe(&named))),
+            _ => Some(format!("each of {} is configured as its founder{}", list(founders), describe(&named))),
+        }
+    }
+}
+
+/// The founder that each member names, and the setting.
+fn describe(named: &BTreeMap<&NodeId, &NamedFounder>) -> String {
+    let mut nodes = BTreeMap::<_, Vec<_>>::new();
+    for (node, NamedFounder { id, setting }) in named {
+        nodes.entry((id, setting)).or_default().push(*node);
+    }
+    let sentences = nodes.into_iter().map(|((id, setting), nodes)| {
+        format!(
+            "; on {} the founder is `{}`, set by {}",
+            list(nodes),
+            id.escape_debug(),
+            setting.escape_debug()
+        )
+    });
+    Vec::from_iter(sentences).concat()
+}
+
+pub(super) fn list<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+    Vec::from_iter(nodes.into_iter().map(NodeId::as_str)).join(", ")
+}
+
+const UNMET_SEEDS: &str =
+    "the founder waits until every address to `meet` has answered, and one of them must be another node's";
+const UNNAMED: &str = "no member names a founder: set CLUSTERLUCK_DURABLE if the program starts with `App::open` or `from_env`, and otherwise `App::founder`, or `durable` in Python";
