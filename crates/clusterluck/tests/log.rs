@@ -183,7 +183,7 @@ async fn a_program_that_disagrees_with_a_variable_logs_both_values() {
     let builder = clusterluck::Builder::from_vars(variables).unwrap().zone("west").ring("same");
     let builder = builder.cookie(common::cookie(false)).transport(MemoryNetwork::new().host("elm"));
     let app = clusterluck::app::App::new().founder("fir");
-    let app = app.archive(clusterluck::durable::Archive::folder(folder.path().join("of-code")));
+    let app = app.archive(durable::Archive::folder(folder.path().join("of-code")));
     let node = app.start(builder.listen("elm:7").data_dir(folder.path().join("data"))).await.unwrap();
     node.shutdown(SECOND).await;
     for both in
