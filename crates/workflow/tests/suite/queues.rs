@@ -1,5 +1,6 @@
 //! Limits for the whole cluster, and the ways in which a permit could leak.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -110,29 +111,32 @@ fn tenants_take_turns_and_a_higher_priority_goes_first() {
 #[test]
 fn rates_hold_through_a_restart_and_a_clock_that_is_set_back() {
     async fn timed(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
-        let now = async |_| {
-            Ok(ran.note(&format!(
-                "{} {}",
-                &wf.key()[..1],
-                sim::World::current().unwrap().elapsed().as_millis()
-            )))
-        };
-        wf.step("ask", now).queue(MODEL).tenant(&wf.key()[..1]).await.map(|_| String::new())
+        ask(&wf, &ran, "ask", 4).await
     }
     let limits = Limits::new().rate(3, 10 * SECOND).rate_per_tenant(2, 10 * SECOND);
-    on_queue((1, limits), timed, defaults, async |site, ran| {
+    on_queue((1, limits), timed, defaults, async |site, _| {
         site.start_all('a', 12, 0).await;
         site.start_all('b', 4, 0).await;
-        site.world.run_for(14 * SECOND).await;
-        site.restart().await;
-        site.world.set_clock_behind("n1", 3_600 * SECOND);
-        assert_eq!(site.permits_after(120).await, (0, 0));
+        // The times of the grants, because a slow disk may delay the start of a step.
+        let mut grants = Vec::new();
+        for second in 0..90 {
+            if second == 14 {
+                site.restart().await;
+                site.world.set_clock_behind("n1", 3_600 * SECOND);
+            }
+            grants.extend(site.queue().await.permits);
+            site.world.run_for(SECOND).await;
+        }
+        assert_eq!(site.permits_after(0).await, (0, 0));
+        let true_ms = |ms: u64| if ms < grants[0].granted_ms { ms + 3_600_000 } else { ms };
         for (tenant, permits, count) in [("", 3, 16), ("a", 2, 12), ("b", 2, 4)] {
-            let of_tenant = ran.all().into_iter().filter(|noted| noted.starts_with(tenant));
-            let times = Vec::from_iter(of_tenant.map(|noted| noted[2..].parse::<u64>().unwrap()));
-            assert_eq!(times.len(), count);
+            let of_tenant = grants.iter().filter(|permit| permit.tenant.starts_with(tenant));
+            let distinct =
+                BTreeSet::from_iter(of_tenant.map(|permit| (true_ms(permit.granted_ms), &permit.run)));
+            let (times, runs): (Vec<u64>, BTreeSet<&String>) = distinct.into_iter().unzip();
+            assert_eq!(runs.len(), count);
             assert!(
-                times.windows(permits + 1).all(|window| window[permits] - window[0] > 9_900),
+                times.windows(permits + 1).all(|window| window[permits] - window[0] >= 10_000),
                 "{times:?}"
             );
         }
