@@ -1,6 +1,8 @@
 //! When a repeating reminder is due.
 
 mod clock_changes;
+mod fields;
+mod stored;
 mod syntax;
 #[cfg(test)]
 mod tests;
@@ -8,7 +10,6 @@ mod tests;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use croner::Cron;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use netkernel::host;
@@ -136,7 +137,8 @@ impl Schedule {
             }
             Repeat::Cron { expression, zone } => (expression, zone),
         };
-        let cron: Cron = expression.parse().map_err(|error| malformed(expression, error))?;
+        let cron = stored::parse(expression)
+            .ok_or_else(|| malformed(expression, "it is not in the syntax of stored schedules"))?;
         let zone = time_zone(zone)?;
         let after =
             i64::try_from(after_ms / 1_000).ok().and_then(|second| Timestamp::from_second(second).ok());

@@ -1,11 +1,12 @@
-//! Translates the lines of crontab, Kubernetes and Quartz into the syntax of stored schedules.
-//!
-//! The stored syntax is the default one of `croner`. It never grows, so that a node of an earlier release can run every schedule.
+//! Translates the lines of crontab, Kubernetes and Quartz into the [syntax of stored schedules](stored).
 
 use std::time::Duration;
 
-use croner::Cron;
 use jiff::SignedDuration;
+use netkernel::input::time;
+
+use super::fields::{FIELDS, Field, WEEKDAY, YEAR};
+use super::stored;
 
 /// A line as people write it.
 #[derive(Debug)]
@@ -52,22 +53,25 @@ fn starts_comment(word: &str) -> bool {
 
 fn nickname(name: &str, rest: &[&str]) -> Result<Times, String> {
     match (name.to_ascii_lowercase().as_str(), rest) {
-        ("@every", _) => (rest.join(" ").parse::<SignedDuration>().ok())
-            .filter(SignedDuration::is_positive)
-            .map(|period| Times::Every(period.unsigned_abs()))
-            .ok_or_else(|| {
-                "`@every` takes only a positive interval in `h`, `m`, `s` or `ms`, such as `@every 1h30m`".to_owned()
-            }),
+        ("@every", _) => interval(&rest.join(" "))
+            .map(Times::Every)
+            .ok_or_else(|| "`@every` takes only a positive interval, such as `@every 1h30m`".to_owned()),
         ("@reboot", _) => {
             Err("`@reboot` is not a time, and a durable server outlives restarts: call it when your program starts"
                 .to_owned())
         }
-        _ if name.parse::<Cron>().is_err() => Err(format!(
+        _ if stored::parse(name).is_none() => Err(format!(
             "`{name}` is unknown: use `@yearly`, `@monthly`, `@weekly`, `@daily`, `@hourly` or `@every`"
         )),
         (_, []) => Ok(Times::Cron(name.to_owned())),
         (_, [command, ..]) => Err(format!("`{command}` follows `{name}`: {NO_COMMAND}")),
     }
+}
+
+fn interval(text: &str) -> Option<Duration> {
+    // Earlier releases also took forms such as `PT90M`.
+    let released = || text.parse::<SignedDuration>().ok()?.try_into().ok();
+    time::period(text).ok().or_else(released).filter(|period| !period.is_zero())
 }
 
 fn fields(words: &[&str]) -> Result<Vec<String>, String> {
@@ -101,7 +105,7 @@ fn fields(words: &[&str]) -> Result<Vec<String>, String> {
         [_, _, _, "?", _, weekday, ..] if weekday.eq_ignore_ascii_case("L") => *weekday = "SAT",
         [_, _, _, "?", _, weekday, ..] => match check_quartz_numbers(weekday) {
             // Programs may rely on the crontab meaning that 0.1.2 gave it.
-            Err(advice) if line.parse::<Cron>().is_ok() => {
+            Err(advice) if stored::parse(&line).is_some() => {
                 tracing::warn!(
                     line,
                     advice,
@@ -139,24 +143,13 @@ fn check_quartz_numbers(weekdays: &str) -> Result<(), String> {
     }
 }
 
-#[derive(Debug, PartialEq, Eq)]
-struct Field {
-    name: &'static str,
-    first: usize,
-    last: usize,
-    /// The names of the values from `first` on.
-    names: &'static [&'static str],
-    /// What the field takes, for errors.
-    takes: &'static str,
-}
-
 impl Field {
     fn translate(&self, word: &str) -> Result<String, String> {
         let entries: Vec<String> =
             word.split(',').map(|entry| self.rewrite(entry).unwrap_or_else(|| entry.to_owned())).collect();
         let stored = entries.join(",");
         let alone = FIELDS.each_ref().map(|field| if field == self { stored.as_str() } else { "*" });
-        if alone.join(" ").parse::<Cron>().is_ok() {
+        if stored::parse(&alone.join(" ")).is_some() {
             return Ok(stored);
         }
         let Self { name, takes, .. } = self;
@@ -177,11 +170,14 @@ impl Field {
 
     /// One entry of a list in the stored syntax. `None` leaves it as it is.
     fn rewrite(&self, entry: &str) -> Option<String> {
+        if *self == WEEKDAY && entry.ends_with(['L', 'l']) {
+            return stored::portable_weekday(entry);
+        }
         let (range, step) = match entry.split_once('/') {
             Some((range, step)) => (range, Some(step.parse::<u16>().ok().filter(|step| *step > 0)?)),
             None => (entry, None),
         };
-        let is_day = *self == DAY || *self == WEEKDAY;
+        let is_day = self.is_day();
         match (range.split_once('-'), step) {
             // As a step, it would count as a restriction, and add every day to those of the other day field.
             (None, Some(1)) if range == "*" && is_day => Some("*".to_owned()),
@@ -212,65 +208,7 @@ impl Field {
             }
         }
     }
-
-    fn value(&self, text: &str) -> Option<usize> {
-        let is_named = |name: &&str| text.eq_ignore_ascii_case(name) || text.eq_ignore_ascii_case(&name[..3]);
-        let last = self.last + usize::from(*self == WEEKDAY);
-        (self.names.iter().position(is_named).map(|index| self.first + index))
-            .or_else(|| text.parse().ok())
-            .filter(|value| (self.first..=last).contains(value))
-    }
-
-    fn is_full_name(&self, text: &str) -> bool {
-        text.len() > 3 && self.names.iter().any(|name| text.eq_ignore_ascii_case(name))
-    }
 }
 
 const NO_COMMAND: &str =
     "if it starts a command, remove the command, because a reminder only sends its message";
-
-const FIELDS: [Field; 7] = [
-    Field { name: "second", first: 0, last: 59, names: &[], takes: "0 to 59" },
-    Field { name: "minute", first: 0, last: 59, names: &[], takes: "0 to 59" },
-    Field { name: "hour", first: 0, last: 23, names: &[], takes: "0 to 23" },
-    DAY,
-    MONTH,
-    WEEKDAY,
-    YEAR,
-];
-const DAY: Field = Field {
-    name: "day of month",
-    first: 1,
-    last: 31,
-    names: &[],
-    takes: "1 to 31, `L`, `LW` or a form such as `15W`",
-};
-const MONTH: Field = Field {
-    name: "month",
-    first: 1,
-    last: 12,
-    names: &[
-        "JANUARY",
-        "FEBRUARY",
-        "MARCH",
-        "APRIL",
-        "MAY",
-        "JUNE",
-        "JULY",
-        "AUGUST",
-        "SEPTEMBER",
-        "OCTOBER",
-        "NOVEMBER",
-        "DECEMBER",
-    ],
-    takes: "1 to 12 or `JAN` to `DEC`",
-};
-/// Steps and ranges that wrap end at 6, although 7 is another number for Sunday.
-const WEEKDAY: Field = Field {
-    name: "weekday",
-    first: 0,
-    last: 6,
-    names: &["SUNDAY", "MONDAY", "TUESDAY", "WEDNESDAY", "THURSDAY", "FRIDAY", "SATURDAY"],
-    takes: "`SUN` to `SAT`, 0 to 7 (both are Sunday) or a form such as `FRI#3` and `FRIL`",
-};
-const YEAR: Field = Field { name: "year", first: 1, last: 5_000, names: &[], takes: "a year up to 5000" };

@@ -1,3 +1,4 @@
+use croner::Cron;
 use jiff::{SignedDuration, civil};
 
 use super::*;
@@ -169,9 +170,13 @@ fn a_line_may_name_its_zone_or_an_interval() {
     {
         assert_eq!(Schedule::cron(line, "UTC"), Schedule::cron("0 3 * * *", "Asia/Tokyo"));
     }
-    for (line, period_ms) in
-        [("@every 1h30m", 5_400_000), ("@every 1.5s", 1_500), ("TZ=UTC @every 90m # sync", 5_400_000)]
-    {
+    for (line, period_ms) in [
+        ("@every 1d", 86_400_000),
+        ("@every PT1M", 60_000),
+        ("@every 1h30m", 5_400_000),
+        ("@every 1.5s", 1_500),
+        ("TZ=UTC @every 90m # sync", 5_400_000),
+    ] {
         assert_eq!(Schedule::cron(line, "UTC"), Ok(Schedule(Repeat::Every { period_ms })));
     }
 }
@@ -187,6 +192,7 @@ fn a_rejected_line_names_the_cause_and_the_fix() {
         ("*/0 * * * *", "the minute `*/0` is invalid"),
         ("0 24-2 * * *", "the hour `24-2` is invalid"),
         ("0 0 * * 8", "the weekday `8` is invalid"),
+        ("0 0 * * 1#L-5#L", "the weekday `1#L-5#L` is invalid"),
         ("0 0 * * ü", "the weekday `ü` is invalid"),
         ("0 0 0 1 1 ? 2040-2030", "the year `2040-2030` is invalid"),
         ("0 0 30 2 *", "matches no future time"),
@@ -210,7 +216,7 @@ fn a_rejected_line_names_the_cause_and_the_fix() {
         ("@reboot", "when your program starts"),
         ("@nightly", "use `@yearly`"),
         ("@every 0s", "positive interval"),
-        ("@every 1d", "`h`, `m`, `s` or `ms`"),
+        ("@every 1", "positive interval"),
     ] {
         let error = Schedule::cron(line, "UTC").unwrap_err();
         let is_named = matches!(&error, ScheduleError::Expression { expression, reason: text }
@@ -229,7 +235,48 @@ fn a_line_with_weekday_numbers_that_was_accepted_keeps_its_meaning() {
     }
 }
 
+/// `croner` 5.1.0 takes only the first three, and 5.1.3 only the others.
+#[test]
+fn a_schedule_runs_whichever_version_of_croner_has_stored_it() {
+    for (weekday, portable, days) in [
+        ("5LL", "5#L", ["01-29", "02-26"]),
+        ("5#2L", "5#L", ["01-29", "02-26"]),
+        ("fri-sat#1l", "fri-sat#L", ["01-29", "01-30"]),
+        ("5-6L", "5-6#L", ["01-29", "01-30"]),
+        ("MON-FRI/2L", "MON-FRI/2#L", ["01-25", "01-27"]),
+        ("*/6L", "*/6#L", ["01-30", "01-31"]),
+    ] {
+        let line = format!("0 0 * * {weekday}");
+        let first: Vec<String> =
+            runs(&stored(&line), ms("2027-01-01T00:00:00Z")).take(2).map(|run| run.to_string()).collect();
+        assert_eq!(first, days.map(|day| format!("2027-{day}T00:00:00Z")), "{line}");
+        assert_eq!(Schedule::cron(&line, "UTC"), Ok(stored(&format!("0 0 * * {portable}"))));
+    }
+}
+
 proptest::proptest! {
+    /// Earlier releases pass the stored text to `croner`.
+    #[test]
+    fn earlier_releases_read_a_stored_expression_alike(
+        place in 0..7_usize,
+        word in "\\+?([*?L]|[0-8]|2030|sun|FRI|JUL)(-([0-8]|2040|SUN|DEC))?(/[0-3])?(L|W|#[0-6L]|#2L)?(,[*1])?",
+    ) {
+        let mut words = ["0", "30", "2", "13", "*", "SUN", "*"];
+        words[place] = &word;
+        let line = words.join(" ");
+        let zone = TimeZone::get("Europe/Berlin").unwrap();
+        let first = |cron: Cron| {
+            let next = |last: &Timestamp| clock_changes::next_run(&cron, zone.clone(), *last);
+            std::iter::successors("2027-10-30T22:00:00Z".parse().ok(), next).take(12).collect::<Vec<_>>()
+        };
+        if let Ok(released) = line.parse() {
+            proptest::prop_assert_eq!(stored::parse(&line).map(first), Some(first(released)));
+        }
+        if let Ok(Schedule(Repeat::Cron { expression, .. })) = Schedule::cron(&line, "UTC") {
+            proptest::prop_assert_eq!(expression.parse().ok().map(first), stored::parse(&expression).map(first));
+        }
+    }
+
     #[test]
     fn an_expression_of_the_released_syntax_keeps_its_runs(
         line in "((\\*|[0-7]|[1-7]-[1-7])(/[2-4])?(,[1-7])? ){4}(\\*|[0-7]|SUN|[0-7]-([0-7]|SUN))(/[2-4])?"
