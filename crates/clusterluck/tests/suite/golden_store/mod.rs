@@ -1,22 +1,25 @@
 //! Stores with collections, an index, a stream, cursors, prepared transactions and runs in every status open whole.
 //!
-//! [`writer`] wrote `golden/0.1.3`, built against commit d0380813. `GOLDEN_FOLDER=<new folder>` keeps the files of today's build.
+//! [`writer`] wrote `golden/0.1.3` and `golden/0.1.4`, built against the commits d0380813 and d9d7be69.
+//! `GOLDEN_FOLDER=<new folder>` keeps the files of today's build.
 
+mod app;
+mod files;
 mod program;
 mod writer;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::{env, fs};
 
-use clusterluck::durable::{self, Error, Settings};
+use clusterluck::durable::Error;
 use clusterluck::sim::{self, SECOND, Simulation, World};
 use clusterluck::workflow::{self, Progress, Status};
 use tokio::time::sleep;
 
+use self::files::golden;
 use self::program::*;
-use self::writer::{STORE_FILES, STORE_FOLDER};
 
 #[test]
 fn a_folder_of_0_1_3_opens_whole() {
@@ -29,10 +32,20 @@ fn a_backup_of_0_1_3_restores_whole() {
 }
 
 #[test]
+fn a_folder_of_0_1_4_opens_whole() {
+    check(golden("0.1.4"), Source::Folder);
+}
+
+#[test]
+fn a_backup_of_0_1_4_restores_whole() {
+    check(golden("0.1.4"), Source::Backup);
+}
+
+#[test]
 fn the_files_of_this_build_open_whole() {
     let temporary = tempfile::tempdir().unwrap();
-    let folder = env::var_os("GOLDEN_FOLDER").map_or(temporary.path().join("golden"), PathBuf::from);
-    writer::write(&folder);
+    let folder = files::new_folder(&temporary);
+    files::write(&folder, writer::write);
     check(folder.clone(), Source::Folder);
     check(folder, Source::Backup);
 }
@@ -46,10 +59,6 @@ enum Source {
 
 /// The lines of `saved.txt`.
 type Saved = BTreeMap<String, String>;
-
-fn golden(release: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(release)
-}
 
 fn check(golden: PathBuf, source: Source) {
     let simulation = Simulation::new(move |world| open_and_finish(world, golden.clone(), source));
@@ -67,8 +76,11 @@ async fn open_and_finish(world: World, golden: PathBuf, source: Source) -> sim::
     let service = move |builder| {
         let (golden, provider) = (golden.clone(), Arc::clone(&provider));
         async move {
-            if !storage::exists(Path::new(STORE_FOLDER)) {
-                install(&golden, source)?;
+            if !files::has_store() {
+                match source {
+                    Source::Folder => files::install_folder(&golden)?,
+                    Source::Backup => files::restore_backup(&golden, 2)?,
+                }
             }
             Shop::start(builder, provider).await
         }
@@ -91,27 +103,6 @@ async fn open_and_finish(world: World, golden: PathBuf, source: Source) -> sim::
         Ok(())
     });
     checks.await?
-}
-
-fn install(golden: &Path, source: Source) -> sim::Result {
-    if source == Source::Backup {
-        let backup = fs::read(golden.join("durable.backup"))?;
-        durable::restore(
-            &backup[..],
-            Path::new("/data"),
-            &"n1".parse()?,
-            &Settings::default().shards(2),
-            drop,
-        )?;
-        return Ok(());
-    }
-    storage::create_dir_all(Path::new(STORE_FOLDER))?;
-    for name in STORE_FILES {
-        let packed = fs::read(golden.join(format!("{name}.zlib")))?;
-        let bytes = miniz_oxide::inflate::decompress_to_vec_zlib(&packed).unwrap();
-        storage::write_new(&Path::new(STORE_FOLDER).join(name), &bytes)?;
-    }
-    Ok(())
 }
 
 async fn check_keys(Shop { store, customers, .. }: &Shop, source: Source) -> sim::Result {

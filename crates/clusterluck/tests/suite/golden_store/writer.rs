@@ -1,55 +1,32 @@
 //! Fills a store, and copies its files while two transactions are prepared.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use clusterluck::durable::Schedule;
-use clusterluck::sim::{self, SECOND, Simulation};
+use clusterluck::sim::{self, SECOND, World};
 use clusterluck::workflow::Status;
 use tokio::time::sleep;
 
+use super::files::{self, Files};
 use super::program::*;
 
-/// Writes the compressed files of the folder `durable`, a backup, and `saved.txt`: the cursors and ids that other systems hold.
-pub(super) fn write(folder: &Path) {
-    let written = Arc::new(OnceLock::new());
-    let slot = Arc::clone(&written);
-    let simulation = Simulation::new(move |world| {
-        let slot = Arc::clone(&slot);
-        async move {
-            let nodes = world.start(1, |builder| Shop::start(builder, Arc::default())).await?;
-            world.run_for(10 * SECOND).await;
-            let files = nodes.on("n1", |shop| async move { fill(&shop).await }).await??;
-            slot.get_or_init(|| files);
-            Ok(())
-        }
-    });
-    simulation.self_check(0).run(0..1);
-    fs::create_dir(folder).expect("golden files are never replaced");
-    for (name, bytes) in written.get().unwrap() {
-        fs::write(folder.join(name), bytes).unwrap();
-    }
+/// The compressed files of the folder `durable`, a backup, and `saved.txt`: the cursors and ids that other systems hold.
+pub(super) async fn write(world: World) -> sim::Result<Files> {
+    let nodes = world.start(1, |builder| Shop::start(builder, Arc::default())).await?;
+    world.run_for(10 * SECOND).await;
+    nodes.on("n1", |shop| async move { fill(&shop).await }).await?
 }
 
-async fn fill(shop: &Shop) -> sim::Result<Vec<(String, Vec<u8>)>> {
+async fn fill(shop: &Shop) -> sim::Result<Files> {
     let mut saved = buy(shop).await?;
     start_runs(shop).await?;
     saved.extend(shop.provider.requests());
     let saved: String = saved.iter().map(|(name, value)| format!("{name}\t{value}\n")).collect();
 
     // A backup waits for prepared keys, so it can never contain one.
-    let mut backup = shop.store.backup().await?;
-    let mut bytes = Vec::new();
-    while let Some(chunk) = backup.chunk().await? {
-        bytes.extend(chunk);
-    }
-    let mut files = vec![("saved.txt".to_owned(), saved.into_bytes()), ("durable.backup".to_owned(), bytes)];
-
-    for (name, bytes) in STORE_FILES.iter().zip(copy_during_transactions(shop).await?) {
-        files.push((format!("{name}.zlib"), miniz_oxide::deflate::compress_to_vec_zlib(&bytes, 6)));
-    }
+    let mut files = vec![("saved.txt".to_owned(), saved.into_bytes()), files::backup(&shop.store).await?];
+    files.extend(copy_during_transactions(shop).await?);
     Ok(files)
 }
 
@@ -99,7 +76,7 @@ async fn start_runs(Shop { orders, .. }: &Shop) -> sim::Result {
 }
 
 /// One transaction is undecided. The other has just been decided, and its first key has not learnt the decision.
-async fn copy_during_transactions(Shop { store, customers, .. }: &Shop) -> sim::Result<[Vec<u8>; 3]> {
+async fn copy_during_transactions(Shop { store, customers, .. }: &Shop) -> sim::Result<Files> {
     for (key, home) in [("undecided", "~stuck"), ("decided", "~vendor")] {
         let shard = customers.key(key).inspect().await?.shard;
         assert_ne!(
@@ -115,9 +92,5 @@ async fn copy_during_transactions(Shop { store, customers, .. }: &Shop) -> sim::
     let mut undecided = undecided.timeout(60 * SECOND).into_future();
     tokio::time::timeout(SECOND / 10, &mut undecided).await.expect_err("its last key hangs");
     decided.await??;
-    // Nothing runs between these reads, so they show what `kill -9` would leave.
-    Ok(STORE_FILES.map(|name| storage::read(&Path::new(STORE_FOLDER).join(name)).unwrap()))
+    Ok(files::copy_store())
 }
-
-pub(super) const STORE_FOLDER: &str = "/data/durable";
-pub(super) const STORE_FILES: [&str; 3] = ["journal.redb", "journal.wal", "state.redb"];

@@ -1,0 +1,177 @@
+//! An app's store opens whole from its folder, its backup and its archive.
+//!
+//! It has split twice, and has a queue, schedules, strict runs with nested scopes, and a resumed run.
+//! [`writer`] wrote `golden/0.1.4/app`, built against commit d9d7be69.
+
+mod program;
+mod writer;
+
+use std::fs;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use clusterluck::app::prelude::*;
+use clusterluck::durable::{MemoryObjects, Settings};
+use clusterluck::sim::{self, SECOND, Simulation, World};
+use tokio::time::sleep;
+
+use self::program::*;
+use super::files::{self, golden};
+
+#[test]
+fn a_folder_of_0_1_4_opens_whole() {
+    check(golden("0.1.4/app"), Source::Folder);
+}
+
+#[test]
+fn a_backup_of_0_1_4_restores_whole() {
+    check(golden("0.1.4/app"), Source::Backup);
+}
+
+#[test]
+fn an_archive_of_0_1_4_restores_to_times_before_and_after_its_splits() {
+    check(golden("0.1.4/app"), Source::Archive);
+    check(golden("0.1.4/app"), Source::ArchiveBeforeSplits);
+}
+
+#[test]
+fn the_files_of_this_build_open_whole() {
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = files::new_folder(&temporary).join("app");
+    files::write(&folder, writer::write);
+    for source in [Source::Folder, Source::Backup, Source::Archive, Source::ArchiveBeforeSplits] {
+        check(folder.clone(), source);
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Source {
+    Folder,
+    Backup,
+    Archive,
+    ArchiveBeforeSplits,
+}
+
+fn check(golden: PathBuf, source: Source) {
+    Simulation::new(move |world| open_and_finish(world, golden.clone(), source)).self_check(0).run(0..1);
+}
+
+async fn open_and_finish(world: World, golden: PathBuf, source: Source) -> sim::Result {
+    let earlier_requests = fs::read_to_string(golden.join("requests.txt"))?;
+    let agency = Arc::<Agency>::default();
+    let shared = Arc::clone(&agency);
+    let service = move |builder| {
+        let golden = golden.clone();
+        let app = app(Arc::clone(&shared));
+        async move {
+            if !files::has_store() {
+                install(&golden, source).await?;
+            }
+            Ok(app.start(builder).await?)
+        }
+    };
+    let nodes = world.start(1, service).await?;
+    // What a migration has written must survive a power loss.
+    world.run_for(90 * SECOND).await;
+    world.crash("n1");
+    world.restart("n1");
+    world.run_for(20 * SECOND).await;
+    let checks = nodes.on("n1", move |node| async move {
+        if source == Source::ArchiveBeforeSplits {
+            return check_guests(&node, 0).await;
+        }
+        if source != Source::Backup {
+            assert_eq!(node.store().status().unwrap().shards.len(), 3);
+        }
+        check_guests(&node, 1).await?;
+        finish_runs(&node).await?;
+        check_requests(&agency, &earlier_requests);
+        Ok(())
+    });
+    checks.await?
+}
+
+async fn install(golden: &Path, source: Source) -> sim::Result {
+    let time = match source {
+        Source::Folder => return files::install_folder(golden),
+        Source::Backup => return files::restore_backup(golden, 1),
+        Source::Archive => None,
+        Source::ArchiveBeforeSplits => {
+            let time_ms = fs::read_to_string(golden.join("before-splits.txt"))?.parse()?;
+            Some(SystemTime::UNIX_EPOCH + Duration::from_millis(time_ms))
+        }
+    };
+    let objects = MemoryObjects::default();
+    upload(&golden.join("archive"), "", &objects)?;
+    let history = objects.archive().history().await?;
+    let node = "n1".parse()?;
+    history.restore(time, (Path::new("/data"), &node), &Settings::default(), drop).await?;
+    Ok(())
+}
+
+fn upload(folder: &Path, prefix: &str, objects: &MemoryObjects) -> sim::Result {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let name = format!("{prefix}{}", entry.file_name().display());
+        if entry.file_type()?.is_dir() {
+            upload(&entry.path(), &format!("{name}/"), objects)?;
+        } else {
+            let bytes = fs::read(entry.path())?;
+            objects.with(|objects| objects.insert(name, bytes.into()));
+        }
+    }
+    Ok(())
+}
+
+async fn check_guests(node: &Node, last_visit: u8) -> sim::Result {
+    let servers = node.get(GUESTS);
+    for ((key, first), (_, last)) in guests(0).zip(guests(last_visit)) {
+        // The receipt answers, so this changes nothing.
+        assert_eq!(servers.key(key.clone()).visit(first).idempotency_key(first.to_string()).await?, 0);
+        assert_eq!(servers.key(key.clone()).last().await?, Some(last));
+        let visits = servers.rows::<u64, IpAddr>(key, "visits").take(9).await?;
+        assert_eq!(visits, [(0, first), (1, last)][..=last_visit.into()]);
+    }
+    Ok(())
+}
+
+async fn finish_runs(node: &Node) -> sim::Result {
+    let trips = node.get(TRIPS);
+    for (key, _, status) in RUNS {
+        assert_eq!(trips.key(key).describe().await?.status, status, "{key}");
+    }
+    let queue = node.get(AIRLINE).describe().await?;
+    assert_eq!((queue.is_paused, queue.waiting, queue.limits), (true, 2, Limits::new().concurrency(1)));
+
+    node.get(AIRLINE).resume().await?;
+    trips.key("refunded").resume().await?;
+    for (nights, (key, ..)) in (1..).zip(RUNS) {
+        trips.key(key).send(GO, &nights).await?;
+        assert_eq!(trips.key(key).result().await?, nights, "{key}");
+    }
+    World::current().unwrap().set_clock_ahead("n1", 86_400 * SECOND);
+    sleep(60 * SECOND).await;
+    Ok(())
+}
+
+/// No finished step is repeated, the paused schedule starts nothing, and the queue has kept its order.
+fn check_requests(agency: &Agency, earlier: &str) {
+    let steps = [
+        "guarded: confirm",
+        "nightly: audit",
+        "queued: fly",
+        "refunded: charge ticket",
+        "scopes: confirm",
+        "urgent: fly",
+    ];
+    assert_eq!(agency.steps(), steps);
+    let requests = agency.requests();
+    let flights = requests.iter().filter(|[_, step, _]| step == "fly");
+    assert!(flights.map(|[run, ..]| run).eq(["urgent", "queued"]));
+    for [run, step, key] in &requests {
+        let is_used = earlier.lines().any(|line| line.rsplit('\t').next() == Some(key));
+        assert!(!is_used, "`{step}` of `{run}` has an idempotency key that was used before");
+    }
+}
