@@ -80,6 +80,13 @@ async fn three_machines_and_their_operation() {
     }
 }
 
+#[tokio::test]
+async fn a_transcript_that_hangs_is_killed_with_its_processes() {
+    let script = "tail -f /dev/null & wait";
+    let Some(ran) = run(&Place::new(), "hanging", script, Duration::from_secs(1)).await else { return };
+    assert!(ran.has_timed_out, "{}", ran.printed);
+}
+
 /// Types it all into one shell, and holds what is printed to what is shown. Gives what the nodes have logged.
 pub(crate) async fn assert_transcripts(name: &str, steps: &[Step<'_>]) -> String {
     let (mut script, mut shown) = (String::new(), Vec::new());
@@ -111,7 +118,13 @@ pub(crate) async fn assert_transcripts(name: &str, steps: &[Step<'_>]) -> String
     }
     let place = Place::new();
     std::fs::remove_file(place.cookie()).unwrap();
-    let Some(printed) = run(&place, name, &script).await else { return String::new() };
+    let Some(ran) = run(&place, name, &script, TIMEOUT).await else { return String::new() };
+    let printed = ran.printed;
+    if ran.has_timed_out {
+        let begun = &shown[..printed.matches(MARK).count().div_ceil(2)];
+        let last = begun.last().map_or("the start", |(command, _)| command);
+        panic!("{name}: timed out at or after `{last}`. It has printed:\n{}", printed.replace(MARK, ""));
+    }
     let printed: Vec<&str> = printed.split(MARK).skip(1).step_by(2).collect();
     assert_eq!(printed.len(), shown.len(), "the shell ended early: {printed:#?}");
     for ((command, expected), printed) in shown.iter().zip(printed) {
@@ -160,17 +173,24 @@ fn session(shown: &str) -> (String, String) {
     (format!("printf '%s\\n' {} | clusterluck", quoted.join(" ")), answers.join("\n"))
 }
 
-/// All that the script has printed, unless this machine does not allow it a network.
-async fn run(place: &Place, name: &str, script: &str) -> Option<String> {
+struct Ran {
+    printed: String,
+    has_timed_out: bool,
+}
+
+/// Runs the script, unless this machine does not allow it a network.
+async fn run(place: &Place, name: &str, script: &str, timeout: Duration) -> Option<Ran> {
     let network =
         "set -e; ip link set lo up; for at in 11 12 13; do ip addr add 10.0.0.$at/32 dev lo; done; set +e";
-    let unshared = |script: &str| {
-        let mut shell = Command::new("unshare");
+    let unshared = |script: &str, timeout: Duration| {
+        // It kills its whole process group, with the nodes, also if the test itself was killed.
+        let mut shell = Command::new("timeout");
+        shell.args(["--signal=KILL", &timeout.as_secs().to_string(), "unshare"]);
         shell.args(["--user", "--map-root-user", "--net", "bash", "-c", script]);
-        shell.stdin(Stdio::null()).kill_on_drop(true);
+        shell.stdin(Stdio::null());
         shell
     };
-    let why = match unshared(network).output().await {
+    let why = match unshared(network, TIMEOUT).output().await {
         Ok(output) if output.status.success() => None,
         Ok(output) => Some(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
         Err(error) => Some(error.to_string()),
@@ -179,7 +199,7 @@ async fn run(place: &Place, name: &str, script: &str) -> Option<String> {
         not_tested(&format!("the transcript of `{name}`"), &format!("a network of its own ({why})"));
         return None;
     }
-    let mut shell = unshared(&[network, PROLOGUE, script].join("\n"));
+    let mut shell = unshared(&[network, PROLOGUE, script].join("\n"), timeout);
     let binary = place.binary();
     for (name, value) in binary.as_std().get_envs() {
         match value {
@@ -190,10 +210,13 @@ async fn run(place: &Place, name: &str, script: &str) -> Option<String> {
     let folder = Path::new(binary.as_std().get_program()).parent().expect("it is in a folder");
     let path = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap_or_default());
     shell.env("PATH", path).env("CLUSTERLUCK_OUTPUT", "text").current_dir(place.path());
-    // The script is dozens of commands, so it gets longer than one wait does.
-    let output = tokio::time::timeout(Duration::from_secs(600), shell.output()).await;
-    let output = output.expect("the script ends").unwrap();
-    Some(String::from_utf8(output.stdout).unwrap())
+    // A process that the script has left behind would keep the output open.
+    let output = tokio::time::timeout(timeout + TIMEOUT, shell.output()).await;
+    let output = output.expect("no process outlives the script").unwrap();
+    Some(Ran {
+        printed: String::from_utf8(output.stdout).unwrap(),
+        has_timed_out: output.status.code().is_none(),
+    })
 }
 
 /// What is the same in every run: words, ids, addresses, shares. Times differ, and what a link has counted.
@@ -225,6 +248,9 @@ fn plain(line: &str) -> String {
     }
     plain
 }
+
+/// For a whole transcript: several times what the longest takes on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(400);
 
 /// Stands before and behind what a command of a page prints.
 const MARK: &str = "\u{1}";
