@@ -7,7 +7,7 @@ use syn::punctuated::Punctuated;
 use syn::{Expr, ImplItem, Item, ItemImpl, Lit, Token, Type};
 
 use super::shape::Message;
-use super::types::{Place, Types};
+use super::types::{Place, Types, implements};
 use crate::tidy::repo::Repo;
 
 /// All messages of the crates, by name.
@@ -139,6 +139,8 @@ const ALSO: &[(&str, &str, &str)] = &[
     ("shards", "Greeting", "PROTOCOL"),
     ("shards", "HeartbeatTrailer", "PROTOCOL"),
     ("shards", "Splits", "PROTOCOL"),
+    ("shards", "Origin", "PROTOCOL"),
+    ("shards", "StoredRivals", "FORMAT"),
     ("shards", "Note", "PROTOCOL"),
     ("shards", "Map", "PROTOCOL"),
     ("shards", "Survivor", "PROTOCOL"),
@@ -188,11 +190,6 @@ impl Parse for Command {
         input.parse::<Token![=>]>()?;
         Ok(Self { name: name.value(), arguments, answer: input.parse()? })
     }
-}
-
-fn implements(item: &ItemImpl, name: &str) -> bool {
-    let of = item.trait_.as_ref().and_then(|(path, _)| path.segments.last());
-    of.is_some_and(|segment| segment.ident == name)
 }
 
 fn is_type(item: &Item, name: &str) -> bool {
@@ -281,6 +278,31 @@ x get 2 reply
     Err
       : string";
         assert_eq!(lock(text), wanted);
+    }
+
+    #[test]
+    fn only_the_types_that_are_sent_are_expanded() {
+        let text = "
+            impl Wire for Get { const TAG: &'static str = \"get\"; }
+            #[derive(Serialize)] struct Get { to: DurableAddr<State>, last: Timed<Place> }
+            #[derive(Serialize)] struct Timed<T> { ms: u64, value: T }
+            #[derive(Serialize)] struct State { cents: u64 }
+            struct DurableAddr<S>(PhantomData<S>);
+        ";
+        let namesake = "struct Place;";
+        let files = [
+            ("crates/x/src/a.rs", text),
+            ("crates/x/src/b.rs", namesake),
+            ("crates/y/src/lib.rs", ELSEWHERE),
+        ];
+        let wanted = "
+x get 1
+  to: x::DurableAddr
+  last.ms: u64
+  last.value.host: string
+  last.value.port: u16
+";
+        assert_eq!(of(&Repo::made_of(&files)).unwrap(), shape::parse(wanted).unwrap());
     }
 
     #[test]

@@ -99,7 +99,7 @@ fn parse_parts(lines: &mut &[(usize, &str)], depth: usize) -> Result<Vec<Part>> 
 
 const INDENT: &str = "  ";
 const HEAD: &str = "\
-# What the crates' own messages look like, by tag and version. Written by `cargo xtask wire --update`, which refuses what
+# What this crate's messages look like, by tag and version. Written by `cargo xtask wire --update`, which refuses what
 # another release would misread: give a changed message a new version, append an enum's variants.
 ";
 

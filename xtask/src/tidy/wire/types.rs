@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, bail};
 use quote::ToTokens as _;
 use syn::punctuated::Punctuated;
-use syn::{Attribute, Fields, Item, Token, Type, UseTree};
+use syn::{Attribute, Fields, Item, ItemImpl, Token, Type, UseTree};
 
 use super::shape::{OPTIONAL, Part};
 use crate::tidy::repo::{File, Repo};
@@ -43,6 +43,7 @@ impl<'a> Types<'a> {
     pub(super) fn of(repo: &'a Repo) -> Self {
         let mut by_name: BTreeMap<String, Vec<Declared<'_>>> = BTreeMap::new();
         let mut imports = BTreeMap::new();
+        let mut by_hand = Vec::new();
         for file in repo.sources() {
             let Some(at) = Place::of(file) else { continue };
             for item in &file.items {
@@ -55,10 +56,29 @@ impl<'a> Types<'a> {
                         imports.extend(names.map(|name| ((at.file, name), from.ident.to_string())));
                         continue;
                     }
+                    Item::Impl(item) if implements(item, "Serialize") => {
+                        if let Type::Path(of) = &*item.self_ty {
+                            by_hand.extend(
+                                of.path.segments.last().map(|last| (at.package, last.ident.to_string())),
+                            );
+                        }
+                        continue;
+                    }
                     _ => continue,
                 };
                 let declared = Declared { at, item, derived: derives(attributes) };
                 by_name.entry(name.to_string()).or_default().push(declared);
+            }
+        }
+        // A namesake that cannot be serialised is not the type that is sent.
+        for (name, known) in &mut by_name {
+            let can_be_sent = |declared: &Declared<'_>| {
+                declared.derived
+                    || matches!(declared.item, Item::Type(_))
+                    || by_hand.contains(&(declared.at.package, name.clone()))
+            };
+            if known.iter().any(can_be_sent) {
+                known.retain(can_be_sent);
             }
         }
         Self { by_name, imports }
@@ -125,11 +145,8 @@ impl<'a> Types<'a> {
             _ => {}
         }
         let first = path.path.segments.first().map(|segment| segment.ident.to_string()).unwrap_or_default();
-        let by_import = |ambiguous| match self.imports.get(&(at.file, first.clone())) {
-            Some(package) => self.find(at, package, &last_name),
-            None => Err(ambiguous),
-        };
-        let Some(declared) = self.find(at, &first, &last_name).or_else(by_import)? else {
+        let package = self.imports.get(&(at.file, first.clone())).unwrap_or(&first);
+        let Some(declared) = self.find(at, package, &last_name)? else {
             return one(&path.to_token_stream().to_string().replace(' ', ""), vec![]);
         };
         self.expand_declared((at, declared), name, &last_name, &arguments, within)
@@ -150,19 +167,21 @@ impl<'a> Types<'a> {
         if within.contains(&full) {
             return Ok(vec![Part::new(name, &format!("{full} again"), vec![])]);
         }
-        within.push(full.clone());
-        let parts = if !declared.derived || !arguments.is_empty() {
+        if ADDRESSES.contains(&type_name) {
+            return Ok(vec![Part::new(name, &full, vec![])]);
+        }
+        let mut expanded = Vec::new();
+        for argument in arguments {
+            expanded.push(self.expand(used_at, "", argument, within)?);
+        }
+        if !declared.derived {
             // Its bytes are what its own code writes: its own tests hold them.
-            let mut parts = Vec::new();
-            for argument in arguments {
-                parts.extend(self.expand(used_at, "", argument, within).unwrap_or_default());
-            }
-            vec![Part::new(name, &full, parts)]
-        } else {
-            self.expand_item(declared, name, within)?
-        };
+            return Ok(vec![Part::new(name, &full, expanded.concat())]);
+        }
+        within.push(full);
+        let parts = self.expand_item(declared, name, within)?;
         within.pop();
-        Ok(parts)
+        Ok(substituted(parts, &parameters(declared.item).into_iter().zip(expanded).collect()))
     }
 
     fn expand_item(
@@ -223,17 +242,22 @@ impl<'a> Types<'a> {
         Ok(parts)
     }
 
-    /// The type of that name: in the same file, or else in the same crate, or else in the crate that the path begins with
-    /// or whichever of ours has it.
+    /// The type of that name: in the crate that its path or its import begins with, or else in the same file, the same crate,
+    /// a crate that this crate imports it from, or whichever of ours has it.
     fn find(&self, at: Place<'_>, first: &str, name: &str) -> Result<Option<&Declared<'a>>> {
         let Some(known) = self.by_name.get(name) else { return Ok(None) };
         let in_file = known.iter().filter(|declared| declared.at == at).collect::<Vec<_>>();
         let in_crate = known.iter().filter(|declared| declared.at.package == at.package).collect::<Vec<_>>();
         let named = known.iter().filter(|declared| declared.at.package == first).collect::<Vec<_>>();
+        let folder = format!("crates/{}/", at.package);
+        let is_imported = |declared: &&Declared<'_>| {
+            self.imports.iter().any(|((file, imported), from)| {
+                imported == name && from == declared.at.package && file.starts_with(&folder)
+            })
+        };
+        let imported = known.iter().filter(is_imported).collect::<Vec<_>>();
         let elsewhere = known.iter().collect::<Vec<_>>();
-        for candidates in
-            if named.is_empty() { [in_file, in_crate, elsewhere] } else { [named, vec![], vec![]] }
-        {
+        for candidates in [named, in_file, in_crate, imported, elsewhere] {
             match candidates[..] {
                 [] => {}
                 [one] => return Ok(Some(one)),
@@ -242,6 +266,37 @@ impl<'a> Types<'a> {
         }
         Ok(None)
     }
+}
+
+pub(super) fn implements(item: &ItemImpl, name: &str) -> bool {
+    let of = item.trait_.as_ref().and_then(|(path, _)| path.segments.last());
+    of.is_some_and(|segment| segment.ident == name)
+}
+
+fn parameters(item: &Item) -> Vec<String> {
+    let generics = match item {
+        Item::Struct(item) => &item.generics,
+        Item::Enum(item) => &item.generics,
+        _ => return Vec::new(),
+    };
+    generics.type_params().map(|parameter| parameter.ident.to_string()).collect()
+}
+
+/// Replaces each type parameter with the fields of its argument.
+fn substituted(parts: Vec<Part>, arguments: &BTreeMap<String, Vec<Part>>) -> Vec<Part> {
+    let mut replaced = Vec::new();
+    for part in parts {
+        let Some(fields) = arguments.get(&part.kind) else {
+            replaced.push(Part { parts: substituted(part.parts, arguments), ..part });
+            continue;
+        };
+        for field in fields {
+            let name =
+                if field.name.is_empty() { part.name.clone() } else { joined(&part.name, &field.name) };
+            replaced.push(Part { name, ..field.clone() });
+        }
+    }
+    replaced
 }
 
 fn imported(tree: &UseTree) -> Vec<String> {
@@ -310,6 +365,9 @@ fn serde_arguments(attributes: &[Attribute]) -> Vec<syn::Meta> {
     };
     own.flat_map(arguments).collect()
 }
+
+/// Their type parameter names a server, of which nothing is sent. That of a collection is stored, in the collection's rows.
+const ADDRESSES: [&str; 2] = ["Addr", "DurableAddr"];
 
 /// The crates whose optional fields are only in values that are stored with their field names.
 const STORES_NAMES: [&str; 1] = ["workflow"];

@@ -44,9 +44,14 @@ fn lines() -> String {
 }
 
 #[test]
-fn messages_of_this_layer_are_as_the_lock_file_has_them() {
+fn messages_of_this_layer_are_as_the_golden_file_has_them() {
     // A difference is a new version of the message, unless it only adds lines.
-    assert_eq!(lines(), include_str!("../../../wire.lock"), "the file would be:\n{}", lines());
+    assert_eq!(
+        lines(),
+        include_str!("../../../tests/golden/monitors.txt"),
+        "the file would be:\n{}",
+        lines()
+    );
 }
 
 struct Idle;
