@@ -4,9 +4,9 @@ on:
   push:
     branches: [main]
   pull_request:
-  # These two ignore the lock files, to find a dependency's new release before a user does.
+  # These two run the full gate. They ignore the lock files, to find a dependency's new release before a user does.
   schedule:
-    - cron: "17 4 * * 1"
+    - cron: "17 4 * * *"
   workflow_dispatch:
 
 permissions:
@@ -19,7 +19,9 @@ concurrency:
 jobs:
   gate:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 150
+    env:
+      FULL: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '--full' || '' }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -27,18 +29,19 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
+        if: env.FULL
       - name: Install Rust
         # A fixed version, because each release of clippy has new lints.
         run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
       - name: Let the tests create network namespaces
         run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
       - name: Update all dependencies
-        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+        if: env.FULL
         run: |
           git ls-files '*Cargo.lock' | while read -r lock; do
             cargo update --manifest-path "${lock%.lock}.toml"
           done
-      - run: bash .ci/run
+      - run: bash .ci/run ${FULL:+--full}
 
   # The gate tests the Python package on one interpreter. These are the oldest and the newest that it supports.
   python:

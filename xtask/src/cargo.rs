@@ -48,6 +48,11 @@ pub(crate) fn tool(root: &Path, name: &str) -> PathBuf {
     if installed.is_file() { installed } else { name.into() }
 }
 
+/// The target folder of builds whose features differ from those of the tests.
+pub(crate) fn other_target(root: &Path) -> PathBuf {
+    root.join("target/other")
+}
+
 /// The packages of a workspace that a release publishes.
 pub(crate) fn published(workspace: &Path) -> Result<Vec<Package>> {
     let mut packages =

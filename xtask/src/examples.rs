@@ -10,7 +10,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use cargo_metadata::MetadataCommand;
 
-use crate::apart;
 use crate::cargo::{self, cargo};
 use crate::steps::Outcome;
 use crate::stopwatch::Stopwatch;
@@ -46,22 +45,7 @@ pub(crate) fn run(root: &Path) -> Result<Outcome> {
         .filter_map(|name| run_one(target, name).err().map(|error| format!("example `{name}`: {error:#}")))
         .collect();
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
-    test_projects(root).map(|()| Outcome::Passed)
-}
-
-/// Tests the folders of `examples` that are workspaces of their own. The others are tested with ours.
-fn test_projects(root: &Path) -> Result<()> {
-    for entry in fs::read_dir(root.join("examples"))? {
-        let folder = entry?.path();
-        if folder.join("Cargo.lock").exists() {
-            for words in ["fmt --check", "test --locked --quiet"] {
-                cargo::run(
-                    cargo(&folder).args(words.split(' ')).env("CARGO_TARGET_DIR", apart::target(root)),
-                )?;
-            }
-        }
-    }
-    Ok(())
+    Ok(Outcome::Passed)
 }
 
 fn check_names(names: &[&str]) -> Result<()> {

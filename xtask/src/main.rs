@@ -1,6 +1,5 @@
 //! The workspace's automation: `cargo xtask <command>`.
 
-mod apart;
 mod bench;
 mod book;
 mod cargo;
@@ -33,15 +32,9 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// The whole gate: formatting, lints, documentation, house rules, tests, packaging
-    Ci {
-        /// Pass although this machine lacks the tools of some checks
-        #[arg(long)]
-        allow_skips: bool,
-        /// Only these steps, such as `lints tidy`
-        steps: Vec<String>,
-    },
-    /// A dry run of a release: the checks that take too long for the gate. Nothing is published
+    /// The gate: formatting, house rules, lints, tests, examples, released programs and Python
+    Ci(ci::Arguments),
+    /// A dry run of a release: the full gate, the API check and rolling upgrades. Nothing is published
     Release {
         /// Only these steps, such as `version publish`
         steps: Vec<String>,
@@ -64,9 +57,9 @@ enum Command {
     Tidy,
     /// Copy the code that the guide and the README quote into them again
     Excerpts,
-    /// Whether the crates' own messages are what `wire.lock` says
+    /// Whether the crates' own messages are what their `wire.lock` files say
     Wire {
-        /// Write the lock anew, unless something would be misread by another release
+        /// Rewrite the files, unless something would be misread by another release
         #[arg(long)]
         update: bool,
     },
@@ -74,7 +67,7 @@ enum Command {
     NoStd,
     /// Run every example of the workspace
     Examples,
-    /// The wheel of the Python package, its types and its tests
+    /// The lints, types and tests of the Python package
     Python,
     /// Whether what was written against the release still builds
     Released,
@@ -100,7 +93,7 @@ fn main() -> ExitCode {
 fn run(command: Command) -> anyhow::Result<()> {
     let root = cargo::root()?;
     match command {
-        Command::Ci { allow_skips, steps } => ci::run(&root, allow_skips, &steps),
+        Command::Ci(arguments) => ci::run(&root, &arguments),
         Command::Release { steps } => release::run(&root, &steps),
         Command::Projects { all: false } => projects::run(&root, Scope::Gate),
         Command::Projects { all: true } => projects::run(&root, Scope::Release),

@@ -27,7 +27,9 @@ pub(crate) fn steps(root: &Path, scope: Scope) -> Vec<Step<'_>> {
 fn run_all(root: &Path, checks: Vec<Command>) -> Result<Outcome> {
     let version = Command::new(root.join(TOOLCHAIN).join("rustc")).arg("--version").output();
     if !version.is_ok_and(|version| version.stdout.starts_with(OLDEST_RUSTC.as_bytes())) {
-        return Ok(Outcome::Skipped("the oldest supported Rust is not here (`.ci/install` installs it)"));
+        return Ok(Outcome::Skipped(
+            "the oldest supported Rust is not here (`.ci/install --full` installs it)",
+        ));
     }
     let mut failures = Vec::new();
     for mut check in checks {

@@ -1,48 +1,78 @@
-//! The Python package: its lints, its wheel, its types and its tests.
+//! The Python package: its lints, its types, its tests and its wheel.
 
-use std::path::Path;
+use std::env::consts::{DLL_PREFIX, DLL_SUFFIX};
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 
-use crate::apart;
 use crate::cargo::{self, cargo};
 use crate::steps::Outcome;
 
-/// Builds a wheel and tests it where `.ci/install` has put it. It is built as the tests of the workspace are: an optimised one
-/// takes minutes.
+/// Tests the package with an extension from the build of the workspace's tests. maturin would build all our crates again.
 pub(crate) fn run(root: &Path) -> Result<Outcome> {
-    let python = root.join("target/python/bin/python");
-    let call = |folder: &str, words: &str| {
-        let mut command = Command::new(&python);
-        command.current_dir(root.join(folder)).env("CARGO_TARGET_DIR", apart::target(root));
-        command.arg("-m").args(words.split(' '));
-        command
-    };
-    if !cargo::succeeds(&mut call("", "maturin --version")) {
-        return Ok(Outcome::Skipped("no Python environment here (`.ci/install` makes one)"));
-    }
-    // pytest would skip the tests that need these.
-    if !["clusterluck", "examples/beside-python"]
-        .iter()
-        .all(|name| root.join("target/debug").join(name).exists())
-    {
-        return Ok(Outcome::Skipped("the Rust programs are not built (`cargo test --workspace --no-run`)"));
-    }
-    if !cargo::succeeds(Command::new("openssl").arg("version")) {
-        return Ok(Outcome::Skipped("no openssl here"));
+    if let Some(why) = missing_tool(root) {
+        return Ok(Outcome::Skipped(why));
     }
     // From the root, for all Python files of the repository. `ruff.toml` excludes those that are older than the linter.
-    cargo::run(&mut call("", "ruff check --no-cache"))?;
-    cargo::run(&mut call("", "ruff format --check --no-cache"))?;
-    cargo::run(cargo(&root.join("python")).args(["fmt", "--check"]))?;
-    let mut clippy = cargo(&root.join("python"));
-    clippy.env("CARGO_TARGET_DIR", apart::target(root)).args(["clippy", "--locked", "--", "-D", "warnings"]);
-    cargo::run(&mut clippy)?;
-    cargo::run(&mut call("python", "maturin build --quiet --profile dev --out ../target/wheels"))?;
-    let install = "pip install --quiet --no-index --no-deps --force-reinstall --find-links ../target/wheels clusterluck";
-    cargo::run(&mut call("python", install))?;
-    cargo::run(&mut call("python", "mypy python tests"))?;
-    cargo::run(&mut call("python", "pytest"))?;
+    cargo::run(module(root, "ruff check --no-cache").current_dir(root))?;
+    cargo::run(module(root, "ruff format --check --no-cache").current_dir(root))?;
+    build(root)?;
+    let package = uninstall(root)?;
+    cargo::run(Command::new("cp").current_dir(root).args(["-R", "python/python/clusterluck"]).arg(&package))?;
+    let extension = root.join(format!("target/debug/{DLL_PREFIX}_native{DLL_SUFFIX}"));
+    fs::copy(extension, package.join("_native.abi3.so")).context("installing the extension")?;
+    cargo::run(&mut module(root, "mypy python tests"))?;
+    cargo::run(&mut module(root, "pytest"))?;
     Ok(Outcome::Passed)
 }
+
+/// Tests a wheel, which has only the package's own features. It is not optimised, because that takes minutes.
+pub(crate) fn wheel(root: &Path) -> Result<Outcome> {
+    if let Some(why) = missing_tool(root) {
+        return Ok(Outcome::Skipped(why));
+    }
+    build(root)?;
+    let mut maturin = module(root, "maturin build --quiet --locked --profile dev --out ../target/wheels");
+    cargo::run(maturin.env("CARGO_TARGET_DIR", cargo::other_target(root)))?;
+    uninstall(root)?;
+    let install = "pip install --quiet --no-index --no-deps --force-reinstall --find-links ../target/wheels clusterluck";
+    cargo::run(&mut module(root, install))?;
+    cargo::run(&mut module(root, "pytest"))?;
+    Ok(Outcome::Passed)
+}
+
+fn missing_tool(root: &Path) -> Option<&'static str> {
+    if !cargo::succeeds(&mut module(root, "pytest --version")) {
+        return Some("no Python environment here (`.ci/install` makes one)");
+    }
+    (!cargo::succeeds(Command::new("openssl").arg("version"))).then_some("no openssl here")
+}
+
+/// The extension, and the Rust programs without which pytest would skip tests. The examples bring the features of the tests.
+fn build(root: &Path) -> Result<()> {
+    let words = "build --profile=test --workspace --locked --lib --bins --examples";
+    cargo::run(cargo(root).args(words.split(' ')))
+}
+
+/// Removes the package from the environment, and returns its folder there.
+fn uninstall(root: &Path) -> Result<PathBuf> {
+    let program = "import sysconfig; print(sysconfig.get_path('platlib'))";
+    let output = Command::new(root.join(PYTHON)).args(["-c", program]).output().context("starting Python")?;
+    ensure!(output.status.success(), "Python does not name the folder of its packages");
+    let package = Path::new(String::from_utf8(output.stdout)?.trim_end()).join("clusterluck");
+    if package.exists() {
+        fs::remove_dir_all(&package).with_context(|| format!("removing {}", package.display()))?;
+    }
+    Ok(package)
+}
+
+/// `python -m`, in the folder of the package.
+fn module(root: &Path, words: &str) -> Command {
+    let mut command = Command::new(root.join(PYTHON));
+    command.current_dir(root.join("python")).arg("-m").args(words.split(' '));
+    command
+}
+
+const PYTHON: &str = "target/python/bin/python";

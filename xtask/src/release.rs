@@ -8,18 +8,17 @@ use anyhow::{Result, ensure};
 use cargo_metadata::MetadataCommand;
 
 use crate::cargo::{self, cargo};
+use crate::ci;
 use crate::released::{self, Release};
 use crate::steps::{self, Outcome, Scope, Step};
-use crate::{matrix, projects};
 
 pub(crate) fn run(root: &Path, chosen: &[String]) -> Result<()> {
     let mut steps = vec![
         Step::new("version", || version(root)),
         Step::new("publish", || publish(root)),
         Step::new("api", || released::api::run(root)),
-        Step::new("projects", || projects::run(root, Scope::Release).map(|()| Outcome::Passed)),
     ];
-    steps.extend(matrix::steps(root, Scope::Release));
+    steps.extend(ci::all_steps(root, Scope::Release, false));
     for kind in ["upgrade", "mixed-voters"] {
         steps.push(Step::new(kind, move || {
             cargo::run(cargo(root).args(["xtask", "deep", kind, "--minutes", "1"])).map(|()| Outcome::Passed)
@@ -38,7 +37,7 @@ fn version(root: &Path) -> Result<Outcome> {
     let status = Command::new("git").current_dir(root).args(["status", "--porcelain"]).output()?;
     ensure!(status.status.success() && status.stdout.is_empty(), "the tree has uncommitted changes");
     is_new(VERSION, &fs::read_to_string(root.join(CHANGELOG))?)?;
-    for workspace in [".", "opentelemetry", "python"] {
+    for workspace in [".", "opentelemetry"] {
         for package in MetadataCommand::new().current_dir(root.join(workspace)).no_deps().exec()?.packages {
             ensure!(
                 package.version.to_string() == VERSION,

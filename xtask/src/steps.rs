@@ -22,7 +22,7 @@ pub(crate) enum Outcome {
 /// How much a check covers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
-    /// What fits the time of the gate.
+    /// What fits the time of the full gate.
     Gate,
     /// Everything.
     Release,

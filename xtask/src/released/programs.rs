@@ -13,24 +13,27 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use cargo_metadata::{Message, MetadataCommand};
 
-use super::{NOT_HERE, RELEASES, are_here};
+use super::{NOT_HERE, Release, are_here};
 use crate::cargo::{self, cargo};
 use crate::steps::Outcome;
 
-pub(crate) fn run(root: &Path) -> Result<Outcome> {
+pub(crate) fn run(root: &Path, releases: &[Release]) -> Result<Outcome> {
     if !are_here(root) {
         return Ok(NOT_HERE);
     }
     let libraries = libraries(root)?;
     let mut failed = Vec::new();
-    for release in RELEASES {
+    for release in releases {
         let tree = release.tree(root)?;
         let examples = examples(&tree.join("crates"))?;
         ensure!(!examples.is_empty(), "the release has no examples below {}", tree.display());
         println!("{release}: checking {} examples, and running the code of the guide", examples.len());
+        let pages = release.folder(root).join("guide");
+        build_guide(&tree.join("docs"), &pages)?;
         let mut compile = |tool: &str, source: &Path, arguments: &[&str]| {
             let mut command = Command::new(tool);
             command.current_dir(release.folder(root)).arg(source).args(arguments).args(&libraries);
+            command.env("OUT_DIR", &pages);
             let status = command.args(["--edition", "2024", "--cap-lints", "allow"]).status();
             if !status.with_context(|| format!("starting {tool}"))?.success() {
                 failed.push(format!("{} of {release}", source.strip_prefix(&tree)?.display()));
@@ -44,6 +47,19 @@ pub(crate) fn run(root: &Path) -> Result<Outcome> {
     }
     ensure!(failed.is_empty(), "these no longer work with today's crates: {}", failed.join(", "));
     Ok(Outcome::Passed)
+}
+
+/// Runs the guide's build script, if the release has one. It writes the pages with their tests into `out`.
+fn build_guide(guide: &Path, out: &Path) -> Result<()> {
+    if !guide.join("build.rs").exists() {
+        return Ok(());
+    }
+    fs::create_dir_all(out)?;
+    let script = out.join("build");
+    cargo::run(
+        Command::new("rustc").current_dir(guide).args(["--edition=2024", "build.rs", "-o"]).arg(&script),
+    )?;
+    cargo::run(Command::new(script).current_dir(guide).env("OUT_DIR", out).stdout(Stdio::null()))
 }
 
 /// Builds the libraries that a released program may name, and returns the compiler arguments that provide them.

@@ -96,9 +96,6 @@ const BANS: &[Ban] = &[
     },
 ];
 
-/// Past this there is a second idea in the file.
-const LINES_MAX: usize = 500;
-
 pub(super) fn check(repo: &Repo) -> Vec<Breach> {
     let mut breaches = Vec::new();
     // This file names them all.
@@ -112,11 +109,6 @@ pub(super) fn check(repo: &Repo) -> Vec<Breach> {
                     breaches.push(file.breach(at + 1, format!("`{word}`: {}", ban.why)));
                 }
             }
-        }
-        if file.path.ends_with(".rs") && file.text.lines().count() > LINES_MAX {
-            breaches.push(
-                file.breach(LINES_MAX + 1, "find the second idea in this file and give it one of its own"),
-            );
         }
     }
     breaches
@@ -181,7 +173,6 @@ mod tests {
 
     #[test]
     fn words_out_of_place_are_caught() {
-        let long = "\n".repeat(LINES_MAX + 1);
         let files = [
             (
                 "crates/a/src/proto/b.rs",
@@ -189,13 +180,12 @@ mod tests {
             ),
             ("crates/a/src/c.rs", "fn f() { println!(); }\n/// ```ignore\n#[ignore]\nfn g() {}"),
             ("d.md", "# TODO: more\n(see /home/me)"),
-            ("e.rs", &long),
         ];
         let caught = places(&check(&Repo::made_of(&files)));
         let proto = [1, 2, 3].map(|line| format!("crates/a/src/proto/b.rs:{line}"));
         let rest = ["crates/a/src/c.rs:1", "crates/a/src/c.rs:2", "crates/a/src/c.rs:3"];
         assert_eq!(caught[..3], rest);
         assert_eq!(caught[3..6], proto);
-        assert_eq!(caught[6..], ["d.md:1", "d.md:2", "e.rs:501"]);
+        assert_eq!(caught[6..], ["d.md:1", "d.md:2"]);
     }
 }

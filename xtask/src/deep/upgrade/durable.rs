@@ -1,4 +1,4 @@
-//! A rolling upgrade of the durable store under load, with rollbacks. The release has an older store, whose version must rise.
+//! A rolling upgrade of the durable store under load, with rollbacks. If the release has an older store, its version must rise.
 //!
 //! Only the two `clusterluck` binaries take part. Their nodes run the demo's accounts, and their command lines make the deposits.
 //! From version 2 on they also run its workflow.
@@ -34,11 +34,18 @@ pub(super) fn upgrade(released: &Path, version: u64, new: &Path, folder: &Path) 
         store.settle(ash, "they have begun runs")?;
     }
 
-    let late = raise_version(&mut store)?;
+    let late = if version < VERSION {
+        Some(raise_version(&mut store)?)
+    } else {
+        mix_builds(&mut store)?;
+        None
+    };
     let Store { site, deposits, orders, .. } = store;
     let runs = orders.map_or(Ok(0), |orders| orders.audit(&site, new, ash))?;
     let mut receipts = deposits.stop()?;
-    receipts.extend(late.stop()?);
+    if let Some(late) = late {
+        receipts.extend(late.stop()?);
+    }
     let audited = deposits::audit(receipts, |key| {
         until(PATIENCE, || site.ask(new, ash, &["call", "accounts", "balance", "--key", key]))
     })?;
@@ -46,6 +53,18 @@ pub(super) fn upgrade(released: &Path, version: u64, new: &Path, folder: &Path) 
         "{audited} deposits were acknowledged, and each was applied once; {runs} runs have each paid once"
     );
     Ok((audited, runs))
+}
+
+/// Both builds have the same version of the store. So shards split beside the release, and every node can be rolled back.
+fn mix_builds(store: &mut Store<'_>) -> Result<()> {
+    let [ash, birch, cedar] = IDS;
+    store.replace(ash, Stop::Graceful, Run::New)?;
+    store.replace(birch, Stop::Kill, Run::New)?;
+    store.splits(ash)?;
+    store.replace(cedar, Stop::Graceful, Run::New)?;
+    store.replace(ash, Stop::Kill, Run::Released)?;
+    store.replace(birch, Stop::Graceful, Run::Released)?;
+    store.replace(cedar, Stop::Kill, Run::Released)
 }
 
 /// Returns the deposits through a released node that joins last.
