@@ -22,6 +22,8 @@
 //! **No thread of the runtime ever takes the interpreter's lock, or blocks on Python.** Python's own threads come here for work
 //! and for results, and wait without the lock. So links never wait for Python, and nothing of ours runs in an interpreter
 //! that is ending.
+#![expect(clippy::needless_pass_by_value, reason = "pyo3 extracts owned arguments")]
+#![expect(clippy::semicolon_if_nothing_returned, reason = "some files are older than this lint")]
 
 mod calls;
 mod durable;

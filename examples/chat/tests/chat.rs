@@ -1,4 +1,5 @@
 //! Three processes with real sockets and disks.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;

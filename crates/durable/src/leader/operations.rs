@@ -118,7 +118,7 @@ impl Leader {
             }
             Operation::Resolve(attempt) => self.spawn(home::resolve(leader(), attempt, responder)),
             Operation::Settle { key, commits } => {
-                self.spawn(locks::settle(leader(), key, commits, responder))
+                self.spawn(locks::settle(leader(), key, commits, responder));
             }
         }
     }

@@ -146,7 +146,8 @@ impl Search {
         }
         let search = Arc::new(self);
         let mut searches = JoinSet::new();
-        for name in search.wanted.seeds.iter().cloned() {
+        for name in &search.wanted.seeds {
+            let name = name.clone();
             let search = Arc::clone(&search);
             searches.spawn(async move {
                 search.net.panics().restart("the search for seeds", || search.seek(name.clone())).await;

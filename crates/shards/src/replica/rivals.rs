@@ -318,7 +318,7 @@ mod tests {
     type Side = (usize, [bool; 3]);
 
     fn kept(own: Side, other: Side, silent: usize) -> Kept {
-        let nodes = |(count, _): Side| (0..count).map(|at| NodeId::new(&format!("n{at}")).unwrap()).collect();
+        let nodes = |(count, _): Side| (0..count).map(|at| NodeId::new(format!("n{at}")).unwrap()).collect();
         let content = |(_, [_, is_restored, is_empty]): Side| Content { is_restored, is_empty };
         let rival = Rival {
             nodes: nodes(other),
