@@ -31,7 +31,11 @@ pub(super) fn portable_weekday(entry: &str) -> Option<String> {
     let needs_change = match ignored {
         "" => weekdays.contains(['-', '/']),
         "#" => false,
-        _ => ignored.chars().all(|letter| letter.is_ascii_digit() || "#Ll".contains(letter)),
+        _ => ignored.chars().all(|letter| match letter {
+            '-' => weekdays.contains(['-', '/']),
+            '/' => weekdays.contains('/'),
+            _ => letter.is_ascii_digit() || "#*?Ll".contains(letter),
+        }),
     };
     needs_change.then(|| format!("{weekdays}#L"))
 }

@@ -235,10 +235,11 @@ fn a_line_with_weekday_numbers_that_was_accepted_keeps_its_meaning() {
     }
 }
 
-/// `croner` 5.1.0 takes only the first three, and 5.1.3 only the others.
+/// `croner` 5.1.0 takes only the first four, and 5.1.3 only the others.
 #[test]
 fn a_schedule_runs_whichever_version_of_croner_has_stored_it() {
     for (weekday, portable, days) in [
+        ("5-6#1-L", "5-6#L", ["01-29", "01-30"]),
         ("5LL", "5#L", ["01-29", "02-26"]),
         ("5#2L", "5#L", ["01-29", "02-26"]),
         ("fri-sat#1l", "fri-sat#L", ["01-29", "01-30"]),
