@@ -296,7 +296,7 @@ impl Rival {
         Problem::TwoStores {
             reason: format!("is a different one on {theirs}: {age}; {outcome}, because {why}"),
             remedy: format!(
-                "two stores never merge{choice}: stop {given_up}, move the folder `durable` away there, and start again with seeds, or run `clusterluck remove <id>`; keep that folder, whose writes the other store lacks"
+                "two stores never merge{choice}: stop {given_up}, move the folder `durable` away there, and restart with seeds, or run `clusterluck remove <id>`; keep that folder, whose writes the other store lacks"
             ),
             rejects_calls: kept != Kept::Own,
         }

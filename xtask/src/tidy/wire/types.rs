@@ -242,8 +242,8 @@ impl<'a> Types<'a> {
         Ok(parts)
     }
 
-    /// The type of that name: in the crate that its path or its import begins with, or else in the same file, the same crate,
-    /// a crate that this crate imports it from, or whichever of ours has it.
+    /// The type of that name. The crate that its path or its import begins with comes first. Then come the same file, the same
+    /// crate, a crate that this one imports it from, and all our crates.
     fn find(&self, at: Place<'_>, first: &str, name: &str) -> Result<Option<&Declared<'a>>> {
         let Some(known) = self.by_name.get(name) else { return Ok(None) };
         let in_file = known.iter().filter(|declared| declared.at == at).collect::<Vec<_>>();
