@@ -1,14 +1,16 @@
 //! A node's gossip settings and attributes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use hashring::{HashRing, LAYOUT_VERSION, WEIGHT_DEFAULT, WEIGHT_MAX};
-use netkernel::Node;
+use netcore::{Address, AddressError, Node};
 use thiserror::Error;
 
+use crate::discovery::{Wanted, dns};
 use crate::liveness::{Detector, Never, PaceError, RemovalPolicy};
 use crate::message::PROTOCOL;
 use crate::proto::{Protocols, Settings, TAG_BYTES_MAX, ZONE_BYTES_MAX, tag_bytes};
@@ -31,7 +33,10 @@ use crate::view::RingMember;
 #[derive(Debug, Clone)]
 pub struct Config {
     ring: Option<RingName>,
-    rejoins: bool,
+    seeds: BTreeSet<Address>,
+    pub(crate) lookup: Option<Resolver>,
+    expected_members: usize,
+    pub(crate) rejoins: Option<bool>,
     layout_seed: u64,
     weight: u32,
     zone: Option<String>,
@@ -43,7 +48,7 @@ pub struct Config {
     members_max: usize,
     inbox_frames: usize,
     detector: Detector,
-    removal: Arc<dyn RemovalPolicy>,
+    pub(crate) removal: Option<Arc<dyn RemovalPolicy>>,
     protocols: Protocols,
     extension: Bytes,
 }
@@ -51,7 +56,7 @@ pub struct Config {
 impl Config {
     /// Returns a builder with the default settings.
     pub fn builder() -> Builder {
-        Builder { config: Self::default() }
+        Builder { config: Self::default(), seeds: Vec::new() }
     }
 
     /// The weight of this node when it founds or joins a ring, and of nodes inserted without one, in points.
@@ -70,6 +75,19 @@ impl Config {
         self.inbox_frames
     }
 
+    pub(crate) fn wanted(&self) -> Wanted {
+        Wanted {
+            seeds: self.seeds.clone(),
+            lookup: self.lookup.clone().map_or_else(dns::as_given, |resolver| resolver.0),
+            members: self.expected_members,
+            rejoins: self.rejoins() && self.removal.is_some(),
+        }
+    }
+
+    fn rejoins(&self) -> bool {
+        self.rejoins.unwrap_or(!self.seeds.is_empty())
+    }
+
     /// An empty ring of this layout.
     pub(crate) fn empty_ring(&self) -> HashRing<RingMember> {
         let ring = HashRing::builder().seed(self.layout_seed).default_weight(self.weight).build();
@@ -80,7 +98,7 @@ impl Config {
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX / 4).max(1);
         let mut settings = Settings::new(node.id, node.address);
         settings.ring.clone_from(&self.ring);
-        settings.rejoins = self.rejoins;
+        settings.rejoins = self.rejoins();
         settings.layout = layout_fingerprint(self.layout_seed);
         settings.weight = self.weight;
         settings.zone = self.zone.as_deref().map(Into::into);
@@ -91,7 +109,7 @@ impl Config {
         settings.leave_ms = millis(self.leave_within);
         settings.members_max = self.members_max;
         settings.detector = self.detector.clone();
-        settings.removal = Arc::clone(&self.removal);
+        settings.removal = self.removal.clone().unwrap_or_else(|| Arc::new(Never));
         settings.protocols = self.protocols;
         settings.extension = self.extension.clone();
         settings
@@ -102,7 +120,10 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             ring: None,
-            rejoins: false,
+            seeds: BTreeSet::new(),
+            lookup: None,
+            expected_members: EXPECTED_MEMBERS,
+            rejoins: None,
             layout_seed: 0,
             weight: WEIGHT_DEFAULT,
             zone: None,
@@ -114,7 +135,7 @@ impl Default for Config {
             members_max: MEMBERS_MAX,
             inbox_frames: INBOX_FRAMES,
             detector: Detector::default(),
-            removal: Arc::new(Never),
+            removal: None,
             protocols: Protocols { oldest: PROTOCOL, newest: PROTOCOL },
             extension: Bytes::new(),
         }
@@ -126,6 +147,7 @@ impl Default for Config {
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct Builder {
     config: Config,
+    seeds: Vec<String>,
 }
 
 impl Builder {
@@ -135,11 +157,48 @@ impl Builder {
         self
     }
 
-    /// Sets whether a node that left or was removed rejoins its last ring at startup, as a new incarnation. A removal at
-    /// runtime still applies until the next start. The default is `false`: the node stays out until it
-    /// [joins](crate::Gossip::join).
+    /// Adds seeds: nodes to meet, as `host:port`. A node ignores its own address, so all nodes may have the same list. A new node
+    /// also needs a [ring](Self::ring).
+    ///
+    /// Seeds are resolved and retried for as long as the node runs: every few seconds while a member is missing, and once a minute
+    /// otherwise. [`Gossip::joined`](crate::Gossip::joined) waits for the first answer.
+    ///
+    /// The network gets each name as it is, unless [`dns`](Self::dns) or [`lookup`](Self::lookup) is set.
+    pub fn seeds(mut self, seeds: impl IntoIterator<Item: ToString>) -> Self {
+        self.seeds.extend(seeds.into_iter().map(|seed| seed.to_string()));
+        self
+    }
+
+    /// Resolves the seeds with the system's resolver, so that a name stands for all its addresses.
+    pub fn dns(mut self) -> Self {
+        self.config.lookup = Some(Resolver::system());
+        self
+    }
+
+    /// Resolves the seeds with this function. A lookup times out after 10 s.
+    pub fn lookup<F, A>(mut self, lookup: F) -> Self
+    where
+        F: Fn(Address) -> A + Send + Sync + 'static,
+        A: Future<Output = io::Result<Vec<Address>>> + Send + 'static,
+    {
+        self.config.lookup = Some(Resolver(Arc::new(move |name| Box::pin(lookup(name)))));
+        self
+    }
+
+    /// Sets the minimum expected number of members, including this node. While there are fewer, the seeds are resolved every few
+    /// seconds. Default 2.
+    pub fn expect(mut self, members: usize) -> Self {
+        self.config.expected_members = members;
+        self
+    }
+
+    /// Sets whether a node that left or was removed rejoins its last ring at startup, as a new incarnation. By default it does if
+    /// it has [seeds](Self::seeds). Otherwise it stays out until it [joins](crate::Gossip::join).
+    ///
+    /// With a [removal policy](Self::removal), it also rejoins at runtime if it was removed while paused or partitioned. Any other
+    /// removal applies until the next start.
     pub fn rejoin(mut self, rejoins: bool) -> Self {
-        self.config.rejoins = rejoins;
+        self.config.rejoins = Some(rejoins);
         self
     }
 
@@ -210,7 +269,7 @@ impl Builder {
 
     /// Sets the policy for removing down members. The default is [`Never`].
     pub fn removal(mut self, policy: impl RemovalPolicy + 'static) -> Self {
-        self.config.removal = Arc::new(policy);
+        self.config.removal = Some(Arc::new(policy));
         self
     }
 
@@ -233,7 +292,11 @@ impl Builder {
     /// # Errors
     ///
     /// [`ConfigError`], naming the setting that is out of its range.
-    pub fn build(self) -> Result<Config, ConfigError> {
+    pub fn build(mut self) -> Result<Config, ConfigError> {
+        for (index, seed) in self.seeds.iter().enumerate() {
+            let seed = dns::parse(seed).map_err(|source| ConfigError::Seed { index, source })?;
+            self.config.seeds.insert(seed);
+        }
         let Config { weight, zone, tags, sync_every, inbox_frames, .. } = &self.config;
         if *weight > WEIGHT_MAX {
             return Err(ConfigError::WeightTooLarge { weight: *weight });
@@ -300,6 +363,30 @@ pub enum ConfigError {
     /// The inbox capacity is too large.
     #[error("inbox_frames is over {INBOX_FRAMES_MAX}")]
     InboxTooLarge,
+    /// A seed is not `host:port`.
+    #[error("the seed at index {index} is not an address")]
+    Seed {
+        /// Its position among the seeds, from 0.
+        index: usize,
+        /// Its fault.
+        source: AddressError,
+    },
+}
+
+/// Resolves the seeds.
+#[derive(Clone)]
+pub(crate) struct Resolver(dns::Lookup);
+
+impl Resolver {
+    pub(crate) fn system() -> Self {
+        Self(dns::system())
+    }
+}
+
+impl fmt::Debug for Resolver {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Resolver").finish_non_exhaustive()
+    }
 }
 
 /// Everything that must match because keys would move. Versioned by its label.
@@ -310,6 +397,9 @@ fn layout_fingerprint(seed: u64) -> u64 {
     let bytes: [u8; 8] = hasher.finalize().as_bytes()[..8].try_into().expect("a range of eight");
     u64::from_le_bytes(bytes)
 }
+
+/// A cluster has at least two nodes.
+const EXPECTED_MEMBERS: usize = 2;
 
 /// Repairs a missed rumour within seconds, at negligible idle cost.
 const SYNC_EVERY: Duration = Duration::from_secs(1);

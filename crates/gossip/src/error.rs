@@ -1,6 +1,8 @@
 //! One error enum per operation. Each states what happened to the state.
 
-use netkernel::{Address, NodeId};
+use std::time::Duration;
+
+use netcore::{Address, NodeId};
 use thiserror::Error;
 
 use crate::proto::ImageError;
@@ -11,8 +13,10 @@ use crate::store::StoreError;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Unavailable {
-    /// The state could not be stored, so nothing was published. The change may still have reached the disk, and take effect
-    /// after a restart.
+    /// The state could not be stored, so the change was rolled back, and nothing was published.
+    ///
+    /// A store may write the change, fail, and then reject the rollback too. `reason` then says so. The rollback is retried
+    /// every second, and only a restart before it succeeds can find the change.
     #[error("the state could not be stored, nothing was published: {reason}")]
     NotStored {
         /// The store's error message.
@@ -24,9 +28,12 @@ pub enum Unavailable {
     /// Too many operations are pending. Nothing changed.
     #[error("too many operations are queued")]
     Busy,
-    /// Gossip has stopped on this node. Nothing changed.
+    /// Gossip has stopped on this node. Nothing changed, unless gossip was aborted during the operation, which is like a crash.
     #[error("gossip has stopped on this node")]
     Stopped,
+    /// Gossip was shut down while a leave waited for acknowledgements. The leave is stored, and members may have received it.
+    #[error("gossip has stopped on this node after the change was stored, but before it was acknowledged")]
+    Interrupted,
 }
 
 /// The reason why a meet failed.
@@ -84,6 +91,19 @@ pub enum MeetError {
     /// See [`Unavailable`].
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
+}
+
+/// No seed was reached yet. The node runs alone in its ring, and keeps retrying.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error("no other node was reached within {within:?}: {reason}")]
+#[non_exhaustive]
+pub struct NotJoined {
+    /// The timeout.
+    pub within: Duration,
+    /// The result for each address, and the suggested fix.
+    pub reason: String,
+    /// The seeds whose last lookup failed, or whose first has not finished.
+    pub unresolved: Vec<Address>,
 }
 
 /// The reason why an insert failed.

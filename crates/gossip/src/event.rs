@@ -1,12 +1,14 @@
 //! Membership events for the application.
 
+use std::sync::Arc;
+
 use hashring::HashRing;
-use netkernel::{Address, Incarnation, NodeId};
+use netcore::{Address, Incarnation, NodeId};
 
 use crate::message::{FrameError, InviteRefusal};
 use crate::proto::Standing;
 use crate::ring_name::RingName;
-use crate::view::RingMember;
+use crate::view::{Member, RingMember};
 
 /// A change of the ring, or of this node's membership.
 #[derive(Debug, Clone)]
@@ -61,7 +63,7 @@ pub enum Event {
         /// How many members there were when the outage began; none if it is over.
         members: usize,
     },
-    /// A member left.
+    /// A member left. [`MemberEvent::Left`](crate::MemberEvent::Left) has its last tags.
     Left {
         /// The member that left.
         id: NodeId,
@@ -152,6 +154,13 @@ pub enum Event {
     RingRefused {
         /// The ring's error.
         error: hashring::RingError,
+    },
+    /// A member's tags, status, weight, zone or address changed. Its liveness has events of its own.
+    Changed {
+        /// The member before.
+        old: Arc<Member>,
+        /// The member now.
+        new: Arc<Member>,
     },
 }
 

@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use netkernel::{NodeId, Refusal};
+use netcore::{Dispatch, NodeId, Peer, Refusal, Responder, Role, ServerName};
 use tokio::sync::mpsc;
+
+use crate::handle::server_name;
 
 /// The readers' end. The kernel counts the frames that it refuses, and the protocol repairs their loss.
 #[derive(Debug, Clone)]
 pub(crate) struct Letterbox {
+    server: ServerName,
     frames: mpsc::Sender<(NodeId, Bytes)>,
     waiting: Arc<Mutex<Waiting>>,
 }
@@ -40,11 +43,18 @@ pub(crate) fn inbox(frames_max: usize) -> (Letterbox, Inbox) {
     let (sender, receiver) = mpsc::channel(frames_max);
     let frames_max = frames_max.div_ceil(2);
     let waiting = Arc::new(Mutex::new(Waiting { bytes: 0, shares: BTreeMap::new(), frames_max }));
-    (Letterbox { frames: sender, waiting: Arc::clone(&waiting) }, Inbox { frames: receiver, waiting })
+    (
+        Letterbox { server: server_name(), frames: sender, waiting: Arc::clone(&waiting) },
+        Inbox { frames: receiver, waiting },
+    )
 }
 
 impl Letterbox {
-    pub(crate) fn put(&self, from: &NodeId, frame: Bytes) -> Result<(), Refusal> {
+    pub(crate) fn deliver(&self, from: &Peer, frame: Bytes) -> Result<(), Refusal> {
+        if from.role == Role::Node { self.put(&from.node.id, frame) } else { Err(Refusal::NotAllowed) }
+    }
+
+    fn put(&self, from: &NodeId, frame: Bytes) -> Result<(), Refusal> {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         if !waiting.has_room(from, frame.len()) {
             return Err(Refusal::Overloaded);
@@ -56,6 +66,16 @@ impl Letterbox {
         })?;
         waiting.add(from, len);
         Ok(())
+    }
+}
+
+impl Dispatch for Letterbox {
+    fn cast(&self, from: &Arc<Peer>, server: &ServerName, body: Bytes) -> Result<(), Refusal> {
+        if *server == self.server { self.deliver(from, body) } else { Err(Refusal::NoProc) }
+    }
+
+    fn call(&self, _from: &Arc<Peer>, _server: &ServerName, _body: Bytes, responder: Responder) {
+        responder.refuse(Refusal::NoProc);
     }
 }
 

@@ -1,53 +1,48 @@
 //! Cluster membership: a causal member map replicated by gossip, and the hash ring derived from it.
 //!
+//! With the feature `mesh`, a `Node` finds the others through its seeds, and shares its tags with them:
+//!
 //! ```
-//! use std::sync::{Arc, OnceLock};
 //! use std::time::Duration;
 //!
-//! use bytes::Bytes;
-//! use gossip::{Config, Gossip, MemoryStore, RingName};
-//! use netkernel::{Cookie, Dispatch, Kernel, Net, NodeId, Noise, Peer, Refusal, Responder, ServerName};
+//! use gossip::{Cookie, Node};
 //!
-//! /// Hands gossip's messages to gossip.
-//! #[derive(Default)]
-//! struct Door(OnceLock<Gossip>);
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let cookie = Cookie::generate()?;
+//!     let a = Node::builder("a").cookie(cookie.clone()).start().await?;
+//!     a.set_tag("grpc", "10.0.0.3:50051").await?;
 //!
-//! impl Dispatch for Door {
-//!     fn cast(&self, from: &Arc<Peer>, _server: &ServerName, body: Bytes) -> Result<(), Refusal> {
-//!         self.0.get().ok_or(Refusal::NoProc)?.deliver(from, body)
+//!     let b = Node::builder("b").cookie(cookie).seeds([a.address()]).start().await?;
+//!     b.joined(Duration::from_secs(10)).await?;
+//!     let view = b.view();
+//!     for member in view.members().iter().filter(|member| member.is_up()) {
+//!         println!("{} has the tags {:?}", member.id, member.tags);
 //!     }
-//!     fn call(&self, _: &Arc<Peer>, _: &ServerName, _: Bytes, responder: Responder) {
-//!         responder.refuse(Refusal::NoProc);
-//!     }
+//!     let owner = view.ring().owner(b"user:42").ok_or("the ring is empty")?;
+//!     println!("user:42 belongs to {} at {}", owner.id, owner.address);
+//!
+//!     b.shutdown(Duration::from_secs(10)).await;
+//!     a.shutdown(Duration::from_secs(10)).await;
+//!     Ok(())
 //! }
+//! ```
 //!
-//! async fn start(id: &str, cookie: &Cookie) -> Result<(Kernel, Gossip), Box<dyn std::error::Error>> {
-//!     let kernel = netkernel::Config::builder(NodeId::new(id)?, Noise::new(cookie)).listen("127.0.0.1:0".parse()?);
-//!     let kernel = Kernel::bind(kernel.build()?).await?;
-//!     let config = Config::builder().ring(RingName::new("ring")?).build()?;
-//!     let gossip = Gossip::start(Arc::new(kernel.clone()), config, Arc::new(MemoryStore::new())).await?;
-//!     let door = Door(OnceLock::from(gossip.clone()));
-//!     kernel.serve(Arc::new(door));
-//!     Ok((kernel, gossip))
+//! # On your own network
+//!
+//! [`Gossip`] runs on any [`netcore::Net`], with the same seeds, rejoining, tags and events. Here the network is a kernel:
+//!
+//! ```
+//! use std::sync::Arc;
+//!
+//! use gossip::{Config, Gossip, MemoryStore};
+//!
+//! async fn start(net: netkernel::Kernel) -> Result<Gossip, Box<dyn std::error::Error>> {
+//!     let config = Config::builder().ring("api".parse()?).seeds(["api.internal:7022"]).dns().build()?;
+//!     let gossip = Gossip::start(Arc::new(net.clone()), config, Arc::new(MemoryStore::new())).await?;
+//!     net.serve(gossip.dispatch());
+//!     Ok(gossip)
 //! }
-//!
-//! # tokio::runtime::Builder::new_multi_thread().enable_all().build()?.block_on(async {
-//! let cookie = Cookie::generate()?;
-//! let (_a_net, a) = start("a", &cookie).await?;
-//! let (b_net, b) = start("b", &cookie).await?;
-//! a.watch().until(|view| view.ring_name().is_some()).await.ok_or("stopped")?;
-//!
-//! a.meet(&b_net.local().address).await?;
-//! let view = a.view();
-//! assert_eq!(view.members().len(), 2);
-//! let owner = view.ring().owner(b"user:42").ok_or("the ring is empty")?;
-//! println!("user:42 belongs to {} at {}", owner.id, owner.address);
-//!
-//! let operation = b.update(&NodeId::new("a")?, 320).await?;
-//! b.propagated(operation, gossip::Reach::All, Duration::from_secs(5)).await?;
-//! assert_eq!(a.view().ring().fingerprint(), b.view().ring().fingerprint());
-//! # Ok::<(), Box<dyn std::error::Error>>(()) })?;
-//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
 //! # Keeping clusters separate
@@ -102,18 +97,21 @@
 //! # Module map
 //!
 //! - [`Gossip`] is the handle for operations, views and events. [`Config`] has the settings, and [`Store`] persists the state.
+//! - [`MemberEvents`]: the members and their changes, for service discovery.
 //! - [`liveness`]: failure detection and removal policies.
 //! - [`Report`]: statistics for operators.
 //! - [`message`]: the wire format.
 //! - [`proto`]: the pure core, a state machine without clock, disk, network or randomness.
 #![cfg_attr(feature = "sim", doc = "- [`sim`]: the simulator and its oracle.")]
 #![cfg_attr(not(feature = "sim"), doc = "- `sim`, with that feature: the simulator and its oracle.")]
-//! - `discovery`: seeds, DNS names and rejoining, for the crate `clusterluck`.
-//! - `driver`, `publisher`, `inbox`, `clock`: one task runs the core over a [`netkernel::Net`].
+//! - `discovery`: seeds, DNS names and rejoining. `node`: gossip on the mesh.
+//! - `driver`, `publisher`, `inbox`, `clock`: one task runs the core over a [`netcore::Net`].
 //!
 //! # Features
 //!
+//! - `mesh`: `Node` and its builder, on the encrypted TCP mesh of `netkernel`.
 //! - `sim`: the simulator, for custom scenarios and for `cargo xtask sim`.
+//! - `test-util`: the module `testing`, with conformance suites for a [`Store`] and a [failure detector](liveness::FailureDetector).
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -126,7 +124,10 @@ mod error;
 mod event;
 mod handle;
 mod inbox;
+mod member_events;
 pub mod message;
+#[cfg(feature = "mesh")]
+mod node;
 pub mod proto;
 mod publisher;
 mod readers;
@@ -138,16 +139,23 @@ mod ring_name;
 #[path = "../sim/mod.rs"]
 pub mod sim;
 mod store;
+#[cfg(feature = "test-util")]
+pub mod testing;
 mod view;
 
 pub use config::{Builder, Config, ConfigError};
 pub use error::{
-    AnnounceError, InsertError, JoinError, LeaveError, MeetError, PropagationError, RemoveError, StartError,
-    Unavailable, UpdateError,
+    AnnounceError, InsertError, JoinError, LeaveError, MeetError, NotJoined, PropagationError, RemoveError,
+    StartError, Unavailable, UpdateError,
 };
 pub use event::{Cause, Event};
 pub use handle::{Gossip, ShutdownError, server_name};
+pub use member_events::{MemberEvent, MemberEvents};
 pub use message::{FrameError, InviteRefusal};
+#[cfg(feature = "mesh")]
+pub use netkernel::{self, Address, Cookie, NodeId, Stopped};
+#[cfg(feature = "mesh")]
+pub use node::{Node, NodeBuilder, NodeError};
 pub use proto::liveness;
 pub use proto::{Affiliation, Insertion, Operation, Overdue, Reach, Standing, Stats};
 pub use readers::{Events, MissedEvents, Views};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hashring::{Fingerprint, HashRing, RingNode, Zone};
-use netkernel::{Address, Incarnation, NodeId};
+use netcore::{Address, Incarnation, NodeId};
 
 use crate::proto::liveness::Liveness;
 use crate::proto::{Affiliation, Protocols};
@@ -13,6 +13,8 @@ use crate::ring_name::RingName;
 /// An immutable snapshot of the ring, shared by all readers.
 #[derive(Debug, Clone)]
 pub struct View {
+    /// Counts the views that this node has published.
+    pub(crate) number: u64,
     pub(crate) affiliation: Affiliation,
     pub(crate) ring: HashRing<RingMember>,
     pub(crate) fingerprint: Fingerprint,

@@ -1,11 +1,11 @@
 //! Host name resolution.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
-use netkernel::{Address, AddressError, BoxFuture};
+use netcore::{Address, AddressError, BoxFuture, host};
 
 /// Finds the addresses of a name and a port.
 pub type Lookup = Arc<dyn Fn(Address) -> BoxFuture<'static, io::Result<Vec<Address>>> + Send + Sync>;
@@ -16,7 +16,7 @@ pub fn parse(text: &str) -> Result<Address, AddressError> {
 }
 
 /// Resolves a name to at least one address, or returns the reason for the failure.
-pub(super) async fn look_up(lookup: &Lookup, name: &Address) -> Result<Vec<Address>, String> {
+pub(crate) async fn look_up(lookup: &Lookup, name: &Address) -> Result<Vec<Address>, String> {
     match tokio::time::timeout(LOOKUP_MAX, lookup(name.clone())).await {
         Ok(Ok(found)) if !found.is_empty() => Ok(found),
         Ok(Ok(_)) => Err("the name has no address".to_owned()),
@@ -32,7 +32,8 @@ pub fn system() -> Lookup {
             if name.host().parse::<IpAddr>().is_ok() {
                 return Ok(vec![name]);
             }
-            let found = tokio::net::lookup_host((name.host(), name.port())).await?;
+            let lookup = host::blocking(move || (name.host(), name.port()).to_socket_addrs());
+            let found = lookup.await.map_err(io::Error::other)??;
             Ok(found.map(Address::from).collect())
         })
     })

@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
-use netkernel::host::time_of_day;
+use netcore::host::time_of_day;
 use tokio::time::Instant;
 
 use crate::liveness::Liveness;
 use crate::{Affiliation, Gossip, JoinError, View};
 
-/// Rejoins the ring whenever this node was removed while it was unreachable, until gossip stops.
-pub async fn rejoin_after_removal(gossip: Gossip) {
+/// Rejoins the ring whenever this node was removed while it was unreachable. It never returns.
+pub(super) async fn rejoin_after_removal(gossip: &Gossip) {
     let mut away_at: Option<Instant> = None;
     loop {
         let before = time_of_day();

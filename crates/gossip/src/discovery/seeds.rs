@@ -9,14 +9,15 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use netkernel::host::{self, watch};
-use netkernel::{Address, ConnectError, HandshakeError, Net, NodeId, PeerStatus};
+use netcore::host::{self, watch};
+use netcore::{Address, ConnectError, HandshakeError, Net, NodeId, PeerStatus};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::dns::{self, Lookup};
+use super::rejoin::rejoin_after_removal;
 use crate::liveness::Liveness;
-use crate::{Affiliation, Gossip, JoinError, MeetError, Member, Status, View};
+use crate::{Affiliation, Gossip, JoinError, MeetError, Member, NotJoined, Status, View};
 
 /// The progress of discovery.
 #[derive(Debug)]
@@ -32,6 +33,8 @@ pub struct Progress {
     expects_nobody: bool,
     /// The last failure at each address of each seed.
     failures: BTreeMap<Address, Failures>,
+    /// The seeds whose last lookup failed, or whose first has not finished.
+    unresolved: BTreeSet<Address>,
     /// Since when this node has been alone. `None` once that is logged.
     alone_since: Option<Instant>,
 }
@@ -47,11 +50,13 @@ struct MeetFailure {
 }
 
 /// The settings of discovery.
-pub struct Wanted {
-    pub seeds: BTreeSet<Address>,
-    pub lookup: Lookup,
+pub(crate) struct Wanted {
+    pub(crate) seeds: BTreeSet<Address>,
+    pub(crate) lookup: Lookup,
     /// Discovery retries quickly while there are fewer members than this.
-    pub members: usize,
+    pub(crate) members: usize,
+    /// Whether the node rejoins after it was removed while unreachable.
+    pub(crate) rejoins: bool,
 }
 
 /// A node's discovery.
@@ -72,7 +77,7 @@ struct Seed {
 }
 
 impl Progress {
-    fn new(wanted: &Wanted) -> Self {
+    pub(crate) fn new(wanted: &Wanted) -> Self {
         let unanswered = |seed: &Address| {
             let failure = MeetFailure::rejected("no answer yet".to_owned());
             (seed.clone(), Failures::from([(seed.clone(), failure)]))
@@ -85,6 +90,7 @@ impl Progress {
             expected_members: if may_be_alone { 1 } else { wanted.members },
             expects_nobody: wanted.members <= 1,
             failures: wanted.seeds.iter().map(unanswered).collect(),
+            unresolved: wanted.seeds.clone(),
             alone_since: Some(Instant::now()),
         }
     }
@@ -113,6 +119,10 @@ impl Progress {
         reasons.join("; ")
     }
 
+    pub(crate) fn not_joined(&self, within: Duration) -> NotJoined {
+        NotJoined { within, reason: self.reason(), unresolved: self.unresolved.iter().cloned().collect() }
+    }
+
     /// Decides whether this node is ready. A node that others reject is not. If no seed is running, it may be the first node,
     /// and is ready: otherwise nodes that each start once the previous is ready would deadlock.
     fn update_readiness(&mut self, has_company: bool) {
@@ -134,13 +144,36 @@ impl MeetFailure {
 }
 
 impl Search {
-    pub fn new(net: Arc<dyn Net>, gossip: Gossip, wanted: Wanted) -> (Self, watch::Receiver<Progress>) {
-        let (progress, reader) = watch::channel(Progress::new(&wanted));
-        (Self { net, gossip, wanted, progress }, reader)
+    pub(crate) fn new(
+        net: Arc<dyn Net>,
+        gossip: Gossip,
+        wanted: Wanted,
+        progress: watch::Sender<Progress>,
+    ) -> Self {
+        Self { net, gossip, wanted, progress }
     }
 
-    /// Searches until gossip stops.
+    pub fn progress(&self) -> watch::Receiver<Progress> {
+        self.gossip.progress.clone()
+    }
+
+    pub fn lookup(&self) -> Lookup {
+        Arc::clone(&self.wanted.lookup)
+    }
+
+    /// Meets the seeds and rejoins the ring, until gossip stops.
     pub async fn run(self) {
+        let gossip = self.gossip.clone();
+        let rejoins = self.wanted.rejoins;
+        let rejoining = async {
+            if rejoins {
+                rejoin_after_removal(&gossip).await;
+            }
+        };
+        gossip.stop.run_until_cancelled(async { tokio::join!(self.seek_all(), rejoining) }).await;
+    }
+
+    async fn seek_all(self) {
         if self.wanted.seeds.is_empty() {
             return;
         }
@@ -191,7 +224,14 @@ impl Search {
     /// Resolves the seed, and tries each address that may have a new node, several at a time. Returns whether it met one.
     async fn search(&self, seed: &mut Seed) -> bool {
         let mut failures = Failures::new();
-        match dns::look_up(&self.wanted.lookup, &seed.name).await {
+        let found = dns::look_up(&self.wanted.lookup, &seed.name).await;
+        self.progress.send_modify(|progress| {
+            match found {
+                Ok(_) => progress.unresolved.remove(&seed.name),
+                Err(_) => progress.unresolved.insert(seed.name.clone()),
+            };
+        });
+        match found {
             Ok(found) => seed.addresses = found.into_iter().collect(),
             // The last addresses may still be valid.
             Err(reason) => drop(failures.insert(seed.name.clone(), MeetFailure::absent(reason))),

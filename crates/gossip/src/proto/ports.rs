@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use netkernel::{Address, Incarnation, NodeId};
+use netcore::{Address, Incarnation, NodeId};
 
 use crate::error::{
     AnnounceError, InsertError, JoinError, LeaveError, MeetError, PropagationError, RemoveError, Unavailable,
@@ -52,7 +52,8 @@ pub enum Input {
         /// The node that answered.
         result: Result<NodeId, DialError>,
     },
-    /// The write of an image has ended.
+    /// The write of an image has ended. A failed write may have reached the disk, so store
+    /// [`Machine::image`](super::Machine::image) over it before you report the failure.
     Stored {
         /// The image's id.
         image: ImageId,
@@ -225,6 +226,13 @@ pub enum Command {
     },
     /// Notify the members and stop, staying a member.
     Stop,
+    /// Set or remove one of this node's tags. The outcome is [`Outcome::Announce`].
+    Tag {
+        /// The tag's key.
+        key: String,
+        /// Its value, or `None` to remove it.
+        value: Option<String>,
+    },
 }
 
 impl Command {
@@ -238,7 +246,7 @@ impl Command {
             Self::Remove { .. } => Outcome::Remove(Err(why.into())),
             Self::Leave { .. } => Outcome::Leave(Err(why.into())),
             Self::Join { .. } => Outcome::Join(Err(why.into())),
-            Self::Announce { .. } => Outcome::Announce(Err(why.into())),
+            Self::Announce { .. } | Self::Tag { .. } => Outcome::Announce(Err(why.into())),
             Self::Propagated { .. } => Outcome::Propagated(Err(why.into())),
             Self::Stop => Outcome::Stop,
         }

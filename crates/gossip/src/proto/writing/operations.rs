@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use netkernel::{Incarnation, NodeId};
+use netcore::{Incarnation, NodeId};
 
 use super::{Author, OnCommit, Transaction};
 use crate::error::{AnnounceError, InsertError, JoinError, LeaveError, RemoveError, UpdateError};
@@ -33,6 +33,15 @@ impl Author<'_> {
             Command::Announce { draining, tags } => {
                 let write = self.announce(draining, tags).map_err(|error| Outcome::Announce(Err(error)));
                 complete(write, |result| Outcome::Announce(result.map_err(Into::into)))
+            }
+            Command::Tag { key, value } => {
+                // Writes are decided one at a time, so these tags include every earlier change.
+                let mut tags = self.identity.tags.clone();
+                match value {
+                    Some(value) => tags.insert(key, value),
+                    None => tags.remove(&key),
+                };
+                self.operation(token, Command::Announce { draining: None, tags: Some(tags) })
             }
             Command::Remove { ids, force } => {
                 let ids: BTreeSet<_> = ids.into_iter().collect();
@@ -85,6 +94,8 @@ impl Author<'_> {
         }
         let points = self.points_with(&write);
         if points > hashring::POINTS_MAX as u64 {
+            // The unused events would leave a gap in every context.
+            self.identity.leave_actor();
             return Err(InsertError::TooManyPoints { points });
         }
         Ok(write)
@@ -110,6 +121,7 @@ impl Author<'_> {
         self.write(&mut write, id, &standing);
         let points = self.points_with(&write);
         if points > hashring::POINTS_MAX as u64 && !is_less {
+            self.identity.leave_actor();
             return Err(UpdateError::TooManyPoints { points });
         }
         Ok(write)
@@ -150,6 +162,7 @@ impl Author<'_> {
         if !self.is_staying() {
             return Err(LeaveError::NotInRing);
         }
+        self.identity.before_leave = self.roster.get(&self.settings.id).and_then(Entry::membership).cloned();
         let mut write = Transaction::default();
         let incarnation = self.identity.incarnation().max(self.roster.incarnation_of(&self.settings.id));
         self.write(&mut write, &self.settings.id, &Standing::Removed { incarnation });
