@@ -7,7 +7,7 @@ use std::time::Duration;
 use control::server::{MESSAGE_BYTES_MAX, Server};
 use genserver::System;
 use gossip::Gossip;
-use gossip::discovery::{Search, Wanted};
+use gossip::discovery::Search;
 use groups::Groups;
 use layers::names::Names;
 use layers::{Base, Layers};
@@ -34,8 +34,9 @@ pub(crate) struct Running {
 pub(crate) struct Parts {
     pub(crate) kernel: Kernel,
     pub(crate) keys: KeyRing,
+    pub(crate) has_cookies: bool,
     pub(crate) gossip: Gossip,
-    pub(crate) wanted: Wanted,
+    pub(crate) search: Search,
     /// The data directory, if there is one.
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) pace: gossip::liveness::Pace,
@@ -50,15 +51,13 @@ pub(crate) struct Parts {
 impl Running {
     /// Also returns the search for seeds and the tracker of down members, whose tasks the caller starts.
     pub(crate) async fn new(parts: Parts) -> (Self, Search, Arc<DownMembers>) {
-        let Parts { kernel, keys, gossip, wanted, data_dir, pace, holds_store_version, .. } = parts;
-        let net: Arc<dyn Net> = Arc::new(kernel.clone());
+        let Parts { kernel, keys, has_cookies, gossip, search, data_dir, pace, holds_store_version, .. } =
+            parts;
         let away = Arc::new(DownMembers::new(gossip.clone()));
         let relay = Relay::new(kernel.clone(), away.clone());
         let servers =
             System::new(relay.clone(), genserver::Config::default().reply_bytes_max(MESSAGE_BYTES_MAX));
-        let (tasks, stop, lookup) =
-            (TaskTracker::new(), CancellationToken::new(), Arc::clone(&wanted.lookup));
-        let (searching, search) = Search::new(net, gossip.clone(), wanted);
+        let stop = CancellationToken::new();
         let groups = Groups::new(servers.clone());
         let base = Base {
             kernel,
@@ -66,9 +65,9 @@ impl Running {
             gossip,
             servers,
             groups,
-            tasks,
-            search,
-            lookup,
+            tasks: TaskTracker::new(),
+            search: search.progress(),
+            lookup: search.lookup(),
             data_dir,
             pace,
             holds_store_version,
@@ -96,8 +95,13 @@ impl Running {
             keys,
             data_dir,
         };
-        let (control, runtime) = (Server::start(operated).await, tokio::runtime::Handle::current());
-        (Self { base, relay, layers, control, names: OnceLock::new(), stop, runtime }, searching, away)
+        let control = if has_cookies {
+            Server::start(operated).await
+        } else {
+            Server::start_without_cookies(operated).await
+        };
+        let runtime = tokio::runtime::Handle::current();
+        (Self { base, relay, layers, control, names: OnceLock::new(), stop, runtime }, search, away)
     }
 
     /// A node that has lost a vital task gives its keys and shards to the others. It keeps running, so that it can report the

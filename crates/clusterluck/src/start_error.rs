@@ -2,8 +2,6 @@
 
 use std::io;
 
-use std::time::Duration;
-
 use gossip::RingNameError;
 use netkernel::{AddressError, BindError, CookieError, KeyRingError, NameError};
 use thiserror::Error;
@@ -65,7 +63,7 @@ pub enum StartError {
     Gossip(#[from] gossip::StartError),
     /// The node did not reach another node in time.
     #[error(transparent)]
-    NotJoined(#[from] NotJoined),
+    NotJoined(#[from] gossip::NotJoined),
     /// A declared kind of keyed servers cannot be run.
     #[error(transparent)]
     Keyed(#[from] keyed::SpawnError),
@@ -101,15 +99,4 @@ pub enum StartError {
     #[cfg(feature = "locks")]
     #[error(transparent)]
     Locks(#[from] crate::LocksError),
-}
-
-/// No seed was reached yet. The node runs alone in its ring, and keeps retrying.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("no other node was reached within {within:?}: {reason}")]
-#[non_exhaustive]
-pub struct NotJoined {
-    /// The timeout.
-    pub within: Duration,
-    /// The result for each address, and the suggested fix.
-    pub reason: String,
 }

@@ -310,6 +310,8 @@ impl Names {
 async fn changed(events: &mut Events) -> bool {
     loop {
         match events.recv().await {
+            // Tags may change often. A change of the ring has an event of its own.
+            Ok(Some(Event::Ring(gossip::Event::Changed { .. }))) => {}
             Ok(Some(Event::Ring(_))) | Err(_) => return true,
             // Clients and operators keep no names.
             Ok(Some(Event::Link(PeerEvent::Up { peer }))) if peer.role == Role::Node => return true,

@@ -181,6 +181,15 @@ async fn a_node_whose_last_handle_is_dropped_stops() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn single_tags_are_changed_concurrently() {
+    let network = MemoryNetwork::new();
+    let node = builder(&network, "one").tag("old", "1").start().await.unwrap();
+    tokio::try_join!(node.set_tag("a", "1"), node.set_tag("b", "2"), node.remove_tag("old")).unwrap();
+    let keys: Vec<String> = node.view().members()[0].tags.keys().cloned().collect();
+    assert_eq!(keys, ["a", "b"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn what_is_wrong_with_a_builder_is_named() {
     let network = MemoryNetwork::new();
     let id = |id: &str| Cluster::builder(id).cookie(cookie(false)).start();

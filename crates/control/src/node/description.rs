@@ -1,6 +1,6 @@
 //! The wire form of events: a name, the affected node, and named details.
 
-use gossip::{Event as RingEvent, Standing};
+use gossip::{Event as RingEvent, Member, Standing};
 use netkernel::{NodeId, PeerEvent};
 
 use super::events::Event;
@@ -68,6 +68,7 @@ fn of_ring(event: &RingEvent) -> Description {
         RingEvent::MajorityReachable { reachable, members } => {
             Description::of("majority_reachable").with("reachable", reachable).with("members", members)
         }
+        RingEvent::Changed { old, new } => of_change(old, new),
         RingEvent::Left { id } => Description::about("member_left", id),
         RingEvent::Removed { id, by } => Description::about("member_removed", id).with("by", by),
         RingEvent::Evicted { ring } => Description::of("evicted").with("ring", ring),
@@ -98,6 +99,20 @@ fn of_ring(event: &RingEvent) -> Description {
         // An event that is newer than this list.
         other => Description::of("ring_event").with("event", &format_args!("{other:?}")),
     }
+}
+
+/// Names the attributes that differ. Their values would fill the journal, since tags may have 4 KiB.
+fn of_change(old: &Member, new: &Member) -> Description {
+    let attributes = [
+        ("address", old.address != new.address),
+        ("status", old.status != new.status),
+        ("tags", old.tags != new.tags),
+        ("weight", old.weight != new.weight),
+        ("zone", old.zone != new.zone),
+    ];
+    let changed: Vec<&str> =
+        attributes.iter().filter(|(_, differs)| *differs).map(|(name, _)| *name).collect();
+    Description::about("member_changed", &new.id).with("changed", &changed.join(","))
 }
 
 fn of_link(event: &PeerEvent) -> Description {
