@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use netkernel::{Incarnation, NodeId, Refusal};
+use netcore::{Incarnation, NodeId, Refusal};
 
 use crate::address::Addr;
 use crate::error::CastFailure;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use netkernel::Incarnation;
+use netcore::Incarnation;
 use serde::{Deserialize, Serialize};
 
 use crate::pid::Pid;

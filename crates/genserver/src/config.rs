@@ -73,7 +73,7 @@ impl Config {
         self
     }
 
-    /// Sets the maximum reply size. Use the kernel's [`message_bytes_max`](netkernel::Builder::message_bytes_max), 4 MiB by
+    /// Sets the maximum reply size. Use the kernel's `message_bytes_max`, 4 MiB by
     /// default. A larger reply causes [`Reply`](crate::CallError::Reply), which counts as executed. By default there is no limit
     /// here: the kernel drops an oversized reply, and the caller gets [`NoReply`](crate::CallError::NoReply).
     #[must_use]

@@ -7,10 +7,12 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use netkernel::BoxFuture;
+use futures_core::Stream;
+use netcore::BoxFuture;
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::address::LocalAddr;
+use crate::attach::{self, Attached, Attachment};
 use crate::envelope::{CastOf, seal};
 use crate::monitor::{Info, MonitorRef, Subject, Watch, watch_nodes};
 use crate::pid::Pid;
@@ -26,7 +28,7 @@ use crate::trace;
 pub struct Cx<S: GenServer> {
     process: Arc<Process<S>>,
     /// Only for a server that uses it: most have neither tasks nor timers.
-    background: Option<Box<Background>>,
+    background: Option<Box<Background<S>>>,
     monitors: BTreeMap<u64, Subject>,
     /// A handler has started a task, a timer or a monitor since this was last cleared.
     pub(crate) has_started_background: bool,
@@ -36,12 +38,13 @@ pub struct Cx<S: GenServer> {
 }
 
 /// What runs beside a server.
-struct Background {
+struct Background<S> {
     /// Tasks of the user's, which count.
     tasks: JoinSet<()>,
     tasks_max: usize,
-    /// Timers and watches.
+    /// Timers, watches and the helpers of streams.
     helpers: JoinSet<()>,
+    streams: BTreeMap<Attachment, Attached<S>>,
     watches_nodes: bool,
 }
 
@@ -75,7 +78,7 @@ impl<S: GenServer> Cx<S> {
 
     pub(crate) fn has_background(&self) -> bool {
         let is_busy =
-            |background: &Background| !background.tasks.is_empty() || !background.helpers.is_empty();
+            |background: &Background<S>| !background.tasks.is_empty() || !background.helpers.is_empty();
         !self.monitors.is_empty() || self.background.as_deref().is_some_and(is_busy)
     }
 
@@ -168,6 +171,58 @@ impl<S: GenServer> Cx<S> {
         Timer::new(cancelled, task)
     }
 
+    /// Casts the items of `stream` to this server, in order. [`Info::StreamEnded`] follows the last one.
+    ///
+    /// - **Backpressure.** The server takes an item only when it is about to handle it. So a busy or paused server slows the stream
+    ///   down, and a stopping server discards no item that it has taken.
+    /// - **Fairness.** A stream uses one place in the mailbox at most, and takes turns with other messages and streams.
+    /// - **Lifetime.** The stream never delays a stop, and is dropped before the server's exit is reported. Attach it in
+    ///   [`init`](GenServer::init), so that a restarted server attaches a new one.
+    /// - **Panics.** The stream runs on the server's task. Its panic ends the server, as a handler's does.
+    pub fn attach_stream<M>(&mut self, stream: impl Stream<Item = M> + Send + 'static) -> Attachment
+    where
+        S: HandleCast<M>,
+        M: Send + 'static,
+    {
+        let mut stream = Box::pin(stream);
+        self.attach_poll(move |context| stream.as_mut().poll_next(context))
+    }
+
+    /// Like [`attach_stream`](Self::attach_stream), for a source that has a poll method, such as tokio's channels, listeners and
+    /// signals. `None` ends the stream.
+    ///
+    /// ```
+    /// # use genserver::*;
+    /// # fn attach<S: HandleCast<String>>(cx: &mut Cx<S>) {
+    /// let (sender, mut lines) = tokio::sync::mpsc::channel::<String>(16);
+    /// cx.attach_poll(move |context| lines.poll_recv(context));
+    /// # }
+    /// ```
+    pub fn attach_poll<M>(
+        &mut self,
+        poll_next: impl FnMut(&mut Context<'_>) -> Poll<Option<M>> + Send + 'static,
+    ) -> Attachment
+    where
+        S: HandleCast<M>,
+        M: Send + 'static,
+    {
+        let stream = Attachment(self.process.system.number());
+        let helper = self.help(attach::queue_turns(Arc::clone(&self.process), stream));
+        self.background().streams.insert(stream, Attached::new(poll_next, helper));
+        stream
+    }
+
+    /// Drops an attached stream. No further item arrives, and no [`Info::StreamEnded`]. It has no effect on a stream that has ended.
+    pub fn detach_stream(&mut self, stream: Attachment) {
+        if let Some(background) = &mut self.background {
+            background.streams.remove(&stream);
+        }
+    }
+
+    pub(crate) fn attached(&self, stream: Attachment) -> Option<&Attached<S>> {
+        self.background.as_ref()?.streams.get(&stream)
+    }
+
     /// Monitors a local or remote server. Its exit is reported exactly once, as [`Info::Down`]. If there is no such
     /// server, that happens immediately.
     pub fn monitor<T: Watch>(&mut self, server: &T) -> MonitorRef {
@@ -207,7 +262,7 @@ impl<S: GenServer> Cx<S> {
     }
 
     /// For starting something in it.
-    fn background(&mut self) -> &mut Background {
+    fn background(&mut self) -> &mut Background<S> {
         self.has_started_background = true;
         self.background.get_or_insert_with(|| {
             let tasks_max = self.process.system.config().tasks_max;
@@ -215,6 +270,7 @@ impl<S: GenServer> Cx<S> {
                 tasks: JoinSet::new(),
                 tasks_max,
                 helpers: JoinSet::new(),
+                streams: BTreeMap::new(),
                 watches_nodes: false,
             })
         })

@@ -175,7 +175,7 @@ mod tests {
         let all_told = async {
             tokio::time::sleep(SECOND * 103).await;
         };
-        netkernel::host::select! {
+        netcore::host::select! {
             () = deadlines.sweep() => {}
             () = all_told => {}
         }

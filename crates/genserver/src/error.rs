@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use netkernel::{Executed, Incarnation, NameError, NodeId};
+use netcore::{Executed, Incarnation, NameError, NodeId};
 use thiserror::Error;
 
 use crate::chain::Path;

@@ -41,7 +41,8 @@
 //! }
 //! ```
 //!
-//! A server of another node is called the same way: give the system a kernel, and name the node.
+//! A server of another node is called the same way: give the system a kernel of the crate `netkernel`, or any other
+//! [`Net`](netcore::Net), and name the node.
 //!
 //! ```
 //! # use genserver::{Config, Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, System, Wire};
@@ -76,7 +77,8 @@
 //! # }
 //! ```
 //!
-//! The programs in this crate's folder `examples` show deferred replies, a supervised pool, a monitor that reacts to a node's death, and message versioning.
+//! The programs in this crate's folder `examples` show deferred replies, a supervised pool, a stream that reconnects with backoff,
+//! a monitor that reacts to a node's death, and message versioning.
 //!
 //! # Guarantees
 //!
@@ -92,8 +94,10 @@
 //! | cycles | a call that would wait for itself, across any number of nodes, is rejected as [`CallError::Cycle`]. Crossing calls (a calls b while b calls a) time out instead, and the log names both servers. Await such calls in [`Cx::spawn`] |
 //! | mailboxes | bounded ([`Config::mailbox_messages`], [`Config::mailbox_bytes`]). A cast waits or is returned. A local call waits, and a remote one is [`Overloaded`](CallError::Overloaded) |
 //! | panics | end only their own server, as [`Exit::Panicked`] |
+//! | restarts | are immediate, or follow a [`Backoff`], which blocks neither the supervisor nor independent siblings |
+//! | [attached streams](Cx::attach_stream) | keep their order, are read only as fast as they are handled, and end with their server |
 //! | monitors | fire exactly once. `NoConnection` means that the session was lost, not that the server ended |
-//! | names | are unique per node, and are free when [`stop`](LocalAddr::stop) returns. During a supervisor's restart, callers briefly get `NoProc` (not executed). [`System::wait_for`] waits for the name |
+//! | names | are unique per node, and are free when [`stop`](LocalAddr::stop) returns. During a supervisor's restart, callers get `NoProc` (not executed). [`System::wait_for`] waits for the name |
 //!
 //! # Handling errors
 //!
@@ -153,6 +157,9 @@
 //! | `sender.send(m).await`, `sender.try_send(m)` | `s.cast(m).await`, [`s.try_cast(m)`](LocalAddr::try_cast) |
 //! | `timeout(t, receiver).await` | `s.call(m).timeout(t).await`; 5 s by default |
 //! | `select!` over timers and other work | [`Cx::cast_after`], [`Cx::cast_every`], [`Cx::cast_when`]: they come back as messages |
+//! | `select!` over a stream or a channel | [`Cx::attach_stream`], [`Cx::attach_poll`] |
+//! | a `Sender<M>`, whichever task receives | [`Recipient<M>`](Recipient), or [`ReplyRecipient<M>`](ReplyRecipient) for calls |
+//! | a reconnection loop that sleeps | a [`Supervisor`] with a [`Backoff`] |
 //! | the last sender is dropped, the task ends | a server runs until it stops or is [stopped](LocalAddr::stop); addresses keep nothing alive |
 //! | `JoinHandle`, `JoinError` | [`LocalAddr::ended`], [`Cx::monitor`], a [`Supervisor`] that restarts it |
 //! | `Arc<Mutex<State>>` | `&mut self`: one handler at a time, and no lock to hold across an await |
@@ -268,11 +275,11 @@
 //!
 //! - a server: [`GenServer`], [`HandleCall`], [`HandleCast`], [`Cx`], [`ReplyTo`], [`Outcome`], [`Exit`]
 //! - its messages: [`Request`], [`Wire`], [`Routes`]
-//! - addresses: [`LocalAddr`], [`Addr`], [`Pid`], [`Locate`]; futures: [`Call`], [`Cast`], [`Multicall`]
+//! - addresses: [`LocalAddr`], [`Addr`], [`Recipient`], [`ReplyRecipient`], [`Pid`], [`Locate`]; futures: [`Call`], [`Cast`], [`Multicall`]
 //! - bytes of any length: [`ByteStream`], from [`Call::open`] and [`ReplyTo::open`]
 //! - servers that a higher layer places: [`Prepared`], [`Undecoded`], [`Spawn::on_end`], [`LocalAddr::reclaim`]
 //! - one message for many servers of any types: [`Broadcast`]
-//! - the runtime: [`System`], [`Config`], [`Spawn`], [`Supervisor`], [`Child`]
+//! - the runtime: [`System`], [`Config`], [`Spawn`], [`Supervisor`], [`Child`], [`Backoff`]
 //! - monitoring: [`Info`], [`Down`], [`ServerInfo`]
 //! - in JSON, with the feature `json`: [`System::call_json`], [`System::cast_json`], [`System::messages`]; between nodes
 //!   [`InJson`], [`Foreign`], [`JsonRequest`], [`JsonCast`]
@@ -283,6 +290,7 @@
 pub mod __private;
 mod address;
 mod alarm;
+pub mod attach;
 mod broadcast;
 pub mod cbor;
 mod chain;
@@ -331,7 +339,8 @@ mod timer;
 pub mod trace;
 mod unsealed;
 
-pub use address::{Addr, Call, Cast, LocalAddr, Multicall};
+pub use address::{Addr, Call, Cast, LocalAddr, Multicall, Recipient, ReplyRecipient};
+pub use attach::Attachment;
 pub use broadcast::Broadcast;
 pub use chain::{Callers, Path};
 pub use config::Config;
@@ -345,7 +354,7 @@ pub use json::{JsonCast, JsonError, JsonFailure, JsonMessage, JsonRequest, Messa
 pub use locate::{Locate, Located};
 pub use message::{Outcome, Request, Wire};
 pub use monitor::{Down, DownReason, Info, MonitorRef, Watch};
-pub use netkernel::{ByteStream, Executed, Incarnation, NodeId, StreamError};
+pub use netcore::{ByteStream, Executed, Incarnation, NameError, NodeId, ServerName, StreamError};
 pub use pid::Pid;
 pub use read_back::ReadBack;
 pub use relay::{Prepared, Undecoded};
@@ -356,9 +365,15 @@ pub use scope::remaining;
 pub use server::{GenServer, HandleCall, HandleCast, InitError};
 pub use spawn::Spawn;
 pub use stepped::{Stepped, SteppedReply, Tagged};
-pub use supervisor::{Child, ChildInfo, Children, Restart, StartChild, StopChild, Strategy, Supervisor};
+pub use supervisor::{
+    Backoff, Child, ChildInfo, Children, Restart, StartChild, StopChild, StopNamedChild, Strategy, Supervisor,
+};
 pub use system::{Stopped, System};
 pub use timer::Timer;
+
+// The other types of the API, for a program that has no dependency on their crates.
+pub use bytes;
+pub use netcore;
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

@@ -1,6 +1,6 @@
 //! Key placement.
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use crate::address::Addr;
 use crate::server::GenServer;
@@ -11,13 +11,14 @@ use crate::system::System;
 /// Answers come from this node's view without waiting, and may be stale. The called node may then reply with
 /// [`NotOwner`](crate::CallError::NotOwner).
 ///
-/// Implementations are tested by `testing::locate`.
+/// Test an implementation with `testing::locate` and `testing::locate_views`, of the feature `test-util`.
 pub trait Locate: Send + Sync {
     /// Up to `count` distinct nodes for `key`: the owner, then its replicas in order. A shorter answer is a prefix of a longer
-    /// one.
+    /// one. `count` may be zero, or as large as `usize::MAX`.
     fn locate(&self, key: &[u8], count: usize) -> Located;
 
     /// All members, including those that own no keys but may still have data. By default, up to 255 replicas of one key.
+    /// Override it if those are not all members.
     fn all_members(&self) -> Vec<NodeId> {
         self.locate(b"", u8::MAX.into()).nodes
     }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use netkernel::{Incarnation, Net, NodeId, PeerEvent, Role};
+use netcore::{Incarnation, Net, NodeId, PeerEvent, Role};
 use tokio::sync::oneshot;
 
 use crate::address::{Addr, LocalAddr};
+use crate::attach::Attachment;
 use crate::envelope::{InfoOf, seal};
 use crate::exit::Exit;
 use crate::pid::Pid;
@@ -35,6 +36,8 @@ pub enum Info {
         /// Its incarnation.
         incarnation: Incarnation,
     },
+    /// An [attached](crate::Cx::attach_stream) stream has ended, and all its items were handled.
+    StreamEnded(Attachment),
 }
 
 /// A monitor's notification.
@@ -68,7 +71,7 @@ pub enum DownReason {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MonitorRef(pub(crate) u64);
 
-/// A target of a monitor: a [`LocalAddr`] or an [`Addr`].
+/// A target of a monitor: a [`LocalAddr`], an [`Addr`], a [`Recipient`](crate::Recipient) or a [`ReplyRecipient`](crate::ReplyRecipient).
 pub trait Watch: sealed::Sealed {
     #[doc(hidden)]
     fn subject(&self) -> Subject;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use netkernel::{Incarnation, NodeId, ServerName};
+use netcore::{Incarnation, NodeId, ServerName};
 use serde::{Deserialize, Serialize};
 
 /// The identity of one server: its node, the node's incarnation, and a number that is unique within that.

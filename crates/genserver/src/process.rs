@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
-use netkernel::Responder;
-use netkernel::statistics::Subject;
+use netcore::Responder;
+use netcore::statistics::Subject;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use netkernel::ServerName;
+use netcore::ServerName;
 use tokio::sync::Notify;
 
 use crate::error::StartError;

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::{NodeId, Refusal, Responder, ServerName};
+use netcore::{NodeId, Refusal, Responder, ServerName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -167,7 +167,7 @@ impl<R> Prepared<R> {
     }
 
     #[cold]
-    fn error(&self, node: &NodeId, layer: &ServerName, error: netkernel::CallError) -> CallError {
+    fn error(&self, node: &NodeId, layer: &ServerName, error: netcore::CallError) -> CallError {
         let server = Server::Name(layer.clone());
         let destination = Destination { system: self.system.clone(), node: node.clone(), server };
         let error = destination.call_error(error);

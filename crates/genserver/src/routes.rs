@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use netkernel::Responder;
+use netcore::Responder;
 use serde::Serialize;
 
 use crate::chain::Chain;

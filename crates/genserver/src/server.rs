@@ -58,7 +58,7 @@ pub trait GenServer: Sized + Send + 'static {
         let _ = routes;
     }
 
-    /// Handles a system message: a monitored server is down, or a node connected or disconnected.
+    /// Handles a system message: a monitored server is down, a node connected or disconnected, or an attached stream ended.
     fn info(&mut self, info: Info, cx: &mut Cx<Self>) -> impl Future<Output = Outcome> + Send {
         let _ = (info, cx);
         async { Outcome::Continue }

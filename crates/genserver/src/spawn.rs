@@ -5,8 +5,8 @@ use std::future::IntoFuture;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use netkernel::ServerName;
-use netkernel::statistics::Subject;
+use netcore::ServerName;
+use netcore::statistics::Subject;
 use tokio::sync::oneshot;
 
 use crate::address::LocalAddr;
@@ -138,10 +138,15 @@ impl<S: GenServer> Spawn<S> {
         Ok(process)
     }
 
-    async fn start(self) -> Result<LocalAddr<S>, StartError> {
+    /// Starts the server, and waits for its `init`. `launched` gets the server before that wait.
+    pub(crate) async fn start(
+        self,
+        launched: impl FnOnce(Arc<Process<S>>),
+    ) -> Result<LocalAddr<S>, StartError> {
         let system = self.system.clone();
         let (started, starting) = oneshot::channel();
         let process = self.launch(Some(started))?;
+        launched(Arc::clone(&process));
         let unfinished = Unfinished(&process);
         match tokio::time::timeout(system.config().start_timeout, starting).await {
             Ok(Ok(outcome)) => {
@@ -177,7 +182,7 @@ impl<S: GenServer> IntoFuture for Spawn<S> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.start())
+        Box::pin(self.start(drop))
     }
 }
 

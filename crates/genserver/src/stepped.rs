@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::NodeId;
+use netcore::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -84,7 +84,7 @@ impl Tagged {
 #[derive(Debug)]
 #[must_use = "dropping it notifies the handler that the call was cancelled"]
 pub struct SteppedReply {
-    call: netkernel::Call,
+    call: netcore::Call,
     node: NodeId,
     is_result: bool,
 }
@@ -104,7 +104,7 @@ impl Future for SteppedReply {
         // A reply that exists must show, even if the task has used up its budget.
         let reply = Pin::new(&mut tokio::task::unconstrained(&mut self.call)).poll(context);
         reply.map_err(|error| match error {
-            netkernel::CallError::Refused(refusal) => refusal::error(refusal, &self.node, ""),
+            netcore::CallError::Refused(refusal) => refusal::error(refusal, &self.node, ""),
             _ => CallError::Timeout { stage: Stage::Handling },
         })
     }
@@ -201,7 +201,7 @@ impl<S: GenServer> Stepped<S> {
             core.cx.has_started_background = false;
         }
         let is_json = translated.is_some() && tag != JsonRequest::TAG;
-        let call = netkernel::Call::local(timeout, |responder| {
+        let call = netcore::Call::local(timeout, |responder| {
             let body = Held::of(body, body);
             self.turn = Turn::Staged(letter(&self.process, body, callers.chain(), responder, is_json));
         });

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use netkernel::ByteStream;
+use netcore::ByteStream;
 
 use crate::lock::Lock;
 use crate::sync::Mutex;

@@ -47,7 +47,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::OnceLock;
 
-pub use netkernel::trace::{Trace, TraceContext, run, within};
+pub use netcore::trace::{Trace, TraceContext, run, within};
 use thiserror::Error;
 use tracing::Span;
 use tracing::field::Empty;
@@ -96,7 +96,7 @@ pub fn set_tracer(tracer: impl Tracer) -> Result<(), HasTracer> {
 #[must_use]
 #[inline]
 pub fn current() -> Option<TraceContext> {
-    own().or_else(netkernel::trace::current)
+    own().or_else(netcore::trace::current)
 }
 
 #[inline]

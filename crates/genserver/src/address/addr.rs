@@ -5,7 +5,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use netkernel::{NodeId, ServerName};
+use netcore::{NodeId, ServerName};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -123,6 +123,11 @@ impl<S: GenServer> Addr<S> {
         M: Wire,
     {
         self.cast(message).now()
+    }
+
+    /// The same address, for another type of server.
+    pub(super) fn retyped<T>(&self) -> Addr<T> {
+        Addr(Arc::clone(&self.0), PhantomData)
     }
 
     pub(super) fn is_here(&self) -> bool {

@@ -8,8 +8,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::ByteStream;
-use netkernel::statistics::Sample;
+use netcore::ByteStream;
+use netcore::statistics::Sample;
 use tokio::time::Instant;
 
 use super::destination::{Destination, Outgoing, Reader, Writer};
@@ -90,11 +90,11 @@ enum State<M: Request> {
 
 /// A call that the network has.
 enum Sent {
-    Call(netkernel::Call),
-    Opening(netkernel::Opening),
+    Call(netcore::Call),
+    Opening(netcore::Opening),
 }
 
-type Received = Result<(Bytes, Option<ByteStream>), netkernel::CallError>;
+type Received = Result<(Bytes, Option<ByteStream>), netcore::CallError>;
 
 impl Sent {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Received> {
@@ -134,7 +134,7 @@ impl<M: Request> Call<M> {
 
     /// A call the network has already.
     pub(super) fn sent(
-        call: netkernel::Call,
+        call: netcore::Call,
         destination: Arc<Destination>,
         writer: &'static Writer<M>,
         reader: Reader<M>,

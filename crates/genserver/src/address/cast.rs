@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use netkernel::{Net, SendError, ServerName};
+use netcore::{Net, SendError, ServerName};
 
 use super::call::Limit;
 use super::destination::{Destination, Unsendable, Writer};

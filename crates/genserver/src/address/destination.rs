@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::{Net, NodeId, SendError, ServerName};
+use netcore::{Net, NodeId, SendError, ServerName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -80,7 +80,7 @@ pub(crate) struct Outgoing<'a> {
 
 impl Outgoing<'_> {
     /// Hands it to the network as a call.
-    pub(crate) fn call(self, node: &NodeId, timeout: Duration) -> netkernel::Call {
+    pub(crate) fn call(self, node: &NodeId, timeout: Duration) -> netcore::Call {
         trace::send(|| self.net.call(node, self.name, self.body, timeout))
     }
 
@@ -152,12 +152,12 @@ impl Destination {
     }
 
     /// The error of a call that failed in the network.
-    pub(crate) fn call_error(&self, error: netkernel::CallError) -> CallError {
-        use netkernel::CallError as Net;
+    pub(crate) fn call_error(&self, error: netcore::CallError) -> CallError {
+        use netcore::CallError as Net;
         let node = self.node.clone();
         match error {
-            Net::Timeout { stage: netkernel::Stage::Queued } => CallError::Timeout { stage: Stage::Queued },
-            Net::Timeout { stage: netkernel::Stage::Sent } => CallError::Timeout { stage: Stage::Sent },
+            Net::Timeout { stage: netcore::Stage::Queued } => CallError::Timeout { stage: Stage::Queued },
+            Net::Timeout { stage: netcore::Stage::Sent } => CallError::Timeout { stage: Stage::Sent },
             Net::NotConnected { .. } => CallError::NotConnected { node },
             Net::Busy { .. } => CallError::Overloaded,
             Net::TooLarge { bytes, max } => CallError::TooLarge { bytes, max },

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::NodeId;
+use netcore::NodeId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

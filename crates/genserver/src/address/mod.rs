@@ -6,6 +6,7 @@ mod cast;
 mod destination;
 mod local;
 mod many;
+mod recipient;
 mod target;
 
 pub use addr::Addr;
@@ -13,7 +14,9 @@ pub use call::Call;
 pub use cast::Cast;
 pub use local::LocalAddr;
 pub use many::Multicall;
+pub use recipient::{Recipient, ReplyRecipient};
 
 pub(crate) use addr::{reading, system_in_scope};
 pub(crate) use call::Limit;
 pub(crate) use destination::{Destination, Server};
+pub(crate) use target::Waiting;

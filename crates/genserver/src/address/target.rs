@@ -4,7 +4,7 @@ use std::any::type_name;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
-use netkernel::statistics::{Sample, Series};
+use netcore::statistics::{Sample, Series};
 use tokio::time::Instant;
 
 use crate::error::{CallError, CastFailure, Stage};

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Bytes;
-use netkernel::input::quote::shortened;
+use netcore::input::quote::shortened;
 
 pub use self::decode::{decode, decode_grown, decode_noting_hash_order};
 pub use self::encode::{encode, encode_as, encode_sorted};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use netkernel::input::quote::shortened;
+use netcore::input::quote::shortened;
 use serde_json::{Value, json};
 
 /// The path of a field in `text` that a type ignores, unless it is null. `rewrite` reads a text as that type, and writes it again.

@@ -1,7 +1,7 @@
 //! The JSON functions of a message type.
 
 use bytes::Bytes;
-use netkernel::input::quote::shortened;
+use netcore::input::quote::shortened;
 use serde::Serialize;
 
 use super::arguments;

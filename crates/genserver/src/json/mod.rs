@@ -23,8 +23,8 @@ mod shape;
 use std::sync::Arc;
 use std::time::Duration;
 
-use netkernel::input::quote::shortened;
-use netkernel::{Executed, NodeId, Refusal};
+use netcore::input::quote::shortened;
+use netcore::{Executed, NodeId, Refusal};
 use thiserror::Error;
 
 use crate::error::{CallError, Stage};
@@ -186,9 +186,9 @@ impl System {
         let process = self.named(server)?;
         let message = self.read_json(&*process, message, false)?;
         let (tag, version) = (message.tag, message.version);
-        let call = netkernel::Call::local(timeout, |responder| process.take_json_call(message, responder));
+        let call = netcore::Call::local(timeout, |responder| process.take_json_call(message, responder));
         let reply = call.await.map_err(|error| match error {
-            netkernel::CallError::Refused(refusal) => refusal::error(refusal, self.node(), server),
+            netcore::CallError::Refused(refusal) => refusal::error(refusal, self.node(), server),
             // No link carries it: nothing else can happen to it.
             _ => CallError::Timeout { stage: Stage::Sent },
         })?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use netkernel::{Executed, Refusal, Responder};
+use netcore::{Executed, Refusal, Responder};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

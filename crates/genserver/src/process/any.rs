@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::task::Waker;
 
 use bytes::Bytes;
-use netkernel::{Refusal, Responder};
+use netcore::{Refusal, Responder};
 use tokio::time::Instant;
 
 use super::Process;

@@ -3,7 +3,7 @@
 use std::any::type_name;
 use std::sync::Arc;
 
-use netkernel::statistics::{Series, Subject, Timer};
+use netcore::statistics::{Series, Subject, Timer};
 
 use super::Process;
 use crate::introspect::short_name;

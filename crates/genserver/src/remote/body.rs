@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::ops::Deref;
 
 use bytes::Bytes;
-use netkernel::Incarnation;
+use netcore::Incarnation;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -253,7 +253,7 @@ const COPY_BELOW: usize = 4_096;
 
 #[cfg(test)]
 mod tests {
-    use netkernel::NodeId;
+    use netcore::NodeId;
     use serde::Deserialize;
 
     use super::*;

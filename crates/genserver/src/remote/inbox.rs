@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use bytes::Bytes;
-use netkernel::{Accepted, Dispatch, Peer, Refusal, Responder, ServerName};
+use netcore::{Accepted, Dispatch, Peer, Refusal, Responder, ServerName};
 
 use super::body::{self, Header, HeaderError, Held, Target};
 use super::refusal;

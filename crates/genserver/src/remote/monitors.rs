@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::{Incarnation, Net, NodeId, PeerEvent, PeerEvents, Refusal, Responder, SendError, ServerName};
+use netcore::{Incarnation, Net, NodeId, PeerEvent, PeerEvents, Refusal, Responder, SendError, ServerName};
 use serde::{Deserialize, Serialize};
 
 use super::body::{self, Header, Target};
@@ -135,7 +135,7 @@ impl Monitors {
         direct: &ServerName,
         node: &NodeId,
         number: u64,
-        found: Result<Result<Option<Pid>, DecodeError>, netkernel::CallError>,
+        found: Result<Result<Option<Pid>, DecodeError>, netcore::CallError>,
     ) {
         // If this cannot be sent, the peer drops the monitor when the session ends.
         let take_back = || drop(net.try_cast(node, direct, encoded(&Demonitor { monitor: number })));

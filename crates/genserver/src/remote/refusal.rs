@@ -1,7 +1,7 @@
 //! This layer's own refusals, within netkernel's [`Refusal::Layer`].
 
 use bytes::Bytes;
-use netkernel::{Executed, Incarnation, NodeId, Refusal};
+use netcore::{Executed, Incarnation, NodeId, Refusal};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

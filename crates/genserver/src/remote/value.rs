@@ -10,8 +10,8 @@ use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use netkernel::host;
-use netkernel::input::quote::shortened;
+use netcore::host;
+use netcore::input::quote::shortened;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

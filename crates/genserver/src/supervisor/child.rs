@@ -4,18 +4,19 @@ use std::fmt;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
 use crate::error::StartError;
 use crate::exit::{Exit, Stop};
-use crate::monitor::{MonitorRef, Place, Subject, Watch};
+use crate::lock::Lock;
+use crate::monitor::{Place, Subject, Watch};
 use crate::pid::Pid;
 use crate::process::{self, AnyProcess};
 use crate::server::{GenServer, InitError};
 use crate::spawn::Spawn;
-use crate::supervisor::Restart;
+use crate::supervisor::{Backoff, Restart};
 use crate::system::System;
 
 /// Specifies how a [`Supervisor`](crate::Supervisor) starts and restarts one child.
@@ -23,11 +24,15 @@ pub struct Child {
     pub(super) name: Option<String>,
     pub(super) restart: Restart,
     pub(super) shutdown: Duration,
+    pub(super) backoff: Option<Backoff>,
     start: Arc<Start>,
 }
 
-type Start = dyn Fn(System, Option<String>) -> Starting + Send + Sync;
-type Starting = Pin<Box<dyn Future<Output = Result<AnyServer, StartError>> + Send>>;
+type Start = dyn Fn(System, Option<String>, Launched) -> Starting + Send + Sync;
+pub(super) type Starting = Pin<Box<dyn Future<Output = Result<AnyServer, StartError>> + Send>>;
+
+/// Holds a server from its launch until its `init` has succeeded, so that a cancelled start can wait for its exit.
+pub(super) type Launched = Arc<Mutex<Option<AnyServer>>>;
 
 impl Child {
     /// A child registered as `name`. `factory` creates its state on each start.
@@ -37,9 +42,9 @@ impl Child {
         F: Fn() -> S + Send + Sync + 'static,
     {
         let factory = Arc::new(factory);
-        Self::of(Some(name.as_ref()), move |system, name| {
+        Self::of(Some(name.as_ref()), move |system, name, launched| {
             let factory = Arc::clone(&factory);
-            Box::pin(async move { start(system, name, factory()).await })
+            Box::pin(async move { start(system, name, launched, factory()).await })
         })
     }
 
@@ -61,27 +66,34 @@ impl Child {
         Made: Future<Output = Result<S, InitError>> + Send + 'static,
     {
         let factory = Arc::new(factory);
-        Self::of(Some(name.as_ref()), move |system, name| {
+        Self::of(Some(name.as_ref()), move |system, name, launched| {
             let factory = Arc::clone(&factory);
             Box::pin(async move {
                 let server = factory().await.map_err(|source| StartError::Init { source })?;
-                start(system, name, server).await
+                start(system, name, launched, server).await
             })
         })
     }
 
     fn of(
         name: Option<&str>,
-        start: impl Fn(System, Option<String>) -> Starting + Send + Sync + 'static,
+        start: impl Fn(System, Option<String>, Launched) -> Starting + Send + Sync + 'static,
     ) -> Self {
         let name = name.map(str::to_owned);
-        Self { name, restart: Restart::default(), shutdown: SHUTDOWN, start: Arc::new(start) }
+        Self { name, restart: Restart::default(), shutdown: SHUTDOWN, backoff: None, start: Arc::new(start) }
     }
 
     /// Sets the restart policy. Default [`Restart::Permanent`].
     #[must_use]
     pub fn restart(mut self, restart: Restart) -> Self {
         self.restart = restart;
+        self
+    }
+
+    /// Delays the child's restarts. By default it has its [supervisor's](crate::Supervisor::backoff) backoff, or restarts immediately.
+    #[must_use]
+    pub fn backoff(mut self, backoff: Backoff) -> Self {
+        self.backoff = Some(backoff);
         self
     }
 
@@ -93,28 +105,33 @@ impl Child {
         self
     }
 
-    pub(super) async fn start(&self, system: &System) -> Result<AnyServer, StartError> {
-        let mut starting = (self.start)(system.clone(), self.name.clone());
+    pub(super) fn start(
+        &self,
+        system: &System,
+        launched: Launched,
+    ) -> impl Future<Output = Result<AnyServer, StartError>> + use<> {
+        let mut starting = (self.start)(system.clone(), self.name.clone(), launched);
         // A factory is the user's, and runs in the supervisor: its panic is the child's failure.
-        poll_fn(|context| {
+        poll_fn(move |context| {
             catch_unwind(AssertUnwindSafe(|| starting.as_mut().poll(context))).unwrap_or_else(|payload| {
                 Poll::Ready(Err(StartError::Exited { exit: Exit::panicked(&*payload) }))
             })
         })
-        .await
     }
 }
 
 async fn start<S: GenServer>(
     system: System,
     name: Option<String>,
+    launched: Launched,
     server: S,
 ) -> Result<AnyServer, StartError> {
-    let started = Spawn::new(system.clone(), name, server).supervised().await?;
-    Ok(AnyServer { system, process: started.process() })
+    let spawn = Spawn::new(system.clone(), name, server).supervised();
+    spawn.start(|process| *launched.locked() = Some(AnyServer { system, process })).await?;
+    Ok(launched.locked().take().expect("a server is launched before it starts"))
 }
 
-/// A running server of any type.
+/// A child's server, of any type. Dropped, it ends the server at once: a child never outlives its supervisor.
 pub(super) struct AnyServer {
     system: System,
     process: Arc<dyn AnyProcess>,
@@ -125,8 +142,16 @@ impl AnyServer {
         self.process.pid()
     }
 
-    pub(super) fn system(&self) -> &System {
-        &self.system
+    /// Stops the server and waits for its end.
+    pub(super) async fn stop(self, stop: Stop) -> Exit {
+        self.process.stop(stop);
+        process::when_ended(&self.system, &*self.process).await
+    }
+}
+
+impl Drop for AnyServer {
+    fn drop(&mut self) {
+        self.process.stop(Stop::Now);
     }
 }
 
@@ -138,38 +163,22 @@ impl Watch for AnyServer {
 
 impl crate::monitor::sealed::Sealed for AnyServer {}
 
-/// The server that runs for a child now. Dropped, it ends the server at once: a child never outlives its supervisor.
-pub(super) struct Running {
-    pub(super) process: AnyServer,
-    pub(super) monitor: MonitorRef,
-}
-
-impl Running {
-    /// Stops the server and waits for its end.
-    pub(super) async fn stop(self, system: &System, within: Duration) -> Exit {
-        self.process.process.stop(Stop::graceful(within));
-        process::when_ended(system, &*self.process.process).await
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.process.process.stop(Stop::Now);
-    }
-}
-
 /// A child of a supervisor, as [`Children`](crate::Children) lists it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ChildInfo {
     /// The name it is registered under.
     pub name: Option<String>,
-    /// The server that runs for it now.
+    /// The server that runs for it now. `None` while it waits for a restart.
     pub pid: Option<Pid>,
     /// The restart policy.
     pub restart: Restart,
     /// The number of restarts caused by its own exits.
     pub restarts: u64,
+    /// Its current or latest instance, which [`StopChild`](crate::StopChild) accepts. `None` before its first start.
+    pub last_pid: Option<Pid>,
+    /// The rest of its [`Backoff`] delay. It is zero while the child starts or waits for an earlier sibling, and `None` while it runs.
+    pub restart_in: Option<Duration>,
 }
 
 impl fmt::Debug for Child {
@@ -178,6 +187,7 @@ impl fmt::Debug for Child {
             .debug_struct("Child")
             .field("name", &self.name)
             .field("restart", &self.restart)
+            .field("backoff", &self.backoff)
             .finish_non_exhaustive()
     }
 }

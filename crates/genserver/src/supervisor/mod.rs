@@ -1,18 +1,25 @@
 //! Supervisors.
 
+mod attempt;
+mod backoff;
 mod child;
 mod intensity;
 mod strategy;
+mod supervised;
 
+pub use backoff::Backoff;
 pub use child::{Child, ChildInfo};
 pub use strategy::{Restart, Strategy};
 
+use std::error::Error as _;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use child::Running;
+use attempt::Attempted;
+use child::Launched;
 use intensity::Intensity;
+use supervised::Supervised;
 use tokio::time::Instant;
 
 use crate::context::Cx;
@@ -22,7 +29,7 @@ use crate::message::{Outcome, Request};
 use crate::monitor::{Down, DownReason, Info, MonitorRef};
 use crate::pid::Pid;
 use crate::reply::ReplyTo;
-use crate::server::{GenServer, HandleCall, InitError};
+use crate::server::{GenServer, HandleCall, HandleCast, InitError};
 
 /// A server that starts its children in order, restarts them when they exit, and stops them in reverse order.
 ///
@@ -49,29 +56,20 @@ use crate::server::{GenServer, HandleCall, InitError};
 /// A restarted child is a new server from its factory. Address it by name, which is unregistered until the restart
 /// ([`System::wait_for`](crate::System::wait_for)). If restarts exceed the intensity, the supervisor stops all children and
 /// fails, which escalates to its own supervisor. Manage children at run time with [`StartChild`], [`StopChild`] and [`Children`].
+///
+/// Restarts are immediate by default. Give a [`Backoff`] to a child that depends on something that can be away, such as a database.
 pub struct Supervisor {
     strategy: Strategy,
     intensity: Intensity,
+    /// The default intensity would end any backoff at its second attempt, so it only limits children without one.
+    has_default_intensity: bool,
+    backoff: Option<Backoff>,
+    starts_in_background: bool,
     /// In the order they were started.
     children: Vec<Supervised>,
 }
 
-/// A child and the server that runs for it now.
-struct Supervised {
-    child: Child,
-    running: Option<Running>,
-    /// It was found to have ended by itself, as intended.
-    finished: bool,
-    restarts: u64,
-}
-
-impl Supervised {
-    fn new(child: Child) -> Self {
-        Self { child, running: None, finished: false, restarts: 0 }
-    }
-}
-
-/// Starts one more child of a running [`Supervisor`], after the others.
+/// Starts one more child of a running [`Supervisor`], after the others. It starts immediately, even if others wait for a restart.
 #[derive(Debug)]
 pub struct StartChild(pub Child);
 
@@ -80,10 +78,20 @@ impl Request for StartChild {
 }
 
 /// Stops and removes a child of a running [`Supervisor`]. Replies whether the child existed.
+///
+/// For a child that waits for a restart, give its [latest instance](ChildInfo::last_pid).
 #[derive(Debug)]
 pub struct StopChild(pub Pid);
 
 impl Request for StopChild {
+    type Reply = bool;
+}
+
+/// Like [`StopChild`], by the child's name, which stays the same across restarts.
+#[derive(Debug)]
+pub struct StopNamedChild(pub String);
+
+impl Request for StopNamedChild {
     type Reply = bool;
 }
 
@@ -96,16 +104,42 @@ impl Request for Children {
 }
 
 impl Supervisor {
-    /// A supervisor without children. The default [`intensity`](Self::intensity) is one restart in five seconds.
+    /// A supervisor without children. The default [`intensity`](Self::intensity) is one restart in five seconds, and does not
+    /// count children with a [`Backoff`].
     #[must_use]
     pub fn new(strategy: Strategy) -> Self {
-        Self { strategy, intensity: Intensity::default(), children: Vec::new() }
+        Self {
+            strategy,
+            intensity: Intensity::default(),
+            has_default_intensity: true,
+            backoff: None,
+            starts_in_background: false,
+            children: Vec::new(),
+        }
     }
 
-    /// Allows at most `restarts` restarts in any `window`.
+    /// Allows at most `restarts` restarts in any `window`, with or without a [`Backoff`].
     #[must_use]
     pub fn intensity(mut self, restarts: usize, window: Duration) -> Self {
         self.intensity = Intensity::new(restarts, window);
+        self.has_default_intensity = false;
+        self
+    }
+
+    /// Sets the backoff of all children that have none of [their own](Child::backoff), including those that are added later.
+    #[must_use]
+    pub fn backoff(mut self, backoff: Backoff) -> Self {
+        self.backoff = Some(backoff);
+        self
+    }
+
+    /// Starts the supervisor without waiting for its children, and treats a failed first start like a failed restart. With a
+    /// [`Backoff`], a program can then start while its database is away. Under [`Strategy::OneForOne`] the children start concurrently.
+    ///
+    /// By default the supervisor fails to start if a child does.
+    #[must_use]
+    pub fn start_in_background(mut self) -> Self {
+        self.starts_in_background = true;
         self
     }
 
@@ -119,50 +153,82 @@ impl Supervisor {
     /// Starts the child at `position`.
     async fn start(&mut self, position: usize, cx: &mut Cx<Self>) -> Result<Pid, StartError> {
         let supervised = &mut self.children[position];
-        let process = supervised.child.start(cx.system()).await?;
-        let pid = process.pid().clone();
-        let monitor = cx.monitor(&process);
-        supervised.running = Some(Running { process, monitor });
+        let server = supervised.child.start(cx.system(), Launched::default()).await?;
+        let pid = server.pid().clone();
+        supervised.started(server, cx);
         Ok(pid)
     }
 
     /// Stops the children in `range`, the last first.
     async fn stop(&mut self, range: Range<usize>, cx: &mut Cx<Self>) {
         for supervised in self.children[range].iter_mut().rev() {
-            if let Some(running) = supervised.running.take() {
-                cx.demonitor(running.monitor);
-                let exit = running.stop(cx.system(), supervised.child.shutdown).await;
-                // It had already exited, and the supervisor had not yet been notified.
-                supervised.finished = exit == Exit::Normal;
-            }
+            supervised.unwatch(cx);
+            supervised.stop().await;
         }
     }
 
-    /// Applies the restart strategy after the child at `position` has exited.
+    /// Stops the children in `range`, and removes those that are not to be restarted. Returns the range of the others.
+    async fn stop_for_restart(&mut self, range: Range<usize>, cx: &mut Cx<Self>) -> Range<usize> {
+        self.stop(range.clone(), cx).await;
+        let removed = self.children.extract_if(range.clone(), |supervised| supervised.is_over()).count();
+        range.start..range.end - removed
+    }
+
+    async fn remove(&mut self, position: usize, cx: &mut Cx<Self>) {
+        self.stop(position..position + 1, cx).await;
+        self.children.remove(position);
+        self.attempt_waiting(cx);
+    }
+
+    /// Applies the restart strategy after the child at `position` has exited, or its delayed start has failed.
     async fn restart(&mut self, position: usize, cx: &mut Cx<Self>) -> Outcome {
-        let mut range = self.strategy.affected(position, self.children.len());
-        self.children[position].restarts += 1;
+        self.stop(position..position + 1, cx).await;
+        let range = self.strategy.affected(position, self.children.len());
+        let may_wait =
+            |supervised: &Supervised| supervised.child.backoff.is_some() || supervised.is_waiting();
+        // Not only the affected children count: an `init` may wait for any sibling, whose start this handler would block.
+        if !self.children.iter().any(may_wait) {
+            return self.restart_now(range, cx).await;
+        }
+        let failed = &mut self.children[position];
+        let is_limited = failed.child.backoff.is_none() || !self.has_default_intensity;
+        if is_limited && !self.intensity.allows(Instant::now()) {
+            return Outcome::fail(TOO_OFTEN);
+        }
+        let due = Instant::now() + failed.count_failure();
+        let range = self.stop_for_restart(range, cx).await;
+        self.start_at(due, range, cx);
+        Outcome::Continue
+    }
+
+    /// Restarts children within this handler, so that no call to the supervisor finds them missing.
+    async fn restart_now(&mut self, mut range: Range<usize>, cx: &mut Cx<Self>) -> Outcome {
         while self.intensity.allows(Instant::now()) {
-            self.stop(range.clone(), cx).await;
-            let over = |supervised: &mut Supervised| match supervised.child.restart {
-                Restart::Permanent => false,
-                Restart::Transient => supervised.finished,
-                Restart::Temporary => true,
-            };
-            range.end -= self.children.extract_if(range.clone(), over).count();
+            range = self.stop_for_restart(range, cx).await;
             match self.start_all(range.clone(), cx).await {
                 // While the system shuts down nothing is started, and this server is about to be stopped.
                 Ok(()) | Err(StartError::ShuttingDown) => return Outcome::Continue,
-                Err(error) => {
-                    tracing::warn!(
-                        supervisor = cx.pid().to_string(),
-                        error = error.to_string(),
-                        "a child could not be restarted"
-                    );
-                }
+                Err(error) => log_failed_restart(cx.pid(), None, &error),
             }
         }
-        Outcome::fail("its children were restarted too often")
+        Outcome::fail(TOO_OFTEN)
+    }
+
+    fn start_at(&mut self, due: Instant, range: Range<usize>, cx: &mut Cx<Self>) {
+        for supervised in &mut self.children[range] {
+            supervised.wait_until(due);
+        }
+        self.attempt_waiting(cx);
+    }
+
+    /// Begins the delayed start of each waiting child that depends on no other waiting child.
+    fn attempt_waiting(&mut self, cx: &mut Cx<Self>) {
+        for supervised in self.children.iter_mut().filter(|supervised| supervised.is_waiting()) {
+            supervised.attempt(cx);
+            if self.strategy != Strategy::OneForOne {
+                break;
+            }
+        }
     }
 
     async fn start_all(&mut self, range: Range<usize>, cx: &mut Cx<Self>) -> Result<(), StartError> {
@@ -174,25 +240,33 @@ impl Supervisor {
 
     /// A child has ended.
     async fn ended(&mut self, monitor: MonitorRef, exit: &Exit, cx: &mut Cx<Self>) -> Outcome {
-        let of_monitor =
-            |child: &Supervised| child.running.as_ref().is_some_and(|now| now.monitor == monitor);
-        let Some(position) = self.children.iter().position(of_monitor) else { return Outcome::Continue };
+        let position = self.children.iter().position(|supervised| supervised.has_monitor(monitor));
+        let Some(position) = position else { return Outcome::Continue };
         let supervised = &mut self.children[position];
-        supervised.running = None;
-        match supervised.child.restart {
-            Restart::Permanent => self.restart(position, cx).await,
-            Restart::Transient if exit.is_failure() => self.restart(position, cx).await,
-            Restart::Transient | Restart::Temporary => {
-                self.children.remove(position);
-                Outcome::Continue
-            }
+        let is_restarted = match supervised.child.restart {
+            Restart::Permanent => true,
+            Restart::Transient => exit.is_failure(),
+            Restart::Temporary => false,
+        };
+        if !is_restarted {
+            self.children.remove(position);
+            return Outcome::Continue;
         }
+        supervised.restarts += 1;
+        self.restart(position, cx).await
     }
 }
 
 impl GenServer for Supervisor {
     async fn init(&mut self, cx: &mut Cx<Self>) -> Result<(), InitError> {
+        for Supervised { child, .. } in &mut self.children {
+            child.backoff = child.backoff.or(self.backoff);
+        }
         let all = 0..self.children.len();
+        if self.starts_in_background {
+            self.start_at(Instant::now(), all, cx);
+            return Ok(());
+        }
         let started = self.start_all(all.clone(), cx).await;
         if started.is_err() {
             self.stop(all, cx).await;
@@ -211,21 +285,54 @@ impl GenServer for Supervisor {
 
     async fn terminate(mut self, _why: Exit) {
         for supervised in self.children.iter_mut().rev() {
-            if let Some(running) = supervised.running.take() {
-                let system = running.process.system().clone();
-                let _exit = running.stop(&system, supervised.child.shutdown).await;
+            supervised.stop().await;
+        }
+    }
+}
+
+impl HandleCast<Attempted> for Supervisor {
+    async fn cast(&mut self, Attempted { number, result }: Attempted, cx: &mut Cx<Self>) -> Outcome {
+        let position = self.children.iter().position(|supervised| supervised.has_attempt(number));
+        let position = position.expect("a cancelled attempt has no result");
+        let supervised = &mut self.children[position];
+        match result {
+            Ok(server) => {
+                supervised.started(server, cx);
+                self.attempt_waiting(cx);
+            }
+            Err(StartError::ShuttingDown) => {}
+            // No retry can correct a name or a route.
+            Err(
+                error @ (StartError::Name { .. } | StartError::Reserved { .. } | StartError::Route { .. }),
+            ) => {
+                return Outcome::fail(error);
+            }
+            Err(error) => {
+                log_failed_restart(cx.pid(), supervised.child.name.as_deref(), &error);
+                if supervised.child.restart != Restart::Temporary {
+                    return self.restart(position, cx).await;
+                }
+                self.remove(position, cx).await;
             }
         }
+        Outcome::Continue
     }
 }
 
 impl HandleCall<StartChild> for Supervisor {
     async fn call(
         &mut self,
-        StartChild(child): StartChild,
+        StartChild(mut child): StartChild,
         reply: ReplyTo<Result<Pid, StartError>>,
         cx: &mut Cx<Self>,
     ) -> Outcome {
+        // A waiting child is not in the registry, but needs its name back.
+        if let Some(name) = &child.name
+            && self.children.iter().any(|other| other.is_waiting() && other.child.name == child.name)
+        {
+            return reply.send(Err(StartError::AlreadyRegistered { name: name.clone() }));
+        }
+        child.backoff = child.backoff.or(self.backoff);
         self.children.push(Supervised::new(child));
         let started = self.start(self.children.len() - 1, cx).await;
         if started.is_err() {
@@ -237,23 +344,30 @@ impl HandleCall<StartChild> for Supervisor {
 
 impl HandleCall<StopChild> for Supervisor {
     async fn call(&mut self, StopChild(pid): StopChild, reply: ReplyTo<bool>, cx: &mut Cx<Self>) -> Outcome {
-        let of_pid = |child: &Supervised| child.running.as_ref().is_some_and(|now| *now.process.pid() == pid);
+        let of_pid = |supervised: &Supervised| supervised.last_pid.as_ref() == Some(&pid);
         let Some(position) = self.children.iter().position(of_pid) else { return reply.send(false) };
-        self.stop(position..position + 1, cx).await;
-        self.children.remove(position);
+        self.remove(position, cx).await;
+        reply.send(true)
+    }
+}
+
+impl HandleCall<StopNamedChild> for Supervisor {
+    async fn call(
+        &mut self,
+        StopNamedChild(name): StopNamedChild,
+        reply: ReplyTo<bool>,
+        cx: &mut Cx<Self>,
+    ) -> Outcome {
+        let of_name = |supervised: &Supervised| supervised.child.name.as_ref() == Some(&name);
+        let Some(position) = self.children.iter().position(of_name) else { return reply.send(false) };
+        self.remove(position, cx).await;
         reply.send(true)
     }
 }
 
 impl HandleCall<Children> for Supervisor {
     async fn call(&mut self, _: Children, reply: ReplyTo<Vec<ChildInfo>>, _cx: &mut Cx<Self>) -> Outcome {
-        let info = |supervised: &Supervised| ChildInfo {
-            name: supervised.child.name.clone(),
-            pid: supervised.running.as_ref().map(|running| running.process.pid().clone()),
-            restart: supervised.child.restart,
-            restarts: supervised.restarts,
-        };
-        reply.send(self.children.iter().map(info).collect())
+        reply.send(self.children.iter().map(Supervised::info).collect())
     }
 }
 
@@ -267,3 +381,15 @@ impl fmt::Debug for Supervisor {
             .finish_non_exhaustive()
     }
 }
+
+fn log_failed_restart(supervisor: &Pid, child: Option<&str>, error: &StartError) {
+    tracing::warn!(
+        supervisor = supervisor.to_string(),
+        child,
+        error = error.to_string(),
+        cause = error.source().map(ToString::to_string),
+        "a child could not be restarted"
+    );
+}
+
+const TOO_OFTEN: &str = "its children were restarted too often";

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use bytes::Bytes;
-use netkernel::testing::{Asked, Served, Taken};
-use netkernel::{BoxFuture, ServerName};
+use netcore::testing::{Asked, Served, Taken};
+use netcore::{BoxFuture, ServerName};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
@@ -19,21 +19,21 @@ use crate::routes::Routes;
 use crate::server::{GenServer, HandleCall, HandleCast};
 use crate::system::System;
 
-/// A gen_server for [`netkernel::testing::dispatch`], which tests any layer that forwards messages to a [`System`].
+/// A gen_server for [`netcore::testing::dispatch`], which tests any layer that forwards messages to a [`System`].
 ///
 /// ```
 /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
 /// use std::sync::Arc;
 /// use genserver::testing::Gated;
 /// use genserver::{Config, System};
-/// use netkernel::testing::{LocalMesh, Recorder};
-/// use netkernel::{Net, NodeId, ServerName};
+/// use netcore::testing::{LocalMesh, Recorder};
+/// use netcore::{Net, NodeId, ServerName};
 ///
 /// let net = LocalMesh::new().node(NodeId::new("a")?, Arc::new(Recorder::default()));
 /// let from = net.local();
 /// let system = System::new(Arc::new(net), Config::default().mailbox_messages(40));
 /// let mut gated = Gated::start(&system, "gated").await?;
-/// netkernel::testing::dispatch(&*system.dispatch(), &from, &ServerName::new("absent")?, &mut gated).await;
+/// netcore::testing::dispatch(&*system.dispatch(), &from, &ServerName::new("absent")?, &mut gated).await;
 /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
 /// ```
 pub struct Gated {

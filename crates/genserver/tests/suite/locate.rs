@@ -1,5 +1,8 @@
 //! Servers by key.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU8, Ordering};
+
 use genserver::{Addr, CallError, Locate, Located, NodeId, testing};
 
 use crate::common::network::on_each_network;
@@ -12,25 +15,79 @@ impl Locate for ByFirstByte {
     fn locate(&self, key: &[u8], count: usize) -> Located {
         let start = key.first().map_or(0, |byte| usize::from(*byte));
         let turns = self.0.iter().cycle().skip(start % self.0.len().max(1));
-        Located { nodes: turns.take(count.min(self.0.len())).cloned().collect(), layout: [7; 32] }
+        Located {
+            nodes: turns.take(count.min(self.0.len())).cloned().collect(),
+            layout: [u8::try_from(self.0.len()).unwrap(); 32],
+        }
     }
 }
 
-/// Gives a node twice.
-struct Twice(NodeId);
+fn ring(nodes: &[&str]) -> ByFirstByte {
+    ByFirstByte(nodes.iter().copied().map(id).collect())
+}
 
-impl Locate for Twice {
-    fn locate(&self, _key: &[u8], count: usize) -> Located {
-        Located { nodes: vec![self.0.clone(); count.min(2)], layout: [0; 32] }
+/// Answers by a function, and lists these members.
+struct Faulty<F>(F, &'static [&'static str]);
+
+impl<F: Fn(&[u8], usize) -> Located + Send + Sync> Locate for Faulty<F> {
+    fn locate(&self, key: &[u8], count: usize) -> Located {
+        self.0(key, count)
     }
+
+    fn all_members(&self) -> Vec<NodeId> {
+        ring(self.1).0
+    }
+}
+
+const NODES: &[&str] = &["a", "b", "c"];
+
+fn correct(key: &[u8], count: usize) -> Located {
+    ring(NODES).locate(key, count)
+}
+
+#[track_caller]
+fn assert_caught(rule: &str, views: &[&dyn Locate]) {
+    let panic = catch_unwind(AssertUnwindSafe(|| testing::locate_views(views))).unwrap_err();
+    let message = panic.downcast::<String>().unwrap();
+    assert!(message.contains(rule), "{message}");
+}
+
+#[track_caller]
+fn assert_answers_caught(rule: &str, answer: impl Fn(&[u8], usize) -> Located + Send + Sync) {
+    assert_caught(rule, &[&Faulty(answer, NODES)]);
 }
 
 #[test]
-fn the_suite_passes_what_conforms_and_catches_what_does_not() {
-    testing::locate(&ByFirstByte(vec![]));
-    testing::locate(&ByFirstByte(["a", "b", "c"].map(id).into()));
-    let caught = std::panic::catch_unwind(|| testing::locate(&Twice(id("a"))));
-    assert!(caught.is_err());
+fn a_placement_of_public_items_passes_the_suite() {
+    testing::locate_views(&[&ring(&[]), &ring(&["a"]), &ring(NODES), &Faulty(correct, NODES)]);
+}
+
+#[test]
+fn the_suite_catches_each_wrong_answer() {
+    let turn = AtomicU8::new(0);
+    assert_answers_caught("must not change", |_, count| {
+        correct(&[turn.fetch_add(1, Ordering::Relaxed)], count)
+    });
+    assert_answers_caught("listed twice", |key, count| ring(&["a", "a"]).locate(key, count));
+    assert_answers_caught("more than the 0 requested", |key, count| correct(key, count.max(1)));
+    assert_answers_caught("the first 2", |_, count| correct(&[u8::from(count == 2)], count));
+    assert_answers_caught("the first 4", |key, count| correct(key, count % 4));
+    assert_answers_caught("the same layout", |key, count| Located {
+        layout: [key.is_empty().into(); 32],
+        ..correct(key, count)
+    });
+    assert_answers_caught("an owner", |key, count| correct(key, if key.len() > 255 { 0 } else { count }));
+}
+
+#[test]
+fn the_suite_catches_wrong_members() {
+    assert_caught("must list `c`", &[&Faulty(correct, &["a", "b"])]);
+    assert_caught("repeats a node", &[&Faulty(correct, &["a", "b", "c", "a"])]);
+}
+
+#[test]
+fn the_suite_catches_a_layout_that_hides_a_difference() {
+    assert_caught("different layouts", &[&ring(&["a", "b"]), &ring(&["b", "a"])]);
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Servers of one node and of several.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod attached;
+mod backoff;
 mod bodies;
 mod broadcast;
 mod bursts;
@@ -21,6 +23,7 @@ mod mistakes;
 mod monitors;
 mod names;
 mod panics;
+mod recipients;
 mod relay;
 mod remote;
 mod statistics;
