@@ -7,10 +7,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use netcore::{Address, Incarnation, NodeId, Role};
+
 pub use builder::Builder;
 pub use check::ConfigError;
 
-use crate::node::{Address, Incarnation, NodeId, Role};
 use crate::proto::credit::{CAST_OVERHEAD_BYTES, LINK_BYTES};
 use crate::proto::hello::Receives;
 use crate::proto::reassembly::MESSAGES_MAX as UNFINISHED_MAX;

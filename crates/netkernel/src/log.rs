@@ -5,9 +5,9 @@ use std::error::Error;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use netcore::NodeId;
 use tokio::time::Instant;
 
-use crate::node::NodeId;
 use crate::proto::throttle::Throttle;
 
 /// The log lines of one kind of event.

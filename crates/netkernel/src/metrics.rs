@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::node::{NodeId, Role};
+use netcore::{NodeId, Role};
 
 #[cfg(feature = "metrics")]
 mod sampler;
@@ -46,8 +46,8 @@ impl<'a> Labels<'a> {
     pub(crate) fn of_peer(node: &'a NodeId, peer: &'a NodeId, role: Role) -> Self {
         let peer = match role {
             Role::Node => peer.as_str(),
-            Role::Client => "client",
             Role::Control => "control",
+            _ => "client",
         };
         Self { node, peer: Some(peer) }
     }

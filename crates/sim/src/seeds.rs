@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::{env, fmt, thread};
 
-use netkernel::input::variable;
+use netcore::input::variable;
 
 /// A range of seeds, and how to run them.
 ///

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use netcore::{Address, Incarnation, Role};
+
 use super::{Config, ConfigError, Limits, OfflinePolicy};
-use crate::node::{Address, Incarnation, Role};
 use crate::transport::Transport;
 
 /// A builder for a kernel's configuration.

@@ -121,7 +121,7 @@ const MESSAGE_BYTES_MAX: usize = 1 << 30;
 mod tests {
     use super::super::{Builder, Config};
     use super::*;
-    use crate::node::NodeId;
+    use crate::NodeId;
     use crate::security::Insecure;
 
     const SECOND: Duration = Duration::from_secs(1);

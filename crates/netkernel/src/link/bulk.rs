@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
+use netcore::ServerName;
 use tokio::time::Instant;
 
 use super::message::{Envelope, MESSAGE_OVERHEAD_BYTES, Message, Piece};
-use crate::node::ServerName;
 use crate::proto::frame::{Flags, Kind};
 use crate::proto::hello::Receives;
 

@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::{BuildHasherDefault, Hasher};
 
+use netcore::internal::{CallId, Outcome, ReplySlot};
+use netcore::{CallError, ServerName, Stage};
+
 use super::streams::Place;
-use crate::call::{CallId, Outcome, ReplySlot};
-use crate::error::{CallError, Stage};
-use crate::node::ServerName;
 
 /// Calls by their ids. Each is taken out once, by whatever ends it: a reply, its caller, or the session.
 pub(super) struct PendingCalls {

@@ -2,8 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use netcore::{Dropped, Traffic};
+
 use crate::metrics::{Counter, Labels};
-use crate::net::{Dropped, Traffic};
 
 /// Counts since the link was first made.
 pub(crate) struct Counters {
@@ -60,27 +61,26 @@ impl Counters {
 
     pub(super) fn traffic(&self) -> Traffic {
         let read = Counter::value;
-        let dropped = Dropped {
-            queue_full: read(&self.dropped_full),
-            expired: read(&self.dropped_expired),
-            link_lost: read(&self.dropped_lost),
-            closed: read(&self.dropped_closed),
-            replies: read(&self.dropped_replies),
-            too_large: read(&self.dropped_too_large),
-            control_frames: read(&self.control_dropped),
-        };
-        Traffic {
-            messages_sent: read(&self.messages_sent),
-            messages_received: read(&self.messages_received),
-            bytes_sent: read(&self.bytes_sent),
-            bytes_received: read(&self.bytes_received),
-            casts_refused: read(&self.casts_refused),
-            casts_refused_by_peer: read(&self.casts_refused_by_peer),
-            casts_unconfirmed: read(&self.casts_unconfirmed),
-            messages_dropped: dropped.messages(),
-            dropped,
-            sessions: read(&self.sessions),
-            reconnects: read(&self.reconnects),
-        }
+        let mut dropped = Dropped::default();
+        dropped.queue_full = read(&self.dropped_full);
+        dropped.expired = read(&self.dropped_expired);
+        dropped.link_lost = read(&self.dropped_lost);
+        dropped.closed = read(&self.dropped_closed);
+        dropped.replies = read(&self.dropped_replies);
+        dropped.too_large = read(&self.dropped_too_large);
+        dropped.control_frames = read(&self.control_dropped);
+        let mut traffic = Traffic::default();
+        traffic.messages_sent = read(&self.messages_sent);
+        traffic.messages_received = read(&self.messages_received);
+        traffic.bytes_sent = read(&self.bytes_sent);
+        traffic.bytes_received = read(&self.bytes_received);
+        traffic.casts_refused = read(&self.casts_refused);
+        traffic.casts_refused_by_peer = read(&self.casts_refused_by_peer);
+        traffic.casts_unconfirmed = read(&self.casts_unconfirmed);
+        traffic.messages_dropped = dropped.messages();
+        traffic.sessions = read(&self.sessions);
+        traffic.reconnects = read(&self.reconnects);
+        traffic.dropped = dropped;
+        traffic
     }
 }

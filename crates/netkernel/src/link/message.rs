@@ -1,16 +1,13 @@
 //! Messages and control frames that wait to be sent.
 
 use bytes::Bytes;
+use netcore::internal::{CallId, Signal, StreamId};
+use netcore::trace::Trace;
+use netcore::{Refusal, ServerName};
 use tokio::time::Instant;
 
-use crate::call::CallId;
-use crate::error::Refusal;
-use crate::node::ServerName;
 use crate::proto::credit::{CAST_OVERHEAD_BYTES, Grant};
 use crate::proto::frame::{Flags, Head, Kind};
-use crate::proto::stream::Signal;
-use crate::stream::StreamId;
-use crate::trace::Trace;
 
 /// A message in the queue.
 #[derive(Debug)]

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use netcore::internal::{CallId, ReplySlot, StreamId, StreamKey};
+use netcore::{CallError, NodeId, Refusal, SendError, ServerName, Stage};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -12,15 +14,10 @@ use super::message::{Control, Message, Subject};
 use super::queue::{Queue, SMALL_BYTES_MAX};
 use super::streams::Place;
 use super::waiters::{Ticket, Waiters};
-use crate::call::{CallId, ReplySlot};
 use crate::config::{Limits, OfflinePolicy};
-use crate::error::{CallError, Refusal, SendError, Stage};
 use crate::log::Dropped;
-use crate::node::{NodeId, ServerName};
 use crate::proto::credit::{Credit, Grant, Load};
 use crate::proto::hello::Receives;
-use crate::proto::refusal;
-use crate::stream::{StreamId, StreamKey};
 
 /// The sending side of a link, for as long as the link exists.
 pub(super) struct Outbox {
@@ -159,7 +156,7 @@ impl Outbox {
     pub(super) fn reply(&mut self, id: CallId, outcome: Result<Bytes, Refusal>, opens_stream: bool) -> bool {
         let (refused, body) = match outcome {
             Ok(body) => (false, body),
-            Err(refusal) => (true, refusal::encode(&refusal)),
+            Err(refusal) => (true, refusal.to_bytes()),
         };
         let is_too_large = body.len() > self.message_bytes_max;
         if is_too_large || self.queue.bytes() + body.len() > self.limits.queue_bytes_max {

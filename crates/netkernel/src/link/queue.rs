@@ -4,14 +4,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use netcore::{Queued, ServerName};
 use tokio::time::Instant;
 
 use super::bulk::{Bulk, PIECE_BYTES_MAX};
 use super::calls::PendingCalls;
 use super::message::{Control, MESSAGE_OVERHEAD_BYTES, Message, Piece};
 use super::streams::Streams;
-use crate::net::Queued;
-use crate::node::ServerName;
 use crate::proto::due::Grants;
 use crate::proto::hello::Receives;
 use crate::proto::pace::{self, Pace};
@@ -96,8 +95,8 @@ impl Queue {
     /// The queue depths of control frames, small messages and large messages.
     pub(super) fn depths(&self) -> (usize, Queued, Queued) {
         let (messages, bytes) = (self.ahead.len() + self.small.len(), self.ahead_bytes + self.small_bytes);
-        let bulk = Queued { messages: self.bulk.messages(), bytes: self.bulk.bytes() };
-        (self.control.len() + self.credit.len(), Queued { messages, bytes }, bulk)
+        let bulk = Queued::new(self.bulk.messages(), self.bulk.bytes());
+        (self.control.len() + self.credit.len(), Queued::new(messages, bytes), bulk)
     }
 
     /// Whether a writer would take anything now. Bulk may have to wait until the peer has read more of it.

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use bytes::Bytes;
+use netcore::StreamError;
+use netcore::internal::{Came, Entry, Part, STREAM_IDLE, Signal, Stream, StreamId, StreamKey};
 use tokio::time::Instant;
 
 use super::message::{Control, Piece};
-use crate::error::StreamError;
 use crate::proto::frame::{Flags, Kind};
-use crate::proto::stream::{Came, Part, Signal, Stream};
-use crate::stream::{self, Entry, StreamId, StreamKey};
 
 /// The current session's streams, and earlier ones that the application has not released.
 #[derive(Debug)]
@@ -121,7 +120,7 @@ impl Streams {
     /// Aborts released streams that have been idle for too long, since no task would time them out.
     pub(super) fn expire(&mut self, now: Instant) {
         let is_late = |entry: &Entry| {
-            entry.stream.is_released() && now.saturating_duration_since(entry.moved_at) >= stream::IDLE
+            entry.stream.is_released() && now.saturating_duration_since(entry.moved_at) >= STREAM_IDLE
         };
         let late = self.streams.iter().filter(|(_, open)| is_late(&open.entry));
         for key in late.map(|(key, _)| *key).collect::<Vec<_>>() {

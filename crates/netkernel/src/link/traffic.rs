@@ -4,6 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use netcore::internal::{
+    CallId, Came, Carrier, Entry, Inbound, Outcome, Reply, ReplySink, ReplySlot, StreamId, StreamKey,
+    deadline_after,
+};
+use netcore::{ByteStream, CallError, Refusal, SendError, ServerName, Stage};
 use tokio::time::Instant;
 
 use super::Link;
@@ -11,12 +16,7 @@ use super::calls::Ended;
 use super::message::Control;
 use super::outbox::Outbox;
 use super::waiters::Ticket;
-use crate::call::{CallId, Inbound, Outcome, Reply, ReplySink, ReplySlot, deadline_after};
-use crate::error::{CallError, Refusal, SendError, Stage};
-use crate::node::ServerName;
 use crate::proto::credit::Grant;
-use crate::proto::stream::Came;
-use crate::stream::{ByteStream, Carrier, Entry, StreamId, StreamKey};
 
 /// Whether a call of the peer begins.
 pub(crate) enum Begun {

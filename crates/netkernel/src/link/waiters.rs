@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use netcore::ServerName;
 use tokio::sync::Notify;
 
-use crate::node::ServerName;
 use crate::proto::credit::{self, Credit, Load};
 
 /// The casts of one link that wait.

@@ -181,7 +181,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_first_message_is_new_once_in_a_while_and_so_many_are_remembered() {
         let (first_messages, within) = (FirstMessages::default(), Duration::from_secs(3));
-        let hello = |connection| crate::golden::hello("a", crate::node::Role::Node, connection);
+        let hello = |connection| crate::golden::hello("a", crate::Role::Node, connection);
         assert!(first_messages.is_new(&hello(1), within) && first_messages.is_new(&hello(2), within));
         assert!(!first_messages.is_new(&hello(1), within));
         tokio::time::advance(within + Duration::from_millis(1)).await;

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use netcore::{Address, Dispatch, Node, NodeId, ServerName};
 use thiserror::Error;
 
 use super::refused::RefusedReason;
 use super::registry::Shared;
 use super::{acceptor, dialer, watch};
 use crate::config::Config;
-use crate::net::Dispatch;
-use crate::node::{Address, Node, NodeId, ServerName};
 use crate::security::KeyRing;
 
 /// A handle to a node's end of the mesh. Clones share the same kernel. Dropping the last one without a

@@ -4,14 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use netcore::{Call, CallError, Dispatch, Peer, Refusal, SendError, ServerName};
 use tokio::time::Instant;
 
 use super::registry::Shared;
-use crate::call::Call;
-use crate::error::{CallError, Refusal, SendError};
 use crate::link::Retry;
-use crate::net::{Dispatch, Peer};
-use crate::node::ServerName;
 
 impl Shared {
     pub(super) fn cast_here(&self, server: &ServerName, body: Bytes) -> Result<(), SendError> {
@@ -53,7 +50,7 @@ impl Shared {
             Ok((dispatch, body)) => Call::here(timeout, takes_stream, |responder| {
                 dispatch.call(&self.myself(), server, body, responder);
             }),
-            Err(error) => Call::start(timeout, |_, _| Err(CallError::unsent(error))),
+            Err(error) => Call::failed(CallError::unsent(error)),
         }
     }
 

@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use crate::error::HandshakeError;
+use netcore::{Address, HandshakeError, NodeId};
+
 use crate::log::LogLimit;
 use crate::metrics::{Counter, Labels};
-use crate::node::{Address, NodeId};
 
 /// Why an accepted connection did not become a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -57,13 +57,13 @@ impl RefusedReason {
             HandshakeError::Version { .. } | HandshakeError::Mode { .. } => Self::Version,
             HandshakeError::NotClusterluck | HandshakeError::Malformed => Self::Malformed,
             HandshakeError::Timeout => Self::Timeout,
-            HandshakeError::Closed | HandshakeError::Io(_) => Self::Closed,
             HandshakeError::DuplicateNode { .. } | HandshakeError::DuplicatePeer | HandshakeError::Myself => {
                 Self::Duplicate
             }
             HandshakeError::Unavailable => Self::Unavailable,
             HandshakeError::Replayed => Self::Replayed,
             HandshakeError::Tls { .. } => Self::Tls,
+            _closed_or_broken => Self::Closed,
         }
     }
 

@@ -3,16 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use netcore::{HandshakeError, Peer, PeerEvent, Role};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::handshake::Opening;
 use super::registry::Registered;
-use crate::error::HandshakeError;
 use crate::link::Abort;
-use crate::net::{Peer, PeerEvent};
-use crate::node::Role;
 use crate::proto::hello::{Hello, SessionId};
 use crate::proto::pair::Claim;
 use crate::session::{self, Parts, Running};

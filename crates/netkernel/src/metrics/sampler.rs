@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use netcore::{NodeId, PeerStatus, Role};
+
 use metrics::{Gauge, gauge};
 
 use super::Labels;
-use crate::net::PeerStatus;
-use crate::node::{NodeId, Role};
 
 /// Sets the gauges of all nodes among `peers`, until it is dropped. Those of a node that is gone become zero.
 pub(crate) async fn run(node: NodeId, peers: impl Fn() -> Vec<PeerStatus>) {

@@ -13,9 +13,9 @@
 use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes};
+use netcore::ServerName;
 
 use super::varint;
-use crate::node::ServerName;
 
 /// Messages and bytes of casts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

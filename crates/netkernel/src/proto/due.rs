@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use netcore::ServerName;
+
 use super::credit::{Grant, Load, WINDOW};
-use crate::node::ServerName;
 
 /// Credit that the sender has not been given back yet, for each server.
 #[derive(Debug, Default)]

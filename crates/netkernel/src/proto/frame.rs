@@ -14,10 +14,11 @@
 //! it needs a new version of the protocol.
 
 use bytes::{Buf, BufMut, Bytes};
+use netcore::internal::TRACE_STATE_BYTES_MAX;
+use netcore::trace::{Trace, TraceContext};
 use thiserror::Error;
 
 use super::varint;
-use crate::trace::{self, Trace, TraceContext};
 
 /// What a frame is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -163,8 +164,10 @@ pub(crate) fn put(buffer: &mut Vec<u8>, kind: Kind, flags: Flags, id: u64, head:
     let left = room.len();
     buffer.put_slice(&envelope[..ENVELOPE_BYTES_MAX - left]);
     if let Some((context, state)) = trace {
-        buffer.put_slice(&[TRACE, trace::WIRE_BYTES as u8]);
-        buffer.put_slice(&context.to_wire());
+        buffer.put_slice(&[TRACE, TRACE_BYTES as u8]);
+        buffer.put_slice(&context.trace_id());
+        buffer.put_slice(&context.span_id());
+        buffer.put_u8(context.flags());
         if !state.is_empty() {
             buffer.put_u8(TRACE_STATE);
             varint::put(buffer, state.len() as u64);
@@ -186,7 +189,16 @@ fn state_size(state: &str) -> usize {
 
 const ENVELOPE_BYTES_MAX: usize = 7 * varint::BYTES_MAX + 2;
 /// A trace context, with its tag and length.
-const CONTEXT_BYTES: usize = 2 + trace::WIRE_BYTES;
+const CONTEXT_BYTES: usize = 2 + TRACE_BYTES;
+/// The trace's id, the span's id and the flags.
+const TRACE_BYTES: usize = 25;
+
+fn trace_context(bytes: &[u8]) -> Option<TraceContext> {
+    let (trace_id, rest) = bytes.split_first_chunk()?;
+    let (span_id, rest) = rest.split_first_chunk()?;
+    let [flags] = rest else { return None };
+    TraceContext::new(*trace_id, *span_id, *flags)
+}
 
 /// Takes the next frame off a record's plaintext; `None` at its end. Unknown kinds that may be skipped are.
 pub(crate) fn take(record: &mut Bytes) -> Result<Option<Frame>, FrameError> {
@@ -236,8 +248,8 @@ fn take_trace(mut extensions: &[u8]) -> Result<Trace, FrameError> {
         let (value, rest) = extensions.split_at_checked(bytes).ok_or(FrameError::Truncated)?;
         extensions = rest;
         if tag == u64::from(TRACE) {
-            context = TraceContext::from_wire(value);
-        } else if tag == u64::from(TRACE_STATE) && value.len() <= trace::STATE_BYTES_MAX {
+            context = trace_context(value);
+        } else if tag == u64::from(TRACE_STATE) && value.len() <= TRACE_STATE_BYTES_MAX {
             state = str::from_utf8(value).unwrap_or_default();
         }
     }

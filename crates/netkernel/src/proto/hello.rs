@@ -4,10 +4,9 @@
 
 use std::fmt;
 
+use netcore::{Incarnation, Node, Role};
 use serde::de::{DeserializeOwned, Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
-
-use crate::node::{Incarnation, Node, Role};
 
 /// A session's id, chosen at random by the acceptor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

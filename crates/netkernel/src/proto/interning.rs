@@ -7,9 +7,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use netcore::ServerName;
 use thiserror::Error;
-
-use crate::node::ServerName;
 
 /// The sending side: which number stands for a name.
 #[derive(Debug, Default)]

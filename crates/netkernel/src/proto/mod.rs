@@ -2,7 +2,6 @@
 //! or draws a random number.
 
 pub(crate) mod backoff;
-pub(crate) mod chunks;
 pub(crate) mod credit;
 pub(crate) mod due;
 pub(crate) mod frame;
@@ -11,8 +10,6 @@ pub(crate) mod interning;
 pub(crate) mod pace;
 pub(crate) mod pair;
 pub(crate) mod reassembly;
-pub(crate) mod refusal;
 pub(crate) mod silence;
-pub(crate) mod stream;
 pub(crate) mod throttle;
 pub(crate) mod varint;

@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use crate::net::DownReason;
+use netcore::DownReason;
 
 /// One end's state of the session with its peer.
 #[derive(Debug)]

@@ -5,13 +5,13 @@ use std::io;
 use std::path::Path;
 use std::str::FromStr;
 
+use netcore::KeyName;
+use netcore::input::variable::trimmed;
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use super::KeyName;
 use super::secret::Secret;
 use super::secret_file::{self, FileError};
-use crate::input::variable::trimmed;
 
 /// The secret all nodes of a cluster share. Its text form is 64 hexadecimal digits.
 ///
@@ -83,7 +83,8 @@ impl Cookie {
     /// Returns the cookie's public name, which does not reveal it.
     #[must_use]
     pub fn name(&self) -> KeyName {
-        KeyName::of(self.0.bytes())
+        let [a, b, c, d, ..] = blake3::derive_key("clusterluck netkernel v1 key name", self.0.bytes());
+        KeyName::from_fingerprint(u32::from_be_bytes([a, b, c, d]))
     }
 
     /// Returns the cookie as 64 hexadecimal digits. Anyone with these digits has full access to the cluster.

@@ -1,13 +1,12 @@
 //! No security at all.
 
+use netcore::{BoxFuture, HandshakeError};
 use tokio::io::AsyncWriteExt;
 
 use super::{
     Channel, Open, RecordError, Seal, Security, preamble, read_answer, read_preamble, say_who_refuses,
     write_message,
 };
-use crate::error::HandshakeError;
-use crate::net::BoxFuture;
 use crate::transport::Connection;
 
 /// No encryption and no authentication: anyone who reaches the port has full access. Use it only for benchmarks, or on a

@@ -1,48 +1,14 @@
 //! The cookies that a node accepts during a rotation.
 
-use std::fmt::{self, Write as _};
+use std::fmt::Write as _;
 use std::io;
-use std::path::{Path, PathBuf};
-use std::str::FromStr;
+use std::path::Path;
 
-use thiserror::Error;
+use netcore::{KeyName, KeyRingError};
 use zeroize::Zeroizing;
 
 use super::Cookie;
 use super::secret_file::{self, FileError};
-
-/// The public name of a cookie: a fingerprint of eight hexadecimal digits, which does not reveal it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct KeyName(u32);
-
-impl KeyName {
-    pub(super) fn of(cookie: &[u8; Cookie::BYTES]) -> Self {
-        let [a, b, c, d, ..] = blake3::derive_key("clusterluck netkernel v1 key name", cookie);
-        Self(u32::from_be_bytes([a, b, c, d]))
-    }
-}
-
-impl fmt::Display for KeyName {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{:08x}", self.0)
-    }
-}
-
-impl fmt::Debug for KeyName {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, formatter)
-    }
-}
-
-impl FromStr for KeyName {
-    type Err = KeyRingError;
-
-    fn from_str(text: &str) -> Result<Self, KeyRingError> {
-        let is_name = text.len() == 8 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
-        let name = is_name.then(|| u32::from_str_radix(text, 16).ok()).flatten();
-        name.map(Self).ok_or(KeyRingError::NoName)
-    }
-}
 
 /// The cookies that a node accepts: up to four. It uses the first, the primary key, for outgoing connections.
 ///
@@ -68,41 +34,9 @@ pub struct KeyRing {
     retired: Vec<KeyName>,
 }
 
-/// Why a key ring could not be changed, read or written. No message contains any part of a cookie.
-#[derive(Debug, Error)]
-#[non_exhaustive]
-pub enum KeyRingError {
-    /// The key ring is full.
-    #[error("a node holds at most {} keys: retire one first", KeyRing::MAX)]
-    Full,
-    /// The ring does not hold the key.
-    #[error("this node has no key {name}: add it first")]
-    Unknown {
-        /// The key.
-        name: KeyName,
-    },
-    /// The primary key cannot be retired.
-    #[error("{name} is the primary key: use another first")]
-    Primary {
-        /// The key.
-        name: KeyName,
-    },
-    /// The string is not a valid key name.
-    #[error("the name of a key is eight hexadecimal digits")]
-    NoName,
-    /// The file contains no valid keys, or cannot be read or written.
-    #[error("cannot use the key file {}: {source}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        source: io::Error,
-    },
-}
-
 impl KeyRing {
     /// The maximum number of cookies. Each costs one more decryption attempt for every handshake.
-    pub const MAX: usize = 4;
+    pub const MAX: usize = netcore::internal::KEYS_MAX;
 
     /// The ring of a node that knows one cookie.
     #[must_use]
@@ -210,7 +144,7 @@ impl KeyRing {
     ///
     /// # Errors
     ///
-    /// [`KeyRingError::File`]; the old file is unchanged.
+    /// [`KeyRingError::File`]; the file has the old key ring or the new one.
     pub fn write_file(&self, path: impl AsRef<Path>) -> Result<(), KeyRingError> {
         let path = path.as_ref();
         // Preallocate, because reallocation would leave copies of the secret.

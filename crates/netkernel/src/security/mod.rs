@@ -16,12 +16,13 @@ mod tls;
 use std::fmt;
 use std::sync::Arc;
 
+use netcore::{BoxFuture, HandshakeError, NodeId, Role};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 pub use cookie::{Cookie, CookieError, Revealed};
 pub use insecure::Insecure;
-pub use key_ring::{KeyName, KeyRing, KeyRingError};
+pub use key_ring::KeyRing;
 pub use noise::Noise;
 #[cfg(feature = "passphrase")]
 pub use passphrase::PassphraseError;
@@ -31,14 +32,23 @@ pub use tls::{Tls, TlsError};
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use {session_keys::Keys, tls::after_proofs};
 
-use crate::error::HandshakeError;
-use crate::net::BoxFuture;
-use crate::node::{NodeId, Role};
 use crate::transport::Connection;
 
 /// Secures connections. During the handshake, each end sends one short message with the same protection as the channel.
 ///
-/// Implementations set no time limits; the kernel does.
+/// # Contract
+///
+/// `testing::security` (feature `test-util`) checks an implementation.
+///
+/// - Each end gets the other's message unchanged. A message has at most 1 KiB.
+/// - A peer with other credentials fails the handshake at both ends. Any peer that passes has full access.
+/// - The acceptor calls `authentic` once, as soon as the dialer has proven itself. Until then the kernel drops that handshake first,
+///   and allows it little time: see [`round_trips`](Self::round_trips).
+/// - The handshake flushes what it writes, and accepts bytes in pieces of any size. Bytes that it has read ahead stay readable
+///   from the [`Channel`].
+/// - A [`Seal`] adds a fixed overhead of at most 535 bytes. With any overhead, a record opens only unchanged, once, in order, and
+///   at the other end of its own channel. A security that encrypts the [`Connection`] itself, as a TLS stream does, needs none.
+/// - Bad input is an error, never a panic. Implementations set no time limits; the kernel does.
 pub trait Security: Send + Sync + fmt::Debug + 'static {
     /// Runs the dialer's handshake. It sends `hello`, and returns the channel and the acceptor's message.
     ///

@@ -22,6 +22,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use netcore::{BoxFuture, HandshakeError, NodeId};
 use snow::{Builder, HandshakeState};
 use tokio::io::AsyncWriteExt;
 use zeroize::Zeroize;
@@ -31,9 +32,6 @@ use super::{
     Channel, Cookie, KeyRing, MESSAGE_BYTES_MAX, PREAMBLE_BYTES, Security, preamble, read_answer,
     read_preamble, record, say_who_refuses, write_message,
 };
-use crate::error::HandshakeError;
-use crate::net::BoxFuture;
-use crate::node::NodeId;
 use crate::proto::hello::{self, Hello};
 use crate::transport::Connection;
 
@@ -216,7 +214,7 @@ const FIRST_OVERHEAD_BYTES: usize = 32 + 16;
 mod tests {
     use super::*;
     use crate::golden::{self, assert_bytes};
-    use crate::node::{Address, Role};
+    use crate::{Address, Role};
 
     /// A channel whose connection is of no use: only its keys are.
     fn keys(noise: &Noise, handshake: HandshakeState) -> Channel {

@@ -3,9 +3,8 @@
 use std::io;
 use std::path::Path;
 
+use netcore::input::text;
 use zeroize::Zeroizing;
-
-use crate::input::text;
 
 /// Why such a file is not used.
 pub(super) enum FileError {

@@ -15,8 +15,10 @@
 
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use netcore::KeyName;
+
 use super::secret::Secret;
-use super::{Cookie, KeyName, KeyRing};
+use super::{Cookie, KeyRing};
 
 /// The keys of a running node, the primary first.
 pub(crate) struct Keys(RwLock<Arc<[Arc<Key>]>>);

@@ -5,18 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BufMut;
+use netcore::ServerName;
+use netcore::internal::{Patience, Signal, encode_reason};
 use thiserror::Error;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::Instant;
 
 use super::records::HEADER_BYTES;
 use crate::link::{Batch, Control, Message, Piece, side};
-use crate::node::ServerName;
-use crate::patience::Patience;
 use crate::proto::frame::{self, Flags, Head, Kind};
 use crate::proto::interning::{Interned, Lookup};
-use crate::proto::stream::{self, Signal};
-use crate::proto::{refusal, varint};
+use crate::proto::varint;
 use crate::security::{RecordError, Seal, SessionKeys};
 
 /// Gathers frames and writes them as sealed records. After an error it is of no further use.
@@ -115,7 +114,7 @@ impl Encoder {
                         varint::put(&mut body, bytes);
                         (Kind::Window, body)
                     }
-                    Signal::Abort(reason) => (Kind::Abort, stream::encode_reason(&reason)),
+                    Signal::Abort(reason) => (Kind::Abort, encode_reason(&reason)),
                 };
                 return self.frame(kind, side(id), id.call, None, &body);
             }
@@ -124,7 +123,7 @@ impl Encoder {
                 return self.frame(Kind::Keys, Flags::default(), 0, None, &proofs);
             }
             Control::Refuse(id, refusal) => {
-                let body = refusal::encode(&refusal);
+                let body = refusal.to_bytes();
                 let head = Head { total_bytes: body.len() as u64, ..Head::default() };
                 return self.frame(Kind::Reply, Flags::WHOLE.with(Flags::REFUSED), id, Some(&head), &body);
             }

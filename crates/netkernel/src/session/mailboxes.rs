@@ -7,13 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use netcore::trace::Trace;
+use netcore::{Accepted, Dispatch, Peer, ServerName};
 
 use crate::link::{Control, FullServers, Link, Retry};
-use crate::net::{Accepted, Dispatch, Peer};
-use crate::node::ServerName;
 use crate::proto::credit::{Load, WINDOW};
 use crate::proto::due::Due;
-use crate::trace::Trace;
 
 /// The receiving side of one session's casts.
 pub(super) struct Mailboxes {
@@ -108,7 +107,7 @@ impl Mailboxes {
 
     /// Offers casts to a server, and returns how many it accepted or permanently rejected.
     fn offer(&mut self, server: &ServerName, bodies: &[Bytes]) -> usize {
-        let Accepted { messages, refused } = self.dispatch.casts(&self.peer, server, bodies);
+        let Accepted { messages, refused, .. } = self.dispatch.casts(&self.peer, server, bodies);
         let taken = messages.min(bodies.len());
         self.refused(server, Load::casts(&bodies[..taken]), refused as u64);
         taken

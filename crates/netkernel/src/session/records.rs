@@ -4,14 +4,14 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
+use netcore::HandshakeError;
+use netcore::internal::Patience;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 
 use super::REST_AFTER;
-use crate::error::HandshakeError;
 use crate::link::Heard;
-use crate::patience::Patience;
 use crate::security::{Open, RecordError};
 
 /// Reads records and opens them in place.

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use netcore::internal::Patience;
 use tokio::time::Instant;
 
 use super::REST_AFTER;
 use super::encoder::{Encoder, WriteError};
 use crate::link::{Batch, Link, Take};
-use crate::patience::Patience;
 use crate::proto::frame::{Flags, Kind};
 use crate::proto::hello;
 

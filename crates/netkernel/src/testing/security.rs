@@ -1,35 +1,71 @@
 //! The conformance suite for [`Security`].
 
+use std::io;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
 
-use tokio::io::AsyncWriteExt;
+use netcore::Address;
+use netcore::internal::step;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufWriter, ReadBuf};
 
-use crate::node::Address;
 use crate::security::{Channel, Open, Seal, Security};
 use crate::transport::Connection;
 
-/// Checks a [`Security`]. It must carry one message each way, and report the dialer as authentic once, before it answers.
-/// Records must open in order and, if it encrypts, in no other order. `stranger` has a different secret, and must be rejected
-/// in both directions.
+/// Checks a [`Security`] against its [contract](Security#contract). `stranger` has a different secret, and must be rejected in both
+/// directions. The suite cannot judge the strength of the cryptography.
 ///
 /// # Panics
 ///
 /// Panics if the security does not conform.
 pub async fn security(security: &dyn Security, stranger: Option<&dyn Security>) {
-    let (mut dialer, mut acceptor) = channels(security).await;
+    let (mut dialer, mut acceptor) =
+        step("a handshake flushes its messages, and ends", channels(security)).await;
+    step("no byte after the handshake is lost", carries_bytes(security, pair())).await;
+    let (near, far) = pair();
+    step("a handshake may arrive byte by byte", carries_bytes(security, (trickled(near), trickled(far))))
+        .await;
     for plain in [&b""[..], b"x", &[7; 65_000]] {
         pass(&mut *dialer.seal, &mut *acceptor.open, plain);
         pass(&mut *acceptor.seal, &mut *dialer.open, plain);
     }
     if dialer.seal.overhead_bytes() > 0 {
-        forgeries_are_refused(security).await;
+        step("every handshake ends", forgeries_are_refused(security)).await;
     }
     if let Some(stranger) = stranger {
-        strangers_are_refused(security, stranger).await;
-        strangers_are_refused(stranger, security).await;
+        step("a dial to a stranger fails", strangers_are_refused(security, stranger)).await;
+        step("the dial of a stranger fails", strangers_are_refused(stranger, security)).await;
     }
+    step("a handshake ends with its connection", nonsense_is_refused(security)).await;
+}
+
+/// Each end writes as soon as its own handshake has ended.
+async fn carries_bytes(security: &dyn Security, (near, far): (Connection, Connection)) {
+    let dialing = async {
+        let dialed = security.client(near, b"hello".to_vec()).await;
+        exchange(dialed.expect("the dialer gets a channel"), b"welcome").await
+    };
+    let accepting = async {
+        let accepted = security.server(far, b"welcome".to_vec(), &|| ()).await;
+        exchange(accepted.expect("the acceptor gets a channel"), b"hello").await
+    };
+    let _channels = tokio::join!(dialing, accepting);
+}
+
+async fn exchange((mut channel, message): (Channel, Vec<u8>), expected: &[u8]) -> Channel {
+    assert_eq!(message, expected, "a handshake's message was changed");
+    channel.write.write_all(b"record").await.expect("a channel takes bytes");
+    channel.write.flush().await.expect("a channel takes bytes");
+    let mut record = [0; 6];
+    channel.read.read_exact(&mut record).await.expect("a channel carries bytes");
+    assert_eq!(&record, b"record", "the bytes after the handshake were changed");
+    channel
+}
+
+async fn nonsense_is_refused(security: &dyn Security) {
     let (near, mut far) = pair();
     far.write.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("a pipe takes bytes");
+    far.write.flush().await.expect("a pipe takes bytes");
     drop(far);
     let never = || panic!("random bytes were authenticated");
     assert!(security.server(near, b"welcome".to_vec(), &never).await.is_err(), "random bytes were accepted");
@@ -61,7 +97,7 @@ async fn channels(security: &dyn Security) -> (Channel, Channel) {
 /// Seals a record: its header, and what follows it.
 fn sealed(seal: &mut dyn Seal, plain: &[u8]) -> ([u8; 2], Vec<u8>) {
     let bytes = plain.len() + seal.overhead_bytes();
-    let header = u16::try_from(bytes).expect("a record's length fits its header").to_be_bytes();
+    let header = u16::try_from(bytes).expect("a full record must have room for the overhead").to_be_bytes();
     let mut record = [&header[..], plain].concat();
     seal.seal(header, &mut record, header.len()).expect("a record can be sealed");
     assert_eq!(record.len(), header.len() + bytes, "sealing must add the declared overhead");
@@ -118,13 +154,34 @@ async fn strangers_are_refused(dialer: &dyn Security, acceptor: &dyn Security) {
     assert!(dialed.is_err() && accepted.is_err(), "a peer with other credentials was accepted");
 }
 
-/// Two ends of one connection.
+/// Two ends of one connection, which buffers writes until they are flushed.
 fn pair() -> (Connection, Connection) {
     let (near, far) = tokio::io::duplex(64 * 1_024);
     let connection = |stream| {
         let (read, write) = tokio::io::split(stream);
         let remote = Address::new("pipe", 1).expect("a good address");
-        Connection::new(read, write, remote)
+        Connection::new(read, BufWriter::new(write), remote)
     };
     (connection(near), connection(far))
+}
+
+fn trickled(connection: Connection) -> Connection {
+    Connection::new(Trickle(connection.read), connection.write, connection.remote)
+}
+
+/// Reads one byte at a time.
+struct Trickle(Box<dyn AsyncRead + Send + Unpin>);
+
+impl AsyncRead for Trickle {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let mut byte = [0];
+        let mut byte = ReadBuf::new(&mut byte[..buffer.remaining().min(1)]);
+        ready!(Pin::new(&mut self.0).poll_read(context, &mut byte))?;
+        buffer.put_slice(byte.filled());
+        Poll::Ready(Ok(()))
+    }
 }

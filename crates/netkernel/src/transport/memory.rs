@@ -8,13 +8,12 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use netcore::{Address, BoxFuture};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::{Connection, Listener, Transport};
-use crate::net::BoxFuture;
-use crate::node::Address;
 
 /// An in-process network of hosts. Clones share the network.
 ///

@@ -9,15 +9,27 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use netcore::{Address, BoxFuture};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use memory::{MemoryHost, MemoryNetwork};
 pub use tcp::Tcp;
 
-use crate::net::BoxFuture;
-use crate::node::Address;
-
 /// Creates connections: ordered, reliable, bidirectional byte streams. Security is a separate layer.
+///
+/// # Contract
+///
+/// `testing::transport` (feature `test-util`) checks an implementation.
+///
+/// - Flushed bytes arrive once and in order, or the connection fails. Connections are independent of each other.
+/// - Shutting down a write half ends that direction only. Dropping a connection ends the other end's reads.
+/// - Dropping a listener frees its address.
+/// - **The kind of a connection error decides how soon a node is declared down.** Return
+///   [`ConnectionRefused`](io::ErrorKind::ConnectionRefused) if you know that nothing listens at the address. `gossip` takes it as
+///   evidence that the process has ended, and shortens its suspicion. Any other kind means that the node may be alive, and `gossip`
+///   waits for the full timeout. So map the `NotFound` of a Unix socket to a refusal, but never a failure of a proxy, a route or a
+///   name server.
+/// - The kernel limits pending handshakes for each host of [`Connection::remote`]. Give different machines different hosts.
 pub trait Transport: Send + Sync + fmt::Debug + 'static {
     /// Starts listening. Port 0 selects a free port, which [`Listener::local_address`] returns.
     ///
@@ -30,7 +42,7 @@ pub trait Transport: Send + Sync + fmt::Debug + 'static {
     ///
     /// # Errors
     ///
-    /// Fails if the connection is refused, or the host is unreachable or unknown.
+    /// Fails if the connection is refused, or the host is unreachable or unknown. The [kind](Transport#contract) matters.
     fn connect<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, io::Result<Connection>>;
 
     /// Connects to a listener that answers `within` this time. A kernel dials by this method.

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::node::Address;
+use netcore::Address;
 
 /// The last known addresses of the host names that a kernel dials.
 #[derive(Debug, Default)]

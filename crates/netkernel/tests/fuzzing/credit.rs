@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-use crate::node::ServerName;
+use netcore::ServerName;
+
 use crate::proto::credit::{CAST_OVERHEAD_BYTES, Credit, LINK_BYTES, Load, WINDOW};
 use crate::proto::due::{Due, Grants};
 

@@ -18,6 +18,7 @@ use std::sync::LazyLock;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use netcore::{Address, Refusal};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::runtime::Runtime;
 
@@ -26,12 +27,10 @@ pub use self::keys::keys;
 pub use self::pace::pace;
 pub use self::pair::pair;
 pub use self::stream::{hostile_stream, stream};
-use crate::node::Address;
 use crate::proto::credit::Grant;
 use crate::proto::frame::{self, Frame};
 use crate::proto::hello::{self, Answer, Finish, Goaway, Hello, Welcome};
 use crate::proto::reassembly::{PartialKey, Reassembly};
-use crate::proto::refusal;
 use crate::security::{Cookie, Insecure, Noise, Open, RecordError, Security};
 use crate::session::RecordReader;
 use crate::transport::Connection;
@@ -88,8 +87,8 @@ pub fn control(data: &[u8]) {
     if let Some(grant) = Grant::decode(&body) {
         assert_eq!(Grant::decode(&grant.encode()), Some(grant));
     }
-    let refused = refusal::decode(body);
-    assert_eq!(refusal::decode(refusal::encode(&refused)), refused);
+    let refused = Refusal::from_bytes(body);
+    assert_eq!(Refusal::from_bytes(refused.to_bytes()), refused);
     if let Some(answer) = hello::decode::<Answer>(data) {
         assert_eq!(hello::decode(&hello::encode(&answer)), Some(answer));
     }

@@ -4,9 +4,8 @@ use std::collections::VecDeque;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-
-use crate::error::StreamError;
-use crate::proto::stream::{Part, Signal, Stream, decode_reason, encode_reason};
+use netcore::StreamError;
+use netcore::internal::{Part, Signal, Stream, decode_reason, encode_reason};
 
 /// Events of two bytes each: either end writes, reads, sends, receives, finishes or gives up, in any order. What is read is what was
 /// written, an end of it is its end, no end keeps more than its limits, and none takes the other for one that breaks the protocol.

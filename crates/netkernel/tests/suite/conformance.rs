@@ -20,7 +20,15 @@ async fn tcp_is_a_transport() {
     testing::transport(&Tcp, &"127.0.0.1:0".parse().unwrap()).await;
 }
 
-async fn kernel(
+/// Asserts that a suite rejects an implementation, with a message that contains `expected`.
+pub(crate) async fn fails_with(expected: &str, suite: impl Future<Output = ()> + Send + 'static) {
+    let mut task = tokio::task::JoinSet::new();
+    task.spawn(suite);
+    let failed = task.join_next().await.unwrap().expect_err(expected).to_string();
+    assert!(failed.contains(expected), "not `{expected}`: {failed}");
+}
+
+pub(crate) async fn kernel(
     name: &str,
     transport: impl Transport,
     security: impl Security,

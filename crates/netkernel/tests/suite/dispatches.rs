@@ -5,11 +5,12 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
 use bytes::Bytes;
+use netkernel::dispatch::Routes;
 use netkernel::testing::{self, Arrived, Asked, Recorder, Served, Taken};
 use netkernel::{Accepted, BoxFuture, Dispatch, MemoryNetwork, Net, Peer, Refusal, Responder, ServerName};
-use tokio::task::JoinSet;
 
 use crate::common::{node, server};
+use crate::conformance::fails_with;
 
 /// What is wrong with a dispatch and its server.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -85,13 +86,22 @@ async fn a_recorder_is_a_dispatch() {
 #[tokio::test(start_paused = true)]
 async fn a_dispatch_that_does_one_thing_wrong_is_found() {
     for (how, said) in ALL {
-        let mut task = JoinSet::new();
-        task.spawn(conforms(Some(*how)));
-        let Err(failed) = task.join_next().await.unwrap() else { panic!("{how:?} passes for right") };
-        let failed = failed.into_panic();
-        let message = failed.downcast_ref::<String>().cloned();
-        let message = message.or_else(|| failed.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        assert!(message.as_ref().is_some_and(|text| text.contains(said)), "{how:?}: {message:?}");
+        fails_with(said, conforms(Some(*how))).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn routes_are_a_dispatch_by_name_and_by_fallback() {
+    let from = node(&MemoryNetwork::new(), "a").await.kernel.local();
+    for is_named in [true, false] {
+        let recorder = Arc::new(Recorder::with_room(30));
+        let routes = if is_named {
+            Routes::new().route(server("sink"), recorder.clone())
+        } else {
+            Routes::new().fallback(recorder.clone())
+        };
+        let mut sink = Sink { recorder, how: None, ended: Arc::default(), kept: Vec::new() };
+        testing::dispatch(&routes, &from, &server("absent"), &mut sink).await;
     }
 }
 

@@ -35,6 +35,8 @@ mod losses;
 mod metrics;
 mod namesakes;
 mod order;
+mod own_security;
+mod own_transport;
 mod panics;
 mod partitions;
 mod patience;

@@ -4,15 +4,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use netcore::internal::encode_reason;
+use netcore::trace::{Trace, TraceContext};
+use netcore::{Address, Executed, Incarnation, Node, NodeId, Refusal, Role, ServerName, StreamError};
 
-use crate::error::{Executed, Refusal, StreamError};
-use crate::node::{Address, Incarnation, Node, NodeId, Role, ServerName};
 use crate::proto::credit::{Grant, Load};
 use crate::proto::frame::{self, Flags, Head, Kind};
 use crate::proto::hello::{self, Answer, Finish, Goaway, Hello, Receives, SessionId, Welcome};
-use crate::proto::refusal;
-use crate::proto::stream::encode_reason;
-use crate::trace::{Trace, TraceContext};
 
 /// Fails unless these are the bytes the file has under this name.
 pub(crate) fn assert_bytes(name: &str, bytes: &[u8]) {
@@ -68,7 +66,7 @@ fn frames_of_every_kind() {
         load: Load { messages: 1_024, bytes: 65_536 },
         refused: 2,
     };
-    let overloaded = refusal::encode(&Refusal::Overloaded);
+    let overloaded = Refusal::Overloaded.to_bytes();
     for (name, bytes) in [
         ("cast", frame(Kind::Cast, Flags::WHOLE, 0, head(1, 0, 2).as_ref(), b"hi")),
         ("cast begun", frame(Kind::Cast, Flags::FIRST, large, head(1, 0, 5).as_ref(), b"abc")),
@@ -120,13 +118,13 @@ fn bodies_of_the_handshake_and_refusals() {
         ("myself", hello::encode(&Answer::Myself)),
         ("unavailable", hello::encode(&Answer::Unavailable)),
         ("uncertified", hello::encode(&Answer::Uncertified)),
-        ("refusal no proc", refusal::encode(&Refusal::NoProc).to_vec()),
-        ("refusal overloaded", refusal::encode(&Refusal::Overloaded).to_vec()),
-        ("refusal no reply", refusal::encode(&Refusal::NoReply).to_vec()),
-        ("refusal foreign ring", refusal::encode(&Refusal::ForeignRing).to_vec()),
-        ("refusal draining", refusal::encode(&Refusal::Draining).to_vec()),
-        ("refusal not allowed", refusal::encode(&Refusal::NotAllowed).to_vec()),
-        ("refusal of a layer", refusal::encode(&layer).to_vec()),
+        ("refusal no proc", Refusal::NoProc.to_bytes().to_vec()),
+        ("refusal overloaded", Refusal::Overloaded.to_bytes().to_vec()),
+        ("refusal no reply", Refusal::NoReply.to_bytes().to_vec()),
+        ("refusal foreign ring", Refusal::ForeignRing.to_bytes().to_vec()),
+        ("refusal draining", Refusal::Draining.to_bytes().to_vec()),
+        ("refusal not allowed", Refusal::NotAllowed.to_bytes().to_vec()),
+        ("refusal of a layer", layer.to_bytes().to_vec()),
     ] {
         assert_bytes(name, &bytes);
     }

@@ -2,13 +2,12 @@
 
 use std::sync::Mutex;
 
+use netcore::{Address, Incarnation, Node, NodeId, Refusal, Responder, Role};
+
 use super::*;
-use crate::call::Responder;
 use crate::config::Limits;
-use crate::error::Refusal;
 use crate::log::PeerLog;
 use crate::metrics::Labels;
-use crate::node::{Address, Incarnation, Node, NodeId, Role};
 
 /// Takes so many casts.
 struct Takes(Mutex<(Vec<Bytes>, usize)>);

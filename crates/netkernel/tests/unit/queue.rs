@@ -1,11 +1,11 @@
 //! What a writer takes of the queue, turn by turn.
 
 use bytes::Bytes;
+use netcore::internal::CallId;
 
 use super::super::bulk::PIECE_BYTES_MAX;
 use super::super::message::Subject;
 use super::*;
-use crate::call::CallId;
 use crate::proto::frame::Flags;
 
 const CONTROL_MAX: usize = 100;

@@ -13,7 +13,7 @@ mod report;
 
 use std::collections::BTreeMap;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use crate::Random;
 pub use network::{Fate, Link, Network, Tcp};

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use netcore::{NodeId, Role};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls13_signature};
@@ -21,7 +22,6 @@ use rustls::{
 use thiserror::Error;
 
 use super::pem;
-use crate::node::{NodeId, Role};
 use crate::security::secret_file::{self, FileError};
 
 /// The reason why certificates could not be loaded.

@@ -24,6 +24,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use netcore::{BoxFuture, HandshakeError, NodeId};
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{AlertDescription, ClientConnection, Connection as TlsConnection, Error, ServerConnection};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -35,10 +36,7 @@ use super::{
     Channel, KeyRing, MESSAGE_BYTES_MAX, Security, SessionKeys, preamble, read_exact, read_preamble, record,
     say_who_refuses,
 };
-use crate::error::HandshakeError;
 use crate::log::LogLimit;
-use crate::net::BoxFuture;
-use crate::node::NodeId;
 use crate::transport::Connection;
 
 pub use self::folder::TlsError;

@@ -1,11 +1,10 @@
 //! PEM files. The parser of rustls skips every line that it does not recognise, and with it whole certificates. So this module finds
 //! the sections, and rustls only decodes them.
 
+use netcore::input::text;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use zeroize::Zeroizing;
-
-use crate::input::text;
 
 /// All certificates of a file. The error is the reason why one could not be read.
 pub(super) fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -118,7 +117,7 @@ const DASHES_READ_AS_UTF_16: &[u8] = "\u{2d2d}\u{2d2d}".as_bytes();
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::input::text::tests::as_saved;
+    use crate::input::text::as_saved;
 
     const ONE: &str = "-----BEGIN CERTIFICATE-----\nb25l\n-----END CERTIFICATE-----\n";
     const TWO: &str = "-----BEGIN CERTIFICATE-----\ndHdv\n-----END CERTIFICATE-----\n";

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use netcore::DownReason;
+
 use super::end::End;
 use super::network::{Frame, Network};
-use crate::net::DownReason;
 use crate::proto::pair::{Claim, Decision, Handshake, PATIENCE, Phase};
 
 /// One handshake at one of its ends.

@@ -3,9 +3,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use netcore::DownReason;
+
 use super::attempt::Attempt;
 use super::network::{Frame, Network};
-use crate::net::DownReason;
 use crate::proto::backoff::Backoff;
 use crate::proto::pair::{Claim, Closing, Decision, Handshake, PATIENCE, Pair, Phase};
 
