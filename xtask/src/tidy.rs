@@ -11,6 +11,7 @@ mod pages;
 mod public_api;
 mod repo;
 mod tests_wait;
+mod weight;
 mod wire;
 mod words;
 
@@ -43,6 +44,7 @@ const RULES: &[fn(&Repo) -> Vec<Breach>] = &[
     pages::check,
     public_api::check,
     tests_wait::check,
+    weight::check,
     wire::check,
     words::check,
 ];

@@ -13,20 +13,22 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("clusterluck-storage", &[]),
     ("clusterluck-macros", &[]),
     ("clusterluck-testkit", &[]),
-    ("clusterluck-netkernel", &["clusterluck-storage"]),
+    ("clusterluck-netcore", &[]),
+    ("clusterluck-netkernel", &["clusterluck-storage", "clusterluck-netcore"]),
     (
         "clusterluck-gossip",
         &[
             "clusterluck-vclock",
             "clusterluck-hashring",
             "clusterluck-storage",
+            "clusterluck-netcore",
             "clusterluck-netkernel",
             "clusterluck-sim",
         ],
     ),
-    ("clusterluck-sim", &["clusterluck-storage", "clusterluck-netkernel"]),
+    ("clusterluck-sim", &["clusterluck-storage", "clusterluck-netcore", "clusterluck-netkernel"]),
     ("clusterluck-consensus", &["clusterluck-netkernel"]),
-    ("clusterluck-genserver", &["clusterluck-macros", "clusterluck-netkernel"]),
+    ("clusterluck-genserver", &["clusterluck-macros", "clusterluck-netcore", "clusterluck-netkernel"]),
     (
         "clusterluck-control",
         &[

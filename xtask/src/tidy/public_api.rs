@@ -17,6 +17,7 @@ const ALLOWED: &[&str] = &[
     "tracing",
     "tokio::io::",
     // The trait of `futures-core`, which readers implement.
+    "futures_core::Stream",
     "futures_util::stream::Stream",
     // Behind a feature, for users' own laws.
     "proptest",
@@ -85,6 +86,16 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
+    /// netcore has hidden items for netkernel, which are no part of its API.
+    fn is_api(&self, visibility: &Visibility, attributes: &[syn::Attribute]) -> bool {
+        let hides = |attribute: &syn::Attribute| {
+            attribute.path().is_ident("doc")
+                && attribute.parse_args::<syn::Ident>().is_ok_and(|word| word == "hidden")
+        };
+        let is_internal = self.file.crate_name() == Some("netcore") && attributes.iter().any(hides);
+        is_public(visibility) && !is_internal
+    }
+
     fn shows(&mut self, path: &str, line: usize) {
         let (first, rest) = path.split_once("::").unwrap_or((path, ""));
         let path = match self.imports.get(first) {
@@ -109,10 +120,10 @@ impl<'ast> Visit<'ast> for Walk<'_> {
         let is_shown = match item {
             Item::Const(item) => is_public(&item.vis),
             Item::Enum(item) => is_public(&item.vis),
-            Item::Fn(item) => is_public(&item.vis),
+            Item::Fn(item) => self.is_api(&item.vis, &item.attrs),
             Item::Struct(item) => is_public(&item.vis),
             Item::Trait(item) => is_public(&item.vis),
-            Item::Type(item) => is_public(&item.vis),
+            Item::Type(item) => self.is_api(&item.vis, &item.attrs),
             Item::Impl(_) | Item::Mod(_) => true,
             Item::Use(item) if is_public(&item.vis) => {
                 let mut imports = BTreeMap::new();
@@ -138,7 +149,7 @@ impl<'ast> Visit<'ast> for Walk<'_> {
         }
         for of in &item.items {
             match of {
-                ImplItem::Fn(of) if is_public(&of.vis) => self.visit_signature(&of.sig),
+                ImplItem::Fn(of) if self.is_api(&of.vis, &of.attrs) => self.visit_signature(&of.sig),
                 ImplItem::Const(of) if is_public(&of.vis) => self.visit_type(&of.ty),
                 ImplItem::Type(of) => self.visit_type(&of.ty),
                 _ => {}
@@ -151,7 +162,7 @@ impl<'ast> Visit<'ast> for Walk<'_> {
     }
 
     fn visit_field(&mut self, field: &'ast syn::Field) {
-        if is_public(&field.vis) {
+        if self.is_api(&field.vis, &field.attrs) {
             self.visit_type(&field.ty);
         }
     }
@@ -200,6 +211,16 @@ mod tests {
             mod tests { pub fn f() -> snow::Error { loop {} } }
         ";
         assert_eq!(lines(text), [""; 0]);
+    }
+
+    #[test]
+    fn only_the_hidden_items_of_netcore_are_exempt() {
+        let text =
+            "#[doc(hidden)] pub fn a(at: tokio::time::Instant) {}\npub fn b(at: tokio::time::Instant) {}";
+        assert_eq!(lines(text), ["1", "2"]);
+        let mut repo = Repo::made_of(&[("crates/netcore/src/lib.rs", text)]);
+        repo.foreign.insert("netcore".to_owned(), ["tokio".to_owned()].into());
+        assert_eq!(places(&check(&repo)), ["crates/netcore/src/lib.rs:2"]);
     }
 
     #[test]

@@ -52,13 +52,13 @@ const BANS: &[Ban] = &[
             "rand::thread_rng",
         ],
         comments: false,
-        why: "a simulation could not repeat this: use its counterpart in `netkernel::host`",
+        why: "a simulation could not repeat this: use its counterpart in `netcore::host`",
     },
     Ban {
         files: |file| is_simulated(file) && !file.path.ends_with("cookie.rs"),
         words: &["getrandom"],
         comments: false,
-        why: "only a secret comes straight from the system: use `netkernel::host::random`",
+        why: "only a secret comes straight from the system: use `netcore::host::random`",
     },
     Ban {
         files: |file| {

@@ -24,6 +24,12 @@ struct Declared<'a> {
     derived: bool,
 }
 
+impl Declared<'_> {
+    fn is_exported_by(&self, package: &str) -> bool {
+        self.at.package == package || (self.at.package, package) == ("netcore", "netkernel")
+    }
+}
+
 /// Where something stands: its crate's folder, its file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Place<'a> {
@@ -248,11 +254,11 @@ impl<'a> Types<'a> {
         let Some(known) = self.by_name.get(name) else { return Ok(None) };
         let in_file = known.iter().filter(|declared| declared.at == at).collect::<Vec<_>>();
         let in_crate = known.iter().filter(|declared| declared.at.package == at.package).collect::<Vec<_>>();
-        let named = known.iter().filter(|declared| declared.at.package == first).collect::<Vec<_>>();
+        let named = known.iter().filter(|declared| declared.is_exported_by(first)).collect::<Vec<_>>();
         let folder = format!("crates/{}/", at.package);
         let is_imported = |declared: &&Declared<'_>| {
             self.imports.iter().any(|((file, imported), from)| {
-                imported == name && from == declared.at.package && file.starts_with(&folder)
+                imported == name && declared.is_exported_by(from) && file.starts_with(&folder)
             })
         };
         let imported = known.iter().filter(is_imported).collect::<Vec<_>>();
