@@ -24,6 +24,8 @@ pub struct Builder {
     cookie: Option<Secret>,
     keys_file: Option<PathBuf>,
     security: Box<Secure>,
+    /// It replaces `security` and the cookies.
+    custom_security: Option<Arc<dyn Security>>,
     ring: Option<String>,
     seeds: Vec<String>,
     within: Duration,
@@ -45,6 +47,7 @@ impl Builder {
             cookie: None,
             keys_file: None,
             security: Box::new(|keys| Ok(Arc::new(Noise::with_keys(keys)))),
+            custom_security: None,
             ring: None,
             seeds: Vec::new(),
             within: WITHIN,
@@ -79,6 +82,13 @@ impl Builder {
     pub fn tls(mut self, folder: impl AsRef<Path>) -> Self {
         let folder = folder.as_ref().to_owned();
         self.security = Box::new(|keys| Ok(Arc::new(netkernel::Tls::client(folder, keys)?)));
+        self.custom_security = None;
+        self
+    }
+
+    /// Your own [`Security`], for a cluster whose [nodes have one](crate::Builder::security). It replaces TLS, and no cookie is read.
+    pub fn security(mut self, security: impl Security) -> Self {
+        self.custom_security = Some(Arc::new(security));
         self
     }
 
@@ -140,12 +150,15 @@ impl Builder {
             text.parse::<Address>().map_err(|source| ConnectError::Address { address: text.clone(), source })
         };
         let seeds = self.seeds.iter().map(seed).collect::<Result<Vec<_>, _>>()?;
-        let keys = keys(self.cookie, self.keys_file.as_deref())?;
+        let security = match self.custom_security {
+            Some(security) => security,
+            None => (self.security)(&keys(self.cookie, self.keys_file.as_deref())?)?,
+        };
         let random = || host::try_random().map_err(|_| BindError::Randomness);
         // This id is not a valid host name. With TLS, a client's certificate must name its id only if it could be one.
         let id = NodeId::new(format!("client:{:016x}{:016x}", random()?, random()?))
             .expect("a prefix and 32 digits are a valid id");
-        let config = Config::builder(id, (self.security)(&keys)?).role(Role::Client);
+        let config = Config::builder(id, security).role(Role::Client);
         let config = (self.transport)(config).build().expect("no limit is set");
         let kernel = Kernel::bind(config).await?;
         let start = usize::from(random()? as u16);

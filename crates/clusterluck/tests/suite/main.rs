@@ -41,6 +41,7 @@ mod memory;
 mod names;
 #[cfg(all(feature = "locks", feature = "table"))]
 mod operations;
+mod own_layers;
 #[cfg(all(feature = "durable", feature = "sim"))]
 mod panics;
 mod releases;

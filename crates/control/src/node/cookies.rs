@@ -17,7 +17,8 @@ pub(crate) struct Keys(Arc<Held>);
 
 struct Held {
     kernel: Kernel,
-    ring: Mutex<KeyRing>,
+    /// `None` with a custom security.
+    ring: Mutex<Option<KeyRing>>,
     /// Held during a change of the keys, including the write to disk.
     changing: Mutex<()>,
     /// The key file. `None` without a data directory.
@@ -51,7 +52,7 @@ pub fn load_keys(cookie: Cookie, data_dir: Option<&Path>) -> Result<KeyRing, Key
 }
 
 impl Keys {
-    pub(crate) fn new(kernel: Kernel, ring: KeyRing, data_dir: Option<&Path>) -> Self {
+    pub(crate) fn new(kernel: Kernel, ring: Option<KeyRing>, data_dir: Option<&Path>) -> Self {
         let path = data_dir.map(|folder| folder.join(FILE));
         Self(Arc::new(Held { kernel, ring: Mutex::new(ring), changing: Mutex::default(), path }))
     }
@@ -65,7 +66,8 @@ impl Keys {
             let needed_by = needs(Role::Node).map(|peer| peer.id.to_string()).collect();
             KeyInfo { name: name.to_string(), needed_by, clients: needs(Role::Client).count() as u64 }
         };
-        KeysInfo { keys: self.ring().names().map(key).collect(), kept: self.0.path.is_some() }
+        let keys = self.ring().iter().flat_map(KeyRing::names).map(key).collect();
+        KeysInfo { keys, kept: self.0.path.is_some() }
     }
 
     /// Changes the keys on disk, and then in the kernel. It blocks.
@@ -74,21 +76,27 @@ impl Keys {
         change: impl FnOnce(&mut KeyRing) -> Result<(), KeyRingError>,
     ) -> Result<(), KeyRingError> {
         let _one_at_a_time = self.0.changing.lock().unwrap_or_else(PoisonError::into_inner);
-        let ring = self.ring().clone();
+        let ring = self.ring().clone().ok_or(KeyRingError::CustomSecurity)?;
         let mut changed = ring.clone();
         change(&mut changed)?;
         if changed.names().eq(ring.names()) {
             return Ok(());
         }
-        if let Some(path) = &self.0.path {
-            changed.write_file(path)?;
+        if let Some(path) = &self.0.path
+            && let Err(error) = changed.write_file(path)
+        {
+            // The write may have failed after it replaced the file. The caller gets the first error.
+            if storage::exists(path) {
+                let _rolled_back = ring.write_file(path);
+            }
+            return Err(error);
         }
         self.0.kernel.set_keys(&changed);
-        *self.ring() = changed;
+        *self.ring() = Some(changed);
         Ok(())
     }
 
-    fn ring(&self) -> MutexGuard<'_, KeyRing> {
+    fn ring(&self) -> MutexGuard<'_, Option<KeyRing>> {
         self.0.ring.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -96,7 +104,7 @@ impl Keys {
     pub(crate) fn measure(&self) -> Metric {
         let peers = self.0.kernel.peers();
         let ring = self.ring();
-        let samples = ring.names().map(|name| Sample {
+        let samples = ring.iter().flat_map(KeyRing::names).map(|name| Sample {
             labels: vec![("key".to_owned(), name.to_string())],
             value: number(peers.iter().filter(|peer| peer.keys.first() == Some(&name)).count()),
         });

@@ -87,6 +87,16 @@ struct Shared {
 impl Server {
     /// Sets the server up, and undoes a leave that a crash has interrupted.
     pub async fn start(parts: Parts) -> Self {
+        Self::start_with(parts, true).await
+    }
+
+    /// Like [`start`](Self::start), for a kernel with a custom security. It ignores [`Parts::keys`], lists no keys, and rejects
+    /// their rotation.
+    pub async fn start_without_cookies(parts: Parts) -> Self {
+        Self::start_with(parts, false).await
+    }
+
+    async fn start_with(parts: Parts, has_cookies: bool) -> Self {
         let Parts { kernel, gossip, servers, layers, release, keys, data_dir } = parts;
         let (tasks, stop) = (servers.tasks("the control server"), CancellationToken::new());
         activity::measure_syncs(&servers);
@@ -101,7 +111,7 @@ impl Server {
         let stored_weight = StoredWeight::new(data_dir.as_deref());
         stored_weight.recover(&gossip, &kernel.local().id).await;
         let node = Operated {
-            keys: Keys::new(kernel.clone(), keys, data_dir.as_deref()),
+            keys: Keys::new(kernel.clone(), has_cookies.then_some(keys), data_dir.as_deref()),
             kernel,
             gossip,
             servers,
