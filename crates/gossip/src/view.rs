@@ -21,6 +21,8 @@ pub struct View {
     pub(crate) members: Arc<[Member]>,
     pub(crate) conflicts: Arc<[NodeId]>,
     pub(crate) knows_others: bool,
+    /// Whether this node vetoes removals, because the unreachable members may be a majority.
+    pub(crate) vetoes: bool,
 }
 
 impl View {

@@ -46,13 +46,14 @@ pub(super) async fn rejoin_after_removal(gossip: &Gossip) {
     }
 }
 
-/// Whether at most half of this node's ring is reachable. Only the other side can then have removed members.
+/// Whether at most half of this node's ring is reachable, not counting members that have restarted during the outage. Only the
+/// other side can then have removed members.
 ///
 /// Suspects count as absent. No peer confirms the suspicions of an isolated node, so they can outlast its removal by the others.
 fn is_cut_off(view: &View) -> bool {
     let members = view.members();
     let there = members.iter().filter(|member| member.liveness == Liveness::Alive).count();
-    view.ring_name().is_some() && members.len() > 1 && there * 2 <= members.len()
+    view.ring_name().is_some() && members.len() > 1 && (there * 2 <= members.len() || view.vetoes)
 }
 
 /// Members gossip once a second, so this adds no wake-ups to an idle node.

@@ -1,6 +1,6 @@
 //! Incoming frames: the sender is classified, and the message is dispatched.
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use crate::event::Event;
 use crate::message::{Frame, FrameError, Header, Message};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use netkernel::{Address, NodeId};
+use netcore::{Address, NodeId};
 
 /// A node's links, maintained incrementally so that picking a partner takes constant time.
 ///
@@ -50,6 +50,10 @@ impl Links {
     /// Every node a session is wanted to, and where it is.
     pub(crate) fn wanted(&self) -> impl Iterator<Item = (&NodeId, &Address)> {
         self.wanted.iter()
+    }
+
+    pub(crate) fn is_wanted(&self, id: &NodeId) -> bool {
+        self.wanted.contains_key(id)
     }
 
     pub(crate) fn set_up(&mut self, id: NodeId) {

@@ -1,6 +1,6 @@
 //! The membership of one node as a pure state machine: events and the time in, actions and a deadline out.
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use crate::error::{MeetError, PropagationError, StartError, Unavailable};
 use crate::message::{Frame, Header, Message};
@@ -235,6 +235,9 @@ impl Machine {
         self.links.set_up(id.clone());
         self.place(id);
         self.liveness.observe(Observed::Up { id: id.clone() }, now);
+        if self.is_member(id) {
+            self.liveness.outages.met(id);
+        }
         match self.roster.has_joined(id).filter(|_| self.ring().is_some()) {
             Some(false) => self.invite(id),
             Some(true) if self.spreading.greetings.take(now.mono_ms) => self.compare_with(id, now),
@@ -330,6 +333,11 @@ impl Machine {
             return;
         }
         if let Some(token) = self.stopping.take() {
+            self.publish_stop();
+            if let Some(leaving) = self.leaving.take() {
+                self.spreading.propagation.forget(leaving.token);
+                self.out.complete(leaving.token, Outcome::Leave(Err(Unavailable::Interrupted.into())));
+            }
             self.stopped = true;
             self.out.complete(token, Outcome::Stop);
             self.out.act(Action::Stopped);

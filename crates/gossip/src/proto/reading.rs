@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use netkernel::{Address, Incarnation, NodeId};
+use netcore::{Address, Incarnation, NodeId};
 
 use crate::proto::liveness::Liveness;
 use crate::proto::machine::Machine;
@@ -116,6 +116,15 @@ impl Machine {
     /// The nodes to keep a session to, and where they are.
     pub(crate) fn wanted_links(&self) -> impl Iterator<Item = (&NodeId, &Address)> {
         self.links.wanted()
+    }
+
+    pub(crate) fn wants_link(&self, id: &NodeId) -> bool {
+        self.links.is_wanted(id)
+    }
+
+    /// Whether a removed node has yet to acknowledge its removal.
+    pub(crate) fn is_notifying(&self, id: &NodeId) -> bool {
+        self.meetings.uninformed.contains_key(id)
     }
 
     /// The incarnation of a removed node's floor.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use netkernel::{Address, NodeId};
+use netcore::{Address, NodeId};
 
 use crate::message::PROTOCOL;
 use crate::proto::liveness::{Detector, Never, RemovalPolicy};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use netkernel::{Incarnation, NodeId};
+use netcore::{Incarnation, NodeId};
 
 use crate::proto::machine::Machine;
 use crate::proto::membership::Affiliation;

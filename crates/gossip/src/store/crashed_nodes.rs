@@ -1,7 +1,7 @@
 //! A node crashes at every step of every write, and again during startup. It must recover either its published roster or the
 //! one that it was about to publish.
 
-use netkernel::{Address, NodeId};
+use netcore::{Address, NodeId};
 use storage::sim::Disk;
 
 use super::crashes::store;

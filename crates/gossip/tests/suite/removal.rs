@@ -1,6 +1,7 @@
 //! What a removal policy does with whole members: crashes, partitions and returns, in the simulator.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,31 +11,37 @@ use gossip::sim::{Disk, World, address};
 use gossip::{Event, RingName};
 use netkernel::NodeId;
 
+const POLICY: RemoveAfter = RemoveAfter { after: Duration::from_secs(20), max_per_hour: 10 };
+
 /// Members of one ring that remove each other after twenty seconds.
 fn ring(size: usize, seed: u64) -> World {
-    let policy = RemoveAfter { after: Duration::from_secs(20), max_per_hour: 10 };
-    ring_under(policy, size, seed)
+    ring_under(POLICY, size, seed)
 }
 
 /// Members of one ring under this policy.
 fn ring_under(policy: impl RemovalPolicy + 'static, size: usize, seed: u64) -> World {
     let policy: Arc<dyn RemovalPolicy> = Arc::new(policy);
     let mut world = World::new(seed);
-    for ix in 0..size {
-        world
-            .add(|settings| {
-                settings.ring = Some(RingName::new("ring").unwrap());
-                settings.detector = Detector::default();
-                settings.removal = Arc::clone(&policy);
-            })
-            .unwrap();
-        world.run_for(50).unwrap();
-        if ix > 0 {
-            world.command(ix, Command::Meet { address: address(ix - 1), expected: None }).unwrap();
-        }
+    for _ in 0..size {
+        add(&mut world, Arc::clone(&policy));
     }
     world.settle(30_000).unwrap();
     world
+}
+
+/// Starts a node that meets the previous one.
+fn add(world: &mut World, policy: Arc<dyn RemovalPolicy>) {
+    let ix = world
+        .add(|settings| {
+            settings.ring = Some(RingName::new("ring").unwrap());
+            settings.detector = Detector::default();
+            settings.removal = policy;
+        })
+        .unwrap();
+    world.run_for(50).unwrap();
+    if ix > 0 {
+        world.command(ix, Command::Meet { address: address(ix - 1), expected: None }).unwrap();
+    }
 }
 
 fn members(world: &World, ix: usize) -> usize {
@@ -219,4 +226,122 @@ fn by_default_nobody_is_ever_removed() {
     world.restart(3, |_| {}).unwrap();
     world.settle(10_000).unwrap();
     world.check().unwrap();
+}
+
+fn stop(world: &mut World, nodes: Range<usize>) {
+    for ix in nodes {
+        world.command(ix, Command::Stop).unwrap();
+        world.run_for(2_000).unwrap();
+        world.crash(ix, Disk::Kept);
+    }
+}
+
+fn restart(world: &mut World, nodes: Range<usize>) {
+    for ix in nodes {
+        world.restart(ix, |_| {}).unwrap();
+    }
+}
+
+#[test]
+fn removals_go_on_after_deploys_that_replace_every_member() {
+    let mut world = ring(3, 12);
+    for old in 0..9 {
+        add(&mut world, Arc::new(POLICY));
+        world.run_for(2_000).unwrap();
+        stop(&mut world, old..old + 1);
+    }
+    world.crash(11, Disk::Kept);
+    world.run_for(180_000).unwrap();
+    assert_eq!([9, 10].map(|ix| members(&world, ix)), [11, 11]);
+}
+
+#[test]
+fn removals_go_on_after_every_witness_of_the_stops_has_restarted() {
+    let mut world = ring(6, 13);
+    stop(&mut world, 3..6);
+    (0..3).for_each(|ix| world.crash(ix, Disk::Kept));
+    restart(&mut world, 0..2);
+    world.run_for(180_000).unwrap();
+    assert_eq!([0, 1].map(|ix| members(&world, ix)), [5, 5]);
+}
+
+#[test]
+fn only_a_majority_of_the_running_members_removes() {
+    for (running, removed) in [(4, 0), (5, 2)] {
+        let mut world = ring(9, 14);
+        stop(&mut world, running..9);
+        world.partition(&BTreeSet::from([0, 1]), false);
+        world.run_for(180_000).unwrap();
+        assert_eq!([0, 1, 2].map(|ix| members(&world, ix)), [9, 9, 9 - removed]);
+    }
+}
+
+#[test]
+fn members_that_are_only_draining_count_against_a_minority() {
+    let mut world = ring(5, 15);
+    for ix in [3, 4] {
+        world.command(ix, Command::Announce { draining: Some(true), tags: None }).unwrap();
+    }
+    world.run_for(5_000).unwrap();
+    world.partition(&BTreeSet::from([0, 1]), false);
+    world.run_for(180_000).unwrap();
+    assert_eq!([0, 1].map(|ix| members(&world, ix)), [5, 5]);
+}
+
+/// Nodes 0 and 1 see exactly what they would see if node 2 had crashed.
+#[test]
+fn stopped_members_that_restart_beside_a_minority_make_no_second_majority() {
+    for (seed, delay_ms) in [(0, 0), (1, 5_000), (2, 60_000)] {
+        let mut world = ring(7, seed);
+        stop(&mut world, 3..7);
+        world.partition(&BTreeSet::from([0, 1]), false);
+        world.run_for(delay_ms).unwrap();
+        restart(&mut world, 3..7);
+        world.run_for(180_000).unwrap();
+        assert!((0..2).all(|ix| members(&world, ix) == 6), "seed {seed}");
+        assert!((2..7).all(|ix| members(&world, ix) == 7), "seed {seed}");
+
+        world.heal();
+        world.run_for(60_000).unwrap();
+        world.crash(6, Disk::Kept);
+        world.run_for(90_000).unwrap();
+        assert_eq!([0, 1, 3, 4, 5].map(|ix| members(&world, ix)), [5; 5], "seed {seed}");
+    }
+}
+
+#[test]
+fn stopped_members_that_restart_on_both_sides_break_no_tie() {
+    for seed in 0..2 {
+        let mut world = ring(6, seed);
+        stop(&mut world, 4..6);
+        world.partition(&BTreeSet::from([0, 1, 4]), false);
+        restart(&mut world, 4..6);
+        world.run_for(180_000).unwrap();
+        assert!((0..6).all(|ix| members(&world, ix) == 6), "seed {seed}");
+    }
+}
+
+#[test]
+fn restarted_members_count_again() {
+    let mut world = ring(5, 16);
+    stop(&mut world, 3..5);
+    restart(&mut world, 3..5);
+    world.run_for(15_000).unwrap();
+    world.partition(&BTreeSet::from([0, 1]), false);
+    world.run_for(180_000).unwrap();
+    assert_eq!([0, 1, 2].map(|ix| members(&world, ix)), [5, 5, 3]);
+}
+
+#[test]
+fn a_rolling_restart_during_an_outage_does_not_end_removals() {
+    let mut world = ring_under(RemoveAfter { after: Duration::from_secs(120), ..POLICY }, 5, 17);
+    (3..5).for_each(|ix| world.crash(ix, Disk::Kept));
+    world.run_for(60_000).unwrap();
+    for ix in 0..3 {
+        stop(&mut world, ix..ix + 1);
+        restart(&mut world, ix..ix + 1);
+        world.run_for(2_000).unwrap();
+    }
+    world.run_for(240_000).unwrap();
+    assert_eq!([0, 1, 2].map(|ix| members(&world, ix)), [3; 3]);
 }

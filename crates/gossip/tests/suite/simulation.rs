@@ -103,10 +103,10 @@ const MISSED: [(Rule, u64); 10] = [
     (Rule::UnknownIsPulled, 0),
     (Rule::BroughtIsTried, 0),
     (Rule::RemovalBeatsMember, 0),
-    (Rule::FloorKills, 3),
+    (Rule::FloorKills, 38),
     (Rule::InsertIsAboveRemoval, 4),
-    (Rule::FloorIsTold, 3),
-    (Rule::RetiredIsTold, 56),
+    (Rule::FloorIsTold, 30),
+    (Rule::RetiredIsTold, 28),
     (Rule::UnusedIsRetired, 0),
     (Rule::GoneIsAnswered, 1),
 ];

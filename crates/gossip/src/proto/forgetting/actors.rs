@@ -18,7 +18,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 use vclock::DotRange;
 
 use crate::proto::roster::{Actor, Context, Ended, Entry, Record, Roster, Versions};

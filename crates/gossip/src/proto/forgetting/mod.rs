@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use crate::message::Message;
 use crate::proto::machine::Machine;

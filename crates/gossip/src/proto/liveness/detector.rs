@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use netkernel::{Incarnation, NodeId};
+use netcore::{Incarnation, NodeId};
 
 use super::pace::Pace;
 use super::signal::Signal;
@@ -41,19 +41,20 @@ pub enum Input {
         /// The incarnation.
         incarnation: Incarnation,
     },
-    /// Starts monitoring a member that was heard from with this incarnation.
+    /// Starts monitoring a member that was heard from with this incarnation. It is repeated whenever the member's record changes,
+    /// even if another node changed it, so only a higher incarnation is a sign of life.
     Member {
         /// The node.
         id: NodeId,
         /// Its incarnation.
         incarnation: Incarnation,
     },
-    /// The node is no longer a member.
+    /// The node is not a member. It may never have been watched.
     Gone {
         /// The node.
         id: NodeId,
     },
-    /// A session to the node is up.
+    /// A session to the node is up. It is repeated after each [`Member`](Self::Member), so it is no sign of life.
     Up {
         /// The node.
         id: NodeId,
@@ -114,7 +115,20 @@ pub enum Output {
 /// Decides which members are alive. It is pure: events and the time go in, messages and changes come out. Its driver calls
 /// [`wake`](Self::wake) when the deadline has come, and takes all outputs after each call.
 ///
-/// A detector never decides who is a member.
+/// # Contract
+///
+/// - A detector never decides who is a member. It watches a node from [`Input::Member`] until [`Input::Gone`]. Other inputs can
+///   name nodes that are not watched, and those stay [`Liveness::Alive`].
+/// - **`Input::Member` arrives again whenever the member's record changes**, followed by [`Input::Up`] if there is a session.
+///   With the same incarnation, they must reset neither the state nor a timeout.
+/// - A higher incarnation is a restart. It starts as alive, and has not stopped.
+/// - Each other change of a watched member's [`liveness`](Self::liveness) is reported once, as [`Output::Changed`].
+/// - Signals can be lost. Keep probing down members, because a partition may heal.
+/// - [`has_stopped`](Self::has_stopped) needs that incarnation's goodbye. A stopped member is left out of the majority for
+///   removals, so a guess lets a minority remove members.
+/// - No method blocks, and `wake` moves the deadline into the future. The clock has an arbitrary start, and never goes back.
+///
+/// The feature `test-util` has the conformance suites `testing::failure_detector` and `testing::detects_failures`.
 pub trait FailureDetector: fmt::Debug + Send {
     /// Handles an input.
     fn handle(&mut self, input: Input, now_ms: u64);

@@ -23,6 +23,7 @@
 //! Nothing here edits the roster. [`RemovalPolicy`] decides whether a member that is down is removed.
 
 mod detector;
+mod mark;
 mod news;
 mod outage;
 mod pace;
@@ -31,11 +32,13 @@ mod policy;
 mod probing;
 mod refuting;
 mod signal;
+mod stops;
 mod suspicion;
 mod swim;
 mod watch;
 
 pub use detector::{Detector, FailureDetector, Input, Liveness, NoDetector, Output};
+pub(crate) use mark::Mark;
 pub(crate) use outage::Outages;
 pub use pace::{Pace, PaceError};
 pub use policy::{Absent, Never, Outage, RemovalPolicy, RemoveAfter};

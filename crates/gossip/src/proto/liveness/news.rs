@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::signal::{Claim, Report};
 
@@ -124,7 +124,7 @@ const BURST: u64 = 6;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use netkernel::Incarnation;
+    use netcore::Incarnation;
 
     fn id(name: &str) -> NodeId {
         NodeId::new(name).unwrap()

@@ -1,13 +1,15 @@
 //! Outage tracking: how long members have been down, and how much of the pre-outage ring is reachable.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::policy::{Absent, Outage};
+use super::stops::Stops;
 
-/// One node's view of an outage. The majority side of a partition has more than half of the ring.
+/// One node's view of an outage. The majority side of a partition has more than half of the members that have not stopped.
 #[derive(Debug, Default)]
 pub(crate) struct Outages {
     /// The pre-outage ring: the members heard from when the first went down, and those heard from since while on the majority
@@ -19,8 +21,29 @@ pub(crate) struct Outages {
     down: BTreeMap<NodeId, u64>,
     /// When members were found to have been removed by others.
     removed_ms: BTreeMap<NodeId, u64>,
+    stops: Stops,
+    /// The members that have had a session with this node since it started.
+    met: BTreeSet<NodeId>,
+    /// The other members whose records veto removals.
+    vetoes: BTreeSet<NodeId>,
     counted_ms: u64,
+    /// The last crossing. It counts stopped members as unreachable, because applications use it to fence themselves.
     in_minority: bool,
+}
+
+/// The count that decides whether this side may remove members.
+#[derive(Debug, Clone, Copy)]
+struct Tally {
+    reachable: usize,
+    members: usize,
+    /// Reachable members that an unreachable member may still take for stopped.
+    restarted: usize,
+}
+
+impl Tally {
+    fn is_minority(self) -> bool {
+        self.reachable * 2 <= self.members && self.members > 0
+    }
 }
 
 /// A crossing of the line between majority and minority.
@@ -42,17 +65,61 @@ impl Outages {
 
     /// A member is not down any more, or is a member again.
     pub(crate) fn came_back(&mut self, id: &NodeId) {
-        self.down.remove(id);
+        if self.down.remove(id).is_some() {
+            self.stops.reached(id);
+        }
         self.lost.remove(id);
+    }
+
+    /// Records whether a member's latest incarnation has stopped gracefully.
+    pub(crate) fn set_stopped(&mut self, id: &NodeId, has_stopped: bool) {
+        match has_stopped {
+            true => self.stops.stopped(id, self.down.keys().chain(self.lost.keys())),
+            false => self.stops.runs(id),
+        }
+    }
+
+    /// Records whether a member vetoes removals.
+    pub(crate) fn set_veto(&mut self, id: &NodeId, vetoes: bool) {
+        match vetoes {
+            true => self.vetoes.insert(id.clone()),
+            false => self.vetoes.remove(id),
+        };
+    }
+
+    /// A member has a session with this node.
+    pub(crate) fn met(&mut self, id: &NodeId) {
+        self.met.insert(id.clone());
+    }
+
+    /// A member has exactly this node's roster.
+    pub(crate) fn agreed(&mut self, id: &NodeId) {
+        self.stops.agreed(id);
+    }
+
+    /// Whether this node must veto removals. Restarted members do not know who took them for stopped, and count themselves.
+    pub(crate) fn must_veto(&self) -> bool {
+        let tally = self.tally();
+        tally.is_minority() && tally.restarted > 0
+    }
+
+    /// Whether a reachable member vetoes removals.
+    pub(crate) fn is_vetoed(&self) -> bool {
+        self.vetoes.iter().any(|id| !self.down.contains_key(id))
+    }
+
+    fn lacks_majority(&self) -> bool {
+        self.tally().is_minority() || self.is_vetoed()
     }
 
     /// Records members that were heard from. On the majority side they join the pre-outage ring, because a ring may grow while
     /// one member is down for weeks.
     pub(crate) fn heard(&mut self, members: impl Iterator<Item = NodeId>) {
+        let lacks_majority = self.lacks_majority();
         let down = &self.down;
         for id in members.filter(|id| !down.contains_key(id)) {
             self.lost.remove(&id);
-            if !self.in_minority {
+            if !lacks_majority {
                 self.before.insert(id);
             }
         }
@@ -60,16 +127,20 @@ impl Outages {
 
     /// Records a removal. A down member still counts towards the pre-outage ring, so that removing unreachable members cannot
     /// create a majority. On the majority side it counts until all remaining members know of the removal. The outage ends when
-    /// all down members are removed.
+    /// all down members are removed or stopped.
     pub(crate) fn gone(&mut self, id: &NodeId) {
-        if self.down.remove(id).is_some() {
+        let had_stopped = self.stops.is_stopped(id);
+        self.stops.forget(id);
+        self.met.remove(id);
+        self.vetoes.remove(id);
+        if self.down.remove(id).is_some() && !had_stopped {
             if self.before.contains(id) {
                 self.lost.insert(id.clone(), 0);
             }
         } else if !self.lost.contains_key(id) {
             self.before.remove(id);
         }
-        if self.down.is_empty() && self.in_minority {
+        if self.down.keys().all(|id| self.stops.is_stopped(id)) && self.lacks_majority() {
             let lost = std::mem::take(&mut self.lost);
             self.before.retain(|id| !lost.contains_key(id));
         }
@@ -99,7 +170,10 @@ impl Outages {
     pub(crate) fn count(&mut self, now_ms: u64, gap_ms: u64, settled_ms: u64) {
         let passed_ms = now_ms.saturating_sub(self.counted_ms);
         self.counted_ms = now_ms;
-        let knows_nothing = passed_ms > gap_ms || self.in_minority;
+        let knows_nothing = passed_ms > gap_ms || self.lacks_majority();
+        if !knows_nothing {
+            self.stops.count(passed_ms, settled_ms.max(SETTLED_MS_MIN));
+        }
         for ms in self.down.values_mut().chain(self.lost.values_mut()) {
             *ms = if knows_nothing { 0 } else { *ms + passed_ms };
         }
@@ -125,9 +199,9 @@ impl Outages {
         let absent = |(id, ms): (&NodeId, &u64)| Absent {
             id: id.clone(),
             since: Duration::from_millis(*ms),
-            has_stopped: has_stopped(id),
+            has_stopped: self.stops.is_stopped(id) || has_stopped(id),
         };
-        let (reachable, members) = self.reachable();
+        let Tally { reachable, members, .. } = self.tally();
         Outage {
             members,
             reachable,
@@ -136,6 +210,25 @@ impl Outages {
             removed: self.removed_ms.len(),
             settled,
         }
+    }
+
+    /// Counts the pre-outage ring without its stopped members.
+    fn tally(&self) -> Tally {
+        let is_away = |id: &&NodeId| self.down.contains_key(*id) || self.lost.contains_key(*id);
+        let running = self.before.iter().filter(|id| !self.stops.is_stopped(id));
+        let (away, here): (Vec<_>, Vec<_>) = running.partition(is_away);
+        // A member that has been away since this node started has missed the stops that this node has seen.
+        let witnesses: Vec<_> = away.iter().copied().filter(|id| self.met.contains(*id)).collect();
+        let restarted = self.stops.unknown_to(&witnesses).filter(|id| here.binary_search(id).is_ok()).count();
+        // The other side weighs itself against these members only.
+        let undisputed = here.len() - restarted;
+        let (reachable, members) = match undisputed.cmp(&away.len()) {
+            Ordering::Greater => (here.len(), here.len() + away.len()),
+            // Members may have restarted on both sides. Only a majority of the whole ring breaks the tie.
+            Ordering::Equal if restarted > 0 => (here.len(), self.before.len()),
+            Ordering::Equal | Ordering::Less => (undisputed, undisputed + away.len()),
+        };
+        Tally { reachable, members, restarted }
     }
 
     /// The reachable and total member counts of the pre-outage ring.

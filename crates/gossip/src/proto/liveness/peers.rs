@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use netkernel::{Incarnation, NodeId};
+use netcore::{Incarnation, NodeId};
 
 use super::detector::Liveness;
 use super::signal::{Claim, Report};

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 /// Members that are down, as one node sees them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -11,6 +11,9 @@ use netkernel::NodeId;
 pub struct Outage {
     /// The size of the pre-outage ring, including this node. It counts the members heard from when the first went down, and
     /// those heard from since while a majority was reachable.
+    ///
+    /// Members that have stopped gracefully are left out. So are those that have restarted during the outage, if the unreachable
+    /// members are a majority without them.
     pub members: usize,
     /// How many of those are not down now, this node included.
     pub reachable: usize,
@@ -51,7 +54,7 @@ impl Outage {
 ///
 /// ```
 /// use gossip::liveness::{Outage, RemovalPolicy};
-/// use netkernel::NodeId;
+/// use netcore::NodeId;
 ///
 /// /// Removes workers, which hold nothing, and never a storage node.
 /// #[derive(Debug)]
@@ -66,6 +69,7 @@ impl Outage {
 /// ```
 pub trait RemovalPolicy: fmt::Debug + Send + Sync {
     /// Returns the members to remove now. It is called every `sync_every` while a member is down and no write is pending.
+    /// It is not called while a reachable member reports that this side owes its majority to restarted members.
     fn remove(&self, outage: &Outage) -> Vec<NodeId>;
 }
 
@@ -82,7 +86,8 @@ impl RemovalPolicy for Never {
 /// Removes members that have been down for the time `after`, and at most `max_per_hour` in the whole ring.
 ///
 /// It acts only while a majority of the pre-outage ring is reachable, and only that time counts. A member that stopped
-/// gracefully is never removed, so decommission a node with a leave.
+/// gracefully counts neither for nor against that majority. It is never removed, and keeps its place on the ring, so a node
+/// whose id will not return must leave.
 ///
 /// A removed node that returns is notified, and stays out until it is inserted again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

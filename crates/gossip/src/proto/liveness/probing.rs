@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::signal::Talk;
 use super::swim::Swim;

@@ -1,6 +1,6 @@
 //! Refutations of claims against this node, and corrections of outdated claims against others.
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::detector::Output;
 use super::peers::State;

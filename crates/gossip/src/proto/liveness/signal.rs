@@ -1,6 +1,6 @@
 //! The messages of the failure detector.
 
-use netkernel::{Incarnation, NodeId};
+use netcore::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// A probe or an answer, with reports on members.

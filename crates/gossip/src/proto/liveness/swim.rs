@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use netkernel::{Incarnation, NodeId};
+use netcore::{Incarnation, NodeId};
 
 use super::detector::{FailureDetector, Input, Liveness, Output};
 use super::news::{News, Rounds};

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use netkernel::{Incarnation, NodeId};
+use netcore::{Incarnation, NodeId};
 
-use super::{FailureDetector, Input, Liveness, Outages, Output, Talk};
+use super::{FailureDetector, Input, Liveness, Mark, Outages, Output, Talk};
 use crate::event::{Cause, Event};
 use crate::message::Message;
 use crate::proto::machine::Machine;
 use crate::proto::ports::{Action, Command, Now, Token};
-use crate::proto::roster::Entry;
+use crate::proto::roster::{Entry, OwnRecord, Record};
 use crate::proto::settings::Settings;
 use crate::proto::writing::Proposal;
 
@@ -19,7 +19,7 @@ pub(crate) struct Watch {
     detector: Box<dyn FailureDetector>,
     /// The local incarnation that the detector represents.
     local: Option<Incarnation>,
-    outages: Outages,
+    pub(crate) outages: Outages,
 }
 
 impl Watch {
@@ -66,7 +66,9 @@ impl Machine {
                     // A later incarnation is alive, regardless of the previous one's state.
                     self.liveness.outages.came_back(id);
                 }
+                self.read_marks(id);
                 if self.links.is_up(id) {
+                    self.liveness.outages.met(id);
                     self.liveness.observe(Input::Up { id: id.clone() }, now);
                 }
             }
@@ -118,6 +120,7 @@ impl Machine {
         if was == Liveness::Down {
             self.liveness.outages.came_back(&id);
         }
+        self.read_marks(&id);
         self.out.changed.get_or_insert(Cause::Local);
         match (now, address, run) {
             (Liveness::Suspect, ..) => self.out.emit(Event::Suspect { id }),
@@ -136,8 +139,44 @@ impl Machine {
         }
     }
 
-    /// Whether a member that is down has said that it stops: the detector heard its goodbye, or, where this node has started
-    /// since, its record says that it was about to.
+    /// Records a member's stop and veto. Draining is not a stop: that member may be running on the other side of a partition.
+    fn read_marks(&mut self, id: &NodeId) {
+        let Some(own) = self.roster.get(id).and_then(Entry::own) else { return };
+        let has_stopped = Mark::Stopped.is_on(own) || self.liveness.detector.has_stopped(id);
+        self.liveness.outages.set_stopped(id, has_stopped);
+        self.liveness.outages.set_veto(id, Mark::Veto.is_on(own));
+    }
+
+    /// Sends the last own record of this incarnation. It need not be stored, because the next start has a higher incarnation.
+    pub(crate) fn publish_stop(&mut self) {
+        let Some(entry) = self.roster.get(&self.settings.id).filter(|_| self.ring().is_some()) else {
+            return;
+        };
+        let Some(own) = entry.own().filter(|own| own.incarnation == self.identity.incarnation()) else {
+            return;
+        };
+        let own = OwnRecord {
+            version: self.identity.next_own_version(),
+            extension: Mark::Stopped.before(&self.settings.extension),
+            ..own.clone()
+        };
+        let record = Record { own: Some(own), ..entry.record().clone() };
+        let rumour = Message::Rumor { records: vec![record], facts: Vec::new() };
+        for member in self.links.partners().to_vec() {
+            self.send(&member, &rumour);
+        }
+    }
+
+    /// Publishes or withdraws this node's veto.
+    fn update_veto(&mut self) {
+        let vetoes = self.liveness.outages.must_veto();
+        if vetoes != self.identity.vetoes && self.leaving.is_none() && self.stopping.is_none() {
+            self.identity.vetoes = vetoes;
+            self.writer.push(Proposal::Announce);
+        }
+    }
+
+    /// Whether a down member has said goodbye, or was about to stop. Either protects it from removal.
     fn has_stopped(&self, id: &NodeId) -> bool {
         let is_draining = self.roster.get(id).and_then(Entry::own).is_some_and(|own| own.draining);
         is_draining || self.liveness.detector.has_stopped(id)
@@ -151,6 +190,10 @@ impl Machine {
             self.settings.sync_ms.saturating_mul(3).max(GAP_MS),
             settled_ms,
         );
+        self.update_veto();
+        if self.liveness.outages.is_vetoed() {
+            return;
+        }
         if self.liveness.outages.is_over() || !self.writer.is_idle() || self.stopping.is_some() {
             return;
         }

@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use netkernel::{Address, Incarnation, NodeId};
+use netcore::{Address, Incarnation, NodeId};
 
 use super::Affiliation;
 use crate::error::MeetError;
@@ -222,6 +222,8 @@ impl Machine {
     }
 
     pub(crate) fn on_stranger(&mut self, from: &NodeId, header: &Header) {
+        // A removed node that has moved to another ring needs no notification.
+        self.meetings.uninformed.remove(from);
         let ring = self.ring().cloned();
         self.end_meets_with(from, |address| {
             let address = address.clone();

@@ -1,6 +1,6 @@
 //! Invitations, leaves and removals of this node, and the related notifications.
 
-use netkernel::{Address, NodeId};
+use netcore::{Address, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{LeaveError, MeetError, PropagationError};
@@ -336,6 +336,7 @@ impl Machine {
         self.meetings.probe = None;
         // Its own record names the actor no more, so the members may retire that.
         self.identity.leave_actor();
+        self.identity.vetoes = false;
         self.writer.cancel_announcements();
         for (token, result) in self.spreading.propagation.abandon() {
             self.out.complete(token, Outcome::Propagated(result));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::{Context, Dot, Entry, Fact, Floor, OwnVersion, Record, Roster, Version, What};

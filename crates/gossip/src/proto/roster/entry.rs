@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use netkernel::{Address, Incarnation, NodeId};
+use netcore::{Address, Incarnation, NodeId};
 
 use super::{
     Actor, Dot, Ended, Fact, Floor, Hash, Membership, OwnRecord, OwnVersion, Record, Seen, Standing, Version,

@@ -1,6 +1,6 @@
 //! Floors: the remains of a removed node after its tombstone was collected.
 
-use netkernel::{Incarnation, NodeId};
+use netcore::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{Actor, Dot, Seen, Versions};

@@ -1,7 +1,7 @@
 //! Property tests of merging: a roster is the join of its writes, regardless of order and repetition.
 
 use bytes::Bytes;
-use netkernel::{Address, Incarnation, NodeId};
+use netcore::{Address, Incarnation, NodeId};
 use proptest::prelude::*;
 
 use super::{

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use netkernel::{Address, Incarnation, NodeId};
+use netcore::{Address, Incarnation, NodeId};
 
 use crate::proto::rules::{Rule, Rules};
 

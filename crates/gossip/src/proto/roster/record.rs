@@ -5,7 +5,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use hashring::WEIGHT_MAX;
-use netkernel::{Address, Incarnation, NodeId};
+use netcore::{Address, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// A writer id: a random number that a node draws for its first roster write after each start. Boots never share one, so events
@@ -102,7 +102,8 @@ pub struct OwnRecord {
     /// Actors it retired last, as the first of the members. No version of them is left, and every member has acknowledged
     /// that from its disk.
     pub ended: Vec<Ended>,
-    /// Bytes of a later protocol version: kept, hashed and passed on by nodes that do not know their meaning.
+    /// Bytes of a later protocol version: kept, hashed and passed on by nodes that do not know their meaning. A first byte of 1
+    /// means that the incarnation has stopped gracefully, and 2 that it vetoes automatic removals.
     pub extension: Bytes,
 }
 

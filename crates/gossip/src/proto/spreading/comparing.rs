@@ -1,6 +1,6 @@
 //! Anti-entropy: two nodes compare hashes and then digests, and send the missing records.
 
-use netkernel::NodeId;
+use netcore::NodeId;
 use serde::Serialize;
 
 use crate::event::Event;
@@ -83,6 +83,7 @@ impl Machine {
 
     /// A member has exactly the roster that is here. Emits [`Event::Converged`] if it was the last of them.
     fn on_agreement(&mut self, from: &NodeId) {
+        self.liveness.outages.agreed(from);
         // In a large ring the members are only listed once all partners agree.
         if self.links.agrees(from) {
             let others = self.others();

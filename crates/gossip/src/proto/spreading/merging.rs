@@ -1,6 +1,6 @@
 //! The effects of a merged record on events, links, rumours and storage.
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::HOT_MAX;
 use crate::event::{Cause, Event};

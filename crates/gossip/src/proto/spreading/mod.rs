@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use crate::message::Message;
 use crate::proto::liveness::Liveness;
@@ -311,7 +311,7 @@ const ASKED_AT_ONCE: usize = 16;
 mod tests {
     use super::*;
     use crate::proto::roster::OwnVersion;
-    use netkernel::Incarnation;
+    use netcore::Incarnation;
 
     fn id(name: &str) -> NodeId {
         NodeId::new(name).unwrap()

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use crate::error::PropagationError;
 use crate::proto::ports::{Operation, Reach, Token};

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use netkernel::{Incarnation, NodeId};
+use netcore::{Incarnation, NodeId};
 
 use super::Identity;
+use super::identity::Attributes;
 use crate::error::{LeaveError, Unavailable};
 use crate::message::InviteRefusal;
+use crate::proto::liveness::Mark;
 use crate::proto::membership::Affiliation;
 use crate::proto::ports::{Command, Now, Operation, Outcome, Token};
 use crate::proto::random::Random;
@@ -70,6 +72,8 @@ pub(crate) struct Transaction {
     /// Whether it starts from an empty roster, because the ring is another one.
     pub(crate) is_fresh: bool,
     pub(crate) on_commit: OnCommit,
+    /// The attributes to restore if the write fails.
+    pub(crate) undo: Attributes,
 }
 
 impl Transaction {
@@ -126,6 +130,7 @@ pub(crate) struct Author<'a> {
 
 impl Author<'_> {
     pub(crate) fn decide(&mut self, proposal: Proposal) -> Decision {
+        let undo = self.identity.attributes();
         let (write, again) = match proposal {
             Proposal::Operation(token, command) => match self.operation(token, command) {
                 Ok(write) => (Some(write), None),
@@ -138,7 +143,7 @@ impl Author<'_> {
         };
         let Some(mut write) = write else { return Decision::Drop };
         self.name_actor(&mut write);
-        Decision::Write(write, again)
+        Decision::Write(Transaction { undo, ..write }, again)
     }
 
     /// The writes that no command asked for.
@@ -165,7 +170,10 @@ impl Author<'_> {
             }
             Proposal::Return(token, error) => {
                 self.mint();
-                self.write_membership(&mut write);
+                match self.identity.before_leave.clone() {
+                    Some(before) => self.write_membership_as(&mut write, before.weight, before.zone),
+                    None => self.write_membership(&mut write),
+                }
                 write.on_commit = OnCommit::Returned(token, error);
             }
             Proposal::Accept { record, from } => {
@@ -239,11 +247,15 @@ impl Author<'_> {
 impl Author<'_> {
     /// Writes this node into the roster, under its present incarnation, and its own record.
     pub(super) fn write_membership(&mut self, write: &mut Transaction) {
+        self.write_membership_as(write, self.settings.weight, self.settings.zone.clone());
+    }
+
+    fn write_membership_as(&mut self, write: &mut Transaction, weight: u32, zone: Option<Box<str>>) {
         let membership = Membership {
             incarnation: self.identity.incarnation(),
-            weight: self.settings.weight,
+            weight,
             address: self.settings.address.clone(),
-            zone: self.settings.zone.clone(),
+            zone,
         };
         self.write(write, &self.settings.id, &Standing::Member(membership));
         self.write_own(write);
@@ -305,7 +317,10 @@ impl Author<'_> {
             tags: self.identity.tags.clone(),
             actor: self.identity.actor(),
             ended: self.identity.ended().to_vec(),
-            extension: self.settings.extension.clone(),
+            extension: match self.identity.vetoes {
+                true => Mark::Veto.before(&self.settings.extension),
+                false => self.settings.extension.clone(),
+            },
         };
         let record = Record { own: Some(own), ..record.clone() };
         write.records.insert(record.id.clone(), record);

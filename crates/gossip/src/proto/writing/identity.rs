@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use netkernel::{Incarnation, NodeId};
+use netcore::{Incarnation, NodeId};
 
 use crate::proto::random::Random;
-use crate::proto::roster::{Actor, Dot, ENDED_MAX, Ended, Entry, OwnVersion, Roster, StampClock};
+use crate::proto::roster::{Actor, Dot, ENDED_MAX, Ended, Entry, Membership, OwnVersion, Roster, StampClock};
 
 /// The identity of one boot of a node, and its counters.
 #[derive(Debug, Clone)]
@@ -30,6 +30,17 @@ pub(crate) struct Identity {
     /// The zone in the roster is not the one this node was started with. It is written after the first exchange with
     /// others: before that, the write would be concurrent with what they changed meanwhile.
     pub(crate) has_moved: bool,
+    /// Whether the own record carries a veto against automatic removals.
+    pub(crate) vetoes: bool,
+    /// The membership before the last leave. It is restored if that leave fails.
+    pub(crate) before_leave: Option<Membership>,
+}
+
+/// The attributes that the application sets.
+#[derive(Debug, Default)]
+pub(crate) struct Attributes {
+    draining: bool,
+    tags: BTreeMap<String, String>,
 }
 
 // Incarnations.
@@ -54,6 +65,8 @@ impl Identity {
             draining: false,
             tags,
             has_moved: false,
+            vetoes: false,
+            before_leave: None,
         };
         identity.mint(wall_ms, random);
         identity.published = identity.incarnation;
@@ -117,6 +130,16 @@ impl Identity {
 
 // Writes.
 impl Identity {
+    pub(crate) fn attributes(&self) -> Attributes {
+        Attributes { draining: self.draining, tags: self.tags.clone() }
+    }
+
+    /// Restores the attributes after a failed write. Counters are not restored, because they must never repeat.
+    pub(crate) fn restore(&mut self, attributes: Attributes) {
+        self.draining = attributes.draining;
+        self.tags = attributes.tags;
+    }
+
     /// The newest own record this boot has made, stored or not.
     pub(crate) fn age(&self) -> OwnVersion {
         OwnVersion { incarnation: self.incarnation, version: self.own_version }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use netkernel::{Address, Incarnation, NodeId};
+use netcore::{Address, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

@@ -196,6 +196,11 @@ impl Machine {
         self.out.act(Action::Store { image, state });
     }
 
+    /// Whether the pending image contains a change that is abandoned if it cannot be stored.
+    pub(crate) fn is_storing_change(&self) -> bool {
+        matches!(self.writer.storing, Some(Storing { write: Some((_, None)), .. }))
+    }
+
     /// Writes what others changed, once it is due.
     pub(crate) fn flush(&mut self, now: Now) {
         // Other nodes wait for this node to persist every event that it has seen, whatever its source.
@@ -222,6 +227,7 @@ impl Machine {
                 self.acknowledge_leaves(image);
                 match write {
                     Some((write, _)) if write.is_of_member() && self.ring().is_none() => {
+                        self.identity.restore(write.undo);
                         self.fail(&write.on_commit, Unavailable::Evicted);
                     }
                     Some((write, _)) => self.commit(write, now),
@@ -238,6 +244,7 @@ impl Machine {
                 if let Some((write, again)) = write {
                     // Its events may still have reached the disk, so no other write may reuse them.
                     self.identity.leave_actor();
+                    self.identity.restore(write.undo);
                     match again {
                         Some(proposal) => self.writer.queue.push_front(proposal),
                         None => self.fail(&write.on_commit, Unavailable::NotStored { reason }),
@@ -250,7 +257,7 @@ impl Machine {
 
     /// The write is on disk: it takes effect.
     fn commit(&mut self, write: Transaction, now: Now) {
-        let Transaction { records, affiliation, is_fresh, on_commit } = write;
+        let Transaction { records, affiliation, is_fresh, on_commit, .. } = write;
         if is_fresh {
             self.affiliation_changed();
             self.roster = Roster::new(self.settings.rules);

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod common;
+mod deploys;
 mod disks;
 mod down;
 mod failed_changes;
