@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use control::server::{BoxFuture, Commands, Layer};
-use control::{Done, Failure, Finding, Meet, NodeStatus, Severity};
-use gossip::discovery::place_of;
+use control::{Done, Failure, Finding, IsAt, Meet, NodeStatus, Severity};
+use gossip::discovery::{is_at, place_of};
 use netkernel::{Address, NodeId};
 
 use super::Base;
@@ -29,6 +29,18 @@ impl Discovery {
         };
         Ok(Done::of(gossip, operation, wait_ms).await)
     }
+
+    async fn check_address(self: Arc<Self>, IsAt { node }: IsAt) -> Result<bool, Failure> {
+        let Base { kernel, gossip, lookup, .. } = &self.0;
+        let id = NodeId::new(&node.id).map_err(invalid)?;
+        let given = Address::new(&node.host, node.port).map_err(invalid)?;
+        let view = gossip.view();
+        let Some(member) = view.member(&id) else { return Ok(false) };
+        let found = is_at(kernel, lookup, member, &given).await;
+        found.map_err(|reason| Failure::Failed {
+            reason: format!("{given}: {reason}; omit the address, or correct it"),
+        })
+    }
 }
 
 impl Layer for Discovery {
@@ -49,6 +61,7 @@ impl Layer for Discovery {
 
     fn register(self: Arc<Self>, commands: &mut Commands) {
         commands.add(&self, Self::meet);
+        commands.add(&self, Self::check_address);
     }
 }
 

@@ -5,11 +5,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use clusterluck::control::{self, Departure, NodeInfo, Risks};
+use clusterluck::gossip::discovery::dns::LOOKUP_MAX;
 use clusterluck::hashring::WEIGHT_MAX;
 use clusterluck::netkernel::NodeId;
 
 use crate::args::address;
-use crate::client::Session;
+use crate::client::{Session, if_known};
 use crate::output::{self, Answer};
 use crate::render::text::{STRONG, place};
 
@@ -76,7 +77,7 @@ impl Minsert {
 pub(crate) struct Update {
     /// The node's id
     id: NodeId,
-    /// Its host, which must match the ring's record
+    /// Its host, by name or address, which is verified
     #[arg(requires = "at_port")]
     host: Option<String>,
     /// Its port
@@ -111,7 +112,7 @@ impl Update {
 pub(crate) struct Remove {
     /// The node's id
     id: NodeId,
-    /// Its host, which must match the ring's record
+    /// Its host, by name or address, which is verified
     #[arg(requires = "at_port")]
     host: Option<String>,
     /// Its port
@@ -187,8 +188,14 @@ const CENSUS_TIME: Duration = Duration::from_secs(3);
 /// addresses.
 async fn check_place(session: &Session, given: &NodeInfo) -> Result<()> {
     let known = session.ask(&control::Get { id: given.id.clone() }).await?;
+    if known == *given {
+        return Ok(());
+    }
+    // A name such as `localhost` means what it means on the node, as for `meet`.
+    let is_there =
+        if_known(session.ask_on_within(None, &control::IsAt { node: given.clone() }, LOOKUP_MAX).await)?;
     ensure!(
-        known == *given,
+        is_there == Some(true),
         "`{}` is at {}, not at {}, according to the node itself: omit the address, or correct it",
         known.id,
         place(&known),

@@ -119,7 +119,7 @@ pub(crate) struct Start {
     #[arg(value_parser = Trimmed(EnumValueParser::<PaceName>::new()))]
     pace: PaceName,
 
-    /// Remove members that have been down for this long, while more than half of the ring is up [default: never]
+    /// Remove members that have been down for this long, while more than half of those that were not stopped are up [default: never]
     #[arg(long, value_name = "TIME", value_parser = Trimmed(duration), env = "CLUSTERLUCK_REMOVE_AFTER")]
     remove_after: Option<Duration>,
 

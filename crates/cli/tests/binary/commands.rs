@@ -42,6 +42,19 @@ async fn questions_are_answered_in_the_shape_of_the_original() {
 }
 
 #[tokio::test]
+async fn the_host_name_that_meets_a_member_also_updates_and_removes_it() {
+    let place = Place::new();
+    let node = place.node("n1", &[]).await;
+    for (id, remove) in [("n2", "remove"), ("n3", "mremove")] {
+        let other = place.node(id, &[]).await;
+        node.change(&["meet", id, "localhost", &other.port]).await;
+        node.change(&["update", id, "localhost", &other.port, "5"]).await;
+        node.change(&[remove, id, "localhost", &other.port]).await;
+        assert_eq!(node.data(&["has", id]).await, false);
+    }
+}
+
+#[tokio::test]
 async fn changes_are_made_and_say_so() {
     let place = Place::new();
     let node = place.node("n1", &[]).await;

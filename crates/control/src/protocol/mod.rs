@@ -66,8 +66,8 @@ use self::node::{Info, Metrics, NodeReport, Ping, Readiness, Ready, ServerInfo, 
 use self::observe::{Observation, Observe};
 use self::part::Part;
 use self::ring::{
-    Done, Get, Has, Insert, Inspect, Inspection, Join, Leave, Meet, MemberInfo, Members, NodeInfo, Nodes,
-    Owner, Remove, Update, Weight, Weights,
+    Done, Get, Has, Insert, Inspect, Inspection, IsAt, Join, Leave, Meet, MemberInfo, Members, NodeInfo,
+    Nodes, Owner, Remove, Update, Weight, Weights,
 };
 use self::risk::{Risk, Risks};
 use self::status::{Finding, NodeStatus, Status};
@@ -217,4 +217,5 @@ commands! {
     "status" Status => NodeStatus,
     "risks" Risks => Vec<Risk>,
     "depart" Depart => Departed,
+    "is-at" IsAt => bool,
 }

@@ -84,6 +84,14 @@ pub struct Get {
     pub id: String,
 }
 
+/// Whether a member is at an address. The node resolves host names, as for [`Meet`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct IsAt {
+    /// The member's id, and the address to check.
+    pub node: NodeInfo,
+}
+
 /// Whether a node is a member.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
@@ -226,6 +234,7 @@ growing!(
     InspectedMember,
     Nodes,
     Get,
+    IsAt,
     Has,
     Weight,
     Weights,
