@@ -225,7 +225,12 @@ impl Catalog {
         // The lock and the publication go with the write, which continues if this future is dropped.
         let published = self.definitions.clone();
         let stored = host::blocking(move || {
-            write(&path, &definitions)?;
+            if let Err(error) = write(&path, &definitions) {
+                // The write may have failed after it replaced the file. The caller gets the first error.
+                let previous = published.borrow().clone();
+                let _rolled_back = write(&path, &previous);
+                return Err(error);
+            }
             published.send_replace(definitions);
             drop(is_loaded);
             Ok(())

@@ -13,7 +13,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gossip::{LeaveError, Operation, Reach, Unavailable};
+use gossip::{LeaveError, Operation, Reach, Status, Unavailable};
 use netkernel::{Net, NodeId};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -91,6 +91,7 @@ impl Drain {
         if !keeps_data || is_last {
             return gossip.leave(false).await;
         }
+        let was_draining = is_draining(&self.node);
         let mut lowered = None;
         let handed_over = netkernel::host::select! {
             () = self.cancelled.cancelled() => Err(Unavailable::Stopped.into()),
@@ -101,14 +102,14 @@ impl Drain {
             Ok(()) => gossip.leave(false).await,
             Err(error) => Err(error),
         };
-        if !undo(&self.node, lowered).await {
+        if !undo(&self.node, lowered, was_draining).await {
             tracing::error!(target: LOG, "this node cannot undo its drain, as its disk rejects writes; retrying");
             let node = Arc::clone(&self.node);
             let retries = stop.clone().run_until_cancelled_owned(async move {
                 loop {
                     tokio::time::sleep(RETRY_EVERY).await;
                     let _no_drain = node.draining.lock().await;
-                    if undo(&node, lowered).await {
+                    if undo(&node, lowered, was_draining).await {
                         break;
                     }
                 }
@@ -209,11 +210,17 @@ impl Progress {
     }
 }
 
-/// Makes the node a full member again, unless it has left. Returns false if the write to disk failed.
-async fn undo(node: &Operated, lowered: Option<u32>) -> bool {
+fn is_draining(node: &Operated) -> bool {
+    node.gossip.view().member(&node.kernel.local().id).is_some_and(|member| member.status == Status::Draining)
+}
+
+/// Restores the node's weight and draining flag, unless it has left. Returns false if the write to disk failed.
+async fn undo(node: &Operated, lowered: Option<u32>, was_draining: bool) -> bool {
     let Operated { gossip, kernel, stored_weight, stop, .. } = node;
+    // The flag may have been that of an earlier drain, which was undone meanwhile.
+    let stays_draining = was_draining && is_draining(node);
     // This passes through gossip's queue, so that the view then shows an update whose caller was cancelled.
-    let announced = gossip.set_draining(stop.is_cancelled()).await;
+    let announced = gossip.set_draining(stays_draining || stop.is_cancelled()).await;
     let is_restored = match lowered {
         Some(weight) => stored_weight.restore(gossip, &kernel.local().id, weight).await,
         None => true,
