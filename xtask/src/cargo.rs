@@ -1,11 +1,12 @@
 //! Commands run in the workspace, shown as they are run.
 
+use std::collections::BTreeSet;
 use std::env;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use cargo_metadata::{MetadataCommand, Package};
 
 /// The workspace's root, wherever it was called from.
@@ -59,6 +60,19 @@ pub(crate) fn published(workspace: &Path) -> Result<Vec<Package>> {
         MetadataCommand::new().current_dir(workspace).no_deps().exec().context("asking cargo")?.packages;
     packages.retain(|package| package.publish.as_ref().is_none_or(|to| !to.is_empty()));
     Ok(packages)
+}
+
+/// How many crates a package builds on Linux, itself included.
+///
+/// A workspace's metadata has the features of all members together. `cargo tree` resolves those of one.
+pub(crate) fn count_crates(workspace: &Path, package: &str) -> Result<usize> {
+    let words = "tree --edges normal,build --prefix none --target x86_64-unknown-linux-gnu --package";
+    let output =
+        cargo(workspace).args(words.split(' ')).arg(package).output().context("running cargo tree")?;
+    ensure!(output.status.success(), "cargo tree: {}", String::from_utf8_lossy(&output.stderr).trim());
+    let text = String::from_utf8_lossy(&output.stdout);
+    let crates: BTreeSet<Vec<_>> = text.lines().map(|line| line.split(' ').take(2).collect()).collect();
+    Ok(crates.len())
 }
 
 /// The arguments that select these packages.

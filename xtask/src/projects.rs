@@ -173,7 +173,14 @@ fn from_git(dependencies: &str, url: &str) -> Result<String> {
 
 const UMBRELLA: &str = "crates/clusterluck/README.md";
 /// The documentation tests run the other examples too, but with the workspace's dependencies.
-const GATE_PAGES: [&str; 4] = ["crates/hashring/README.md", "crates/vclock/README.md", UMBRELLA, "README.md"];
+const GATE_PAGES: [&str; 6] = [
+    "crates/hashring/README.md",
+    "crates/vclock/README.md",
+    "crates/gossip/README.md",
+    "crates/genserver/README.md",
+    UMBRELLA,
+    "README.md",
+];
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,7 @@
 //! The releases whose users were promised that what they wrote, run and stored goes on working.
 
 pub(crate) mod api;
+mod netcore;
 pub(crate) mod programs;
 
 use std::path::{Path, PathBuf};

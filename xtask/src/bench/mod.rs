@@ -2,6 +2,7 @@
 //! The builds themselves are measured by [`build`], and traces by an example of their own crate.
 
 mod build;
+mod dependencies;
 mod released;
 
 use std::path::Path;
@@ -14,6 +15,7 @@ use crate::cargo::{self, cargo};
 /// Each binary of these packages is a benchmark.
 const MANIFESTS: [&str; 2] = ["bench/Cargo.toml", "bench/cluster/Cargo.toml"];
 const BUILD: &str = "build";
+const DEPENDENCIES: &str = "dependencies";
 /// An example of the crate for OpenTelemetry, which is a workspace of its own.
 const TRACE: &str = "trace";
 
@@ -30,13 +32,16 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     if arguments.name == BUILD {
         return build::run(root, &arguments.arguments);
     }
+    if arguments.name == DEPENDENCIES {
+        return dependencies::run(root);
+    }
     if arguments.name == TRACE {
         let mut command = cargo(root);
         command.args(["run", "--release", "--manifest-path", "opentelemetry/Cargo.toml"]);
         command.args(["--target-dir", "bench/target", "--example", "trace-figures"]);
         return cargo::run(&mut command);
     }
-    let mut known = [BUILD, TRACE].map(str::to_owned).to_vec();
+    let mut known = [BUILD, DEPENDENCIES, TRACE].map(str::to_owned).to_vec();
     for manifest in MANIFESTS {
         let names = names(root, manifest)?;
         if names.contains(&arguments.name) {

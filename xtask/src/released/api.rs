@@ -2,8 +2,8 @@
 //!
 //! The tool does not follow a re-export into another crate. The first releases have the operator's protocol in the umbrella, which
 //! now re-exports it from `control`. So their umbrella is split in two for the comparison, each half with its own exports. The items
-//! that `durable` now re-exports from `shards`, and the umbrella from `layers`, `genserver` and `sim`, are left out.
-//! Only the released programs check them.
+//! that `durable` now re-exports from `shards`, and the umbrella from `layers`, `gossip`, `genserver` and `sim`, are left out.
+//! Only the released programs check them. `netkernel` is split by [`super::netcore`].
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -103,8 +103,12 @@ fn split_tree(root: &Path, release: Release) -> Result<PathBuf> {
     let (umbrella, control) = (tree.join("crates/clusterluck"), tree.join("crates/control"));
     // The copies get new timestamps. The first releases share a version number, so nothing else makes cargo build each of them.
     cargo::run(Command::new("cp").arg("-R").arg(release.tree(root)?).arg(&tree))?;
+    super::netcore::split_off(root, &tree)?;
     for file in IN_LOWER_CRATES.map(|file| umbrella.join(file)).iter().filter(|file| file.exists()) {
         edit(file, |text| hiding(text, |_| true))?;
+    }
+    for file in IN_GOSSIP.map(|file| umbrella.join(file)).iter().filter(|file| file.exists()) {
+        edit(file, |text| hiding(text, |line| line.starts_with("pub struct NotJoined")))?;
     }
     if tree.join("crates/layers").exists() {
         return Ok(tree);
@@ -157,6 +161,8 @@ const MOVED: [&str; 3] = [CONTROL, "pub mod metrics;", "pub use events::{Event, 
 const IN_LAYERS: [&str; 2] = ["OpenLocks", "RegisterError"];
 /// The files of a released umbrella whose items now come from `genserver` and `sim`.
 const IN_LOWER_CRATES: [&str; 2] = ["src/address.rs", "src/sim/transactions/serializable.rs"];
+/// The files of a released umbrella that may define `NotJoined`, which now comes from `gossip`.
+const IN_GOSSIP: [&str; 2] = ["src/seeds.rs", "src/start_error.rs"];
 /// The items of 0.1.2's `durable` that now come from `shards`.
 const IN_SHARDS: [&str; 10] = [
     "pub enum OpenError",

@@ -1,9 +1,8 @@
 //! The crates that people use alone stay light.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
 use super::repo::{Breach, Repo};
 use crate::cargo;
@@ -20,24 +19,8 @@ pub(super) fn check(repo: &Repo) -> Vec<Breach> {
     LIMITS.into_iter().filter_map(breach).collect()
 }
 
-/// The workspace's metadata has the features of all members together. `cargo tree` resolves those of one.
 fn weigh(root: &Path, name: &str, limit: usize) -> Result<()> {
-    let mut tree = cargo::cargo(root);
-    tree.args([
-        "tree",
-        "--edges",
-        "normal,build",
-        "--prefix",
-        "none",
-        "--target",
-        "x86_64-unknown-linux-gnu",
-    ]);
-    tree.arg("--package").arg(format!("clusterluck-{name}"));
-    let output = tree.output().context("running cargo tree")?;
-    ensure!(output.status.success(), "cargo tree: {}", String::from_utf8_lossy(&output.stderr).trim());
-    let text = String::from_utf8_lossy(&output.stdout);
-    let crates: BTreeSet<Vec<_>> = text.lines().map(|line| line.split(' ').take(2).collect()).collect();
-    let count = crates.len();
+    let count = cargo::count_crates(root, &format!("clusterluck-{name}"))?;
     ensure!(
         count <= limit,
         "`{name}` builds {count} crates, over its limit of {limit}: make a dependency optional"
