@@ -225,12 +225,8 @@ impl Catalog {
         // The lock and the publication go with the write, which continues if this future is dropped.
         let published = self.definitions.clone();
         let stored = host::blocking(move || {
-            if let Err(error) = write(&path, &definitions) {
-                // The write may have failed after it replaced the file. The caller gets the first error.
-                let previous = published.borrow().clone();
-                let _rolled_back = write(&path, &previous);
-                return Err(error);
-            }
+            let previous = published.borrow().clone();
+            write_or_roll_back(&path, &previous, &definitions)?;
             published.send_replace(definitions);
             drop(is_loaded);
             Ok(())
@@ -275,6 +271,15 @@ fn later(known: &Definitions, call: CatalogCall) -> Option<Definitions> {
             && known.get(table).is_none_or(|known| definition.supersedes(known))
     });
     (!later.is_empty()).then_some(later)
+}
+
+/// A write may fail after it has replaced the file. The caller gets the first error.
+fn write_or_roll_back(path: &Path, previous: &Definitions, changed: &Definitions) -> Result<(), StoreError> {
+    let written = write(path, changed);
+    if written.is_err() {
+        let _rolled_back = write(path, previous);
+    }
+    written
 }
 
 /// The format, the definitions, and a checksum of both.
@@ -338,6 +343,23 @@ mod tests {
         let mut invalid = people(0, 1, 0);
         invalid.extend(people(1, 0, 3).into_values().map(|definition| ("../people".to_owned(), definition)));
         assert_eq!(later(&Definitions::new(), CatalogCall::Merge(invalid)), None);
+    }
+
+    #[test]
+    fn a_failed_change_is_not_in_the_file() {
+        let path = Path::new("/tables/catalog");
+        let previous = people(0, 0, 3);
+        for steps in 0.. {
+            let disk = storage::sim::Disk::new(steps);
+            let _entered = disk.mount().enter();
+            write(path, &previous).unwrap();
+            disk.fail_once_after(steps);
+            if write_or_roll_back(path, &previous, &people(1, 0, 3)).is_ok() {
+                assert!(steps > 2, "the disk has failed too few steps");
+                break;
+            }
+            assert_eq!(read(path).unwrap(), previous, "step {steps}");
+        }
     }
 
     #[test]

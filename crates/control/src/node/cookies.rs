@@ -51,6 +51,15 @@ pub fn load_keys(cookie: Cookie, data_dir: Option<&Path>) -> Result<KeyRing, Key
     Ok(ring)
 }
 
+/// A write may fail after it has replaced the file. The caller gets the first error.
+fn write_or_roll_back(path: &Path, previous: &KeyRing, changed: &KeyRing) -> Result<(), KeyRingError> {
+    let written = changed.write_file(path);
+    if written.is_err() && storage::exists(path) {
+        let _rolled_back = previous.write_file(path);
+    }
+    written
+}
+
 impl Keys {
     pub(crate) fn new(kernel: Kernel, ring: Option<KeyRing>, data_dir: Option<&Path>) -> Self {
         let path = data_dir.map(|folder| folder.join(FILE));
@@ -82,14 +91,8 @@ impl Keys {
         if changed.names().eq(ring.names()) {
             return Ok(());
         }
-        if let Some(path) = &self.0.path
-            && let Err(error) = changed.write_file(path)
-        {
-            // The write may have failed after it replaced the file. The caller gets the first error.
-            if storage::exists(path) {
-                let _rolled_back = ring.write_file(path);
-            }
-            return Err(error);
+        if let Some(path) = &self.0.path {
+            write_or_roll_back(path, &ring, &changed)?;
         }
         self.0.kernel.set_keys(&changed);
         *self.ring() = Some(changed);
@@ -116,3 +119,28 @@ impl Keys {
 const FILE: &str = "keys";
 /// Users filter the log of a node by `clusterluck`.
 const LOG: &str = "clusterluck::keys";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restart_does_not_apply_a_failed_change() {
+        let folder = Path::new("/data");
+        let cookie = Cookie::generate().unwrap();
+        let previous = KeyRing::new(cookie.clone());
+        let changed = KeyRing::new(Cookie::generate().unwrap());
+        for steps in 0.. {
+            let disk = storage::sim::Disk::new(steps);
+            let _entered = disk.mount().enter();
+            storage::create_dir_all(folder).unwrap();
+            disk.fail_once_after(steps);
+            if write_or_roll_back(&folder.join(FILE), &previous, &changed).is_ok() {
+                assert!(steps > 2, "the disk has failed too few steps");
+                break;
+            }
+            let loaded = load_keys(cookie.clone(), Some(folder)).unwrap();
+            assert!(loaded.names().eq(previous.names()), "step {steps}");
+        }
+    }
+}

@@ -96,6 +96,8 @@ pub(super) struct State {
     power_loss_at: Option<u64>,
     /// The value of `steps` from which every step fails.
     failing_from: Option<u64>,
+    /// The value of `steps` at which one step fails.
+    failing_once_at: Option<u64>,
     capacity_bytes: Option<u64>,
     sync_mode: SyncMode,
     pub(super) has_mandatory_locks: bool,
@@ -138,6 +140,12 @@ impl Disk {
     pub fn fail_after(&self, steps: Option<u64>) {
         let mut state = self.state();
         state.failing_from = steps.map(|steps| state.steps.saturating_add(steps));
+    }
+
+    /// Like [`fail_after`](Self::fail_after), but only one step fails.
+    pub fn fail_once_after(&self, steps: u64) {
+        let mut state = self.state();
+        state.failing_once_at = Some(state.steps.saturating_add(steps));
     }
 
     /// Limits the total size of all files. Growth beyond the limit fails with `StorageFull`. `None` restores 4 GiB.
@@ -222,6 +230,7 @@ impl Disk {
             has_mandatory_locks: false,
             power_loss_at: None,
             failing_from: None,
+            failing_once_at: None,
             capacity_bytes: None,
             sync_mode: SyncMode::default(),
             observer: None,
@@ -259,7 +268,7 @@ impl Disk {
             observer(&event);
         }
         let state = self.access(mount)?;
-        if state.failing_from.is_some_and(|first| number >= first) {
+        if state.failing_from.is_some_and(|first| number >= first) || state.failing_once_at == Some(number) {
             return Err(device_error());
         }
         Ok(state)

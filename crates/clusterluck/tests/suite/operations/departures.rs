@@ -44,6 +44,16 @@ async fn a_leave_that_stalls_names_what_is_left_and_the_node_is_a_full_member_ag
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_failed_leave_keeps_the_draining_flag_of_the_application() {
+    let site = Site::new();
+    let nodes = single_replicas(&site).await;
+    nodes[0].gossip().set_draining(true).await.unwrap();
+    let (left, ()) = tokio::join!(nodes[0].leave(false), cut_during_hand_over(&site, &nodes[0]));
+    assert!(matches!(left, Err(LeaveError::NotDrained { .. })), "{left:?}");
+    assert_eq!((weight(&nodes[0]), nodes[0].view().members()[0].status), (100, Status::Draining));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_reports_that_it_is_leaving_until_its_leave_is_cancelled() {
     let site = Site::new();
     let nodes = single_replicas(&site).await;
