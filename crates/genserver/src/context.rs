@@ -178,6 +178,7 @@ impl<S: GenServer> Cx<S> {
     /// - **Fairness.** A stream uses one place in the mailbox at most, and takes turns with other messages and streams.
     /// - **Lifetime.** The stream never delays a stop, and is dropped before the server's exit is reported. Attach it in
     ///   [`init`](GenServer::init), so that a restarted server attaches a new one.
+    /// - **Progress.** The stream is not polled during a handler. So a handler must not wait for it, or for a lock that it holds.
     /// - **Panics.** The stream runs on the server's task. Its panic ends the server, as a handler's does.
     pub fn attach_stream<M>(&mut self, stream: impl Stream<Item = M> + Send + 'static) -> Attachment
     where

@@ -38,7 +38,10 @@ impl Attempt {
         let launched = Launched::default();
         let start = child.start(&system, Arc::clone(&launched));
         let starting: Starting = Box::pin(trace::capture().run(async move {
-            tokio::time::sleep_until(due).await;
+            // A timer would round a start that is due up to the next millisecond.
+            if due > Instant::now() {
+                tokio::time::sleep_until(due).await;
+            }
             if system.is_stopping() {
                 return Err(StartError::ShuttingDown);
             }

@@ -24,7 +24,7 @@ use crate::deadline::FOREVER;
 /// | siblings | keep running, unless the [`Strategy`](crate::Strategy) restarts them too. Those stop immediately, and start in order after the delay |
 /// | a failed restart | counts like an exit. That is an error or a panic of the factory or of `init`, or more than [`Config::start_timeout`](crate::Config::start_timeout) for both |
 /// | a failed first start | is returned to the caller, unless the supervisor [starts in the background](crate::Supervisor::start_in_background) |
-/// | messages during the delay | are not queued. A call by name fails immediately with [`NoProc`](crate::CallError::NoProc), and is safe to retry. [`System::wait_for`](crate::System::wait_for) waits for the next instance |
+/// | messages during the delay | are not queued. A call by name fails immediately with [`NoProc`](crate::CallError::NoProc), and is safe to retry. [`System::wait_for`](crate::System::wait_for) waits for the next instance, whose `init` may still fail |
 /// | the number of restarts | is unlimited, unless you set an [`intensity`](crate::Supervisor::intensity). Each exit and each failed start then counts when it happens |
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Backoff {

@@ -65,11 +65,15 @@ pub struct Supervisor {
     has_default_intensity: bool,
     backoff: Option<Backoff>,
     starts_in_background: bool,
+    /// Whether a child may wait for a start. No handler may then await a start: it would block the delayed ones, which it may need.
+    has_delays: bool,
     /// In the order they were started.
     children: Vec<Supervised>,
 }
 
 /// Starts one more child of a running [`Supervisor`], after the others. It starts immediately, even if others wait for a restart.
+///
+/// A child that fails this start is not added.
 #[derive(Debug)]
 pub struct StartChild(pub Child);
 
@@ -114,6 +118,7 @@ impl Supervisor {
             has_default_intensity: true,
             backoff: None,
             starts_in_background: false,
+            has_delays: false,
             children: Vec::new(),
         }
     }
@@ -184,10 +189,7 @@ impl Supervisor {
     async fn restart(&mut self, position: usize, cx: &mut Cx<Self>) -> Outcome {
         self.stop(position..position + 1, cx).await;
         let range = self.strategy.affected(position, self.children.len());
-        let may_wait =
-            |supervised: &Supervised| supervised.child.backoff.is_some() || supervised.is_waiting();
-        // Not only the affected children count: an `init` may wait for any sibling, whose start this handler would block.
-        if !self.children.iter().any(may_wait) {
+        if !self.has_delays {
             return self.restart_now(range, cx).await;
         }
         let failed = &mut self.children[position];
@@ -259,8 +261,10 @@ impl Supervisor {
 
 impl GenServer for Supervisor {
     async fn init(&mut self, cx: &mut Cx<Self>) -> Result<(), InitError> {
+        self.has_delays = self.starts_in_background;
         for Supervised { child, .. } in &mut self.children {
             child.backoff = child.backoff.or(self.backoff);
+            self.has_delays |= child.backoff.is_some();
         }
         let all = 0..self.children.len();
         if self.starts_in_background {
@@ -292,22 +296,27 @@ impl GenServer for Supervisor {
 
 impl HandleCast<Attempted> for Supervisor {
     async fn cast(&mut self, Attempted { number, result }: Attempted, cx: &mut Cx<Self>) -> Outcome {
-        let position = self.children.iter().position(|supervised| supervised.has_attempt(number));
+        let position = self.children.iter().rposition(|supervised| supervised.has_attempt(number));
         let position = position.expect("a cancelled attempt has no result");
         let supervised = &mut self.children[position];
-        match result {
-            Ok(server) => {
+        match (result, supervised.caller.take()) {
+            (Ok(server), caller) => {
+                let pid = server.pid().clone();
                 supervised.started(server, cx);
-                self.attempt_waiting(cx);
+                if self.strategy != Strategy::OneForOne {
+                    self.attempt_waiting(cx);
+                }
+                if let Some(caller) = caller {
+                    return caller.send(Ok(pid));
+                }
             }
-            Err(StartError::ShuttingDown) => {}
-            // No retry can correct a name or a route.
-            Err(
-                error @ (StartError::Name { .. } | StartError::Reserved { .. } | StartError::Route { .. }),
-            ) => {
-                return Outcome::fail(error);
+            (Err(error), Some(caller)) => {
+                self.remove(position, cx).await;
+                return caller.send(Err(error));
             }
-            Err(error) => {
+            (Err(StartError::ShuttingDown), None) => {}
+            (Err(error), None) if is_permanent(&error) => return Outcome::fail(error),
+            (Err(error), None) => {
                 log_failed_restart(cx.pid(), supervised.child.name.as_deref(), &error);
                 if supervised.child.restart != Restart::Temporary {
                     return self.restart(position, cx).await;
@@ -326,19 +335,28 @@ impl HandleCall<StartChild> for Supervisor {
         reply: ReplyTo<Result<Pid, StartError>>,
         cx: &mut Cx<Self>,
     ) -> Outcome {
+        child.backoff = child.backoff.or(self.backoff);
+        self.has_delays |= child.backoff.is_some();
+        if !self.has_delays {
+            self.children.push(Supervised::new(child));
+            let started = self.start(self.children.len() - 1, cx).await;
+            if started.is_err() {
+                self.children.pop();
+            }
+            return reply.send(started);
+        }
         // A waiting child is not in the registry, but needs its name back.
         if let Some(name) = &child.name
             && self.children.iter().any(|other| other.is_waiting() && other.child.name == child.name)
         {
             return reply.send(Err(StartError::AlreadyRegistered { name: name.clone() }));
         }
-        child.backoff = child.backoff.or(self.backoff);
-        self.children.push(Supervised::new(child));
-        let started = self.start(self.children.len() - 1, cx).await;
-        if started.is_err() {
-            self.children.pop();
-        }
-        reply.send(started)
+        let mut supervised = Supervised::new(child);
+        supervised.caller = Some(reply);
+        supervised.wait_until(Instant::now());
+        supervised.attempt(cx);
+        self.children.push(supervised);
+        Outcome::Continue
     }
 }
 
@@ -380,6 +398,11 @@ impl fmt::Debug for Supervisor {
             .field("children", &children.collect::<Vec<_>>())
             .finish_non_exhaustive()
     }
+}
+
+/// No retry can correct a name or a route.
+fn is_permanent(error: &StartError) -> bool {
+    matches!(error, StartError::Name { .. } | StartError::Reserved { .. } | StartError::Route { .. })
 }
 
 fn log_failed_restart(supervisor: &Pid, child: Option<&str>, error: &StartError) {

@@ -9,9 +9,11 @@ use super::attempt::Attempt;
 use super::child::{AnyServer, Child, ChildInfo};
 use super::{Restart, Supervisor};
 use crate::context::Cx;
+use crate::error::StartError;
 use crate::exit::{Exit, Stop};
 use crate::monitor::MonitorRef;
 use crate::pid::Pid;
+use crate::reply::ReplyTo;
 
 /// A child and the server that runs for it now.
 pub(super) struct Supervised {
@@ -19,6 +21,8 @@ pub(super) struct Supervised {
     pub(super) restarts: u64,
     /// Its current or latest instance.
     pub(super) last_pid: Option<Pid>,
+    /// The caller of [`StartChild`](super::StartChild), until the first start has ended.
+    pub(super) caller: Option<ReplyTo<Result<Pid, StartError>>>,
     state: State,
     /// The earliest time of its next start, while it waits for one.
     due: Option<Instant>,
@@ -40,6 +44,7 @@ impl Supervised {
             child,
             restarts: 0,
             last_pid: None,
+            caller: None,
             state: State::Stopped,
             due: None,
             failures: 0,

@@ -83,6 +83,18 @@ impl Bench {
         Child::with(name, move || bench.clone().make(name))
     }
 
+    /// A child whose factory waits for `b`.
+    fn client(&self) -> Child {
+        let shared = self.clone();
+        Child::with("client", move || {
+            let bench = shared.clone();
+            async move {
+                bench.system.wait_for::<Worker>("b").await;
+                bench.make("client").await
+            }
+        })
+    }
+
     /// The children `a`, `b` and `c`. Only `b` has a backoff.
     fn supervisor(&self, strategy: Strategy) -> Supervisor {
         let b = self.child("b").backoff(exact().reset_after(30 * SECOND));
@@ -317,15 +329,37 @@ async fn children_that_fail_together_get_different_delays() {
 #[tokio::test(start_paused = true)]
 async fn a_sibling_without_backoff_can_wait_for_the_delayed_child() {
     let bench = Bench::new();
-    let shared = bench.clone();
-    let client = Child::with("client", move || {
-        let bench = shared.clone();
-        async move {
-            bench.system.wait_for::<Worker>("b").await;
-            bench.make("client").await
-        }
-    });
-    bench.crash(bench.supervisor(Strategy::OneForOne).child(client), None).await;
+    bench.crash(bench.supervisor(Strategy::OneForOne).child(bench.client()), None).await;
     bench.kill("client").await;
     assert_eq!(bench.log_after(60).await, "+b@1 +client@1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_added_child_can_wait_for_the_delayed_child() {
+    for strategy in STRATEGIES {
+        let bench = Bench::new();
+        let supervisor = bench.crash(bench.supervisor(strategy), None).await;
+        let pid = supervisor.call(StartChild(bench.client())).await.unwrap().unwrap();
+        assert_eq!(bench.system.whereis::<Worker>("client").unwrap().pid(), &pid);
+        assert_eq!(bench.began.elapsed().as_secs(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_added_child_that_cannot_start_holds_up_no_restart_and_is_removed() {
+    let bench = Bench::new();
+    let supervisor = bench.crash(bench.supervisor(Strategy::OneForOne), None).await;
+    let hanging = Child::with("d", pending::<Result<Worker, InitError>>).backoff(exact());
+    let started = supervisor.call(StartChild(hanging)).timeout(60 * SECOND).await.unwrap();
+    assert!(matches!(started, Err(StartError::Timeout)));
+    let started = supervisor.call(StartChild(bench.child("#"))).await.unwrap();
+    assert!(matches!(started, Err(StartError::Name { .. } | StartError::Reserved { .. })));
+    assert_eq!(bench.log_after(60).await, "+b@1 +#@10");
+    assert_eq!(supervisor.call(Children).await.unwrap().len(), 3);
+}
+
+#[test]
+fn a_supervisor_can_be_shared_between_threads() {
+    fn is_shareable<T: Send + Sync>() {}
+    is_shareable::<Supervisor>();
 }
