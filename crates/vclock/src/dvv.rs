@@ -181,7 +181,7 @@ impl<A: Ord + Clone, V: PartialEq> DvvSet<A, V> {
     /// value ([`WriteError::Reused`]). The set is unchanged.
     pub fn write_at(&mut self, ctx: &VClock<A>, value: V, dot: Dot<A>) -> Result<bool, WriteError<A>> {
         match self.get(&dot) {
-            Some(written) if *written == value => return Ok(false),
+            Some(written) if is_same(written, &value) => return Ok(false),
             Some(_) => return Err(WriteError::Reused(DotReused { dot })),
             None => {}
         }
@@ -233,14 +233,47 @@ impl<A: Ord + Clone, V: PartialEq> DvvSet<A, V> {
     ///
     /// The cost is linear in the siblings and contexts of both sides.
     ///
+    /// Values with the same dot are compared by `==`. If both contain NaN, `==` says nothing, and the dot alone identifies the
+    /// write. The module `json` keeps numbers exact through JavaScript. If your transport changes values, use
+    /// [`sync_by`](Self::sync_by).
+    ///
     /// # Errors
     /// Fails if one event wrote two different values, which means that an actor is not unique. The set is unchanged.
     pub fn sync(&mut self, other: &Self) -> Result<bool, DotReused<A>>
     where
         V: Clone,
     {
+        self.sync_by(other, is_same)
+    }
+}
+
+impl<A: Ord + Clone, V: Clone> DvvSet<A, V> {
+    /// Like [`sync`](Self::sync), but `same` decides whether two values with one dot are copies of one write. This set keeps
+    /// its own copy, which is the first argument. Replicas converge up to the differences that `same` ignores.
+    ///
+    /// ```
+    /// use vclock::{DvvSet, VClock};
+    ///
+    /// let mut here = DvvSet::new();
+    /// let dot = here.write(&VClock::new(), 0.1 + 0.2, "ash")?;
+    /// let mut rounded = DvvSet::from_parts(here.context().clone(), [(dot, 0.3)])?;
+    /// rounded.write(&VClock::new(), 12.0, "birch")?;
+    ///
+    /// here.sync_by(&rounded, |mine, theirs| f64::abs(mine - theirs) < 1e-9)?;
+    /// assert_eq!(here.values().len(), 2);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// Fails if `same` returns `false`. The set is unchanged.
+    pub fn sync_by(
+        &mut self,
+        other: &Self,
+        mut same: impl FnMut(&V, &V) -> bool,
+    ) -> Result<bool, DotReused<A>> {
         let mut mine = self.siblings.iter().peekable();
-        let differs = |(dot, value): &(&Dot<A>, &V)| seek(&mut mine, dot).is_some_and(|own| own != *value);
+        let differs =
+            |(dot, value): &(&Dot<A>, &V)| seek(&mut mine, dot).is_some_and(|own| !same(own, value));
         if let Some((dot, _)) = other.siblings().find(differs) {
             return Err(DotReused { dot: dot.clone() });
         }
@@ -260,6 +293,12 @@ impl<A: Ord + Clone, V: PartialEq> DvvSet<A, V> {
         changed |= self.context.merge(&other.context);
         Ok(changed)
     }
+}
+
+/// Whether two values with one dot are copies of one write.
+#[expect(clippy::eq_op, reason = "a value that contains NaN differs from itself, and so from its copy")]
+fn is_same<V: PartialEq>(left: &V, right: &V) -> bool {
+    left == right || (left != left && right != right)
 }
 
 /// Advances to `dot` and returns its value. Dots must be requested in ascending order.
@@ -300,6 +339,11 @@ impl<A, V> ExactSizeIterator for Values<'_, A, V> {}
 
 /// Two different values under one dot: two writers use one actor, or a writer's counter was rolled back. Nothing was
 /// changed.
+///
+/// To recover without losing a value, write each value of the rejected set into this one, with an empty context and an actor
+/// that is not affected. Then replace the rejected set with the result, and give its writer a new actor.
+///
+/// If the values differ only because a transport has rounded one, use [`DvvSet::sync_by`] or the module `json`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DotReused<A> {
     /// The duplicated event.

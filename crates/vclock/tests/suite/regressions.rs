@@ -92,3 +92,14 @@ fn fault_21_an_actor_without_events_is_no_entry() {
     let stamped: StampedVClock<&str> = [("a", 0, Seen::at(1))].into_iter().collect();
     assert!(stamped.is_empty());
 }
+
+#[test]
+fn a_value_with_nan_holds_up_no_write() {
+    let mut here = DvvSet::new();
+    let dot = here.write(&VClock::new(), f64::NAN, "ash").unwrap();
+    let mut there = here.clone();
+    there.write(&VClock::new(), 12.0, "birch").unwrap();
+    assert_eq!(here.sync(&there), Ok(true));
+    assert_eq!(here.values().len(), 2);
+    assert_eq!(here.write_at(&VClock::new(), f64::NAN, dot), Ok(false));
+}
