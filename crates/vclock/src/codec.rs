@@ -15,6 +15,7 @@ mod actor;
 mod error;
 mod forms;
 mod input;
+mod token;
 
 pub use actor::ActorCodec;
 pub use error::DecodeError;

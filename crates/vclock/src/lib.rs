@@ -53,6 +53,34 @@
 //! An actor is a writer whose counter never decreases. Use the node as the actor, or its incarnation if it has no disk. Never
 //! reuse an actor after restoring a backup. A few stable actors keep clocks small.
 //!
+//! # Browsers and phones
+//!
+//! Do not make a tab or a session an actor. Give it the values of a [`DvvSet`] and the [token](VClock::to_token) of its context.
+//! It returns the token with its edit, and the server writes as itself. The clock has one entry for each server, however many
+//! clients come and go. Nothing needs trimming, and no concurrent edit is lost:
+//!
+//! ```
+//! use vclock::{DvvSet, VClock};
+//!
+//! let server = 1_u64;
+//! let mut note = DvvSet::new();
+//! let offline = note.context().to_token();
+//! for _client in 0..1_000 {
+//!     let token = note.context().to_token();
+//!     note.write(&VClock::from_token(&token)?, "online edit", server)?;
+//! }
+//! note.write(&VClock::from_token(&offline)?, "offline edit", server)?;
+//! assert_eq!(note.values().collect::<Vec<_>>(), [&"online edit", &"offline edit"]);
+//! assert_eq!(note.context().len(), 1);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! Limit an untrusted token to known events with [`meet`](VClock::meet). To send whole clocks or sets through JavaScript, use
+//! the module `json`.
+//!
+//! The crate builds for `wasm32-unknown-unknown`, with every feature but `proptest`. CI runs that build in node.js, and checks
+//! that its results equal the native ones.
+//!
 //! # What trimming costs
 //!
 //! An entry dropped by [`StampedVClock::trim`] is indistinguishable from one that never existed. Trimming the newer clock makes
@@ -102,7 +130,7 @@
 //! accepts only canonical input, reports the faulty entry, and allocates a small multiple of the input size. For untrusted
 //! input, `from_bytes_within` also limits the number of entries. It does not limit their [counts](VClock). Implement
 //! [`ActorCodec`] for your own actor types. The feature `serde` encodes plain sequences in any format, with the same
-//! validation.
+//! validation. JavaScript rounds the large numbers of that form, so use the feature `json` for it.
 //!
 //! ```
 //! use vclock::{DecodeError, VClock};
@@ -128,7 +156,7 @@
 //! | `get`, `getInsert`, `getTimestamp` | [`seen(&actor)`](StampedVClock::seen) |
 //! | `merge`, `descends`, `equals` | [`merge`](StampedVClock::merge), `>=`, `==` (comparisons ignore timestamps) |
 //! | `trim(threshold, { lowerBound, youngBound, upperBound, oldBound })` | [`trim(now_us, &policy)`](StampedVClock::trim), which returns the dropped entries |
-//! | `nodes`, `size`, `toJSON` | [`iter`](StampedVClock::iter), [`len`](StampedVClock::len), feature `serde` |
+//! | `nodes`, `size`, `toJSON` | [`iter`](StampedVClock::iter), [`len`](StampedVClock::len), feature `json` |
 //!
 //! # Scope
 //!
@@ -140,6 +168,8 @@
 //!
 //! - `serde`: serialisation of [`VClock`], [`StampedVClock`], [`Seen`], [`CausalContext`], [`DvvSet`], [`Dot`], [`DotRange`],
 //!   [`Hlc`] and [`TrimPolicy`]. Decoding rejects non-canonical input
+//! - `json`: the module `json`, a form with named fields and string ids
+//! - `uuid`: [`ActorCodec`] for `Uuid`, which gives its clocks bytes and tokens
 //! - `proptest`: the module `strategies` and the merge laws, for testing types that contain clocks
 
 #![no_std]
@@ -160,6 +190,8 @@ mod dot;
 mod dvv;
 mod entries;
 mod hlc;
+#[cfg(feature = "json")]
+pub mod json;
 #[cfg(feature = "serde")]
 mod serde;
 mod stamped;

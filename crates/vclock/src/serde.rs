@@ -48,8 +48,7 @@ impl<A: Serialize> Serialize for DotRange<A> {
 impl<'de, A: Deserialize<'de>> Deserialize<'de> for DotRange<A> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (actor, first, last) = Deserialize::deserialize(deserializer)?;
-        Self::new(actor, first, last)
-            .ok_or_else(|| D::Error::custom(format_args!("invalid run of events from {first} to {last}")))
+        run_between(actor, first, last)
     }
 }
 
@@ -136,7 +135,12 @@ impl<'de> Deserialize<'de> for Hlc {
     }
 }
 
-fn seen_between<E: Error>(first_us: u64, last_us: u64) -> Result<Seen, E> {
+pub(crate) fn run_between<A, E: Error>(actor: A, first: u64, last: u64) -> Result<DotRange<A>, E> {
+    DotRange::new(actor, first, last)
+        .ok_or_else(|| E::custom(format_args!("invalid run of events from {first} to {last}")))
+}
+
+pub(crate) fn seen_between<E: Error>(first_us: u64, last_us: u64) -> Result<Seen, E> {
     Seen::between(first_us, last_us)
         .ok_or_else(|| E::custom(format_args!("last seen at {last_us}, before first seen at {first_us}")))
 }

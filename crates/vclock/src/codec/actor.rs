@@ -92,6 +92,20 @@ impl ActorCodec for u128 {
     }
 }
 
+/// Its sixteen bytes.
+#[cfg(feature = "uuid")]
+impl ActorCodec for uuid::Uuid {
+    const BYTES_MIN: usize = 16;
+
+    fn encode(&self, _previous: Option<&Self>, out: &mut Vec<u8>) {
+        self.as_bytes().encode(None, out);
+    }
+
+    fn decode(_previous: Option<&Self>, input: &mut Input<'_>) -> Result<Self, Malformed> {
+        <[u8; 16]>::decode(None, input).map(Self::from_bytes)
+    }
+}
+
 macro_rules! strings {
     ($($string:ty),*) => {$(
         /// The length and the text. There is no prefix compression, which would let a short input expand greatly.

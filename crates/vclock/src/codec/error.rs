@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-/// The reason why bytes could not be decoded. Nothing was changed, and at most a small multiple of the input size was
+/// The reason why bytes or a token could not be decoded. Nothing was changed, and at most a small multiple of the input size was
 /// allocated.
 ///
 /// Entries are counted from 0, through all parts of the value.
@@ -46,6 +46,11 @@ pub enum DecodeError {
         /// The number of trailing bytes.
         bytes: usize,
     },
+    /// The token is not base64url without padding. For example, it is truncated, or still has the quotes of an `ETag`.
+    Token {
+        /// The byte offset of the faulty character.
+        offset: usize,
+    },
 }
 
 impl fmt::Display for DecodeError {
@@ -61,6 +66,7 @@ impl fmt::Display for DecodeError {
             Self::Zero { entry } => write!(f, "entry {entry} has a counter of zero"),
             Self::Malformed { entry } => write!(f, "entry {entry} is not in canonical form"),
             Self::Trailing { bytes } => write!(f, "{bytes} bytes are left over"),
+            Self::Token { offset } => write!(f, "the token is not unpadded base64url at byte {offset}"),
         }
     }
 }

@@ -5,12 +5,19 @@ use std::fmt::Debug;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use vclock::json::{self, FromNamed, ToNamed};
 use vclock::{ActorCodec, CausalContext, DotRange, DvvSet, Hlc, StampedVClock, VClock};
 
 type Decoder = fn(&[u8]);
 
-pub(crate) const ALL: [(&str, Decoder); 5] =
-    [("clock", clock), ("context", context), ("set", set), ("stamped", stamped), ("serde", serde)];
+pub(crate) const ALL: [(&str, Decoder); 6] = [
+    ("clock", clock),
+    ("context", context),
+    ("set", set),
+    ("stamped", stamped),
+    ("serde", serde),
+    ("text", text),
+];
 
 /// Clocks read and written back are the same bytes; so are those of other actors.
 pub(crate) fn clock(bytes: &[u8]) {
@@ -79,4 +86,23 @@ pub(crate) fn serde(bytes: &[u8]) {
     check::<StampedVClock<String>>(bytes);
     check::<DotRange<u8>>(bytes);
     check::<Hlc>(bytes);
+}
+
+/// A token reads back as the same text, and the named JSON form as an equal value.
+pub(crate) fn text(bytes: &[u8]) {
+    fn check<T: ToNamed + FromNamed + PartialEq + Debug>(text: &str) {
+        if let Ok(value) = json::from_str::<T>(text) {
+            let written = json::to_string(&value).expect("it was read from JSON");
+            assert_eq!(json::from_str(&written), Ok(value));
+        }
+    }
+    let text = String::from_utf8_lossy(bytes);
+    if let Ok(clock) = VClock::<String>::from_token(&text) {
+        assert_eq!(clock.to_token(), text);
+    }
+    check::<VClock<u64>>(&text);
+    check::<CausalContext<u8>>(&text);
+    check::<DvvSet<String, serde_json::Value>>(&text);
+    check::<StampedVClock<String>>(&text);
+    check::<Hlc>(&text);
 }
