@@ -16,6 +16,7 @@ mod sim;
 mod steps;
 mod stopwatch;
 mod tidy;
+mod wasm;
 
 use std::process::ExitCode;
 

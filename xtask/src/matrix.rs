@@ -103,6 +103,6 @@ fn check(root: &Path) -> Command {
     command
 }
 
-const TOOLCHAIN: &str = "target/tools/msrv/bin";
+pub(crate) const TOOLCHAIN: &str = "target/tools/msrv/bin";
 const OLDEST_RUSTC: &str = concat!("rustc ", env!("CARGO_PKG_RUST_VERSION"), ".");
 const TARGETS: [&str; 2] = ["x86_64-pc-windows-msvc", "aarch64-apple-darwin"];

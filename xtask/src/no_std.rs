@@ -18,6 +18,7 @@ use crate::cargo::{self, cargo};
 struct Bare {
     package: &'static str,
     folder: &'static str,
+    features: &'static [&'static str],
     /// One expression that makes something of the crate, so that it is linked.
     usage: &'static str,
 }
@@ -82,8 +83,9 @@ panic = "abort"
 package = "{package}"
 path = "{path}"
 default-features = false
-features = ["serde"]
+features = {features:?}
 "#,
+        features = bare.features,
         folder = bare.folder,
         package = bare.package,
         path = path.display(),
@@ -129,11 +131,13 @@ const BARE: [Bare; 2] = [
     Bare {
         package: "clusterluck-vclock",
         folder: "vclock",
+        features: &["json", "serde", "uuid"],
         usage: "bare::VClock::<u64>::new().increment(1).map_or(0, |dot| dot.counter())",
     },
     Bare {
         package: "clusterluck-hashring",
         folder: "hashring",
+        features: &["kafka", "ketama", "nginx", "redis", "serde"],
         usage: "bare::HashRing::<u64>::from_nodes([1, 2]).map_or(0, |ring| ring.len() as u64)",
     },
 ];

@@ -8,7 +8,7 @@ use anyhow::Result;
 use super::run_command;
 use crate::cargo::{self, cargo};
 use crate::steps::{Outcome, Scope, Step};
-use crate::{matrix, no_std, projects, python, released};
+use crate::{matrix, no_std, projects, python, released, wasm};
 
 pub(super) fn steps(root: &Path, scope: Scope) -> Vec<Step<'_>> {
     let mut steps = vec![
@@ -22,6 +22,7 @@ pub(super) fn steps(root: &Path, scope: Scope) -> Vec<Step<'_>> {
         Step::new("fuzz", || fuzz_targets(root)),
         Step::new("deployment", || deployment(root)),
         Step::new("no_std", || no_std::run(root).map(|()| Outcome::Passed)),
+        Step::new("wasm", || wasm::run(root)),
         Step::new("licences", || licences(root)),
         Step::new("actions", || actions(root)),
         Step::new("projects", move || projects::run(root, scope).map(|()| Outcome::Passed)),
