@@ -26,6 +26,7 @@ page!(getting_started, "/pages/getting-started.md");
 page!(gossip, "/pages/gossip.md");
 page!(groups, "/pages/groups.md");
 page!(guarantees, "/pages/guarantees.md");
+page!(hashring, "/pages/hashring.md");
 page!(introduction, "/pages/introduction.md");
 page!(keyed, "/pages/keyed.md");
 page!(locks, "/pages/locks.md");
@@ -49,6 +50,7 @@ page!(transactions, "/pages/transactions.md");
 page!(troubleshooting, "/pages/troubleshooting.md");
 page!(tutorial, "/pages/tutorial.md");
 page!(values, "/pages/values.md");
+page!(vclock_lesson, "/pages/vclock.md");
 page!(workflows, "/pages/workflows.md");
 
 #[cfg(doctest)]
