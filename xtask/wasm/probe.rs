@@ -57,7 +57,10 @@ fn sync_with_a_copy<V: Serialize + DeserializeOwned + PartialEq + Clone + Debug>
     server.write(&VClock::new(), value.clone(), u64::MAX).expect("the counter is 0");
     let mut browser = copy(&server);
     browser.write(&VClock::new(), value, u64::MAX - 1).expect("the counter is 0");
-    assert_eq!(server.sync(&copy(&browser)), Ok(true));
+    assert_eq!(
+        server.sync_by(&copy(&browser), |mine, theirs| format!("{mine:?}") == format!("{theirs:?}")),
+        Ok(true)
+    );
     show("set", server);
 }
 

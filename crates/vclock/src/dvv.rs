@@ -181,7 +181,7 @@ impl<A: Ord + Clone, V: PartialEq> DvvSet<A, V> {
     /// value ([`WriteError::Reused`]). The set is unchanged.
     pub fn write_at(&mut self, ctx: &VClock<A>, value: V, dot: Dot<A>) -> Result<bool, WriteError<A>> {
         match self.get(&dot) {
-            Some(written) if is_same(written, &value) => return Ok(false),
+            Some(written) if *written == value => return Ok(false),
             Some(_) => return Err(WriteError::Reused(DotReused { dot })),
             None => {}
         }
@@ -233,9 +233,8 @@ impl<A: Ord + Clone, V: PartialEq> DvvSet<A, V> {
     ///
     /// The cost is linear in the siblings and contexts of both sides.
     ///
-    /// Values with the same dot are compared by `==`. If both contain NaN, `==` says nothing, and the dot alone identifies the
-    /// write. The module `json` keeps numbers exact through JavaScript. If your transport changes values, use
-    /// [`sync_by`](Self::sync_by).
+    /// Values with the same dot are compared by `==`. The module `json` keeps numbers exact through JavaScript. Use
+    /// [`sync_by`](Self::sync_by) if your transport changes values, or if they can contain NaN, which `==` cannot compare.
     ///
     /// # Errors
     /// Fails if one event wrote two different values, which means that an actor is not unique. The set is unchanged.
@@ -243,7 +242,7 @@ impl<A: Ord + Clone, V: PartialEq> DvvSet<A, V> {
     where
         V: Clone,
     {
-        self.sync_by(other, is_same)
+        self.sync_by(other, V::eq)
     }
 }
 
@@ -293,12 +292,6 @@ impl<A: Ord + Clone, V: Clone> DvvSet<A, V> {
         changed |= self.context.merge(&other.context);
         Ok(changed)
     }
-}
-
-/// Whether two values with one dot are copies of one write.
-#[expect(clippy::eq_op, reason = "a value that contains NaN differs from itself, and so from its copy")]
-fn is_same<V: PartialEq>(left: &V, right: &V) -> bool {
-    left == right || (left != left && right != right)
 }
 
 /// Advances to `dot` and returns its value. Dots must be requested in ascending order.

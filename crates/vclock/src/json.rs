@@ -107,7 +107,8 @@ pub fn deserialize<'de, T: FromNamed, D: Deserializer<'de>>(deserializer: D) -> 
 /// Returns whether JavaScript reads two values as the same JSON, in which `10.0` equals `10`. A value without a JSON form equals
 /// nothing.
 ///
-/// Pass it to [`sync_by`](crate::DvvSet::sync_by) for sets that travel in the positional form of the feature `serde`.
+/// Pass it to [`sync_by`](crate::DvvSet::sync_by) for values with NaN, and for sets that travel in the positional form of the
+/// feature `serde`.
 pub fn same<V: Serialize>(left: &V, right: &V) -> bool {
     match (serde_json::to_value(left), serde_json::to_value(right)) {
         (Ok(left), Ok(right)) => same_tree(&left, &right),

@@ -45,12 +45,16 @@ fn set_of<V: PartialEq>(value: V) -> DvvSet<String, V> {
 }
 
 fn syncs_with_its_copy<V: Serialize + DeserializeOwned + PartialEq + Clone + Debug>(value: V) {
+    let has_nan = value != value.clone();
+    let sync = |set: &mut DvvSet<String, V>, other: &DvvSet<String, V>| {
+        if has_nan { set.sync_by(other, json::same) } else { set.sync(other) }
+    };
     let mut server = set_of(value.clone());
     survives(&server);
     let mut browser = copy(&server);
-    assert_eq!(server.sync(&browser), Ok(false));
+    assert_eq!(sync(&mut server, &browser), Ok(false));
     browser.write(&VClock::new(), value, "laptop".to_owned()).expect("the counter is 0");
-    assert_eq!(server.sync(&copy(&browser)), Ok(true));
+    assert_eq!(sync(&mut server, &copy(&browser)), Ok(true));
     assert_eq!(server.values().len(), 2);
 }
 

@@ -94,12 +94,10 @@ fn fault_21_an_actor_without_events_is_no_entry() {
 }
 
 #[test]
-fn a_value_with_nan_holds_up_no_write() {
+fn a_reused_dot_is_not_hidden_by_nan() {
     let mut here = DvvSet::new();
-    let dot = here.write(&VClock::new(), f64::NAN, "ash").unwrap();
-    let mut there = here.clone();
-    there.write(&VClock::new(), 12.0, "birch").unwrap();
-    assert_eq!(here.sync(&there), Ok(true));
-    assert_eq!(here.values().len(), 2);
-    assert_eq!(here.write_at(&VClock::new(), f64::NAN, dot), Ok(false));
+    let mut there = DvvSet::new();
+    here.write(&VClock::new(), (f64::NAN, "bread"), "ash").unwrap();
+    there.write(&VClock::new(), (f64::NAN, "milk"), "ash").unwrap();
+    assert!(here.sync(&there).is_err());
 }
