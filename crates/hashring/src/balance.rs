@@ -4,6 +4,8 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::fmt;
 
+use crate::error::RingError;
+use crate::fleet::Fleet;
 use crate::node::RingNode;
 use crate::ring::HashRing;
 
@@ -89,6 +91,32 @@ impl<N: RingNode> HashRing<N> {
         Balance::of(self, &self.tokens_by_slot())
     }
 
+    /// Checks that each node has enough points for its share to follow its weight. Call it after reading weights from a
+    /// configuration. Draining nodes and given points or slots always pass.
+    ///
+    /// ```
+    /// use hashring::{HashRing, NodeSpec, RingError};
+    ///
+    /// let builder = HashRing::builder().nodes(["ash", "birch"].map(|node| NodeSpec::new(node).weight(1)));
+    /// assert_eq!(builder.clone().build()?.check_points(), Err(RingError::TooFewPoints { points: 1 }));
+    /// assert_eq!(builder.relative_weights().build()?.check_points(), Ok(()));
+    /// # Ok::<(), RingError>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`RingError::TooFewPoints`] if a node has fewer than 25 points, and [`RingError::NoPoints`] if no node has any.
+    pub fn check_points(&self) -> Result<(), RingError> {
+        let inner = &*self.inner;
+        let counts = (0..).zip(inner.points.counts_by_slot(self.len()));
+        let weighted = counts.filter(|&(slot, _)| inner.members.weight(slot) > 0);
+        let points = weighted.map(|(_, count)| count).min().ok_or(RingError::NoPoints)?;
+        if points < POINTS_ENOUGH && !inner.layout.fleet().is_some_and(Fleet::is_given) {
+            return Err(RingError::TooFewPoints { points });
+        }
+        Ok(())
+    }
+
     pub(crate) fn tokens_by_slot(&self) -> Vec<u128> {
         self.inner.points.tokens_by_slot(self.len())
     }
@@ -98,7 +126,7 @@ impl Balance {
     /// Computes the balance from each node's token count.
     pub(crate) fn of<N: RingNode>(ring: &HashRing<N>, tokens: &[u128]) -> Option<Self> {
         let weight = |slot| ring.inner.members.weight(slot as u32);
-        let total = ring.point_count() as f64;
+        let total = ring.inner.members.placed_weight() as f64;
         let load = |(slot, &tokens): (usize, &u128)| {
             let due = f64::from(weight(slot)) / total;
             (due > 0.0).then(|| Fraction(tokens).as_f64() / due)
@@ -124,3 +152,6 @@ fn square_root(square: f64) -> f64 {
     }
     root
 }
+
+/// With fewer points, the standard deviation of a node's share is over 20 %.
+const POINTS_ENOUGH: u32 = 25;

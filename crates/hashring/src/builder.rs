@@ -26,19 +26,30 @@ use crate::snapshot::{RestoreError, Snapshot};
 #[derive(Clone)]
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct Builder<N> {
-    default_weight: u32,
+    default_weight: Option<u32>,
+    relative: bool,
     seed: u64,
     nodes: Vec<NodeSpec<N>>,
 }
 
 impl<N: RingNode> Builder<N> {
     pub(crate) fn new() -> Self {
-        Builder { default_weight: WEIGHT_DEFAULT, seed: 0, nodes: Vec::new() }
+        Builder { default_weight: None, relative: false, seed: 0, nodes: Vec::new() }
     }
 
-    /// The weight of nodes that are inserted without one: [`WEIGHT_DEFAULT`] unless set here.
+    /// The weight of nodes that are inserted without one: by default [`WEIGHT_DEFAULT`], or 1 with relative weights.
     pub fn default_weight(mut self, points: u32) -> Self {
-        self.default_weight = points;
+        self.default_weight = Some(points);
+        self
+    }
+
+    /// Makes the ring's weights relative, as in nginx: weight 1 is an ordinary node of 160 points, and weight 2 has twice its
+    /// share. Otherwise a weight is a number of points, and small weights [spread keys unevenly](HashRing::check_points).
+    ///
+    /// Prefer `1, 2` to `1000, 2000`, because each unit takes 2 kB. Like the seed, this setting is part of the fingerprint, and
+    /// [`restore`](Self::restore) needs it again.
+    pub fn relative_weights(mut self) -> Self {
+        self.relative = true;
         self
     }
 
@@ -65,23 +76,44 @@ impl<N: RingNode> Builder<N> {
     ///
     /// # Errors
     ///
-    /// Fails if a weight, an id, a zone name, or the number of nodes or points exceeds its limit.
+    /// Fails if a weight, an id, a zone name, or the number of nodes or points exceeds its limit. Also fails if weights are
+    /// relative, and all are 0.
     pub fn build(self) -> Result<HashRing<N>, RingError> {
-        if self.default_weight > WEIGHT_MAX {
-            return Err(RingError::WeightTooLarge { weight: self.default_weight });
+        let ring = self.assemble()?;
+        if ring.inner.layout.is_relative() && !ring.is_empty() && ring.point_count() == 0 {
+            return Err(RingError::NoWeight);
         }
-        HashRing::with_members(Layout::new(self.seed), self.default_weight, self.nodes)
+        Ok(ring)
     }
 
     /// Restores a ring from a snapshot, with this builder's default weight. Nodes added to the builder are ignored.
     ///
     /// # Errors
     ///
-    /// Fails if the fingerprint differs, because the ring had another seed or the snapshot was altered. Also returns the errors
-    /// of [`build`](Self::build).
+    /// Fails if the fingerprint differs, because the ring had another seed, layout or unit of weights, or the snapshot was
+    /// altered. Also fails if a limit is exceeded.
     pub fn restore(mut self, snapshot: Snapshot<N>) -> Result<HashRing<N>, RestoreError> {
-        self.nodes = snapshot.into_members(self.seed)?;
-        self.build().map_err(RestoreError::Ring)
+        self.nodes = snapshot.into_members(&self.layout())?;
+        self.assemble().map_err(RestoreError::Ring)
+    }
+
+    fn assemble(self) -> Result<HashRing<N>, RingError> {
+        let weight = self.effective_default_weight();
+        if weight > WEIGHT_MAX {
+            return Err(RingError::WeightTooLarge { weight });
+        }
+        HashRing::with_members(self.layout(), weight, self.nodes)
+    }
+}
+
+impl<N> Builder<N> {
+    fn layout(&self) -> Layout {
+        let layout = Layout::new(self.seed);
+        if self.relative { layout.relative() } else { layout }
+    }
+
+    fn effective_default_weight(&self) -> u32 {
+        self.default_weight.unwrap_or(if self.relative { 1 } else { WEIGHT_DEFAULT })
     }
 }
 
@@ -89,7 +121,7 @@ impl<N: fmt::Debug> fmt::Debug for Builder<N> {
     /// Without the seed, which may be a secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Builder")
-            .field("default_weight", &self.default_weight)
+            .field("default_weight", &self.effective_default_weight())
             .field("nodes", &self.nodes)
             .finish_non_exhaustive()
     }
@@ -102,6 +134,9 @@ impl<N: RingNode> HashRing<N> {
         default_weight: u32,
         nodes: Vec<NodeSpec<N>>,
     ) -> Result<Self, RingError> {
+        if layout.fleet().is_some() {
+            return Err(RingError::NeedsLayoutV1);
+        }
         let nodes = merge_specs(nodes);
         if nodes.len() > NODES_MAX {
             return Err(RingError::TooManyNodes);
@@ -113,7 +148,7 @@ impl<N: RingNode> HashRing<N> {
             if weight > WEIGHT_MAX {
                 return Err(RingError::WeightTooLarge { weight });
             }
-            points += u64::from(weight);
+            points += layout.point_count(weight);
             members.insert(rank, node, weight, zone);
         }
         if points > POINTS_MAX as u64 {

@@ -84,7 +84,7 @@ impl<N: RingNode> HashRing<N> {
     ///
     /// # Errors
     ///
-    /// Returns [`RingError::LayoutMismatch`] if the rings have different seeds.
+    /// Returns [`RingError::LayoutMismatch`] if the rings hash keys differently.
     pub fn diff<'a>(&'a self, other: &'a Self) -> Result<Vec<RangeMove<'a, N>>, RingError> {
         Ok(told(self, other, self.diff_slots(other)?.into_iter()).collect())
     }
@@ -128,7 +128,7 @@ impl<N: RingNode> HashRing<N> {
     ///
     /// # Errors
     ///
-    /// Returns [`RingError::LayoutMismatch`] if the rings have different seeds, and the errors of
+    /// Returns [`RingError::LayoutMismatch`] if the rings hash keys differently, and the errors of
     /// [`replica_set`](Self::replica_set) for either ring.
     pub fn diff_replicas<'a>(
         &'a self,
@@ -171,7 +171,7 @@ pub(crate) fn told<'a, N: RingNode>(
     moves.map(|(range, (from, to))| RangeMove { range, from: old.node(from), to: new.node(to) })
 }
 
-/// Two rings with the same layout, and the mapping between their slots.
+/// Two rings with the same tokens for keys, and the mapping between their slots.
 struct Pair<'a, N> {
     old: &'a HashRing<N>,
     new: &'a HashRing<N>,
@@ -190,7 +190,7 @@ struct PairRange {
 
 impl<'a, N: RingNode> Pair<'a, N> {
     fn new(old: &'a HashRing<N>, new: &'a HashRing<N>) -> Result<Self, RingError> {
-        if !old.same_layout(new) {
+        if !old.same_tokens(new) {
             return Err(RingError::LayoutMismatch);
         }
         let (mut new_slots, mut reweighted) = (vec![None; old.len()], Vec::new());
@@ -228,15 +228,20 @@ impl<'a, N: RingNode> Pair<'a, N> {
         })
     }
 
-    /// The points that are in only one ring, in ascending order, or `None` if a full pass is faster. Only ranges that end at
-    /// one of them can change owner.
+    /// The points that are in only one ring, in ascending order, or `None` if a full pass is needed or faster. Only ranges
+    /// that end at one of them can change owner.
     fn changed_points(&self) -> Option<Vec<Token>> {
-        let count: usize = self.reweighted.iter().map(|&(_, from, to)| from.abs_diff(to) as usize).sum();
+        let layout = &self.old.inner.layout;
+        if layout.fleet().is_some() || !self.old.same_layout(self.new) {
+            return None;
+        }
+        let count: usize =
+            self.reweighted.iter().map(|&(_, from, to)| layout.point_count(from.abs_diff(to)) as usize).sum();
         if count > (self.old.point_count() + self.new.point_count()) / LOOKUPS_PER_STEP {
             return None;
         }
         let points = |&(node, from, to): &(&N, u32, u32)| {
-            self.old.inner.layout.points(node.ring_id().as_ref(), from.min(to), from.max(to)).map(Token::new)
+            layout.points(node.ring_id().as_ref(), from.min(to), from.max(to)).map(Token::new)
         };
         let mut changed: Vec<Token> = self.reweighted.iter().flat_map(points).collect();
         changed.sort_unstable();

@@ -5,8 +5,10 @@ use core::fmt;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::fleet::Fleet;
 use crate::members::Member;
 use crate::node::RingNode;
+use crate::ring::WEIGHT_DEFAULT;
 
 /// The layout version that this crate computes. A new layout would get a new number, and the old one would remain.
 pub const LAYOUT_VERSION: u32 = 1;
@@ -94,12 +96,15 @@ impl fmt::Debug for Fingerprint {
     }
 }
 
-/// The seeds of one ring. Points and keys use different seeds, so that a key named like a point does not land on it.
+/// The settings that place points and keys. Points and keys use different seeds, so that a key named like a point does not land on it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Layout {
     seed: u64,
     seed_points: u64,
     seed_keys: u64,
+    points_per_weight: u32,
+    /// Another system's layout, which overrides the other fields.
+    fleet: Option<Fleet>,
 }
 
 impl Layout {
@@ -108,21 +113,62 @@ impl Layout {
             seed,
             seed_points: xxh3_64_with_seed(b"clusterluck hashring v1 points", seed),
             seed_keys: xxh3_64_with_seed(b"clusterluck hashring v1 keys", seed),
+            points_per_weight: 1,
+            fleet: None,
         }
+    }
+
+    pub(crate) fn of_fleet(fleet: Fleet) -> Self {
+        Layout { fleet: Some(fleet), ..Self::new(0) }
+    }
+
+    /// The same layout with relative weights.
+    pub(crate) fn relative(self) -> Self {
+        Layout { points_per_weight: WEIGHT_DEFAULT, ..self }
+    }
+
+    pub(crate) fn is_relative(&self) -> bool {
+        self.points_per_weight > 1
+    }
+
+    pub(crate) fn fleet(&self) -> Option<&Fleet> {
+        self.fleet.as_ref()
+    }
+
+    /// Whether every key has the same token in both layouts.
+    pub(crate) fn same_tokens(&self, other: &Self) -> bool {
+        match (self.fleet(), other.fleet()) {
+            (None, None) => self.seed == other.seed,
+            (Some(one), Some(other)) => one.same_tokens(other),
+            _ => false,
+        }
+    }
+
+    /// The number of points for a weight in V1.
+    pub(crate) fn point_count(&self, weight: u32) -> u64 {
+        u64::from(weight) * u64::from(self.points_per_weight)
     }
 
     #[inline]
     pub(crate) fn token(&self, key: &[u8]) -> Token {
+        match &self.fleet {
+            None => self.token_v1(key),
+            Some(fleet) => fleet.token(key),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn token_v1(&self, key: &[u8]) -> Token {
         Token(xxh3_64_with_seed(key, self.seed_keys))
     }
 
-    /// The points `from..to` of a node, by number, not by position.
+    /// The points that a node gains in V1 between two weights, by number, not by position.
     pub(crate) fn points(&self, id: &[u8], from: u32, to: u32) -> impl Iterator<Item = u64> + use<> {
         let mut name = Vec::with_capacity(id.len() + 4);
         name.extend_from_slice(id);
         name.extend_from_slice(&[0; 4]);
         let (number_at, seed) = (id.len(), self.seed_points);
-        (from..to).map(move |number| {
+        (from * self.points_per_weight..to * self.points_per_weight).map(move |number| {
             name[number_at..].copy_from_slice(&number.to_le_bytes());
             xxh3_64_with_seed(&name, seed)
         })
@@ -142,6 +188,9 @@ impl Layout {
             write_member(member, |bytes| {
                 hasher.update(bytes);
             });
+        }
+        if self.is_relative() {
+            hasher.update(b"relative weights");
         }
         Fingerprint(*hasher.finalize().as_bytes())
     }

@@ -1,30 +1,33 @@
 //! A consistent hash ring, which maps each key to an owner and further replicas.
 //!
 //! ```
-//! use hashring::{HashRing, NodeSpec, Op};
+//! use hashring::{NodeSpec, Op, Ring};
 //!
-//! let mut ring = HashRing::from_nodes(["ash", "birch", "cedar"])?;
-//! let owner = *ring.owner(b"user:42").expect("the ring has nodes");
-//! let copies: Vec<&&str> = ring.replicas(b"user:42", 2).collect();
+//! let mut ring = Ring::from_nodes(["ash", "birch", "cedar"])?;
+//! let owner = *ring.owner("user:42").expect("the ring has nodes");
+//! let copies: Vec<&&str> = ring.replicas("user:42", 2).collect();
 //! assert_eq!(*copies[0], owner);
 //!
 //! // Plan a new node of double weight. Keys move only to that node.
-//! let newcomer = NodeSpec::new("douglas").weight(320);
+//! let newcomer = NodeSpec::new("douglas").weight(2);
 //! let plan = ring.plan(&[Op::Insert(newcomer.clone())])?;
 //! assert!(plan.moves().all(|step| step.to == Some(&"douglas")));
 //! println!("{} of all keys would move", plan.moved());
 //!
 //! ring.insert(newcomer)?;
-//! let now = *ring.owner(b"user:42").expect("the ring has nodes");
+//! let now = *ring.owner("user:42").expect("the ring has nodes");
 //! assert!(now == owner || now == "douglas");
 //! # Ok::<(), hashring::RingError>(())
 //! ```
 //!
+//! Start with [`Ring`]. It takes strings as keys, and can also place keys like libmemcached, nginx, Redis Cluster or Kafka. It
+//! dereferences to [`HashRing`], which has the remaining methods. [`HashRing::filter`] skips nodes that are down.
+//!
 //! # How it works
 //!
 //! Keys are hashed to *tokens*, which are positions on a ring of size 2^64. Each node has *points* (virtual nodes) on the same
-//! ring, placed by hashing its id. Its *weight* is the number of points, 160 by default. A key belongs to the first point
-//! clockwise from its token, and its replicas are the next distinct nodes:
+//! ring, placed by hashing its id. A node has 160 by default, which is *weight* 1 in a `Ring` and 160 in a `HashRing`. A key
+//! belongs to the first point clockwise from its token, and its replicas are the next distinct nodes:
 //!
 //! ```text
 //!          token of a key
@@ -81,7 +84,7 @@
 //! ¹ One bit per node if it walks over 32 points. ² A list if there are over 16 replicas or zones.
 //!
 //! A ring uses 12 bytes per point, about 2 more for its index, and its nodes: 2.3 MB at the size above. A partition table adds
-//! 4 bytes per partition.
+//! 4 bytes per partition. In another system's layout, each change rebuilds the ring.
 //!
 //! # Migrating from node.js
 //!
@@ -102,22 +105,35 @@
 //!
 //! # Module map
 //!
-//! - rings: [`HashRing`], [`Builder`], [`NodeSpec`], [`RingNode`], [`Zone`], [`Member`], [`Change`], [`RingError`]
+//! - rings: [`Ring`], [`HashRing`], [`Builder`], [`NodeSpec`], [`RingNode`], [`Zone`], [`Member`], [`Change`], [`RingError`]
 //! - replica placement: [`Replicas`], [`Placement`] over zones, [`LoadFactor`] for bounded loads, [`PartitionTable`]
+//! - other systems' layouts: the constructors of [`Ring`], and [`KeyHasher`]
+//! - down nodes: [`FilteredRing`]
 //! - the ring itself: [`Token`], [`Point`], [`TokenRange`], [`Fraction`], [`Balance`], [`Fingerprint`]
 //! - rebalancing: [`Op`], [`Plan`], [`RangeMove`], [`ReplicaMove`], [`Transition`]
 //! - serialisation: [`Snapshot`]
 //!
 //! # Features
 //!
-//! The crate is `no_std` with `alloc`, and has no unsafe code. The optional feature `serde` implements `Serialize` and
-//! `Deserialize` for [`Snapshot`], [`NodeSpec`], [`Zone`], [`Token`] and [`Fingerprint`].
+//! The crate is `no_std` with `alloc`, and has no unsafe code.
+//! It builds for `wasm32-unknown-unknown`. CI runs that build in node.js, and checks that it places keys as the native one does.
+//! No feature is enabled by default.
+//!
+//! | feature | adds |
+//! |---|---|
+//! | `ketama` | `Ring::ketama` and `KeyHasher::KETAMA` |
+//! | `nginx` | `Ring::nginx` and `KeyHasher::CRC32` |
+//! | `redis` | `KeyHasher::REDIS` |
+//! | `kafka` | `KeyHasher::KAFKA` and `KeyHasher::CRC32` |
+//! | `serde` | `Serialize` and `Deserialize` for [`Snapshot`], [`NodeSpec`], [`Zone`], [`Token`] and [`Fingerprint`] |
+//! | `std` | a faster CRC-32, by CPU detection. Only this feature needs the standard library |
 
 #![no_std]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 extern crate alloc;
 
+mod address;
 mod balance;
 mod batch;
 mod builder;
@@ -125,6 +141,10 @@ mod cells;
 mod copies;
 mod diff;
 mod error;
+mod facade;
+mod filter;
+mod fleet;
+mod hasher;
 mod index;
 mod layout;
 mod members;
@@ -149,10 +169,14 @@ pub mod layout_v1 {}
 #[doc = include_str!("../README.md")]
 mod readme {}
 
+pub use address::AddressId;
 pub use balance::{Balance, Fraction};
 pub use builder::Builder;
 pub use diff::{RangeMove, ReplicaMove};
 pub use error::RingError;
+pub use facade::{AsRingId, IntoNodeSpec, Ring};
+pub use filter::FilteredRing;
+pub use hasher::KeyHasher;
 pub use layout::{Fingerprint, LAYOUT_VERSION, Token};
 pub use members::Member;
 pub use node::{ID_BYTES_MAX, NodeSpec, RingNode, ZONE_BYTES_MAX, Zone};

@@ -1,6 +1,6 @@
 //! The members of a ring, by slot and by id.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
@@ -13,7 +13,7 @@ use crate::node::{RingNode, Zone};
 pub struct Member<'a, N> {
     /// The node.
     pub node: &'a N,
-    /// The node's number of points.
+    /// The node's [weight](crate::NodeSpec::weight).
     pub weight: u32,
     /// The node's zone, if any.
     pub zone: Option<&'a Zone>,
@@ -39,6 +39,9 @@ pub(crate) struct Members<N> {
     /// How many members with points each zone has; those without a zone share one.
     placed_by_zone: BTreeMap<Option<Zone>, u32>,
     placed: usize,
+    placed_weight: u64,
+    /// Members to which another system's layout gives no points, whatever their weight.
+    unplaced: BTreeSet<Slot>,
 }
 
 impl<N> Members<N> {
@@ -50,6 +53,8 @@ impl<N> Members<N> {
             by_id: Vec::new(),
             placed_by_zone: BTreeMap::new(),
             placed: 0,
+            placed_weight: 0,
+            unplaced: BTreeSet::new(),
         }
     }
 
@@ -84,6 +89,20 @@ impl<N> Members<N> {
     #[inline]
     pub(crate) fn placed(&self) -> usize {
         self.placed
+    }
+
+    /// The total weight of the members that have points.
+    pub(crate) fn placed_weight(&self) -> u64 {
+        self.placed_weight
+    }
+
+    /// The members that have points, in the order of ids.
+    pub(crate) fn iter_placed(&self) -> impl Iterator<Item = Member<'_, N>> {
+        self.by_id.iter().filter(|&&slot| self.is_placed(slot)).map(|&slot| self.member(slot))
+    }
+
+    pub(crate) fn is_placed(&self, slot: Slot) -> bool {
+        self.weight(slot) > 0 && !self.unplaced.contains(&slot)
     }
 
     /// The number of zones that have points. Members without a zone count as one zone.
@@ -147,10 +166,17 @@ impl<N: RingNode> Members<N> {
         self.nodes.swap_remove(slot as usize)
     }
 
+    /// Records that a member got no points. Only for members that are rebuilt on a change, never updated or removed.
+    pub(crate) fn mark_unplaced(&mut self, slot: Slot) {
+        self.displace(slot);
+        self.unplaced.insert(slot);
+    }
+
     /// Counts a member among those with points.
     fn place(&mut self, slot: Slot) {
         if self.weight(slot) > 0 {
             self.placed += 1;
+            self.placed_weight += u64::from(self.weight(slot));
             *self.placed_by_zone.entry(self.zones[slot as usize].clone()).or_default() += 1;
         }
     }
@@ -158,6 +184,7 @@ impl<N: RingNode> Members<N> {
     fn displace(&mut self, slot: Slot) {
         if self.weight(slot) > 0 {
             self.placed -= 1;
+            self.placed_weight -= u64::from(self.weight(slot));
             let zone = &self.zones[slot as usize];
             let members = self.placed_by_zone.get_mut(zone).expect("placed members are counted by zone");
             *members -= 1;

@@ -13,8 +13,8 @@ use crate::members::Member;
 /// A value that a ring can place: its identity, and its order among nodes, are the bytes of [`ring_id`].
 ///
 /// Any other data in a node, such as an address, is payload. The ring returns it but never inspects it. The trait is
-/// implemented for strings, byte strings, integers (big endian, to preserve their order), and references and shared pointers to
-/// nodes.
+/// implemented for strings, byte strings, integers (big endian, to preserve their order), network addresses (as text), and
+/// references and shared pointers to nodes.
 ///
 /// ```
 /// use hashring::RingNode;
@@ -211,8 +211,10 @@ impl<N> NodeSpec<N> {
         NodeSpec { node, weight: None, zone: None }
     }
 
-    /// Sets the node's number of points, which determines its relative share. A node of weight 0 is draining, and owns nothing.
-    /// Insertion rejects weights above [`WEIGHT_MAX`](crate::WEIGHT_MAX).
+    /// Sets the node's weight, which determines its share. A node of weight 0 is draining, and owns nothing.
+    ///
+    /// For a [`HashRing`](crate::HashRing) it is a number of points, 160 by default. For a [`Ring`](crate::Ring) it is
+    /// [relative](crate::Builder::relative_weights), 1 by default. Layout V1 rejects weights above [`WEIGHT_MAX`](crate::WEIGHT_MAX).
     pub fn weight(mut self, points: u32) -> Self {
         self.weight = Some(points);
         self
@@ -232,6 +234,13 @@ impl<N> NodeSpec<N> {
     /// The member for a snapshot's spec, which always has a weight.
     pub(crate) fn as_member(&self) -> Member<'_, N> {
         Member { node: &self.node, weight: self.weight.unwrap_or_default(), zone: self.zone.as_ref() }
+    }
+}
+
+/// A node with its weight.
+impl<N> From<(N, u32)> for NodeSpec<N> {
+    fn from((node, weight): (N, u32)) -> Self {
+        NodeSpec::new(node).weight(weight)
     }
 }
 

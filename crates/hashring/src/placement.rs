@@ -3,6 +3,7 @@
 use core::fmt;
 use core::iter::FusedIterator;
 
+use crate::cells::Slot;
 use crate::error::RingError;
 use crate::layout::Token;
 use crate::node::RingNode;
@@ -78,9 +79,15 @@ impl LoadFactor {
 
     /// A node's capacity for a total `load`: its fair share times the factor, rounded up. The capacities therefore sum to at
     /// least the load.
-    pub(crate) fn capacity(self, load: u128, weight: u32, weights: usize) -> u128 {
+    pub(crate) fn capacity(self, load: u128, weight: u32, weights: u64) -> u128 {
         let factor = 1_000 + u128::from(self.permille_over);
-        (load * u128::from(weight) * factor).div_ceil(1_000 * weights as u128)
+        (load * u128::from(weight)).saturating_mul(factor).div_ceil(1_000 * u128::from(weights))
+    }
+
+    /// Whether a node of this load and weight can take one more key.
+    #[inline]
+    pub(crate) fn has_room(self, load: u64, total: u64, weight: u32, weights: u64) -> bool {
+        u128::from(load) < self.capacity(u128::from(total) + 1, weight, weights)
     }
 }
 
@@ -163,33 +170,63 @@ impl<N: RingNode> HashRing<N> {
         Ok(ReplicaSet { inner: &self.inner, slots: self.replica_slots(token, placement), told: 0 })
     }
 
+    /// The replicas of a token among the nodes that are up.
+    pub(crate) fn replica_set_among(
+        &self,
+        token: Token,
+        placement: &Placement,
+        is_up: impl Fn(&N) -> bool,
+    ) -> Result<ReplicaSet<'_, N>, RingError> {
+        let members = &self.inner.members;
+        let slots = self.replica_slots_among(token, placement, |slot| members.node(slot).is_some_and(&is_up));
+        if let Zones::Distinct { at_least: asked } = placement.zones {
+            let mut met = ZonesMet::new();
+            let present = slots.as_slice().iter().filter(|&&slot| met.insert(members.zone(slot))).count();
+            if asked > present {
+                return Err(RingError::NotEnoughZones { asked, present });
+            }
+        }
+        Ok(ReplicaSet { inner: &self.inner, slots, told: 0 })
+    }
+
     /// The slots of a placement that has been checked.
     pub(crate) fn replica_slots(&self, token: Token, placement: &Placement) -> Slots {
+        self.replica_slots_among(token, placement, |_| true)
+    }
+
+    fn replica_slots_among(
+        &self,
+        token: Token,
+        placement: &Placement,
+        is_up: impl Fn(Slot) -> bool,
+    ) -> Slots {
         let members = &self.inner.members;
-        let walk = |count| {
-            let mut replicas = self.replicas_at(token, count);
+        let walk = || {
+            let mut replicas = self.replicas_at(token, usize::MAX);
             core::iter::from_fn(move || replicas.next_slot())
         };
         let mut slots = Slots::new();
         if placement.zones == Zones::Ignored {
-            walk(placement.replicas).for_each(|slot| slots.push(slot));
+            walk().filter(|&slot| is_up(slot)).take(placement.replicas).for_each(|slot| slots.push(slot));
             return slots;
         }
         let zones = placement.replicas.min(members.zone_count());
-        let (mut everyone, mut met) = (walk(usize::MAX), ZonesMet::new());
+        let (mut everyone, mut met) = (walk(), ZonesMet::new());
         while slots.as_slice().len() < zones {
             let Some(slot) = everyone.next() else { break };
-            if met.insert(members.zone(slot)) {
+            if is_up(slot) && met.insert(members.zone(slot)) {
                 slots.push(slot);
             }
         }
+        // A zone may have no node that is up.
+        let zones = slots.as_slice().len();
         // Those chosen so far come again in the same order.
-        let (mut again, mut chosen) = (walk(usize::MAX), 0);
+        let (mut again, mut chosen) = (walk(), 0);
         while slots.as_slice().len() < placement.replicas {
             let Some(slot) = again.next() else { break };
             if chosen < zones && slots.as_slice()[chosen] == slot {
                 chosen += 1;
-            } else {
+            } else if is_up(slot) {
                 slots.push(slot);
             }
         }
@@ -202,6 +239,8 @@ impl<N: RingNode> HashRing<N> {
     ///
     /// `load` returns a node's current load, in keys. It is called for every node with points, to compute the total. If you
     /// track the total, use [`owner_bounded_of`](Self::owner_bounded_of).
+    ///
+    /// Skip down nodes with a [filter](Self::filter). A load of `u64::MAX` also marks a node as down.
     ///
     /// ```
     /// use hashring::{HashRing, LoadFactor};
@@ -217,8 +256,13 @@ impl<N: RingNode> HashRing<N> {
     /// # Ok::<(), hashring::RingError>(())
     /// ```
     pub fn owner_bounded(&self, key: &[u8], load: impl Fn(&N) -> u64, factor: LoadFactor) -> Option<&N> {
-        let placed = self.members().filter(|member| member.weight > 0);
+        let placed = self.inner.members.iter_placed();
         let total = placed.fold(0_u64, |total, member| total.saturating_add(load(member.node)));
+        if total == u64::MAX
+            && let Some(owner) = self.filter(|node| load(node) < u64::MAX).owner_bounded(key, &load, factor)
+        {
+            return Some(owner);
+        }
         self.owner_bounded_of(key, load, total, factor)
     }
 
@@ -230,12 +274,21 @@ impl<N: RingNode> HashRing<N> {
         total: u64,
         factor: LoadFactor,
     ) -> Option<&N> {
+        let weights = self.inner.members.placed_weight();
+        self.first_node(key, |node, weight| factor.has_room(load(node), total, weight, weights)).or_else(
+            || {
+                // The remaining capacity may belong to nodes that are down.
+                self.filter(|node| load(node) < u64::MAX).owner_bounded_of(key, &load, total, factor)
+            },
+        )
+    }
+
+    /// The first node clockwise from the key that is accepted, given its weight.
+    pub(crate) fn first_node(&self, key: &[u8], accept: impl Fn(&N, u32) -> bool) -> Option<&N> {
         let members = &self.inner.members;
         let mut walk = self.replicas(key, usize::MAX);
-        core::iter::from_fn(|| walk.next_slot()).find_map(|slot| {
-            let capacity = factor.capacity(u128::from(total) + 1, members.weight(slot), self.point_count());
-            members.node(slot).filter(|node| u128::from(load(node)) < capacity)
-        })
+        core::iter::from_fn(|| walk.next_slot())
+            .find_map(|slot| members.node(slot).filter(|node| accept(node, members.weight(slot))))
     }
 }
 

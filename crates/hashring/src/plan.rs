@@ -98,7 +98,16 @@ impl<N: RingNode> HashRing<N> {
     pub fn plan(&self, ops: &[Op<N>]) -> Result<Plan<N>, RingError> {
         let mut after = self.clone();
         after.apply(ops)?;
-        Ok(Plan { moves: self.diff_slots(&after)?, before: self.clone(), after })
+        self.plan_to(&after)
+    }
+
+    /// Computes the effect of replacing this ring by another, such as a new table of slots.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`RingError::LayoutMismatch`] if the rings hash keys differently.
+    pub fn plan_to(&self, after: &Self) -> Result<Plan<N>, RingError> {
+        Ok(Plan { moves: self.diff_slots(after)?, before: self.clone(), after: after.clone() })
     }
 }
 
@@ -244,9 +253,9 @@ impl<N: RingNode> Transition<N> {
     ///
     /// # Errors
     ///
-    /// Returns [`RingError::LayoutMismatch`] if the rings have different seeds.
+    /// Returns [`RingError::LayoutMismatch`] if the rings hash keys differently.
     pub fn new(before: HashRing<N>, after: HashRing<N>) -> Result<Self, RingError> {
-        if before.same_layout(&after) {
+        if before.same_tokens(&after) {
             Ok(Transition { before, after })
         } else {
             Err(RingError::LayoutMismatch)

@@ -34,15 +34,24 @@ impl Clone for Points {
 }
 
 impl Points {
-    /// These points in any order, each of the member whose slot `owners` says; all slots are below `slots`. Slots must
-    /// be in the order of the members' ids, which decides between equal positions.
-    pub(crate) fn build(mut positions: Vec<u64>, owners: impl Iterator<Item = Slot>, slots: usize) -> Self {
+    /// These points in any order, each of the member whose slot `owners` says; all slots are below `slots`. The lower
+    /// slot wins between equal positions, so for V1 the slots must be in the order of the members' ids.
+    pub(crate) fn build(positions: Vec<u64>, owners: impl Iterator<Item = Slot>, slots: usize) -> Self {
+        Self::pack(positions, owners, Some(slots))
+    }
+
+    /// Like `build`, but the cells are never narrow.
+    pub(crate) fn build_wide(positions: Vec<u64>, owners: impl Iterator<Item = Slot>) -> Self {
+        Self::pack(positions, owners, None)
+    }
+
+    fn pack(mut positions: Vec<u64>, owners: impl Iterator<Item = Slot>, slots: Option<usize>) -> Self {
         let points = deal::sorted(&positions, owners);
         for (position, &(point, _)) in positions.iter_mut().zip(&points) {
             *position = point;
         }
         let index = Index::build(&positions);
-        let cells = Cells::build(&points, index.cell_shift::<u32>(), index.is_even().then_some(slots));
+        let cells = Cells::build(&points, index.cell_shift::<u32>(), slots.filter(|_| index.is_even()));
         Points { positions, cells, index }
     }
 
@@ -69,6 +78,15 @@ impl Points {
         // A range that ends where it begins is the whole ring only to the first point: to another it says that the point
         // before is at the same position.
         if range.after() == range.through() && ix > 0 { 0 } else { range.share().tokens() }
+    }
+
+    /// How many points each of this many slots has.
+    pub(crate) fn counts_by_slot(&self, slots: usize) -> Vec<u32> {
+        let mut counts = vec![0; slots];
+        for ix in 0..self.len() {
+            counts[self.slot(ix) as usize] += 1;
+        }
+        counts
     }
 
     /// How many tokens each of this many slots has.
@@ -136,8 +154,13 @@ impl Points {
     /// its ids are crafted.
     #[inline(always)]
     pub(crate) fn find_fast(&self, token: u64) -> Option<(usize, Slot)> {
+        self.find_in_window(self.narrow_cells()?, token)
+    }
+
+    #[inline(always)]
+    pub(crate) fn narrow_cells(&self) -> Option<&[u32]> {
         match &self.cells {
-            Cells::Narrow(cells) => self.find_in_window(cells, token),
+            Cells::Narrow(cells) => Some(cells),
             Cells::Wide(_) => None,
         }
     }
@@ -152,7 +175,7 @@ impl Points {
     }
 
     #[inline(always)]
-    fn find_in_window<C: Cell>(&self, cells: &[C], token: u64) -> Option<(usize, Slot)> {
+    pub(crate) fn find_in_window<C: Cell>(&self, cells: &[C], token: u64) -> Option<(usize, Slot)> {
         let bits = token >> self.index.cell_shift::<C>();
         let start = self.index.start((bits >> (C::BITS - BUCKETS_AROUND_BITS)) as usize);
         find_from(start, cells, bits)

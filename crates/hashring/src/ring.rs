@@ -13,11 +13,11 @@ use crate::members::{Member, Members};
 use crate::node::{ID_BYTES_MAX, NodeSpec, RingNode, ZONE_BYTES_MAX, Zone};
 use crate::points::Points;
 
-/// A consistent hash ring of nodes `N`.
+/// A consistent hash ring of nodes `N`. [`Ring`](crate::Ring) wraps it, to take strings as keys and node names.
 ///
 /// Cloning increments a reference count. Changes are copy-on-write, so a clone is a stable snapshot.
 ///
-/// Two rings are equal if they have the same seed, ids, weights and zones. Payloads are ignored.
+/// Two rings are equal if they have the same layout, seed, ids, weights, zones and points. Payloads are ignored.
 ///
 /// Several threads can read a ring concurrently. To update a shared ring, change a clone and swap it in, for example through a
 /// `Mutex<HashRing<N>>` that readers lock only to clone.
@@ -38,7 +38,7 @@ pub(crate) struct Inner<N> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Change {
-    /// The node is new and has this many points.
+    /// The node is new.
     Added {
         /// Its weight.
         weight: u32,
@@ -54,6 +54,16 @@ pub enum Change {
     Rezoned,
     /// The placement is unchanged. The node's payload was replaced.
     Unchanged,
+}
+
+impl Change {
+    pub(crate) fn of_update(from: u32, to: u32, rezoned: bool) -> Self {
+        match (from == to, rezoned) {
+            (false, _) => Change::Reweighted { from, to },
+            (true, true) => Change::Rezoned,
+            (true, false) => Change::Unchanged,
+        }
+    }
 }
 
 impl<N: RingNode> HashRing<N> {
@@ -79,17 +89,18 @@ impl<N: RingNode> HashRing<N> {
 
     /// Computes the points of members whose slots are in the order of their ids.
     pub(crate) fn assemble(layout: Layout, default_weight: u32, members: Members<N>) -> Self {
-        let mut points = Vec::with_capacity(members.iter().map(|member| member.weight as usize).sum());
+        let count = |weight| layout.point_count(weight) as usize;
+        let mut points = Vec::with_capacity(members.iter().map(|member| count(member.weight)).sum());
         for member in members.iter() {
             points.extend(layout.points(member.node.ring_id().as_ref(), 0, member.weight));
         }
-        let owners = members.by_id().iter().flat_map(|&slot| repeat_n(slot, members.weight(slot) as usize));
+        let owners = members.by_id().iter().flat_map(|&slot| repeat_n(slot, count(members.weight(slot))));
         let points = Points::build(points, owners, members.len());
         HashRing { inner: Arc::new(Inner { layout, default_weight, members, points }) }
     }
 
     /// Inserts a node, or updates the node with the same id and replaces its payload. This is idempotent. Only keys that the
-    /// node gains or loses move.
+    /// node gains or loses move, except in ketama.
     ///
     /// ```
     /// use hashring::{Change, HashRing, NodeSpec};
@@ -104,8 +115,12 @@ impl<N: RingNode> HashRing<N> {
     ///
     /// # Errors
     ///
-    /// Fails if the weight, the id, the zone name or the ring would exceed its limit. The ring is unchanged.
+    /// Fails if the weight, the id, the zone name or the ring would exceed its limit. Also returns [`RingError::NoWeight`] and
+    /// [`RingError::PointsAreGiven`]. The ring is unchanged.
     pub fn insert(&mut self, spec: NodeSpec<N>) -> Result<Change, RingError> {
+        if let Some(&fleet) = self.inner.layout.fleet() {
+            return fleet.insert(self, spec);
+        }
         let rank = {
             let id = spec.node.ring_id();
             check_names(id.as_ref(), spec.zone.as_ref())?;
@@ -156,15 +171,14 @@ impl<N: RingNode> HashRing<N> {
         } else {
             points.remove(&run, slot, members.len());
         }
-        Ok(match (from == to, rezoned) {
-            (false, _) => Change::Reweighted { from, to },
-            (true, true) => Change::Rezoned,
-            (true, false) => Change::Unchanged,
-        })
+        Ok(Change::of_update(from, to, rezoned))
     }
 
     /// Removes and returns the node with this id, or returns `None` if there is none.
     pub fn remove(&mut self, node: &N) -> Option<N> {
+        if let Some(&fleet) = self.inner.layout.fleet() {
+            return fleet.remove(self, node);
+        }
         let rank = self.inner.members.rank(node.ring_id().as_ref()).ok()?;
         let inner = Arc::make_mut(&mut self.inner);
         let slot = inner.members.by_id()[rank];
@@ -179,11 +193,11 @@ impl<N: RingNode> HashRing<N> {
         Some(removed)
     }
 
-    /// Sets a node's weight. Only that node's keys move. With weight 0 it stays a member, and owns nothing.
+    /// Sets a node's weight. Only that node's keys move, except in ketama. With weight 0 it stays a member, and owns nothing.
     ///
     /// # Errors
     ///
-    /// Fails if the node is unknown, or the weight or the ring would exceed its limit. The ring is unchanged.
+    /// Fails if the node is unknown, and with the errors of [`insert`](Self::insert). The ring is unchanged.
     pub fn set_weight(&mut self, node: &N, weight: u32) -> Result<Change, RingError> {
         let known = self.get(node.ring_id().as_ref()).ok_or(RingError::UnknownNode)?.clone();
         self.insert(NodeSpec::new(known).weight(weight))
@@ -219,7 +233,19 @@ impl<N: RingNode> HashRing<N> {
     /// points.
     #[inline]
     pub fn owner(&self, key: &[u8]) -> Option<&N> {
-        self.owner_at(self.token(key))
+        let Inner { layout, members, points, .. } = &*self.inner;
+        // Only V1 has narrow cells, so its lookups need no branch on the layout.
+        let Some(cells) = points.narrow_cells() else { return self.owner_in_wide_cells(key) };
+        let token = layout.token_v1(key);
+        match points.find_in_window(cells, token.get()) {
+            Some((_, slot)) => members.node(slot),
+            None => self.owner_at_slow(token),
+        }
+    }
+
+    #[inline(never)]
+    fn owner_in_wide_cells(&self, key: &[u8]) -> Option<&N> {
+        self.inner.members.node(self.inner.points.find_slow(self.token(key).get()).1)
     }
 
     /// The node that owns a token.
@@ -239,7 +265,10 @@ impl<N: RingNode> HashRing<N> {
 
     /// Returns a 32-byte digest of the placement, for comparing rings.
     pub fn fingerprint(&self) -> Fingerprint {
-        self.inner.layout.fingerprint(self.members())
+        match self.inner.layout.fleet() {
+            None => self.inner.layout.fingerprint(self.members()),
+            Some(fleet) => fleet.fingerprint(self),
+        }
     }
 
     pub(crate) fn slot_of(&self, node: &N) -> Option<Slot> {
@@ -258,7 +287,7 @@ impl<N> HashRing<N> {
         self.members().map(|member| (member.node, member.weight))
     }
 
-    /// Returns the nodes with their weights and zones, in id order. Together with the seed, these determine the layout.
+    /// Returns the nodes with their weights and zones, in id order. Together with the seed, these determine layout V1.
     pub fn members(&self) -> impl ExactSizeIterator<Item = Member<'_, N>> + DoubleEndedIterator + Clone {
         self.inner.members.iter()
     }
@@ -273,7 +302,7 @@ impl<N> HashRing<N> {
         self.len() == 0
     }
 
-    /// Returns the number of points, which is the sum of the weights.
+    /// Returns the number of points of all nodes.
     pub fn point_count(&self) -> usize {
         self.inner.points.len()
     }
@@ -283,14 +312,19 @@ impl<N> HashRing<N> {
         self.inner.default_weight
     }
 
-    /// Returns whether both rings have the same layout version and seed.
+    /// Returns whether both rings have the same layout, seed and unit of weights.
     pub fn same_layout(&self, other: &Self) -> bool {
         self.inner.layout == other.inner.layout
+    }
+
+    /// Whether every key has the same token in both rings, so that their ranges can be compared.
+    pub(crate) fn same_tokens(&self, other: &Self) -> bool {
+        self.inner.layout.same_tokens(&other.inner.layout)
     }
 }
 
 impl<N: RingNode> Inner<N> {
-    /// Points `from..to` of a node, in ascending order.
+    /// The points that a node gains between two weights, in ascending order.
     fn run(&self, node: &N, from: u32, to: u32) -> Vec<u64> {
         let mut run: Vec<u64> = self.layout.points(node.ring_id().as_ref(), from, to).collect();
         run.sort_unstable();
@@ -301,7 +335,10 @@ impl<N: RingNode> Inner<N> {
         if to > WEIGHT_MAX {
             return Err(RingError::WeightTooLarge { weight: to });
         }
-        let points = self.points.len() as u64 - u64::from(from) + u64::from(to);
+        let points = self.points.len() as u64 - self.layout.point_count(from) + self.layout.point_count(to);
+        if points == 0 && self.layout.is_relative() {
+            return Err(RingError::NoWeight);
+        }
         if points > POINTS_MAX as u64 && to > from {
             Err(RingError::TooManyPoints { points })
         } else {
@@ -327,12 +364,22 @@ impl<N: RingNode> Default for HashRing<N> {
     }
 }
 
+impl<N: RingNode> FromIterator<N> for HashRing<N> {
+    /// # Panics
+    ///
+    /// Panics if an id or the ring exceeds its limit. [`HashRing::from_nodes`] returns the error instead.
+    fn from_iter<I: IntoIterator<Item = N>>(nodes: I) -> Self {
+        Self::from_nodes(nodes).expect("collected nodes are within the limits of a ring")
+    }
+}
+
 impl<N: RingNode> PartialEq for HashRing<N> {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.inner, &other.inner)
             || self.same_layout(other)
                 && self.len() == other.len()
                 && self.members().zip(other.members()).all(|(one, other)| one.places_like(other))
+                && (self.inner.layout.fleet().is_none() || self.fingerprint() == other.fingerprint())
     }
 }
 
@@ -348,7 +395,7 @@ impl<N: fmt::Debug> fmt::Debug for HashRing<N> {
 /// The weight of a node that is inserted without one, unless the ring was built with another.
 pub const WEIGHT_DEFAULT: u32 = 160;
 
-/// The maximum weight of a node. At 65,535 points, the standard deviation of its share is 0.4 %, so more would gain little.
+/// The maximum weight of a node in layout V1. At 65,535 points, the standard deviation of its share is 0.4 %, so more would gain little.
 pub const WEIGHT_MAX: u32 = u16::MAX as u32;
 
 /// The maximum number of nodes in a ring.

@@ -19,7 +19,7 @@ pub enum CombineError<N> {
         /// The node in the other ring.
         theirs: N,
     },
-    /// The rings have different seeds, or together they would be over a limit.
+    /// The rings have different seeds or units of weights, are not of layout V1, or together they would be over a limit.
     Ring(RingError),
 }
 

@@ -44,6 +44,8 @@ pub trait FromRingId: RingNode {
 
 impl<N: RingNode> HashRing<N> {
     /// Returns a serialisable snapshot of the ring.
+    ///
+    /// Only layout V1 can be restored from it. For another layout, store the list from which you built the ring.
     pub fn snapshot(&self) -> Snapshot<N> {
         Snapshot { fingerprint: self.fingerprint(), members: self.members().map(NodeSpec::from).collect() }
     }
@@ -138,10 +140,10 @@ impl<N: RingNode> Snapshot<N> {
         }
     }
 
-    /// The members, after verifying the fingerprint with this seed.
-    pub(crate) fn into_members(self, seed: u64) -> Result<Vec<NodeSpec<N>>, RestoreError> {
+    /// The members, after verifying the fingerprint with this layout.
+    pub(crate) fn into_members(self, layout: &Layout) -> Result<Vec<NodeSpec<N>>, RestoreError> {
         // Checked before any point is computed, so that a forged snapshot costs only one hash.
-        if Layout::new(seed).fingerprint(self.members()) == self.fingerprint {
+        if layout.fingerprint(self.members()) == self.fingerprint {
             Ok(self.members)
         } else {
             Err(RestoreError::FingerprintMismatch)

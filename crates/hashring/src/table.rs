@@ -66,7 +66,8 @@ impl<N: RingNode> HashRing<N> {
             return Err(RingError::NoPoints);
         }
         let (members, partitions) = (&self.inner.members, 1_usize << bits);
-        let capacity = |slot| factor.capacity(partitions as u128, members.weight(slot), self.point_count());
+        let capacity =
+            |slot| factor.capacity(partitions as u128, members.weight(slot), members.placed_weight());
         let mut room: Vec<u128> = (0..members.len() as Slot).map(capacity).collect();
         let mut walk = RoomWalk::new(&self.inner.points);
         let mut owners = vec![0; partitions].into_boxed_slice();
@@ -151,12 +152,12 @@ impl<N: RingNode> PartitionTable<N> {
     ///
     /// # Errors
     ///
-    /// Returns [`RingError::LayoutMismatch`] if the tables differ in size or seed.
+    /// Returns [`RingError::LayoutMismatch`] if the tables differ in size, seed or key hash.
     pub fn moves<'a>(
         &'a self,
         other: &'a Self,
     ) -> Result<impl Iterator<Item = PartitionMove<'a, N>>, RingError> {
-        if self.bits != other.bits || !self.ring.same_layout(&other.ring) {
+        if self.bits != other.bits || !self.ring.same_tokens(&other.ring) {
             return Err(RingError::LayoutMismatch);
         }
         Ok((0..self.len()).filter_map(|partition| {

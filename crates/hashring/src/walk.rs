@@ -51,7 +51,7 @@ impl<N: RingNode> HashRing<N> {
 
     /// Returns up to `count` distinct nodes that follow this node's points, and would take over its keys if it left. They are
     /// in clockwise order from the node's point number 0. The result is empty if the node has no points, or no other node has
-    /// any.
+    /// any. In a layout other than V1, point number 0 is the node's lowest point.
     ///
     /// ```
     /// let ring = hashring::HashRing::from_nodes(["ash", "birch", "cedar"])?;
@@ -73,11 +73,16 @@ impl<N: RingNode> HashRing<N> {
 
     fn neighbours(&self, node: &N, count: usize, step: impl Fn(usize, usize) -> usize) -> Vec<&N> {
         let (inner, len) = (&*self.inner, self.point_count());
-        let Some(slot) = self.slot_of(node).filter(|&slot| inner.members.weight(slot) > 0) else {
+        let Some(slot) = self.slot_of(node).filter(|&slot| inner.members.is_placed(slot)) else {
             return Vec::new();
         };
-        let first = inner.layout.points(node.ring_id().as_ref(), 0, 1).next();
-        let Some(start) = first.and_then(|point| inner.points.place_of(point, slot)) else {
+        let start = if inner.layout.fleet().is_some() {
+            (0..len).find(|&ix| inner.points.slot(ix) == slot)
+        } else {
+            let first = inner.layout.points(node.ring_id().as_ref(), 0, 1).next();
+            first.and_then(|point| inner.points.place_of(point, slot))
+        };
+        let Some(start) = start else {
             return Vec::new();
         };
         let most = count.min(inner.members.placed() - 1);

@@ -71,7 +71,7 @@ impl core::error::Error for DecodeError {}
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RestoreError {
-    /// The fingerprint does not match: the ring had another seed, or the snapshot was altered.
+    /// The fingerprint does not match: the ring had another seed, layout or unit of weights, or the snapshot was altered.
     FingerprintMismatch,
     /// The members do not form a valid ring.
     Ring(RingError),

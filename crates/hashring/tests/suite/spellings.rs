@@ -1,0 +1,68 @@
+//! Calls that must compile.
+
+use std::error::Error;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hashring::{HashRing, NodeSpec, Ring, Snapshot};
+
+/// Generic parameters on `HashRing` would break these calls.
+#[test]
+fn released_programs_infer_their_types() -> Result<(), Box<dyn Error>> {
+    let mut ring = HashRing::new();
+    ring.insert(NodeSpec::new(String::from("a")))?;
+    ring.insert(NodeSpec::new("b".into()))?;
+    ring.insert(NodeSpec::new("c".parse()?))?;
+    for member in ring.clone().members() {
+        ring.insert(member.into())?;
+    }
+
+    let text = String::from("key");
+    let list = Vec::from("key");
+    let owner = ring.owner(b"key");
+    assert_eq!(ring.owner(text.as_ref()), owner);
+    assert_eq!(ring.owner(&list), owner);
+    assert_eq!(ring.owner(&Arc::new(list)), owner);
+    assert_eq!(ring.owner(&Bytes::from("key")), owner);
+    assert_eq!(ring.owner(&[]), ring.owner(Default::default()));
+    let lookup: for<'a> fn(&'a HashRing<String>, &[u8]) -> Option<&'a String> = HashRing::owner;
+    assert_eq!(lookup(&ring, b"key"), owner);
+
+    assert!(ring.remove(&text).is_none());
+    assert!(ring.remove(&"a".into()).is_some());
+    assert!(ring.remove(&"b".parse()?).is_some());
+    assert!(ring.remove(&Arc::new(String::from("c"))).is_some());
+    Ok(())
+}
+
+#[test]
+fn ring_takes_strings() -> Result<(), Box<dyn Error>> {
+    let mut ring: Ring = Ring::new();
+    let name = String::from("b");
+    ring.insert("a")?;
+    ring.insert(name.clone())?;
+    ring.insert(("c", 2))?;
+    ring.insert(NodeSpec::new("d").zone("north"))?;
+    assert_eq!(ring.owner("user:42"), ring.owner(b"user:42"));
+    assert_eq!(ring.owner(&name), ring.owner(Bytes::from("b")));
+    assert_eq!(ring.weight_of("c"), Some(2));
+    assert_eq!(ring.remove("a").as_deref(), Some("a"));
+    assert_eq!(ring.remove(&name), Some(name));
+    assert!(!ring.contains("a"));
+    Ok(())
+}
+
+#[test]
+fn addresses_are_placed_like_their_text() -> Result<(), Box<dyn Error>> {
+    let texts = ["10.0.0.1:80", "[::1]:80", "[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff%4294967295]:65535"];
+    let ring: HashRing<SocketAddr> = texts.into_iter().map(str::parse).collect::<Result<_, _>>()?;
+    assert_eq!(ring.fingerprint(), texts.into_iter().collect::<HashRing<_>>().fingerprint());
+    assert_eq!(Snapshot::from_bytes(&ring.snapshot().to_bytes())?, ring.snapshot());
+
+    let mut ring: Ring<_> = ring.nodes().copied().collect();
+    let address = ring.remove("[::1]:80").expect("it was collected");
+    ring.insert(address)?;
+    assert!(ring.contains(&address));
+    Ok(())
+}
