@@ -2,6 +2,7 @@
 
 use core::fmt;
 
+use crate::placement::LOAD_DOWN;
 use crate::{HashRing, LoadFactor, Placement, ReplicaSet, RingError, RingNode, Token};
 
 /// A view of a ring that skips some nodes. See [`HashRing::filter`].
@@ -71,11 +72,10 @@ impl<'a, N: RingNode, F: Fn(&N) -> bool> FilteredRing<'a, N, F> {
         load: impl Fn(&N) -> u64,
         factor: LoadFactor,
     ) -> Option<&'a N> {
-        let total = self.weights().map(|(node, _)| load(node)).fold(0, u64::saturating_add);
-        self.owner_bounded_of(key, load, total, factor)
+        self.first_with_room(key.as_ref(), load, None, factor)
     }
 
-    /// Like [`owner_bounded`](Self::owner_bounded), given the `total` load of the nodes that are up. It calls the filter for
+    /// Like [`owner_bounded`](Self::owner_bounded), given the `total` load of the nodes that are up. It still visits
     /// every node, to sum their weights.
     pub fn owner_bounded_of(
         &self,
@@ -84,11 +84,30 @@ impl<'a, N: RingNode, F: Fn(&N) -> bool> FilteredRing<'a, N, F> {
         total: u64,
         factor: LoadFactor,
     ) -> Option<&'a N> {
-        let weights = self.weights().map(|(_, weight)| u64::from(weight)).sum();
+        self.first_with_room(key.as_ref(), load, Some(total), factor)
+    }
+
+    fn first_with_room(
+        &self,
+        key: &[u8],
+        load: impl Fn(&N) -> u64,
+        total: Option<u64>,
+        factor: LoadFactor,
+    ) -> Option<&'a N> {
+        let mut loads = 0_u64;
+        let mut weights = 0;
+        for (node, weight) in self.weights() {
+            let load = load(node);
+            if load != LOAD_DOWN {
+                loads = loads.saturating_add(load);
+                weights += u64::from(weight);
+            }
+        }
         if weights == 0 {
             return None;
         }
-        self.ring.first_node(key.as_ref(), |node, weight| {
+        let total = total.unwrap_or(loads);
+        self.ring.first_node(key, |node, weight| {
             (self.is_up)(node) && factor.has_room(load(node), total, weight, weights)
         })
     }

@@ -87,7 +87,7 @@ impl LoadFactor {
     /// Whether a node of this load and weight can take one more key.
     #[inline]
     pub(crate) fn has_room(self, load: u64, total: u64, weight: u32, weights: u64) -> bool {
-        u128::from(load) < self.capacity(u128::from(total) + 1, weight, weights)
+        load != LOAD_DOWN && u128::from(load) < self.capacity(u128::from(total) + 1, weight, weights)
     }
 }
 
@@ -256,14 +256,7 @@ impl<N: RingNode> HashRing<N> {
     /// # Ok::<(), hashring::RingError>(())
     /// ```
     pub fn owner_bounded(&self, key: &[u8], load: impl Fn(&N) -> u64, factor: LoadFactor) -> Option<&N> {
-        let placed = self.inner.members.iter_placed();
-        let total = placed.fold(0_u64, |total, member| total.saturating_add(load(member.node)));
-        if total == u64::MAX
-            && let Some(owner) = self.filter(|node| load(node) < u64::MAX).owner_bounded(key, &load, factor)
-        {
-            return Some(owner);
-        }
-        self.owner_bounded_of(key, load, total, factor)
+        self.filter(|_| true).owner_bounded(key, load, factor)
     }
 
     /// Like `owner_bounded`, given the `total` of all loads. It also returns `None` if `total` is so low that every node is full.
@@ -275,12 +268,9 @@ impl<N: RingNode> HashRing<N> {
         factor: LoadFactor,
     ) -> Option<&N> {
         let weights = self.inner.members.placed_weight();
-        self.first_node(key, |node, weight| factor.has_room(load(node), total, weight, weights)).or_else(
-            || {
-                // The remaining capacity may belong to nodes that are down.
-                self.filter(|node| load(node) < u64::MAX).owner_bounded_of(key, &load, total, factor)
-            },
-        )
+        let owner = self.first_node(key, |node, weight| factor.has_room(load(node), total, weight, weights));
+        // The remaining capacity may belong to nodes that are down, which a filter leaves out.
+        owner.or_else(|| self.filter(|_| true).owner_bounded_of(key, load, total, factor))
     }
 
     /// The first node clockwise from the key that is accepted, given its weight.
@@ -300,3 +290,6 @@ impl<N: RingNode> Inner<N> {
         if asked > present { Err(RingError::NotEnoughZones { asked, present }) } else { Ok(()) }
     }
 }
+
+/// The load that marks a node as down.
+pub(crate) const LOAD_DOWN: u64 = u64::MAX;

@@ -57,3 +57,20 @@ fn filter_answers_like_a_ring_without_the_skipped_nodes() {
         }
     }
 }
+
+#[test]
+fn filter_and_largest_load_can_be_combined() {
+    places_all_within_the_bound(|ring, load, _| {
+        ring.filter(|&node| node != 0).owner_bounded("hot", load, FACTOR).copied()
+    });
+    places_all_within_the_bound(|ring, load, total| {
+        ring.filter(|&node| node != 0).owner_bounded_of("hot", load, total, FACTOR).copied()
+    });
+}
+
+#[test]
+fn node_with_the_largest_load_is_never_chosen() {
+    let ring = HashRing::from_nodes(["only"]).unwrap();
+    assert_eq!(ring.owner_bounded(b"key", |_| u64::MAX, FACTOR), None);
+    assert_eq!(ring.owner_bounded_of(b"key", |_| u64::MAX, u64::MAX, FACTOR), None);
+}
