@@ -48,7 +48,8 @@ pub enum RingError {
         /// The length of the name, in bytes.
         bytes: usize,
     },
-    /// Every node would have weight 0. Only a ring whose weights are numbers of points allows that.
+    /// Every node would have weight 0. Only a ring whose weights are numbers of points allows that. To replace all nodes, insert
+    /// the new ones before you drain the old ones.
     NoWeight,
     /// A ketama server is listed with weight 0, which libmemcached reads as 1 and this crate as draining.
     AmbiguousWeight {

@@ -196,7 +196,7 @@ impl<N> AsRingId<N> for str {
     }
 }
 
-/// An argument of [`Ring::insert`]: a node, a node with a weight, or a [`NodeSpec`]. A `&str` can stand for an owned string.
+/// An argument of [`Ring::insert`]: a node, a node with a weight, or a [`NodeSpec`]. A borrowed node or `str` is cloned.
 pub trait IntoNodeSpec<N> {
     /// Returns the spec to insert.
     fn into_node_spec(self) -> NodeSpec<N>;
@@ -205,6 +205,12 @@ pub trait IntoNodeSpec<N> {
 impl<N: RingNode> IntoNodeSpec<N> for N {
     fn into_node_spec(self) -> NodeSpec<N> {
         NodeSpec::new(self)
+    }
+}
+
+impl<N: RingNode> IntoNodeSpec<N> for &N {
+    fn into_node_spec(self) -> NodeSpec<N> {
+        NodeSpec::new(self.clone())
     }
 }
 
@@ -222,6 +228,12 @@ impl<N, T: IntoNodeSpec<N>> IntoNodeSpec<N> for (T, u32) {
 
 macro_rules! from_str {
     ($($node:ty)*) => {$(
+        impl AsRingId<$node> for &str {
+            fn as_ring_id(&self) -> impl AsRef<[u8]> {
+                self
+            }
+        }
+
         impl IntoNodeSpec<$node> for &str {
             fn into_node_spec(self) -> NodeSpec<$node> {
                 NodeSpec::new(self.into())

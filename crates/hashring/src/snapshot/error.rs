@@ -81,7 +81,7 @@ impl fmt::Display for RestoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             RestoreError::FingerprintMismatch => {
-                f.write_str("the fingerprint does not match the seed and the members")
+                f.write_str("the fingerprint does not match the seed and the members, or the layout or unit of weights differs")
             }
             RestoreError::Ring(_) => f.write_str("the members do not form a valid ring"),
         }

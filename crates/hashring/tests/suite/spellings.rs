@@ -66,3 +66,15 @@ fn addresses_are_placed_like_their_text() -> Result<(), Box<dyn Error>> {
     assert!(ring.contains(&address));
     Ok(())
 }
+
+#[test]
+fn ring_takes_the_items_of_borrowed_lists() -> Result<(), Box<dyn Error>> {
+    let mut ring: Ring = Ring::new();
+    for name in &["a", "b"].map(String::from) {
+        ring.insert(name)?;
+    }
+    for name in &["a", "b"] {
+        assert!(ring.remove(name).is_some());
+    }
+    Ok(())
+}
