@@ -54,6 +54,7 @@
 //!
 //! Reading restores them, so a set [syncs](crate::DvvSet::sync) with its own copy. JavaScript reads `value`, passes `exact` on,
 //! and omits it from new siblings. If a number in `value` has been edited, its entry in `exact` is ignored.
+//! NaN never equals itself, so sync such values with [`same`].
 //!
 //! This feature enables `float_roundtrip` of `serde_json`. Without it, that crate misreads the last digit of many floats.
 
@@ -66,7 +67,7 @@ use alloc::string::{String, ToString};
 use core::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use serde_json::Value;
+use serde_json::{Number, Value};
 
 /// Writes `value` in the named form.
 ///
@@ -104,12 +105,16 @@ pub fn deserialize<'de, T: FromNamed, D: Deserializer<'de>>(deserializer: D) -> 
     T::from_named(deserializer)
 }
 
-/// Returns whether JavaScript reads two values as the same JSON, in which `10.0` equals `10`. A value without a JSON form equals
-/// nothing.
+/// Returns whether two values are equal, or their JSON differs only as JavaScript changes it: `10.0` becomes `10`, and a large
+/// integer is rounded. NaN, the infinities and `None` are all `null` in JSON, so they count as the same.
 ///
 /// Pass it to [`sync_by`](crate::DvvSet::sync_by) for values with NaN, and for sets that travel in the positional form of the
 /// feature `serde`.
-pub fn same<V: Serialize>(left: &V, right: &V) -> bool {
+pub fn same<V: Serialize + PartialEq>(left: &V, right: &V) -> bool {
+    // Equal values can have different JSON, as two `HashSet`s do.
+    if left == right {
+        return true;
+    }
     match (serde_json::to_value(left), serde_json::to_value(right)) {
         (Ok(left), Ok(right)) => same_tree(&left, &right),
         _ => false,
@@ -191,7 +196,10 @@ impl core::error::Error for Error {}
 
 fn same_tree(left: &Value, right: &Value) -> bool {
     match (left, right) {
-        (Value::Number(left), Value::Number(right)) => left.as_f64() == right.as_f64(),
+        (Value::Number(left), Value::Number(right)) => {
+            left == right
+                || left.as_f64() == right.as_f64() && (may_be_rounded(left) || may_be_rounded(right))
+        }
         (Value::Array(left), Value::Array(right)) => {
             left.len() == right.len() && left.iter().zip(right).all(|(left, right)| same_tree(left, right))
         }
@@ -201,6 +209,11 @@ fn same_tree(left: &Value, right: &Value) -> bool {
         }
         _ => left == right,
     }
+}
+
+/// Whether the number is a float, or has the digits that JavaScript prints for one.
+fn may_be_rounded(number: &Number) -> bool {
+    number.is_f64() || number.as_f64().is_some_and(|float| float.to_string() == number.to_string())
 }
 
 /// JavaScript's `Number.MAX_SAFE_INTEGER`. Above it, several integers share one float.

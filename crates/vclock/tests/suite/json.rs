@@ -1,6 +1,6 @@
 //! The named JSON form. JavaScript is imitated here, and `cargo xtask ci wasm` uses the real one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fmt::Debug;
 
 use proptest::prelude::*;
@@ -234,4 +234,20 @@ fn malformed_json_is_rejected_with_its_reason() {
 fn a_value_without_a_json_form_is_an_error() {
     let set = set_of(BTreeMap::from([((1, 2), 3)]));
     assert!(matches!(json::to_string(&set), Err(Error::Unwritable { .. })));
+}
+
+#[test]
+fn equal_values_are_the_same_whatever_their_json() {
+    let mut cart = set_of((0..50).collect::<HashSet<u8>>());
+    assert_eq!(cart.sync_by(&copy(&cart), json::same), Ok(false));
+    assert!(json::same(&u128::MAX, &u128::MAX));
+}
+
+#[test]
+fn large_integers_are_the_same_only_if_one_is_the_rounded_other() {
+    let id = 1_234_567_890_123_456_789_u64;
+    let rounded = 1_234_567_890_123_456_800;
+    assert!(json::same(&id, &rounded) && json::same(&rounded, &id));
+    assert!(json::same(&(id, f64::NAN), &(id, f64::NAN)));
+    assert!(set_of(id).sync_by(&set_of(id + 1), json::same).is_err());
 }
