@@ -1,11 +1,12 @@
 //! Reads a sibling's value with the numbers of its field `exact`. A `Value` cannot hold NaN, so it cannot be patched instead.
 
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 
 use serde::de::value::{MapAccessDeserializer, MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Error as _, IntoDeserializer, Visitor};
 use serde::{Deserializer, forward_to_deserialize_any};
-use serde_json::{Error, Map, Result, Value};
+use serde_json::{Error, Result, Value};
 
 pub(super) fn restore<V: DeserializeOwned>(value: &Value, exact: Option<&Value>) -> Result<V> {
     V::deserialize(Part { value, exact })
@@ -38,9 +39,9 @@ impl<'a> Part<'a> {
 
     fn fields(
         self,
-        fields: &'a Map<String, Value>,
+        fields: impl IntoIterator<Item = (&'a String, &'a Value)>,
     ) -> MapDeserializer<'a, impl Iterator<Item = (Key<'a>, Self)>, Error> {
-        MapDeserializer::new(fields.iter().map(move |(key, value)| (Key(key), self.child(key, value))))
+        MapDeserializer::new(fields.into_iter().map(move |(key, value)| (Key(key), self.child(key, value))))
     }
 }
 
@@ -95,6 +96,15 @@ impl<'de> Deserializer<'de> for Part<'de> {
         visitor.visit_newtype_struct(self)
     }
 
+    /// Visits the fields in their declared order. If an enum's content precedes its tag, serde buffers it, and then cannot read
+    /// integer keys or 128-bit numbers.
+    fn deserialize_struct<V: Visitor<'de>>(self, _: &str, names: &[&str], visitor: V) -> Result<V::Value> {
+        let Value::Object(fields) = self.value else { return self.deserialize_any(visitor) };
+        let mut fields = Vec::from_iter(fields);
+        fields.sort_by_key(|(key, _)| names.iter().position(|name| name == key));
+        self.fields(fields).deserialize_any(visitor)
+    }
+
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         name: &'static str,
@@ -111,7 +121,7 @@ impl<'de> Deserializer<'de> for Part<'de> {
 
     forward_to_deserialize_any! {
         bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 char str string bytes byte_buf unit unit_struct
-        seq tuple tuple_struct map struct identifier ignored_any
+        seq tuple tuple_struct map identifier ignored_any
     }
 }
 

@@ -251,3 +251,13 @@ fn large_integers_are_the_same_only_if_one_is_the_rounded_other() {
     assert!(json::same(&(id, f64::NAN), &(id, f64::NAN)));
     assert!(set_of(id).sync_by(&set_of(id + 1), json::same).is_err());
 }
+
+#[test]
+fn an_enum_is_read_when_its_content_precedes_its_tag() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(tag = "type", content = "data")]
+    enum Edit {
+        Cells(BTreeMap<u32, u128>),
+    }
+    syncs_with_its_copy(Edit::Cells([(1, u128::MAX)].into()));
+}
