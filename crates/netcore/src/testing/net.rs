@@ -25,6 +25,7 @@ pub async fn net(a: &dyn Net, b: &dyn Net, at_b: &Recorder) {
     let unknown = a.try_cast(&b_node.id, &server("sink"), Bytes::from("lost"));
     assert!(matches!(unknown, Err(SendError::NotConnected { body, .. }) if body == "lost"));
     step("both ends emit Up", connects(a, b, &mut events)).await;
+    step("a session works in both directions", backwards(b, &a_node)).await;
     step("every cast arrives", ordered(a, &a_node, &b_node, at_b)).await;
     step("calls arrive in order with casts, before they are awaited", mixed(a, &b_node, at_b)).await;
     step("every call ends", outcomes(a, b, &b_node)).await;
@@ -36,6 +37,8 @@ pub async fn net(a: &dyn Net, b: &dyn Net, at_b: &Recorder) {
     step("a dial ends", dials(a, b)).await;
     step("a new incarnation is Down and then Up at both ends", later_instance(a, b, &mut events)).await;
     step("both ends emit Down", disconnects(a, b, at_b, &mut events)).await;
+    step("both ends emit Up after a dial", first_dial(a, b, &mut events)).await;
+    step("queued casts arrive before a drained session ends", drains(a, b, at_b, &mut events)).await;
 }
 
 async fn connects(a: &dyn Net, b: &dyn Net, events: &mut PeerEvents) {
@@ -45,6 +48,34 @@ async fn connects(a: &dyn Net, b: &dyn Net, events: &mut PeerEvents) {
     up(&mut events_at_b, &a.local()).await;
     lists(a, &b.local());
     lists(b, &a.local());
+}
+
+/// The node that was dialed can send too, although it never called `connect`.
+async fn backwards(b: &dyn Net, a_node: &Node) {
+    let rule = "a session must work in both directions";
+    b.try_cast(&a_node.id, &server("nobody"), Bytes::new()).expect(rule);
+    b.ping(&a_node.id, PATIENCE).await.expect(rule);
+}
+
+/// This is how `gossip` meets a node: it dials, and sends without a `connect`.
+async fn first_dial(a: &dyn Net, b: &dyn Net, events: &mut PeerEvents) {
+    let b_node = b.local();
+    let mut events_at_b = b.events();
+    a.dial(&b_node.address, None, PATIENCE).await.expect("a node can be dialed after a disconnect");
+    a.ping(&b_node.id, PATIENCE).await.expect("a dial must leave a session");
+    up(events, &b_node).await;
+    up(&mut events_at_b, &a.local()).await;
+}
+
+/// This is how a removed node learns of its removal.
+async fn drains(a: &dyn Net, b: &dyn Net, at_b: &Recorder, events: &mut PeerEvents) {
+    let to = b.local().id;
+    let mut events_at_b = b.events();
+    a.try_cast(&to, &server("sink"), Bytes::from("last")).expect("a cast is accepted");
+    a.disconnect(&to, true);
+    assert_eq!(at_b.casts(1).await, [(a.local().id, Bytes::from("last"))]);
+    down(events).await;
+    down(&mut events_at_b).await;
 }
 
 fn lists(net: &dyn Net, node: &Node) {

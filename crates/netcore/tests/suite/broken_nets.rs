@@ -4,12 +4,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use netcore::testing::{self, LocalMesh, LocalNet, Recorder};
+use netcore::testing::{self, LocalMesh, Recorder};
 use netcore::{
     Address, BoxFuture, Call, CallError, ConnectError, Incarnation, Net, Node, NodeId, Opening,
     PeerEventSender, PeerEvents, PeerState, PeerStatus, Refusal, SendError, ServerName, Stage,
 };
 use tokio::task::JoinSet;
+
+use crate::pipes::Network;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Fault {
@@ -28,11 +30,15 @@ enum Fault {
     LosesStreams,
     DialsAnyone,
     NeverDisconnects,
+    OneWay,
+    DialsWithoutSession,
+    NeverDrains,
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_net_with_one_fault_is_found() {
     conforms(Fault::None).await;
+    let mut missed = Vec::new();
     for (fault, expected) in [
         (Fault::NoEvents, "both ends emit Up"),
         (Fault::NoPeers, "must list a peer"),
@@ -48,25 +54,40 @@ async fn a_net_with_one_fault_is_found() {
         (Fault::LosesStreams, "its end of the stream"),
         (Fault::DialsAnyone, "a dial must check the node"),
         (Fault::NeverDisconnects, "both ends emit Down"),
+        (Fault::OneWay, "in both directions"),
+        (Fault::DialsWithoutSession, "a dial must leave a session"),
+        (Fault::NeverDrains, "queued casts arrive"),
     ] {
         let mut task = JoinSet::new();
         task.spawn(conforms(fault));
-        let failed = task.join_next().await.unwrap().expect_err(expected).to_string();
-        assert!(failed.contains(expected), "{fault:?}: {failed}");
+        match task.join_next().await.unwrap() {
+            Ok(()) => missed.push(fault),
+            Err(failed) => assert!(failed.to_string().contains(expected), "{fault:?}: {failed}"),
+        }
     }
+    assert_eq!(missed, []);
 }
 
 async fn conforms(fault: Fault) {
-    let mesh = LocalMesh::new();
+    let (mesh, pipes) = (LocalMesh::new(), Network::default());
+    let node = |name: &str, recorder: Arc<Recorder>| {
+        // Only the pipes have a queue to drain.
+        let net: Arc<dyn Net> = if fault == Fault::NeverDrains {
+            let net = pipes.node(name.parse().unwrap(), Address::new(name, 1).unwrap());
+            net.serve(recorder);
+            net
+        } else {
+            Arc::new(mesh.node(name.parse().unwrap(), recorder))
+        };
+        Broken { net, fault, silent: PeerEventSender::new(), detached: Mutex::default() }
+    };
     let at_b = Arc::new(Recorder::default());
-    let net = Arc::new(mesh.node("a".parse().unwrap(), Arc::new(Recorder::default())));
-    let a = Broken { net, fault, silent: PeerEventSender::new(), detached: Mutex::default() };
-    testing::net(&a, &mesh.node("b".parse().unwrap(), at_b.clone()), &at_b).await;
+    testing::net(&node("a", Arc::default()), &node("b", at_b.clone()), &at_b).await;
 }
 
 #[derive(Debug)]
 struct Broken {
-    net: Arc<LocalNet>,
+    net: Arc<dyn Net>,
     fault: Fault,
     silent: PeerEventSender,
     detached: Mutex<JoinSet<()>>,
@@ -82,6 +103,9 @@ impl Net for Broken {
     }
 
     fn try_cast(&self, to: &NodeId, server: &ServerName, body: Bytes) -> Result<(), SendError> {
+        if self.fault == Fault::OneWay && to.as_str() == "a" {
+            return Err(SendError::NotConnected { node: to.clone(), body });
+        }
         match self.net.try_cast(to, server, body) {
             Err(SendError::Busy { .. }) if self.fault == Fault::DropsWhenFull => Ok(()),
             sent => sent,
@@ -152,12 +176,20 @@ impl Net for Broken {
         expected: Option<&'a NodeId>,
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Node, ConnectError>> {
-        self.net.dial(address, expected.filter(|_| self.fault != Fault::DialsAnyone), timeout)
+        Box::pin(async move {
+            let is_new = self.net.peers().is_empty();
+            let expected = expected.filter(|_| self.fault != Fault::DialsAnyone);
+            let node = self.net.dial(address, expected, timeout).await?;
+            if is_new && self.fault == Fault::DialsWithoutSession {
+                self.net.disconnect(&node.id, false);
+            }
+            Ok(node)
+        })
     }
 
     fn disconnect(&self, id: &NodeId, drain: bool) {
         if self.fault != Fault::NeverDisconnects {
-            self.net.disconnect(id, drain);
+            self.net.disconnect(id, drain && self.fault != Fault::NeverDrains);
         }
     }
 

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use genserver::CallError;
 use netcore::testing::{self, Recorder};
+use netcore::{Dispatch, Net, Peer, Refusal, Responder, ServerName};
 use tokio::time::sleep;
 
 use crate::pipes::Network;
@@ -44,6 +46,29 @@ async fn gossip_and_gen_servers_share_an_own_net() {
     drop(nodes.pop());
     sleep(Duration::from_secs(30)).await;
     assert!(nodes.iter().all(|node| members_up(node) == 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_reconnects_after_its_dispatch_panics() {
+    let network = Network::default();
+    let [a, b] = ["a", "b"].map(|id| network.node(id.parse().unwrap(), format!("{id}:1").parse().unwrap()));
+    a.serve(Arc::new(Recorder::default()));
+    b.serve(Arc::new(Panicking));
+    let peer = b.local();
+    a.connect(&peer.id, &peer.address);
+    a.try_cast(&peer.id, &ServerName::new("any").unwrap(), Bytes::new()).unwrap();
+    sleep(Duration::from_secs(1)).await;
+    a.ping(&peer.id, Duration::from_secs(1)).await.unwrap();
+}
+
+struct Panicking;
+
+impl Dispatch for Panicking {
+    fn cast(&self, _: &Arc<Peer>, _: &ServerName, _: Bytes) -> Result<(), Refusal> {
+        panic!("a bug in a dispatch")
+    }
+
+    fn call(&self, _: &Arc<Peer>, _: &ServerName, _: Bytes, _: Responder) {}
 }
 
 fn members_up(node: &Stack) -> usize {

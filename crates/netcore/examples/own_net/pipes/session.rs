@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use netcore::host::catch_panic;
 use netcore::{
     Call, CallError, Dispatch, DownReason, Peer, Refusal, ReplySender, SendError, ServerName, Stage,
 };
@@ -98,6 +100,7 @@ impl Session {
         dispatch: &dyn Dispatch,
     ) -> DownReason {
         let (read, write) = tokio::io::split(pipe);
+        let reading = pin!(self.read(read, dispatch));
         let drained_too_long = async {
             self.closing.cancelled().await;
             sleep(DRAIN_MAX).await;
@@ -108,7 +111,7 @@ impl Session {
             () = drained_too_long => DownReason::Stalled,
             // After a failed write, the peer's last frames are still read.
             Ok(()) = self.write(write, frames) => DownReason::Disconnected,
-            _ended = self.read(read, dispatch) => DownReason::LinkLost,
+            _ended = catch_panic("a dispatch", reading) => DownReason::LinkLost,
         };
         // Their calls fail with `LinkDown`.
         lock(&self.pending).clear();
