@@ -10,6 +10,7 @@ use netcore::{Address, AddressError, NameError, NodeId};
 use netkernel::{BindError, Cookie, Kernel, Noise, Security, Transport};
 use thiserror::Error;
 
+use super::short_lived::NoRestarts;
 use super::{Node, route};
 use crate::config::Resolver;
 use crate::liveness::{RemovalPolicy, RemoveAfter};
@@ -182,6 +183,7 @@ impl NodeBuilder {
     ///
     /// - [`Node::shutdown`] leaves the ring.
     /// - A majority removes a member that has been down for 30 s. [`removal`](Self::removal) overrides that.
+    /// - No member is expected to restart, so the policy sees one that was draining or has stopped as crashed.
     /// - A node that was removed while it was paused or partitioned rejoins.
     pub fn short_lived(mut self) -> Self {
         self.is_short_lived = true;
@@ -250,7 +252,8 @@ impl NodeBuilder {
             config.lookup.get_or_insert_with(Resolver::system);
         }
         if self.is_short_lived {
-            config.removal.get_or_insert_with(|| Arc::new(SHORT_LIVED));
+            let policy = config.removal.take().unwrap_or_else(|| Arc::new(SHORT_LIVED));
+            config.removal = Some(Arc::new(NoRestarts(policy)));
             config.rejoins.get_or_insert(true);
         }
         Ok(config)

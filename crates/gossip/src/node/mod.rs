@@ -2,6 +2,7 @@
 
 mod builder;
 mod route;
+mod short_lived;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,8 +105,9 @@ impl Node {
 
     /// Notifies the members, stops all tasks and frees the port, all within `within`.
     ///
-    /// A [short-lived](NodeBuilder::short_lived) node leaves the ring. If the members do not acknowledge that, the result is
-    /// [`Stopped::Forced`], and they remove it like a crashed node. Any other node stays a member, and is down until it restarts.
+    /// A [short-lived](NodeBuilder::short_lived) node leaves the ring, and answers for another second, for members that are
+    /// leaving too. If the members do not acknowledge the leave, the result is [`Stopped::Forced`], and they remove it like a
+    /// crashed node. Any other node stays a member, and is down until it restarts.
     ///
     /// # Cancel safety
     ///
@@ -113,15 +115,14 @@ impl Node {
     pub async fn shutdown(&self, within: Duration) -> Stopped {
         let begun = Instant::now();
         let remaining = || within.saturating_sub(begun.elapsed());
-        if self.is_short_lived && !self.leave(within / 2).await {
-            // The mesh stops first, so that gossip sends no goodbye. That would exempt this node from removal.
-            self.kernel.shutdown(remaining() / 2).await;
-            let _forced = self.gossip.shutdown(remaining()).await;
-            return Stopped::Forced;
+        let has_company = self.view().members().len() > 1;
+        let is_graceful = !self.is_short_lived || self.leave(within / 2).await;
+        if self.is_short_lived && is_graceful && has_company {
+            tokio::time::sleep(LINGER.min(remaining() / 2)).await;
         }
         let gossip = self.gossip.shutdown(remaining() / 2).await;
         let mesh = self.kernel.shutdown(remaining()).await;
-        if gossip.is_ok() { mesh } else { Stopped::Forced }
+        if is_graceful && gossip.is_ok() { mesh } else { Stopped::Forced }
     }
 
     /// Returns whether this node is out of its ring.
@@ -145,3 +146,7 @@ impl Node {
         has_left
     }
 }
+
+/// How long a node answers after it has left. A member that leaves at the same time may have missed that, and be waiting for this
+/// node's acknowledgement. This lets it reconnect and ask again.
+const LINGER: Duration = Duration::from_secs(1);

@@ -8,6 +8,7 @@ use gossip::{
     Address, Config, ConfigError, Cookie, Gossip, MemoryStore, Node, NodeBuilder, NodeError, Stopped,
 };
 use netkernel::MemoryNetwork;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::common::{SECOND, id, kernel, ring};
@@ -144,6 +145,42 @@ async fn a_short_lived_node_that_cannot_leave_is_removed() {
     assert_eq!(c.shutdown(4 * SECOND).await, Stopped::Forced);
     sleep(90 * SECOND).await;
     assert_eq!(members(a.gossip()), ["a", "b"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_lived_node_that_crashes_while_draining_is_removed() {
+    let network = MemoryNetwork::new();
+    let a = pod(&network, "a").await;
+    let _b = pod(&network, "b").await;
+    let c = pod(&network, "c").await;
+    c.set_draining(true).await.unwrap();
+    sleep(SECOND).await;
+    drop(c);
+    sleep(90 * SECOND).await;
+    assert_eq!(members(a.gossip()), ["a", "b"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn short_lived_nodes_that_stop_together_all_leave() {
+    for (count, staying) in [(2, 0), (3, 0), (6, 0), (6, 1), (8, 2), (20, 0)] {
+        let network = MemoryNetwork::new();
+        let mut nodes = vec![pod(&network, "a").await];
+        for number in 1..count {
+            nodes.push(pod(&network, &format!("pod-{number}")).await);
+        }
+        let mut stops = JoinSet::new();
+        for node in nodes.split_off(staying) {
+            stops.spawn(async move { node.shutdown(10 * SECOND).await });
+        }
+        assert_eq!(
+            stops.join_all().await,
+            vec![Stopped::Drained; count - staying],
+            "{staying} of {count} stay"
+        );
+        for node in nodes {
+            assert_eq!(node.view().members().len(), staying);
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
