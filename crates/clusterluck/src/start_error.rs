@@ -99,4 +99,7 @@ pub enum StartError {
     #[cfg(feature = "locks")]
     #[error(transparent)]
     Locks(#[from] crate::LocksError),
+    /// Both a custom store for gossip and a data directory were set. Neither was touched.
+    #[error("a node keeps its identity with its data: set `data_dir` or `gossip_store`, not both")]
+    StoreAndDataDir,
 }

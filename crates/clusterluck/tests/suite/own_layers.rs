@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use clusterluck::Client;
 use clusterluck::control::{self, AddKey, ListKeys};
 use clusterluck::gossip::{MemoryStore, Store};
 use clusterluck::netkernel::{Insecure, MemoryNetwork};
+use clusterluck::{Client, StartError};
 
 use crate::common::{SECOND, agree, builder, cookie, node};
 
@@ -40,13 +40,20 @@ async fn a_node_with_a_custom_security_rotates_no_cookie() {
 #[tokio::test(start_paused = true)]
 async fn a_node_restarts_from_a_custom_store() {
     let network = MemoryNetwork::new();
-    let folder = tempfile::tempdir().unwrap();
     let store: Arc<dyn Store> = Arc::new(MemoryStore::new());
     let stored = || builder(&network, "a").gossip_store(Arc::clone(&store));
-    let first = stored().data_dir(folder.path()).weight(7).start().await.unwrap();
+    let first = stored().weight(7).start().await.unwrap();
     first.shutdown(SECOND).await;
-    assert!(!folder.path().join("gossip.state").exists());
 
     let second = stored().start().await.unwrap();
     assert_eq!(second.view().member(&second.id()).unwrap().weight, 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_custom_store_does_not_open_the_folder_of_another_node() {
+    let network = MemoryNetwork::new();
+    let folder = tempfile::tempdir().unwrap();
+    let _owner = builder(&network, "a").data_dir(folder.path()).start().await.unwrap();
+    let other = builder(&network, "b").data_dir(folder.path()).gossip_store(Arc::new(MemoryStore::new()));
+    assert!(matches!(other.start().await, Err(StartError::StoreAndDataDir)));
 }
