@@ -47,7 +47,7 @@
 use std::slice;
 
 use bytes::Bytes;
-use netkernel::{Address, Incarnation, NodeId};
+use netcore::{Address, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
