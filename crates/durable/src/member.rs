@@ -4,14 +4,13 @@ use std::fmt;
 use std::ops::Deref;
 use std::path::Path;
 use std::sync::Arc;
-use std::task::Waker;
 use std::time::Duration;
 
-use bytes::Bytes;
 use genserver::System;
 use groups::Groups;
 use keyed::Owners;
-use netkernel::{Address, Dispatch, Kernel, Net, NodeId, Peer, Refusal, Responder, ServerName};
+use netkernel::dispatch::Routes;
+use netkernel::{Address, Kernel, Net, NodeId};
 use shards::{FixedMembers, Members, OpenError, Settings};
 
 use crate::service::{Parts, Service};
@@ -56,8 +55,11 @@ impl Member {
             members: Arc::new(AnyMember(members.clone())),
             data_dir: Some(data_dir.as_ref().to_owned()),
         });
-        let named = [(shards::server_name(), service.dispatch()), (groups::server_name(), groups.dispatch())];
-        kernel.serve(Arc::new(Layers { named, servers: system.dispatch() }));
+        let routes = Routes::new()
+            .route(shards::server_name(), service.dispatch())
+            .route(groups::server_name(), groups.dispatch())
+            .fallback(system.dispatch());
+        kernel.serve(Arc::new(routes));
         Ok(Self { service, kernel, groups, founder: list[0].0.clone() })
     }
 
@@ -115,31 +117,5 @@ impl Owners for AnyMember {
 
     fn is_connected(&self, node: &NodeId) -> bool {
         self.0.is_connected(node)
-    }
-}
-
-/// Passes each message to the layer that has its server's name, or else to the gen_servers.
-struct Layers {
-    named: [(ServerName, Arc<dyn Dispatch>); 2],
-    servers: Arc<dyn Dispatch>,
-}
-
-impl Layers {
-    fn of(&self, server: &ServerName) -> &Arc<dyn Dispatch> {
-        self.named.iter().find(|(name, _)| name == server).map_or(&self.servers, |(_, layer)| layer)
-    }
-}
-
-impl Dispatch for Layers {
-    fn cast(&self, from: &Arc<Peer>, server: &ServerName, body: Bytes) -> Result<(), Refusal> {
-        self.of(server).cast(from, server, body)
-    }
-
-    fn wake_with_room(&self, server: &ServerName, next: &Bytes, waker: &Waker) {
-        self.of(server).wake_with_room(server, next, waker);
-    }
-
-    fn call(&self, from: &Arc<Peer>, server: &ServerName, body: Bytes, responder: Responder) {
-        self.of(server).call(from, server, body, responder);
     }
 }
