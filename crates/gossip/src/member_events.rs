@@ -115,7 +115,7 @@ pub(crate) fn difference<'a>(before: impl Iterator<Item = &'a Member>, after: &[
         match before.next_if(|old| old.id == new.id) {
             None => others.push(MemberEvent::Joined { member: shared(new) }),
             Some(old) if old != new => {
-                others.push(MemberEvent::Changed { old: shared(old), new: shared(new) })
+                others.push(MemberEvent::Changed { old: shared(old), new: shared(new) });
             }
             Some(_) => {}
         }

@@ -5,11 +5,6 @@
 #[path = "../src/proto/pair.rs"]
 mod pair;
 
-/// What that source needs of the rest of the crate.
-mod net {
-    pub(crate) use netkernel::DownReason;
-}
-
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -27,7 +27,10 @@ pub(super) async fn to_seeds(wildcard: IpAddr, wanted: &Wanted) -> Result<IpAddr
         }
     }
     let ip = loopback.filter(|_| !has_unresolved).ok_or(reason)?;
-    tracing::warn!(%ip, "advertising loopback, where the seeds are: set `advertise` to admit other hosts");
+    tracing::warn!(
+        ip = ip.to_string(),
+        "advertising loopback, where the seeds are: set `advertise` to admit other hosts"
+    );
     Ok(ip)
 }
 

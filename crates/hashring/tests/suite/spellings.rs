@@ -55,13 +55,14 @@ fn ring_takes_strings() -> Result<(), Box<dyn Error>> {
 
 #[test]
 fn addresses_are_placed_like_their_text() -> Result<(), Box<dyn Error>> {
-    let texts = ["10.0.0.1:80", "[::1]:80", "[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff%4294967295]:65535"];
+    let texts =
+        ["10.0.0.1:80", "[2001:db8::1]:80", "[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff%4294967295]:65535"];
     let ring: HashRing<SocketAddr> = texts.into_iter().map(str::parse).collect::<Result<_, _>>()?;
     assert_eq!(ring.fingerprint(), texts.into_iter().collect::<HashRing<_>>().fingerprint());
     assert_eq!(Snapshot::from_bytes(&ring.snapshot().to_bytes())?, ring.snapshot());
 
     let mut ring: Ring<_> = ring.nodes().copied().collect();
-    let address = ring.remove("[::1]:80").expect("it was collected");
+    let address = ring.remove("[2001:db8::1]:80").expect("it was collected");
     ring.insert(address)?;
     assert!(ring.contains(&address));
     Ok(())

@@ -13,7 +13,7 @@ use super::common::{SECOND, TestNode, id, ring, start, start_with};
 enum Fault {
     BeforeWriting,
     AfterWriting,
-    PanicAfterWriting,
+    LatePanic,
 }
 
 /// A store whose next saves fail.
@@ -46,7 +46,7 @@ impl Store for Faulty {
         if !matches!(fault, Fault::BeforeWriting) {
             self.inner.save(state)?;
         }
-        assert!(!matches!(fault, Fault::PanicAfterWriting), "a planned panic");
+        assert!(!matches!(fault, Fault::LatePanic), "a planned panic");
         Err(StoreError::InUse { path: "state".into() })
     }
 }
@@ -72,7 +72,7 @@ fn roster(node: &TestNode) -> Vec<String> {
 }
 
 async fn assert_no_effect<T, E>(change: impl AsyncFn(&Gossip) -> Result<T, E>) {
-    for fault in [Fault::BeforeWriting, Fault::AfterWriting, Fault::PanicAfterWriting] {
+    for fault in [Fault::BeforeWriting, Fault::AfterWriting, Fault::LatePanic] {
         let (a, b, store) = pair().await;
         let before = roster(&a);
         store.fail(&[fault]);

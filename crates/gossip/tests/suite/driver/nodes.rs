@@ -71,7 +71,7 @@ async fn a_failed_start_names_its_cause_and_frees_the_port() {
     assert!(matches!(Node::builder("").start().await, Err(NodeError::Id(_))));
     assert!(matches!(a().ring("").start().await, Err(NodeError::Ring(_))));
     assert!(matches!(a().listen("a").start().await, Err(NodeError::Address { .. })));
-    assert!(matches!(a().advertise("0.0.0.0:1").start().await, Err(NodeError::Bind(_))));
+    assert!(matches!(a().advertise("0.0.0.0:0").start().await, Err(NodeError::Bind(_))));
     let started = a().seeds(["b:1", "c"]).start().await;
     assert!(matches!(started, Err(NodeError::Config(ConfigError::Seed { index: 1, .. }))));
     let started = a().tag("key", "x".repeat(4_096)).start().await;
