@@ -134,6 +134,7 @@ const CHECKS: &[Check] = &[
     Check { code: "joining-long", severity: Severity::Warning, find: links::joining_long },
     Check { code: "draining-long", severity: Severity::Warning, find: links::draining_long },
     Check { code: "conflict", severity: Severity::Warning, find: ring::conflict },
+    Check { code: "few-points", severity: Severity::Warning, find: ring::few_points },
     Check { code: "tombstones-held", severity: Severity::Warning, find: ring::tombstones_held },
     Check { code: "dropped", severity: Severity::Warning, find: load::dropped },
     Check { code: "full-mailbox", severity: Severity::Warning, find: load::full_mailbox },

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use clusterluck::hashring::{HashRing, NodeSpec, WEIGHT_DEFAULT};
+
 use super::{Found, Surveys, each};
 use crate::render::text::{counted, listed};
 use crate::survey::Reported;
@@ -80,6 +82,29 @@ pub(super) fn conflict(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
         says: format!("two changes{of} were made at the same time, and one was chosen"),
         evidence: Vec::new(),
         advice: format!("set the intended value: clusterluck update {first} -w <weight>"),
+    }]
+}
+
+/// The weights were meant as ratios, such as 1, 1 and 2. One light member among heavy ones is taken as intended.
+pub(super) fn few_points(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
+    let weights = now.members.keys().filter_map(|id| Some((id, now.views(id).next()?.1.weight)));
+    let owners: BTreeMap<&String, u32> = weights.filter(|(_, weight)| *weight > 0).collect();
+    let Some((id, weight)) = owners.iter().max_by_key(|(_, weight)| **weight) else { return Vec::new() };
+    let heaviest = HashRing::builder().nodes([NodeSpec::new(id.as_str()).weight(*weight)]).build();
+    let has_few = heaviest.is_ok_and(|ring| ring.check_points().is_err());
+    if owners.len() < 2 || !has_few {
+        return Vec::new();
+    }
+    vec![Found {
+        about: owners.keys().map(ToString::to_string).collect(),
+        says: format!(
+            "keys are spread unevenly: a weight is a number of points, and the largest is {weight}"
+        ),
+        advice: format!(
+            "multiply each weight by {WEIGHT_DEFAULT}, which moves keys: clusterluck update {id} -w {}",
+            weight * WEIGHT_DEFAULT
+        ),
+        ..Found::default()
     }]
 }
 

@@ -466,3 +466,18 @@ fn builds_are_compared_among_the_members_that_run_a_kind() {
     assert_eq!(found.says, "members run different builds of carts");
     assert_eq!(found.evidence, ["new: cedar", "old: ash and birch"]);
 }
+
+#[test]
+fn weights_that_were_meant_as_ratios_are_found() {
+    let with_weights = |weights: [u32; 5]| {
+        found(|survey| {
+            for (id, weight) in IDS.iter().zip(weights) {
+                survey.seen(id, |member| member.weight = weight);
+            }
+        })
+    };
+    let says = "keys are spread unevenly: a weight is a number of points, and the largest is 2";
+    assert_eq!(with_weights([1, 1, 2, 1, 0]), one("few-points", says));
+    assert_eq!(with_weights([1, 160, 160, 160, 160]), []);
+    assert_eq!(with_weights([1, 0, 0, 0, 0]), []);
+}
