@@ -155,7 +155,7 @@ impl Fleet {
             Source::Slots(_) => given::joined(given),
         };
         let positions = entries.iter().map(|&(position, _)| position).collect();
-        // `HashRing::owner` relies on only V1 having narrow cells.
+        // Lookups in these layouts use `find_slow`, whose window search needs wide cells.
         let points = Points::build_wide(positions, entries.iter().map(|&(_, slot)| slot));
         let counts = points.counts_by_slot(nodes.len());
         if self.is_given() {

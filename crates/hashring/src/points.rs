@@ -154,13 +154,8 @@ impl Points {
     /// its ids are crafted.
     #[inline(always)]
     pub(crate) fn find_fast(&self, token: u64) -> Option<(usize, Slot)> {
-        self.find_in_window(self.narrow_cells()?, token)
-    }
-
-    #[inline(always)]
-    pub(crate) fn narrow_cells(&self) -> Option<&[u32]> {
         match &self.cells {
-            Cells::Narrow(cells) => Some(cells),
+            Cells::Narrow(cells) => self.find_in_window(cells, token),
             Cells::Wide(_) => None,
         }
     }
@@ -175,7 +170,7 @@ impl Points {
     }
 
     #[inline(always)]
-    pub(crate) fn find_in_window<C: Cell>(&self, cells: &[C], token: u64) -> Option<(usize, Slot)> {
+    fn find_in_window<C: Cell>(&self, cells: &[C], token: u64) -> Option<(usize, Slot)> {
         let bits = token >> self.index.cell_shift::<C>();
         let start = self.index.start((bits >> (C::BITS - BUCKETS_AROUND_BITS)) as usize);
         find_from(start, cells, bits)

@@ -233,18 +233,15 @@ impl<N: RingNode> HashRing<N> {
     /// points.
     #[inline]
     pub fn owner(&self, key: &[u8]) -> Option<&N> {
-        let Inner { layout, members, points, .. } = &*self.inner;
-        // Only V1 has narrow cells, so its lookups need no branch on the layout.
-        let Some(cells) = points.narrow_cells() else { return self.owner_in_wide_cells(key) };
-        let token = layout.token_v1(key);
-        match points.find_in_window(cells, token.get()) {
-            Some((_, slot)) => members.node(slot),
-            None => self.owner_at_slow(token),
+        let layout = &self.inner.layout;
+        if layout.fleet().is_some() {
+            return self.owner_in_fleet(key);
         }
+        self.owner_at(layout.token_v1(key))
     }
 
     #[inline(never)]
-    fn owner_in_wide_cells(&self, key: &[u8]) -> Option<&N> {
+    fn owner_in_fleet(&self, key: &[u8]) -> Option<&N> {
         self.inner.members.node(self.inner.points.find_slow(self.token(key).get()).1)
     }
 
