@@ -27,7 +27,7 @@ fn main() {
     lookups::owners(&mut report, &keys, 1_000, 160, 10.0 / 8.7, true);
     lookups::owners(&mut report, &keys, 10_000, 256, 80.0 / 62.5, false);
     // From 218 of these servers on, points collide, and pingora-ketama does not break ties by the order of the list.
-    for servers in [10, 100, 200] {
+    for servers in [3, 10, 100, 200] {
         nginx::owners(&mut report, &keys, servers);
     }
     lookups::replicas(&mut report, &keys);
