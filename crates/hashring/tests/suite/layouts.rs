@@ -168,10 +168,10 @@ proptest! {
         }
 
         let up = ring.filter(|&node| node != 0);
-        let heirs: Option<Vec<u8>> = (0..count).map(|slot| up.owner(slot.to_le_bytes()).copied()).collect();
-        if let Some(heirs) = heirs {
+        let fallbacks: Option<Vec<u8>> = (0..count).map(|slot| up.owner(slot.to_le_bytes()).copied()).collect();
+        if let Some(fallbacks) = fallbacks {
             ring.remove(&0);
-            prop_assert_eq!(ring, table(&heirs));
+            prop_assert_eq!(ring, table(&fallbacks));
         }
     }
 

@@ -131,7 +131,7 @@ pub struct Queued {
 }
 
 impl Queued {
-    /// So many messages, with this total size.
+    /// A queue with this number of messages, and this total size in bytes.
     #[must_use]
     pub fn new(messages: usize, bytes: usize) -> Self {
         Self { messages, bytes }
