@@ -64,12 +64,12 @@ pub struct PastRows {
 }
 
 /// Why one attempt to read a point has failed.
-enum Setback {
+enum ReadFailure {
     Damaged(GroupId, Object),
     Final(ArchiveError),
 }
 
-impl<E: Into<ArchiveError>> From<E> for Setback {
+impl<E: Into<ArchiveError>> From<E> for ReadFailure {
     fn from(error: E) -> Self {
         Self::Final(error.into())
     }
@@ -99,7 +99,7 @@ impl History {
         loop {
             match history.restore_once(stamp, (data_dir, node), settings, &mut progress).await {
                 Ok(restored) => return Ok(restored),
-                Err(setback) => history.do_without(setback, stamp)?,
+                Err(failure) => history.skip_damaged(failure, stamp)?,
             }
         }
     }
@@ -110,7 +110,7 @@ impl History {
         (data_dir, node): (&Path, &NodeId),
         settings: &Settings,
         progress: &mut (dyn FnMut(Transfer) + Send),
-    ) -> Result<Restored, Setback> {
+    ) -> Result<Restored, ReadFailure> {
         let sources = self.sources(stamp).expect("the stamp can be restored");
         let store = StoreInfo { id: netkernel::host::random(), ..self.store };
         // Rows name the generations of other shards.
@@ -164,7 +164,7 @@ impl History {
         loop {
             match history.rows_once(stamp, spans).await {
                 Ok(shards) => return Ok(PastRows { time: self.time_of(stamp), shards }),
-                Err(setback) => history.do_without(setback, stamp)?,
+                Err(failure) => history.skip_damaged(failure, stamp)?,
             }
         }
     }
@@ -173,7 +173,7 @@ impl History {
         &self,
         stamp: u64,
         spans: &(dyn Fn(Route) -> Vec<Span> + Sync),
-    ) -> Result<BTreeMap<Route, BTreeMap<Bytes, Bytes>>, Setback> {
+    ) -> Result<BTreeMap<Route, BTreeMap<Bytes, Bytes>>, ReadFailure> {
         let (mut shards, mut bytes) = (BTreeMap::new(), 0);
         for source in self.sources(stamp).expect("the stamp can be restored") {
             let (wanted, mut found) = (Wanted::new(spans(source.route)), BTreeMap::<Bytes, Bytes>::new());
@@ -243,8 +243,8 @@ impl History {
         while let Some(batch) = batches.next().await {
             match batch {
                 Ok(_) => {}
-                Err(Setback::Final(error)) => return Err(error),
-                Err(Setback::Damaged(group, object)) => {
+                Err(ReadFailure::Final(error)) => return Err(error),
+                Err(ReadFailure::Damaged(group, object)) => {
                     let mut sound = self.clone();
                     sound.forget(group, object);
                     return Err(ArchiveError::Damaged {
@@ -258,10 +258,10 @@ impl History {
     }
 
     /// Succeeds if another image or segment can stand in for a damaged object.
-    fn do_without(&mut self, setback: Setback, stamp: u64) -> Result<(), ArchiveError> {
-        let (group, object) = match setback {
-            Setback::Damaged(group, object) => (group, object),
-            Setback::Final(error) => return Err(error),
+    fn skip_damaged(&mut self, failure: ReadFailure, stamp: u64) -> Result<(), ArchiveError> {
+        let (group, object) = match failure {
+            ReadFailure::Damaged(group, object) => (group, object),
+            ReadFailure::Final(error) => return Err(error),
         };
         self.forget(group, object);
         let object = group.name(object);
@@ -278,7 +278,12 @@ impl History {
     }
 
     /// The writes that give a shard's rows at a stamp: these parts of its image, and then its entries.
-    fn replay(&self, source: &Source, stamp: u64, parts: Vec<u64>) -> BoxStream<'_, Result<Batch, Setback>> {
+    fn replay(
+        &self,
+        source: &Source,
+        stamp: u64,
+        parts: Vec<u64>,
+    ) -> BoxStream<'_, Result<Batch, ReadFailure>> {
         let (group, image) = (source.group, source.chain.image);
         let part = async move |number| {
             let rows: Vec<(Bytes, Bytes)> = self.read(group, Object::Part(image.part(number))).await?;
@@ -297,7 +302,7 @@ impl History {
                     for entry in entries.iter().filter(|entry| entry.index > applied && entry.stamp <= stamp)
                     {
                         let decoded = postcard::from_bytes::<Vec<Write>>(&entry.writes);
-                        writes.extend(decoded.map_err(|_| Setback::Damaged(group, object))?);
+                        writes.extend(decoded.map_err(|_| ReadFailure::Damaged(group, object))?);
                     }
                     Ok((writes, segment.bytes))
                 }
@@ -309,10 +314,10 @@ impl History {
         &self,
         group: GroupId,
         object: Object,
-    ) -> Result<T, Setback> {
+    ) -> Result<T, ReadFailure> {
         let name = group.name(object);
         let content = self.archive.get(&name).await?;
-        content.and_then(|content| unseal(&name, &content)).ok_or(Setback::Damaged(group, object))
+        content.and_then(|content| unseal(&name, &content)).ok_or(ReadFailure::Damaged(group, object))
     }
 }
 

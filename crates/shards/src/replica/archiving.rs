@@ -94,7 +94,7 @@ impl Shard {
     }
 
     /// Repeats a request until it succeeds.
-    async fn insist<T, F>(&self, request: impl Fn() -> F) -> T
+    async fn retry_forever<T, F>(&self, request: impl Fn() -> F) -> T
     where
         F: Future<Output = Result<T, ArchiveError>>,
     {
@@ -146,8 +146,8 @@ impl<'a> Uploader<'a> {
         archive: &'a Archive,
         group: GroupId,
     ) -> Result<Self, Broken> {
-        shard.insist(|| node.claim(archive, shard.store)).await;
-        let listed = shard.insist(|| archive.list(group)).await;
+        shard.retry_forever(|| node.claim(archive, shard.store)).await;
+        let listed = shard.retry_forever(|| archive.list(group)).await;
         let tail = Tail { end: shard.mark()?, image: None, segments: 0, bytes: 0, is_imaging: false };
         let uploader = Self { node, shard, archive, group, tail: Mutex::new(tail) };
         match listed.chains().pop() {
@@ -229,7 +229,7 @@ impl<'a> Uploader<'a> {
     async fn has_lost_image(&self) -> bool {
         let Some(image) = self.tail().image else { return false };
         let name = self.group.name(Object::Image(image));
-        self.shard.insist(|| self.archive.get(&name)).await.is_none()
+        self.shard.retry_forever(|| self.archive.get(&name)).await.is_none()
     }
 
     fn committed_index(&self) -> u64 {
@@ -343,7 +343,7 @@ impl<'a> Uploader<'a> {
     async fn put(&self, object: Object, content: &impl serde::Serialize) {
         let name = self.group.name(object);
         let bytes = seal(&name, content);
-        self.shard.insist(|| self.archive.put(&name, bytes.clone())).await;
+        self.shard.retry_forever(|| self.archive.put(&name, bytes.clone())).await;
         self.node.count_upload(bytes.len());
     }
 

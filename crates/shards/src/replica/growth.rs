@@ -127,7 +127,7 @@ impl Node {
 
 impl Shard {
     /// Returns when an operator has asked for a split, or the shard has been due for one for a while.
-    pub(super) async fn await_wish(&self, node: &Node, route: Route) -> Result<(), Broken> {
+    pub(super) async fn wait_for_split_trigger(&self, node: &Node, route: Route) -> Result<(), Broken> {
         let mut due_since = None;
         while locked(&self.split).is_none() {
             due_since = self.is_due(node, route)?.then(|| due_since.unwrap_or_else(Instant::now));

@@ -44,19 +44,19 @@ pub(super) struct Split<'a> {
     _alone: tokio::sync::MutexGuard<'a, ()>,
 }
 
-/// Why an attempt is given up.
-enum Setback {
+/// Why an attempt is aborted.
+enum Abort {
     Broken,
     Obstacle(String),
 }
 
-impl From<Broken> for Setback {
+impl From<Broken> for Abort {
     fn from(Broken: Broken) -> Self {
         Self::Broken
     }
 }
 
-impl From<&str> for Setback {
+impl From<&str> for Abort {
     fn from(obstacle: &str) -> Self {
         Self::Obstacle(obstacle.to_owned())
     }
@@ -119,11 +119,11 @@ impl Shard {
             self.sweep(term, is_own).await?;
         }
         loop {
-            self.await_wish(node, route).await?;
+            self.wait_for_split_trigger(node, route).await?;
             let obstacle = match self.attempt(node, (term, route), serving).await {
                 Ok(split) => return Ok(split),
-                Err(Setback::Broken) => return Err(Broken),
-                Err(Setback::Obstacle(obstacle)) => obstacle,
+                Err(Abort::Broken) => return Err(Broken),
+                Err(Abort::Obstacle(obstacle)) => obstacle,
             };
             tracing::warn!(
                 shard = self.number,
@@ -146,9 +146,9 @@ impl Shard {
         node: &'a Arc<Node>,
         (term, route): (Term, Route),
         serving: &dyn Serving,
-    ) -> Result<Split<'a>, Setback> {
+    ) -> Result<Split<'a>, Abort> {
         let alone = node.splitting.lock().await;
-        self.split_obstacle(node, route).map_or(Ok(()), |obstacle| Err(Setback::Obstacle(obstacle)))?;
+        self.split_obstacle(node, route).map_or(Ok(()), |obstacle| Err(Abort::Obstacle(obstacle)))?;
         let (route, last) = (route.child().expect("that is an obstacle"), self.shape()?);
         // An abandonment whose outcome is unknown may have taken the next number.
         let earlier = if node.settings.rules.keep(Rule::AttemptsRise) { last.attempt } else { 0 };
@@ -243,7 +243,7 @@ impl Shard {
 }
 
 impl Split<'_> {
-    async fn copy_page(&mut self) -> Result<(), Setback> {
+    async fn copy_page(&mut self) -> Result<(), Abort> {
         if self.node.layout.borrow().present.values().any(|present| present.is_full) {
             return Err("the disk of a member has become full".into());
         }
@@ -253,7 +253,7 @@ impl Split<'_> {
     }
 
     /// Returns how many rows have changed. Those that no page has covered yet are read with their page.
-    async fn copy_changes(&mut self) -> Result<usize, Setback> {
+    async fn copy_changes(&mut self) -> Result<usize, Abort> {
         let mut changes = self.changes.take().ok_or("its rows change faster than they are copied")?;
         if let Some(next) = &self.next {
             changes.split_off(next);
@@ -266,7 +266,7 @@ impl Split<'_> {
     }
 
     /// Commits the child's share of some rows. `are_new`: it has none of them.
-    async fn fill(&mut self, mut writes: Vec<Write>, are_new: bool) -> Result<(), Setback> {
+    async fn fill(&mut self, mut writes: Vec<Write>, are_new: bool) -> Result<(), Abort> {
         // Only now, because the rows that say how to sort others are at least as old as those.
         let (owners, route, (child, term)) = (self.parent.0.owners(self.node)?, self.route, &self.child);
         writes.retain(|(row, _)| owners(row).goes_to(route));
@@ -295,7 +295,7 @@ impl Split<'_> {
     }
 
     /// The application stays paused if it succeeds.
-    async fn await_quiet(&mut self, serving: &dyn Serving) -> Result<(), Setback> {
+    async fn await_quiet(&mut self, serving: &dyn Serving) -> Result<(), Abort> {
         if !self.node.settings.rules.keep(Rule::SplitWhenQuiet) {
             return Ok(());
         }
@@ -330,7 +330,7 @@ impl Split<'_> {
     }
 
     /// Returns whether the application is paused and quiet.
-    async fn pause_when_drained(&mut self, serving: &dyn Serving) -> Result<bool, Setback> {
+    async fn pause_when_drained(&mut self, serving: &dyn Serving) -> Result<bool, Abort> {
         let drained = until(|| serving.is_drained());
         if self.copy_until(drained, Instant::now() + DRAIN_MAX).await?.is_none() {
             return Ok(false);
@@ -348,7 +348,7 @@ impl Split<'_> {
         &mut self,
         done: impl Future<Output = T>,
         deadline: Instant,
-    ) -> Result<Option<T>, Setback> {
+    ) -> Result<Option<T>, Abort> {
         let mut done = pin!(done);
         while Instant::now() < deadline {
             if let Ok(output) = tokio::time::timeout(RETRY, &mut done).await {
@@ -371,15 +371,15 @@ impl Split<'_> {
                 );
                 self.node.news.notify_one();
             }
-            Err(Setback::Obstacle(obstacle)) => {
+            Err(Abort::Obstacle(obstacle)) => {
                 tracing::warn!(shard = self.parent.0.number, obstacle, "a durable shard may not have split");
             }
-            Err(Setback::Broken) => return Err(Broken),
+            Err(Abort::Broken) => return Err(Broken),
         }
         Ok(())
     }
 
-    async fn try_to_decide(&mut self) -> Result<(), Setback> {
+    async fn try_to_decide(&mut self) -> Result<(), Abort> {
         let (parent, term) = self.parent;
         // An entry of the application may be in flight. Once this one is applied, so is that.
         parent.propose(term, &[self.shape.write()]).await.then_some(()).ok_or(LEADER_CHANGED)?;
