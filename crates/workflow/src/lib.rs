@@ -54,68 +54,50 @@
 //! - In the function: [`Workflow`], [`Operation`], [`Step`], [`Saga`], [`Retry`] and [`Failure`].
 //! - Outside: the [`names`], [`Kind`], [`Limits`], [`Workflows`], [`Run`] and [`Updates`].
 //! - For an operator: [`Summary`], [`Selection`], [`Resume`], [`QueueHandle`], [`Timetable`] and [`DeployCheck`].
-//! - Inside: `replay` decides which operation completes next, `driver` and `polling` poll the function, `attempt` runs its steps, and
-//!   `server` commits what it reports. `handover`, `queue` and `resume` each have one feature. [`design`] has the rules.
+//!
+//! The source has five layers, and none uses a higher one. [`design`] has the rules.
+//!
+//! | modules | job |
+//! |---|---|
+//! | `client`, `function`, [`names`] | what users call |
+//! | `server`, `queue` | the durable servers, which commit what a function reports |
+//! | `execution` | polls the function, runs its attempts, and hands them over to a new leader |
+//! | `replay`, `resume` | pure: which operation completes next, and which ones a resume repeats |
+//! | `format` | what is stored and sent: journal, marks, failures and messages |
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-mod attempt;
-mod busy_keys;
-mod check;
 mod client;
-mod definition;
-mod deploy;
-mod driver;
-mod error;
 mod execution;
-mod failure;
+mod format;
 mod function;
-mod handover;
-mod journal;
-mod kind;
-mod mark;
 pub mod names;
-mod operating;
-mod operation;
-mod payload;
-mod polling;
 mod queue;
 mod replay;
-mod report;
 mod resume;
-mod retry;
-mod rewind;
-mod saga;
-mod scopes;
-mod selection;
 mod server;
-mod slots;
-mod step;
-mod summary;
-mod ticket;
-mod timetable;
-mod updates;
-mod wave;
-mod wire;
 
-pub use client::{Command, KIND_PREFIX, Run, Workflows};
-pub use deploy::{AffectedRun, DeployCheck, Impact};
-pub use error::Error;
-pub use failure::Failure;
+pub use client::deploy::{AffectedRun, DeployCheck, Impact};
+pub use client::kind::Kind;
+pub use client::queue::QueueHandle;
+pub use client::selection::{Selection, Tally};
+pub use client::updates::Updates;
+pub use client::{Command, Run, Workflows};
+pub use execution::retry::Retry;
+pub use execution::step::Step;
+pub use format::error::Error;
+pub use format::failure::Failure;
+pub use format::filter::{Action, Filter};
+pub use format::journal::{Entry, Pending, Progress, Sort};
+pub use format::payload::Payload;
+pub use format::rewind::{Resume, Resumed};
+pub use format::summary::{Status, Summary, Warning};
+pub use format::timetable::{Overlap, PastRun, Timetable};
+pub use format::wire::KIND_PREFIX;
 pub use function::Workflow;
-pub use journal::{Entry, Pending, Progress, Sort};
-pub use kind::Kind;
-pub use operation::Operation;
-pub use payload::Payload;
-pub use queue::{Limits, Permit, QUEUE_PREFIX, QueueHandle, QueueSummary, Rate, TenantSummary};
-pub use retry::Retry;
-pub use rewind::{Resume, Resumed};
-pub use saga::{Saga, Undo};
-pub use selection::{Action, Filter, Selection, Tally};
+pub use function::operation::Operation;
+pub use function::saga::{Saga, Undo};
+pub use queue::{Limits, Permit, QUEUE_PREFIX, QueueSummary, Rate, TenantSummary};
 pub use server::{PAUSED_REMINDER, WARNING_INDEX};
-pub use step::Step;
-pub use summary::{Status, Summary, Warning};
-pub use timetable::{Overlap, PastRun, Timetable};
-pub use updates::Updates;
 
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}

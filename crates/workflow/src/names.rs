@@ -9,11 +9,12 @@ use durable::{Caller, Service, SpawnError, Store};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::client::{KIND_PREFIX, Workflows};
-use crate::handover::Keeper;
-use crate::journal::NAME_BYTES_MAX;
-use crate::kind::Kind;
-use crate::queue::{self, Limits, QUEUE_PREFIX, QueueHandle};
+use crate::client::Workflows;
+use crate::client::kind::Kind;
+use crate::client::queue::QueueHandle;
+use crate::format::journal::NAME_BYTES_MAX;
+use crate::format::wire::KIND_PREFIX;
+use crate::queue::{self, Limits, QUEUE_PREFIX};
 use crate::server;
 
 /// A kind of workflows with the input `I` and the result `O`. Its handle is [`Workflows`].
@@ -48,9 +49,9 @@ impl<I, O> Flow<I, O> {
         kind.is_strict = true;
         let store = node.caller();
         let stored_as = [KIND_PREFIX, self.name].concat();
-        let definition = Arc::new(kind.define(&store, self.name, store.kind(&stored_as))?);
+        let definition = Arc::new(kind.define(&store, self.name)?);
         node.declare(&stored_as, server::kind(Arc::clone(&definition)))?;
-        Keeper::start(&definition);
+        server::start_keeper(&definition);
         Ok(())
     }
 }

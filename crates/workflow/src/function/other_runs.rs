@@ -1,18 +1,19 @@
 //! The operations that start or signal other runs.
 
+use durable::DurableAddr;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Workflow;
 use crate::client::{Run, Workflows};
-use crate::error::Error;
-use crate::failure::Failure;
-use crate::journal::{Id, Sort, child_key};
-use crate::mark::Target;
+use crate::execution::report::Report;
+use crate::format::error::Error;
+use crate::format::failure::Failure;
+use crate::format::journal::{Id, Sort, child_key};
+use crate::format::mark::Target;
+use crate::format::wire::{Parent, RunAddr, Start, retyped};
 use crate::names::Signal;
 use crate::replay::Begin;
-use crate::report::Report;
-use crate::wire::{Parent, Start};
 
 impl Workflow {
     /// Starts a run of a workflow exactly once, and waits for its result. Its key begins with this run's key and `name`.
@@ -40,16 +41,14 @@ impl Workflow {
         kind: &Workflows<I, O>,
         input: &I,
     ) -> Result<O, Failure> {
-        let act = |id: &Id| {
-            let child = kind.key(child_key(self.key(), &id.name, id.nonce(self.execution.nonce)));
-            let parent =
-                Parent { run: self.execution.definition.runs.key(self.key()), name: id.name.clone() };
-            sent(
-                child
-                    .checked(input, self.execution.form)
-                    .map(|(child, input)| Report::Start(child, Start::new(input, Some(parent)))),
-            )
-        };
+        let act =
+            |id: &Id| {
+                let child = kind.key(child_key(self.key(), &id.name, id.nonce(self.execution.nonce)));
+                let parent = Parent { run: self.execution.definition.run(self.key()), name: id.name.clone() };
+                sent(child.checked(input, self.execution.form).map(|(child, input)| {
+                    Report::Start(self.untyped(&child), Start::new(input, Some(parent)))
+                }))
+            };
         // An input that cannot be encoded fails the operation.
         let target = Target::input(Some(kind.name()), input).ok();
         self.simple(Begin { target, ..Begin::new(name.into(), Sort::Child) }, act).await
@@ -78,7 +77,7 @@ impl Workflow {
         let act = |_: &Id| {
             sent(
                 run.checked(input, self.execution.form)
-                    .map(|(run, input)| Report::Start(run, Start::new(input, None))),
+                    .map(|(run, input)| Report::Start(self.untyped(&run), Start::new(input, None))),
             )
         };
         self.simple(sending(name.into(), run), act).await
@@ -110,7 +109,7 @@ impl Workflow {
         let act = |_: &Id| {
             sent(
                 run.checked_signal(&name, value, self.execution.form)
-                    .map(|(run, signal)| Report::Signal(run, signal)),
+                    .map(|(run, signal)| Report::Signal(self.untyped(&run), signal)),
             )
         };
         self.simple(sending(name.clone(), run), act).await
@@ -138,6 +137,10 @@ impl Workflow {
         value: &T,
     ) -> Result<(), Failure> {
         self.send(signal.name(), run, value).await
+    }
+
+    fn untyped<S>(&self, run: &DurableAddr<S>) -> RunAddr {
+        retyped(run, &self.execution.definition.store)
     }
 }
 

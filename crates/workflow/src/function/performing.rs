@@ -11,16 +11,18 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Workflow;
-use crate::attempt::{Work, attempt};
-use crate::busy_keys::Mail;
-use crate::error::Error;
-use crate::failure::Failure;
-use crate::journal::{Id, Sort};
-use crate::mark::Target;
-use crate::operation::{Operation, Options, perform};
-use crate::payload::{Payload, Recorded};
+use crate::execution::attempt::{Work, attempt};
+use crate::execution::busy_keys::Mail;
+use crate::execution::perform::{Options, perform};
+use crate::execution::report::Report;
+use crate::format::error::Error;
+use crate::format::failure::Failure;
+use crate::format::journal::{Id, Sort};
+use crate::format::mark::Target;
+use crate::format::payload::{Payload, Recorded};
+use crate::function::operation::Operation;
 use crate::replay::{Begin, End};
-use crate::report::Report;
+use crate::server::Server;
 
 impl Workflow {
     pub(super) fn operation<'a, T, U: 'a>(
@@ -59,7 +61,7 @@ impl Workflow {
         C: Calls<Replies: Serialize + DeserializeOwned, Refusal: Serialize + DeserializeOwned> + Sync,
     {
         let execution = &*self.execution;
-        let (store, run) = (&execution.definition.store, execution.definition.runs.key(&execution.key));
+        let (store, run) = (&execution.definition.store, execution.definition.run::<Server>(&execution.key));
         let messages = store.atomically(Arc::clone(&calls)).concluded_by(&run, 0).messages();
         let target = messages
             .as_ref()

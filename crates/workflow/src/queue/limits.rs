@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::journal::milliseconds;
+use crate::format::journal::milliseconds;
 
 /// The limits of a [queue](crate::names::Queue). By default there are none.
 ///

@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use super::limits::{Limits, Meter};
 use super::{Grant, Operate, Permit, QueueSummary, Release, TenantSummary, Want};
-use crate::error::Error;
-use crate::journal::since_1970_ms;
-use crate::mark::is_default;
-use crate::payload::Payload;
-use crate::ticket::Ticket;
+use crate::format::error::Error;
+use crate::format::journal::since_1970_ms;
+use crate::format::mark::is_default;
+use crate::format::payload::Payload;
+use crate::format::ticket::Ticket;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]

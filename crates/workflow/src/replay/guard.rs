@@ -10,9 +10,9 @@ use netkernel::host;
 
 use super::rules::Rule;
 use super::{End, Replay};
-use crate::journal::{Entry, Id, Sort};
-use crate::mark::{Mark, Mismatch, Mode, Note};
-use crate::payload::Payload;
+use crate::format::journal::{Entry, Id, Sort};
+use crate::format::mark::{Mark, Mismatch, Mode, Note};
+use crate::format::payload::Payload;
 
 /// What the checks know about one execution.
 #[derive(Default)]

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::journal::{Entry, Past, Sort};
-use crate::mark::{Note, Uses};
-use crate::rewind::{Resume, Rewind};
+use crate::format::journal::{Entry, Past, Sort};
+use crate::format::mark::{Note, Uses};
+use crate::format::rewind::{Resume, Rewind};
 
 /// A *place* is an index into its entries.
 #[derive(Default)]

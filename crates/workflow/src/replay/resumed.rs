@@ -1,8 +1,8 @@
 //! Checks that a resumed run uses nothing that its resume has made obsolete. Each pauses the run until the operator has chosen.
 
 use super::Replay;
-use crate::journal::Id;
-use crate::mark::Uses;
+use crate::format::journal::Id;
+use crate::format::mark::Uses;
 
 impl Replay {
     /// An operation has another target than before the resume, probably one that follows from a new result. Its old result would be

@@ -3,7 +3,7 @@
 use std::task::Poll;
 
 use super::*;
-use crate::mark::{Mark, Target};
+use crate::format::mark::{Mark, Target};
 
 /// Checks that a promise holds with all rules, and is broken without this one. The build `new` replays these entries in a strict run.
 #[track_caller]

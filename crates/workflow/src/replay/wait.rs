@@ -5,9 +5,9 @@ use std::task::{Poll, Waker};
 
 use super::rules::Rule;
 use super::{End, Replay};
-use crate::journal::{Entry, Id, Past, Pending, Sort, check_name};
-use crate::mark::{Mark, Mode, Target, Uses};
-use crate::payload::{Payload, Recorded};
+use crate::format::journal::{Entry, Id, Past, Pending, Sort, check_name};
+use crate::format::mark::{Mark, Mode, Target, Uses};
+use crate::format::payload::{Payload, Recorded};
 
 /// An operation at its first poll.
 pub(crate) struct Begin {

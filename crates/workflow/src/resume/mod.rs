@@ -17,12 +17,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use self::names::{item_of, listed, matches, numbered, selects, unscoped};
 use self::origins::Origins;
-use crate::journal::{Entry, Sort};
-use crate::mark::Uses;
-use crate::payload::Recorded;
+use crate::format::journal::{Entry, Sort};
+use crate::format::mark::Uses;
+use crate::format::payload::Recorded;
+use crate::format::rewind::{Distances, Resume, Resumed, Rewind};
+use crate::format::summary::Status;
 use crate::replay::History;
-use crate::rewind::{Distances, Resume, Resumed, Rewind};
-use crate::summary::Status;
 
 /// An operation whose result counts, with its place.
 type Operation<'a> = (usize, &'a Entry);

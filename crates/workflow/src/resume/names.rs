@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::journal::Entry;
+use crate::format::journal::Entry;
 
 pub(super) fn matches(entry: &Entry, typed: &str) -> bool {
     selects(typed, &entry.name, entry.nth)

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::names::{are_siblings, innermost_item, item_of, unscoped};
 use super::{Operation, has_failed, may_have_effect};
-use crate::failure::Failure;
-use crate::journal::{Entry, Sort};
-use crate::rewind::Resume;
-use crate::summary::Status;
+use crate::format::failure::Failure;
+use crate::format::journal::{Entry, Sort};
+use crate::format::rewind::Resume;
+use crate::format::summary::Status;
 
 /// The operations at which the run, or an item of its failed `map`, began to fail. Without any, it goes on from its end.
 #[derive(Default)]

@@ -5,11 +5,11 @@ use genserver::Cx;
 
 use super::turn::Turn;
 use super::{Server, run_at, stores_checks};
-use crate::failure::Failure;
-use crate::journal::{Id, Pending};
-use crate::mark::Mode;
-use crate::payload::Payload;
-use crate::wire::{ChildEnded, Control, Launch, Origin, Start};
+use crate::format::failure::Failure;
+use crate::format::journal::{Id, Pending};
+use crate::format::mark::Mode;
+use crate::format::payload::Payload;
+use crate::format::wire::{ChildEnded, Control, Launch, Origin, Start};
 
 impl Server {
     /// The function has ended. Returns whether the run must wait for a child.

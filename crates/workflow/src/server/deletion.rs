@@ -6,11 +6,10 @@ use durable::DurableCx;
 use genserver::{Cx, Outcome};
 
 use super::{Server, TIMER, run_at};
-use crate::client::KIND_PREFIX;
-use crate::failure::Failure;
-use crate::journal::{Entry, Sort, child_key, derived};
-use crate::mark::Mode;
-use crate::wire::{Alarm, Control};
+use crate::format::failure::Failure;
+use crate::format::journal::{Entry, Sort, child_key, derived};
+use crate::format::mark::Mode;
+use crate::format::wire::{Alarm, Control, KIND_PREFIX};
 
 impl Server {
     pub(super) async fn delete(&mut self, cx: &mut Cx<Self>) -> Outcome {

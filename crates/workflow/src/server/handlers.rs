@@ -5,15 +5,15 @@ use genserver::{Cx, GenServer, HandleCall, HandleCast, InitError, Outcome, Reply
 
 use super::signals::Sender;
 use super::{Dismiss, Flush, Phase, Server, Until, definition, now_ms, stores_checks};
-use crate::error::Error;
-use crate::payload::{Payload, Recorded};
-use crate::queue::Grant;
-use crate::rewind::{Resume, Resumed};
-use crate::selection::Action;
-use crate::wire::{
+use crate::format::error::Error;
+use crate::format::filter::Action;
+use crate::format::payload::{Payload, Recorded};
+use crate::format::rewind::{Resume, Resumed};
+use crate::format::wire::{
     Alarm, Await, CheckFields, ChildEnded, ChildRefused, Control, Describe, IfMatching, Launch, RunEnded,
     Signal, Start,
 };
+use crate::queue::Grant;
 
 impl GenServer for Server {
     async fn init(&mut self, _: &mut Cx<Self>) -> Result<(), InitError> {

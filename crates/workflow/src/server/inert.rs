@@ -4,9 +4,9 @@ use genserver::{Cx, GenServer, HandleCall, InitError, Outcome, ReplyTo, Routes, 
 use serde::{Deserialize, Serialize};
 
 use super::Server;
-use crate::error::Error;
-use crate::payload::Payload;
-use crate::wire::Describe;
+use crate::format::error::Error;
+use crate::format::payload::Payload;
+use crate::format::wire::Describe;
 
 /// It has no route for its reminders and messages, so they stay where they are.
 #[derive(Default, Serialize, Deserialize)]

@@ -7,8 +7,8 @@ use durable::Log;
 use serde::{Deserialize, Serialize};
 
 use super::Server;
-use crate::journal::Entry;
-use crate::payload::{BYTES_MAX, Payload};
+use crate::format::journal::Entry;
+use crate::format::payload::{BYTES_MAX, Payload};
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Large {

@@ -7,17 +7,18 @@ use durable::DurableCx;
 use genserver::{Cx, trace};
 use netkernel::host::StopGuard;
 
-use super::{LOST, PAUSED_REMINDER, Phase, Server, TIMER, Until, definition, now_ms, stores_checks, tell};
-use crate::driver;
-use crate::execution::{Execution, Shared};
-use crate::failure::{Failure, shortened};
-use crate::handover::{self, Executor, Tenure};
-use crate::journal::{Entry, Nonce, Pending};
-use crate::mark::Mode;
-use crate::payload::{self, Payload, Recorded};
+use super::{
+    Flush, LOST, PAUSED_REMINDER, Phase, Server, TIMER, Until, definition, now_ms, stores_checks, tell,
+};
+use crate::execution::handover::{self, Executor, Tenure};
+use crate::execution::{Execution, Shared, driver};
+use crate::format::failure::{Failure, shortened};
+use crate::format::journal::{Entry, Nonce, Pending};
+use crate::format::mark::Mode;
+use crate::format::payload::{self, Payload, Recorded};
+use crate::format::summary::{Status, Warning};
+use crate::format::wire::Alarm;
 use crate::replay::{Replay, Setup};
-use crate::summary::{Status, Warning};
-use crate::wire::Alarm;
 
 /// The function in memory. If the server is lost with it, its running attempts go on for the next leader.
 pub(super) struct Running {
@@ -100,8 +101,13 @@ impl Server {
         let reconciled = self.checks.reconciled;
         let setup = Setup { mode, build, stores_marks: stores_checks(cx), unseen, reconciled, waits };
         let replay = Replay::of(entries, setup, self.checks.diverged.clone());
+        let server = cx.addr();
+        let request_flush = Box::new(move || {
+            // Only a server that has ended rejects it, because nothing else fills its mailbox.
+            let _ended = server.try_cast(Flush);
+        });
         let execution =
-            Execution::new(Arc::clone(&definition), (key.clone(), self.nonce), replay, Some(cx.addr()));
+            Execution::new(Arc::clone(&definition), (key.clone(), self.nonce), replay, Some(request_flush));
         // Not `cx.spawn`: the function would inherit the deadline and the callers of this turn.
         let tasks = execution.tasks.clone();
         let alive = Arc::new(tasks.guard());

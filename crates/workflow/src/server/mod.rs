@@ -45,19 +45,18 @@ use self::large::Large;
 pub(crate) use self::large::parts_field;
 use self::lifecycle::Running;
 use self::operations::{Operations, Spill};
-pub(crate) use self::schedules::declare_schedules;
-use crate::definition::Definition;
-use crate::error::Error;
-use crate::failure::{Failure, shortened};
-use crate::handover::Executor;
-use crate::journal::{Entry, Nonce, Pending, Progress, since_1970_ms, time};
-use crate::mark::{Mode, is_default};
-use crate::payload::{Payload, Recorded};
-use crate::rewind::{Resume, Resumed};
-use crate::summary::{Status, Summary, Warning};
-use crate::ticket::Ticket;
-use crate::timetable::Timetable;
-use crate::wire::{ChildEnded, Parent};
+use crate::execution::definition::Definition;
+use crate::execution::handover::{Executor, Keeper};
+use crate::format::error::Error;
+use crate::format::failure::{Failure, shortened};
+use crate::format::journal::{Entry, Nonce, Pending, Progress, since_1970_ms, time};
+use crate::format::mark::{Mode, is_default};
+use crate::format::payload::{Payload, Recorded};
+use crate::format::rewind::{Resume, Resumed};
+use crate::format::summary::{Status, Summary, Warning};
+use crate::format::ticket::Ticket;
+use crate::format::timetable::Timetable;
+use crate::format::wire::{ChildEnded, KIND_PREFIX, Parent, RunAddr, retyped};
 
 /// The reminder that fails while a run is paused, so that the store reports the run with its reason.
 pub const PAUSED_REMINDER: &str = "paused";
@@ -146,7 +145,7 @@ struct Extras {
     timetable: Option<Box<Timetable>>,
     /// The one that has started this run.
     #[serde(skip_serializing_if = "Option::is_none")]
-    schedule: Option<DurableAddr<Server>>,
+    schedule: Option<RunAddr>,
     /// As in [`Summary`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     resumed: Vec<u64>,
@@ -193,7 +192,7 @@ struct Waiters {
 type HeldResume = (Resume, ReplyTo<Result<Resumed, Error>>);
 
 /// The function has something for its server.
-pub(crate) struct Flush;
+struct Flush;
 
 /// The waiters must ask again, before their calls time out.
 struct Dismiss;
@@ -209,6 +208,11 @@ pub(crate) fn kind(definition: Arc<Definition>) -> durable::Kind<Server> {
         .forbid_put_back()
         .build_id(&definition.build)
         .resource(definition)
+}
+
+/// Starts the kind's [`Keeper`] on this node, and declares its schedules.
+pub(crate) fn start_keeper(definition: &Arc<Definition>) {
+    Keeper::start(definition, |definition| Box::pin(schedules::declare_schedules(definition)));
 }
 
 impl Wire for Server {
@@ -348,7 +352,7 @@ impl Waiters {
 
 fn tell(Parent { run, name }: &Parent, outcome: &Recorded, cx: &mut Cx<Server>) {
     let child = own_key(cx);
-    cx.send_unlimited(run, ChildEnded { name: name.clone(), child, outcome: outcome.clone() });
+    cx.send_unlimited(&typed(run, cx), ChildEnded { name: name.clone(), child, outcome: outcome.clone() });
 }
 
 /// Whether release 0.1.3 will never lead this run.
@@ -370,9 +374,14 @@ fn run_at(key: &str, cx: &Cx<Server>) -> Option<DurableAddr<Server>> {
     Some(definition(cx).store.kind(kind).key(key)).filter(|run| run.key().is_some())
 }
 
+/// The address in the form that takes messages.
+fn typed(run: &RunAddr, cx: &Cx<Server>) -> DurableAddr<Server> {
+    retyped(run, &definition(cx).store)
+}
+
 /// With its kind.
 fn own_key(cx: &mut Cx<Server>) -> String {
-    format!("{}{}/{}", crate::KIND_PREFIX, definition(cx).name, cx.key())
+    format!("{}{}/{}", KIND_PREFIX, definition(cx).name, cx.key())
 }
 
 pub(crate) const BY_STATUS: &str = "status";

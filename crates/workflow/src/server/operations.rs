@@ -7,7 +7,7 @@ use durable::Log;
 use serde::{Deserialize, Serialize};
 
 use super::Server;
-use crate::journal::Pending;
+use crate::format::journal::Pending;
 
 /// By name.
 #[derive(Default, Serialize, Deserialize)]

@@ -6,9 +6,9 @@ use durable::DurableCx;
 use genserver::Cx;
 
 use super::{Phase, Server, Until, definition, now_ms, stores_checks};
-use crate::payload::Payload;
+use crate::format::payload::Payload;
+use crate::format::ticket::Ticket;
 use crate::queue::{self, Grant, QUEUE_PREFIX, Release, Want};
-use crate::ticket::Ticket;
 
 impl Server {
     pub(super) fn tickets(&self) -> impl Iterator<Item = &Ticket> {
@@ -66,8 +66,7 @@ impl Server {
     pub(super) fn is_admitted(&mut self, cx: &mut Cx<Self>) -> bool {
         let Some(queue) = self.awaited_queue().map(str::to_owned) else { return true };
         // A cancelled run may have to compensate.
-        if self.is_cancelled || definition(cx).admission.queue.is_none_or(|declared| declared.name() != queue)
-        {
+        if self.is_cancelled || definition(cx).admission.queue.is_none_or(|declared| declared != queue) {
             self.change(cx, |turn| turn.run.extras.admission = None);
             return true;
         }
@@ -92,7 +91,7 @@ impl Server {
 /// A burst of requests must not roll back the turn that records a result, so a full inbox takes them too.
 pub(super) fn want(ticket: Ticket, operation: Option<String>, cx: &mut Cx<Server>) {
     let definition = definition(cx);
-    let run = definition.runs.key(cx.key());
+    let run = definition.run(cx.key());
     cx.send_unlimited(&queue::address(&definition.store, &ticket.queue), Want { ticket, run, operation });
 }
 

@@ -6,15 +6,15 @@ use durable::{Answered, DurableCx};
 use netkernel::host;
 
 use super::turn::{BATCH_BYTES, Turn};
-use super::{definition, permits, stores_checks};
-use crate::error::Error;
-use crate::failure::{Failure, shortened};
-use crate::journal::{Id, Pending, Progress, SentCall};
-use crate::payload::{BYTES_MAX, Payload};
+use super::{definition, permits, stores_checks, typed};
+use crate::execution::report::Report;
+use crate::execution::retry::Retry;
+use crate::format::error::Error;
+use crate::format::failure::{Failure, shortened};
+use crate::format::journal::{Id, Pending, Progress, SentCall};
+use crate::format::payload::{BYTES_MAX, Payload};
+use crate::format::ticket::Place;
 use crate::replay::{End, Withdrawal};
-use crate::report::Report;
-use crate::retry::Retry;
-use crate::ticket::Place;
 
 impl Turn<'_> {
     /// Stores notes before reports, which may follow from them. Returns about how many bytes that takes.
@@ -98,9 +98,9 @@ impl Turn<'_> {
             }
             Report::SleepFor(duration) => self.pending(id).delay(duration, now_ms),
             Report::SleepUntil(due_ms) => self.pending(id).due_ms = Some(due_ms),
-            Report::Start(run, start) => self.start(id, &run, start),
+            Report::Start(run, start) => self.start(id, &typed(&run, self.cx), start),
             Report::Signal(run, signal) => {
-                self.cx.send_unlimited(&run, signal);
+                self.cx.send_unlimited(&typed(&run, self.cx), signal);
                 self.record(id, Ok(Payload::unit()));
             }
             Report::Progress(value, turn) => {

@@ -6,15 +6,15 @@ use durable::DurableCx;
 use genserver::{Cx, trace};
 use netkernel::host;
 
-use super::{LOST, Phase, Server, Until, definition, now_ms, tell};
+use super::{LOST, Phase, Server, Until, definition, now_ms, tell, typed};
 use crate::client::form;
-use crate::error::Error;
-use crate::failure::Failure;
-use crate::journal::{Entry, Nonce, Sort, milliseconds};
-use crate::mark::{Mode, Note};
-use crate::payload::Payload;
-use crate::retry::Retry;
-use crate::wire::{Alarm, Control, Launch, Origin, RunEnded, Start};
+use crate::execution::retry::Retry;
+use crate::format::error::Error;
+use crate::format::failure::Failure;
+use crate::format::journal::{Entry, Nonce, Sort, milliseconds};
+use crate::format::mark::{Mode, Note};
+use crate::format::payload::Payload;
+use crate::format::wire::{Alarm, Control, Launch, Origin, RunEnded, Start};
 
 impl Server {
     /// Returns whether the run is new.
@@ -69,7 +69,7 @@ impl Server {
             // A clock that was set back has given the schedule a key that is taken.
             (Some(status), Some(schedule)) => {
                 let key = cx.key().to_owned();
-                cx.send_unlimited(&schedule, RunEnded { key, status });
+                cx.send_unlimited(&typed(&schedule, cx), RunEnded { key, status });
             }
             (Some(_), None) => {}
         }

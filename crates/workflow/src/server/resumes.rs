@@ -7,17 +7,18 @@ use genserver::Cx;
 
 use super::{
     Checks, PAUSED_REMINDER, Phase, Server, TIMER, Until, definition, now_ms, own_key, stores_checks, tell,
+    typed,
 };
-use crate::error::Error;
-use crate::failure::Failure;
-use crate::journal::Entry;
-use crate::mark::{Mode, Note};
-use crate::payload::Payload;
+use crate::format::error::Error;
+use crate::format::failure::Failure;
+use crate::format::journal::Entry;
+use crate::format::mark::{Mode, Note};
+use crate::format::payload::Payload;
+use crate::format::rewind::{Resume, Resumed, Rewind};
+use crate::format::summary::Status;
+use crate::format::wire::{ChildEnded, ChildRefused, Parent};
 use crate::replay::{Replay, Setup};
 use crate::resume;
-use crate::rewind::{Resume, Resumed, Rewind};
-use crate::summary::Status;
-use crate::wire::{ChildEnded, ChildRefused, Parent};
 
 impl Server {
     pub(super) async fn resume(&mut self, choices: &Resume, cx: &mut Cx<Self>) -> Result<Resumed, Error> {
@@ -133,7 +134,7 @@ impl Server {
             _ => return,
         };
         let child = own_key(cx);
-        cx.send_unlimited(&parent.run, ChildRefused { name: parent.name.clone(), child, reason });
+        cx.send_unlimited(&typed(&parent.run, cx), ChildRefused { name: parent.name.clone(), child, reason });
     }
 
     /// If the function got this as a failure, it would undo what the resume has just repeated.

@@ -7,20 +7,20 @@ use durable::{DurableCx, Schedule};
 use genserver::Cx;
 use netkernel::host;
 
-use super::{Phase, Server, TIMER, definition, now_ms, own_key, stores_checks};
-use crate::definition::Definition;
-use crate::error::Error;
-use crate::failure::shortened;
-use crate::journal::{derived, since_1970_ms, time};
-use crate::payload::Payload;
-use crate::summary::Status;
-use crate::timetable::{Overlap, PastRun, Timetable};
-use crate::wire::{Alarm, Control, Launch, Origin, RunEnded, Start};
+use super::{Phase, Server, TIMER, definition, now_ms, own_key, stores_checks, typed};
+use crate::execution::definition::Definition;
+use crate::format::error::Error;
+use crate::format::failure::shortened;
+use crate::format::journal::{derived, since_1970_ms, time};
+use crate::format::payload::Payload;
+use crate::format::summary::Status;
+use crate::format::timetable::{Overlap, PastRun, Timetable};
+use crate::format::wire::{Alarm, Control, Launch, Origin, RunEnded, Start};
 
 /// Stores the schedules that a kind declares, however long the store takes to accept them.
-pub(crate) async fn declare_schedules(definition: Arc<Definition>) {
+pub(super) async fn declare_schedules(definition: Arc<Definition>) {
     for (key, (schedule, input, overlap)) in &definition.schedules {
-        let (run, mut pause) = (definition.runs.key(key), RETRY_PAUSE_MIN);
+        let (run, mut pause) = (definition.run::<Server>(key), RETRY_PAUSE_MIN);
         loop {
             match run.call(Control::Declare(schedule.clone(), input.clone(), *overlap)).await {
                 Ok(Ok(_)) => break,
@@ -133,7 +133,7 @@ impl Server {
         }
         timetable.waiting_ms = Some(due_ms);
         for key in timetable.open.iter().filter(|_| timetable.overlap == Overlap::Replace) {
-            cx.send(&definition(cx).runs.key(key), Control::Cancel);
+            cx.send(&definition(cx).run::<Server>(key), Control::Cancel);
         }
         true
     }
@@ -143,8 +143,7 @@ impl Server {
     fn start_run(&mut self, due_ms: u64, cx: &mut Cx<Self>) -> bool {
         let Phase::Scheduled(input) = &self.phase else { return false };
         let time = i64::try_from(now_ms(cx)).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-        let (runs, key) =
-            (&definition(cx).runs, format!("{}/{:.3}", shortened(cx.key(), 230), time.unwrap_or_default()));
+        let key = format!("{}/{:.3}", shortened(cx.key(), 230), time.unwrap_or_default());
         if let Some(timetable) = &mut self.extras.timetable {
             if timetable.past.iter().any(|past| past.key.as_ref() == Some(&key)) {
                 return false;
@@ -153,8 +152,8 @@ impl Server {
             timetable.remember(PastRun { due_ms, key: Some(key.clone()), status: None });
         }
         let nonce = derived([self.started_ms, self.nonce[0]], &own_key(cx), due_ms);
-        let origin = Origin { schedule: Some(runs.key(cx.key())), ..Origin::default() };
-        let (run, start) = (runs.key(key), Start::new(input.clone(), None));
+        let origin = Origin { schedule: Some(definition(cx).run(cx.key())), ..Origin::default() };
+        let (run, start) = (definition(cx).run::<Server>(&key), Start::new(input.clone(), None));
         // No function is lost if this turn is rolled back, and its reminder is tried again.
         match stores_checks(cx) {
             true => cx.send(&run, Launch { start, nonce, origin }),
@@ -166,7 +165,7 @@ impl Server {
     pub(super) fn tell_schedule(&self, status: Status, cx: &mut Cx<Self>) {
         if let Some(schedule) = &self.extras.schedule {
             let key = cx.key().to_owned();
-            cx.send_unlimited(schedule, RunEnded { key, status });
+            cx.send_unlimited(&typed(schedule, cx), RunEnded { key, status });
         }
     }
 

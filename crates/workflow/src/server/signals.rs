@@ -6,11 +6,11 @@ use durable::DurableCx;
 use genserver::{Cx, Outcome};
 
 use super::{Phase, Server, TIMER, definition, now_ms, own_key};
-use crate::error::Error;
-use crate::journal::{Entry, Sort, milliseconds};
+use crate::format::error::Error;
+use crate::format::journal::{Entry, Sort, milliseconds};
+use crate::format::summary::Warning;
+use crate::format::wire::{Alarm, Signal};
 use crate::replay::UNREAD_BYTES_MAX;
-use crate::summary::Warning;
-use crate::wire::{Alarm, Signal};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sender {

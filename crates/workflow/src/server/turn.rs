@@ -8,13 +8,13 @@ use genserver::Cx;
 
 use super::{Phase, Server, TIMER, Until, definition, now_ms, stores_checks};
 use crate::execution::Shared;
-use crate::failure::{Again, Failure};
-use crate::journal::{Attempts, Entry, Id, Pending, Progress, Sort, derived};
-use crate::mark::{Mark, Mode, Note};
-use crate::payload::{Payload, Recorded};
+use crate::format::failure::{Again, Failure};
+use crate::format::journal::{Attempts, Entry, Id, Pending, Progress, Sort, derived};
+use crate::format::mark::{Mark, Mode, Note};
+use crate::format::payload::{Payload, Recorded};
+use crate::format::rewind::Resume;
+use crate::format::wire::Alarm;
 use crate::replay::End;
-use crate::rewind::Resume;
-use crate::wire::Alarm;
 
 pub(super) struct Turn<'a> {
     pub(super) run: &'a mut Server,

@@ -1,0 +1,261 @@
+//! The check before a deploy: what new code would do with the runs in flight.
+
+use std::fmt;
+use std::sync::Arc;
+
+use durable::{SpawnError, Store};
+use futures_util::{StreamExt, stream};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::client::Workflows;
+use crate::client::kind::Kind;
+use crate::execution::definition::Definition;
+use crate::execution::{Execution, check};
+use crate::format::error::Error;
+use crate::format::journal::{Entry, Pending, Sort};
+use crate::format::summary::{Status, Summary};
+use crate::format::wire::KIND_PREFIX;
+use crate::replay::{End, Replay, Setup};
+use crate::server::{BY_STATUS, Inert};
+
+/// What a deploy would do with the runs in flight, from [`Workflows::check_deploy`]. It is displayed as a report.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+#[must_use = "the check has changed nothing, so look at its result"]
+pub struct DeployCheck {
+    /// How many unfinished runs were replayed.
+    pub replayed: u64,
+    /// Those that would not simply go on.
+    pub affected: Vec<AffectedRun>,
+}
+
+/// A run that a deploy would affect.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AffectedRun {
+    /// Its kind.
+    pub kind: String,
+    /// Its key.
+    pub key: String,
+    /// What would happen when it next wakes.
+    pub impact: Impact,
+}
+
+/// What new code would do with a run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Impact {
+    /// It would pause, for this reason.
+    Pauses(String),
+    /// It would go on or end, with this [warning](crate::Warning).
+    Warns(String),
+    /// It would execute operations that are added or renamed. The check cannot see what follows their results.
+    Executes {
+        /// Their names.
+        added: Vec<String>,
+        /// The first few recorded or pending operations that it has not reached by then. After a rename the old name is among them.
+        unreached: Vec<String>,
+    },
+    /// It would end or restart, although it waits for something now.
+    Ends,
+    /// No node would execute it, because the new code lacks its kind.
+    Abandoned,
+}
+
+impl DeployCheck {
+    /// Whether every run would simply go on.
+    #[must_use]
+    pub fn is_clean(&self) -> bool {
+        self.affected.is_empty()
+    }
+
+    /// Adds the runs of another kind.
+    pub fn extend(&mut self, other: Self) {
+        self.replayed += other.replayed;
+        self.affected.extend(other.affected);
+    }
+}
+
+impl<I: Serialize + DeserializeOwned + 'static, O: Serialize + 'static> Workflows<I, O> {
+    /// Replays the unfinished runs against the function of `kind`, in this process. No operation is executed, and no run is changed.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Store`]
+    pub async fn check_deploy(&self, kind: Kind<I, O>) -> Result<DeployCheck, Error> {
+        let definition = Arc::new(kind.define(&self.store, self.name()).map_err(Error::invalid)?);
+        self.check_each(|key, summary, entries| impact(&definition, key, &summary, entries)).await
+    }
+
+    /// Like [`check_deploy`](Self::check_deploy), for new code that lacks this kind.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Store`]
+    pub async fn check_removal(&self) -> Result<DeployCheck, Error> {
+        self.check_each(|_, _, _| Some(Impact::Abandoned)).await
+    }
+
+    async fn check_each(
+        &self,
+        impact: impl Fn(&str, Summary, Vec<Entry>) -> Option<Impact>,
+    ) -> Result<DeployCheck, Error> {
+        let keys = self.keys_to_check().await?;
+        let mut runs = stream::iter(keys).map(|key| self.read_unfinished(key)).buffered(RUNS_AT_ONCE);
+        let mut check = DeployCheck::default();
+        while let Some(read) = runs.next().await {
+            let Some((key, summary, entries)) = read? else { continue };
+            check.replayed += 1;
+            if let Some(impact) = impact(&key, summary, entries) {
+                check.affected.push(AffectedRun { kind: self.name().to_owned(), key, impact });
+            }
+        }
+        Ok(check)
+    }
+
+    /// Lets this node describe the runs of a kind, and execute none. It is for a [check](Self::check_deploy) on a restored backup.
+    ///
+    /// # Errors
+    ///
+    /// [`SpawnError`]
+    pub fn spawn_inert(store: &Store, name: &str) -> Result<Self, SpawnError> {
+        store.spawn(&[KIND_PREFIX, name].concat(), durable::Kind::<Inert>::default())?;
+        Ok(Self::new(store, name))
+    }
+
+    /// Without the index, which a restored store lacks, they include those of finished runs.
+    async fn keys_to_check(&self) -> Result<Vec<String>, Error> {
+        let (kinds, stored_as) = (self.store.catalog().await?.kinds, [KIND_PREFIX, self.name()].concat());
+        let Some(kind) = kinds.iter().find(|kind| kind.name == stored_as) else { return Ok(Vec::new()) };
+        if !kind.indexes.iter().any(|index| index.name == BY_STATUS && index.is_complete) {
+            return Ok(self.runs.keys("").take(usize::MAX).await?);
+        }
+        let mut keys = Vec::new();
+        // A run that changes its status meanwhile is on one of the lists.
+        for status in UNFINISHED.iter().chain(&UNFINISHED) {
+            keys.extend(self.list(*status).take(usize::MAX).await?.into_iter().map(|(_, key)| key));
+            keys.sort_unstable();
+            keys.dedup();
+        }
+        Ok(keys)
+    }
+
+    async fn read_unfinished(&self, key: String) -> Result<Option<(String, Summary, Vec<Entry>)>, Error> {
+        let run = self.key(&key);
+        let describe = async || match run.describe().await {
+            Err(Error::NotFound) => Ok(None),
+            summary => {
+                summary.map(|summary| Some(summary).filter(|summary| UNFINISHED.contains(&summary.status)))
+            }
+        };
+        let mut summary = describe().await?;
+        while let Some(before) = summary {
+            let mut rows = run.journal().take(usize::try_from(before.entries).unwrap_or(usize::MAX)).await?;
+            for (number, entry) in rows.iter_mut().filter(|(_, entry)| entry.mark.bytes.is_some()) {
+                match run.value(*number, entry).await {
+                    Err(Error::NotFound) => {}
+                    value => entry.result = Ok(value?),
+                }
+            }
+            summary = describe().await?;
+            // A journal only grows, unless its run restarts.
+            if summary.as_ref().is_some_and(|after| after.restarts == before.restarts) {
+                return Ok(Some((key, before, rows.into_iter().map(|(_, entry)| entry).collect())));
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn impact(definition: &Arc<Definition>, key: &str, summary: &Summary, entries: Vec<Entry>) -> Option<Impact> {
+    let is_wait = |(_, pending): &(String, Pending)| pending.sort == Sort::Wait;
+    let (waits, pending) =
+        summary.earlier_waits.clone().into_iter().chain(summary.pending.clone()).partition(is_wait);
+    let build = definition.build.clone();
+    let setup = Setup {
+        mode: summary.mode,
+        build,
+        stores_marks: true,
+        unseen: entries.len(),
+        reconciled: summary.reconciled,
+        waits,
+    };
+    let mut journal = Replay::of(entries, setup, None);
+    journal.end_turn(&pending, false);
+    let execution = |journal| Execution::new(Arc::clone(definition), (key.to_owned(), [0; 2]), journal, None);
+    let (second, copy) = (execution(journal.copy()), execution(journal));
+    let mut function = copy.function();
+    let end = check::replay(&copy, &mut function);
+    let has_timer = end.is_none() && summary.status == Status::Waiting && check::has_timer(&second);
+
+    let replay = &mut copy.lock().replay;
+    if has_timer {
+        replay.object(check::TIMER.to_owned());
+    }
+    let end = end.map(|end| replay.finish(end)).or_else(|| replay.end().cloned());
+    if let Some(End::Paused(reason)) = end {
+        return Some(Impact::Pauses(reason));
+    }
+    if let Some(warning) = replay.take_warning() {
+        return Some(Impact::Warns(warning));
+    }
+    // Any other run may have been lost before it could store what it had begun.
+    let is_all_known = summary.status == Status::Waiting
+        && summary.queue.is_none()
+        && !summary.pending.values().any(Pending::is_cancelling);
+    if end.is_some() {
+        return is_all_known.then_some(Impact::Ends);
+    }
+    let is_known = |name: &str, nth| {
+        [&summary.pending, &summary.earlier_waits]
+            .iter()
+            .any(|known| known.get(name).is_some_and(|known| known.nth == nth))
+    };
+    let added =
+        Vec::from_iter(replay.waiting().filter(|id| !is_known(&id.name, id.nth)).map(|id| id.name.clone()));
+    let unreached = Vec::from_iter(replay.unreached_after(0).take(UNREACHED_MAX).map(str::to_owned));
+    (!added.is_empty() && (is_all_known || !unreached.is_empty()))
+        .then_some(Impact::Executes { added, unreached })
+}
+
+impl fmt::Display for DeployCheck {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} of {} unfinished runs would be affected", self.affected.len(), self.replayed)?;
+        for AffectedRun { kind, key, impact } in self.affected.iter().take(DISPLAYED_MAX) {
+            write!(formatter, "\n{kind}/{} {impact}", key.escape_debug())?;
+        }
+        match self.affected.len().saturating_sub(DISPLAYED_MAX) {
+            0 => Ok(()),
+            more => write!(formatter, "\nand {more} more"),
+        }
+    }
+}
+
+impl fmt::Display for Impact {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Pauses(reason) => write!(formatter, "would pause: {reason}"),
+            Self::Warns(warning) => write!(formatter, "would get a warning: {warning}"),
+            Self::Executes { added, unreached } if unreached.is_empty() => {
+                write!(formatter, "would execute `{}`", added.join("`, `"))
+            }
+            Self::Executes { added, unreached } => {
+                write!(
+                    formatter,
+                    "would execute `{}` before it has reached `{}`",
+                    added.join("`, `"),
+                    unreached.join("`, `")
+                )
+            }
+            Self::Ends => formatter.write_str("would end in place of its wait"),
+            Self::Abandoned => formatter.write_str("would never go on, because the new code lacks its kind"),
+        }
+    }
+}
+
+const UNFINISHED: [Status; 4] = [Status::Paused, Status::Retrying, Status::Running, Status::Waiting];
+/// Each has its whole journal in memory.
+const RUNS_AT_ONCE: usize = 8;
+const UNREACHED_MAX: usize = 4;
+const DISPLAYED_MAX: usize = 50;

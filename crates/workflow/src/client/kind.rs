@@ -1,0 +1,268 @@
+//! Kinds of workflows: a function, and the settings of its runs.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::marker::PhantomData;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use durable::{Caller, Schedule, SpawnError};
+use genserver::Resources;
+use genserver::cbor::Form;
+use netkernel::host;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::execution::busy_keys::BusyKeys;
+use crate::execution::definition::{Admission, Check, Definition, Function, InputType, OfInput};
+use crate::execution::handover::Records;
+use crate::execution::retry::Retry;
+use crate::execution::slots::Slots;
+use crate::execution::wave::Wave;
+use crate::format::error::Error;
+use crate::format::failure::{Failure, shortened};
+use crate::format::payload::Payload;
+use crate::format::timetable::Overlap;
+use crate::format::wire::KIND_PREFIX;
+use crate::function::Workflow;
+use crate::names;
+use crate::server::Server;
+
+/// A workflow function with the input `I` and the result `O`, for [`Workflows::spawn`](crate::Workflows::spawn).
+///
+/// A closure gives the function what it needs besides its input:
+///
+/// ```
+/// # use workflow::{Failure, Kind, Workflow};
+/// # #[derive(Clone)] struct Mailer;
+/// # impl Mailer { async fn send(&self, _: &str) -> Result<(), Failure> { Ok(()) } }
+/// # let mailer = Mailer;
+/// async fn welcome(wf: Workflow, mailer: Mailer, address: String) -> Result<(), Failure> {
+///     wf.step("mail", |_| mailer.send(&address)).await
+/// }
+///
+/// let kind = Kind::new(move |wf, address| welcome(wf, mailer.clone(), address)).concurrent_steps(20);
+/// ```
+#[must_use]
+pub struct Kind<I, O> {
+    function: Function,
+    signals: BTreeMap<String, Check>,
+    retry: Retry,
+    step_timeout: Duration,
+    concurrent_steps: usize,
+    retention: Duration,
+    journal_limit: usize,
+    checks_replay: Option<bool>,
+    build: Option<String>,
+    early_signals: Duration,
+    admission: Admission,
+    schedules: BTreeMap<String, (Schedule, Result<Payload, Error>, Overlap)>,
+    /// It is declared by a constant.
+    pub(crate) is_strict: bool,
+    resources: Resources,
+    types: PhantomData<fn(I) -> O>,
+}
+
+impl<I, O> Kind<I, O>
+where
+    I: Serialize + DeserializeOwned + 'static,
+    O: Serialize + 'static,
+{
+    /// A kind whose runs execute `function`, which is usually an `async fn(Workflow, I) -> Result<O, Failure>`.
+    pub fn new<F>(function: impl Fn(Workflow, I) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<O, Failure>> + Send + 'static,
+    {
+        let function = Arc::new(function);
+        Self {
+            function: Box::new(move |execution, input| {
+                let function = Arc::clone(&function);
+                Box::pin(
+                    Workflow::new(execution).run(input, move |workflow, input| function(workflow, input)),
+                )
+            }),
+            signals: BTreeMap::new(),
+            retry: Retry::default(),
+            step_timeout: Duration::from_secs(60),
+            concurrent_steps: 10_000,
+            retention: Duration::from_secs(30 * 86_400),
+            journal_limit: 50_000,
+            checks_replay: None,
+            build: None,
+            early_signals: Duration::from_secs(86_400),
+            admission: Admission::default(),
+            schedules: BTreeMap::new(),
+            is_strict: false,
+            resources: Resources::default(),
+            types: PhantomData,
+        }
+    }
+
+    /// Declares a signal. A kind that declares any rejects other names, and values of other types. Otherwise such a value is
+    /// stored, and the wait that it does not fit sets it aside.
+    pub fn signal<T: DeserializeOwned>(mut self, name: &str) -> Self {
+        self.signals.insert(name.to_owned(), Check::of::<T>());
+        self
+    }
+
+    /// Like [`signal`](Self::signal), for a declared name.
+    pub fn accepting<T: Serialize + DeserializeOwned>(mut self, signal: names::Signal<T>) -> Self {
+        let check = Check { unknown_field: Payload::field_unknown_to::<T>, ..Check::of::<T>() };
+        self.signals.insert(signal.name().to_owned(), check);
+        self
+    }
+
+    /// Gives the function values such as an HTTP client, which it gets from [`Workflow::resource`]. One that it already has is kept.
+    pub fn resources(mut self, resources: &Resources) -> Self {
+        self.resources = self.resources.or(resources);
+        self
+    }
+
+    /// The retry policy of operations that set none.
+    pub fn retry(mut self, retry: Retry) -> Self {
+        self.retry = retry;
+        self
+    }
+
+    /// How long an attempt of a step may take, unless the step sets its own time. Default one minute.
+    pub fn step_timeout(mut self, timeout: Duration) -> Self {
+        self.step_timeout = timeout;
+        self
+    }
+
+    /// How many steps of this kind run at the same time **on each node**. Default 10,000. A [queue](crate::Operation::queue) limits
+    /// steps in the whole cluster.
+    ///
+    /// The next 1,000 wait in order, before their timeout begins. Further runs leave memory, and try again after a growing delay.
+    pub fn concurrent_steps(mut self, limit: usize) -> Self {
+        self.concurrent_steps = limit;
+        self
+    }
+
+    /// How long a run is kept after its end. Then its key can be started again. Default 30 days. A change applies to runs that end later.
+    pub fn retention(mut self, time: Duration) -> Self {
+        self.retention = time;
+        self
+    }
+
+    /// How many entries a journal may have, with 2 KiB for each on average and 4 MiB in any case. A run beyond that is paused.
+    /// Unread signals do not count. Default 50,000. A long loop [restarts](Workflow::restart) instead.
+    pub fn journal_limit(mut self, entries: usize) -> Self {
+        self.journal_limit = entries;
+        self
+    }
+
+    /// Whether to replay each run after each of its first 200 operations, and to panic if it then behaves otherwise. The panic
+    /// fails a simulation, and pauses the run elsewhere. By default that is done only in a simulation.
+    pub fn check_replay(mut self, checks: bool) -> Self {
+        self.checks_replay = Some(checks);
+        self
+    }
+
+    /// Names this build in journals, with up to 40 bytes such as a commit. **It must change whenever the function's behaviour may.**
+    ///
+    /// By default it is a hash of the program's file. In a simulation it is then new at each start of a node. Set it if the function
+    /// depends on settings, or comes from a library that is loaded.
+    pub fn build_id(mut self, id: &str) -> Self {
+        let hash =
+            || format!("{}…{:08x}", shortened(id, 28), xxhash_rust::xxh3::xxh3_64(id.as_bytes()) >> 32);
+        self.build = Some(if id.len() <= BUILD_BYTES_MAX { id.to_owned() } else { hash() });
+        self
+    }
+
+    /// How long a signal from a handler or another run waits for the start of its run. Then it is dropped and reported. Default a day.
+    pub fn early_signals(mut self, time: Duration) -> Self {
+        self.early_signals = time;
+        self
+    }
+
+    /// Each run first waits for a permit of this queue, and holds that until it ends, also while it sleeps or is paused.
+    ///
+    /// Its steps and its children need no further permit of the same queue, so they cannot wait for their own run.
+    pub fn queue(mut self, queue: names::Queue) -> Self {
+        self.admission.queue = Some(queue.name());
+        self
+    }
+
+    /// The [tenant](crate::Operation::tenant) of a run in its [queue](Self::queue).
+    pub fn tenant(mut self, tenant: impl Fn(&I) -> String + Send + Sync + 'static) -> Self {
+        self.admission.tenant = Some(of_input(tenant));
+        self
+    }
+
+    /// The [priority](crate::Operation::priority) of a run in its [queue](Self::queue).
+    pub fn priority(mut self, priority: impl Fn(&I) -> i32 + Send + Sync + 'static) -> Self {
+        self.admission.priority = Some(of_input(priority));
+        self
+    }
+
+    /// Declares a schedule, which starts a run with the key `<key>/<time>` each time that it is due.
+    ///
+    /// Each node stores it as soon as the store has a leader, so a cold start does not fail. An operator's [pause](crate::Run::pause)
+    /// outlasts that, and so does a cancellation, which only pauses it. It starts no run under a build that does not declare it.
+    pub fn schedule(mut self, key: &str, schedule: Schedule, input: &I, overlap: Overlap) -> Self {
+        self.schedules.insert(key.to_owned(), (schedule, Payload::in_form(input, Form::Readable), overlap));
+        self
+    }
+
+    pub(crate) fn define(self, store: &Caller, name: &str) -> Result<Definition, SpawnError> {
+        let (system, process, mut schedules) = (store.system(), host::random(), BTreeMap::new());
+        let runs = store.kind::<Server>(&[KIND_PREFIX, name].concat());
+        for (key, (schedule, input, overlap)) in self.schedules {
+            let input =
+                runs.key(&key).key().map_or_else(|| Err(Error::invalid("its key is malformed")), |_| input);
+            let invalid =
+                |error: Error| SpawnError::Schedule { key: shortened(&key, 255), reason: error.to_string() };
+            let input = input.map_err(invalid)?;
+            schedules.insert(key, (schedule, input, overlap));
+        }
+        Ok(Definition {
+            name: name.to_owned(),
+            function: self.function,
+            statistics: system.statistics().subject("workflow", name),
+            input: InputType {
+                canonical: |input, system| Payload::of(&input.decode_in::<I>(system)?),
+                replacing: Payload::replacing::<I>,
+                unknown_field: Payload::field_unknown_to::<I>,
+            },
+            signals: self.signals,
+            retry: self.retry,
+            step_timeout: self.step_timeout,
+            steps: Slots::new(self.concurrent_steps),
+            retention: self.retention,
+            journal_limit: self.journal_limit,
+            checks_replay: self.checks_replay.unwrap_or_else(host::has_simulated_clock),
+            resources: self.resources,
+            store: store.clone(),
+            process,
+            build: self
+                .build
+                .or_else(durable::build_of_program)
+                .unwrap_or_else(|| format!("{:012x}", process >> 16)),
+            is_strict: self.is_strict,
+            early_signals: self.early_signals,
+            admission: self.admission,
+            schedules,
+            records: Arc::new(Records::new(store.system().tasks("the workflow layer"))),
+            busy_keys: BusyKeys::new(),
+            wave: Wave::default(),
+            logged: Mutex::default(),
+        })
+    }
+}
+
+/// An input that does not fit gets the default, and pauses its run later.
+fn of_input<I: DeserializeOwned, T>(read: impl Fn(&I) -> T + Send + Sync + 'static) -> OfInput<T> {
+    Box::new(move |input, system| {
+        catch_unwind(AssertUnwindSafe(|| Some(read(&input.decode_in(system).ok()?)))).ok()?
+    })
+}
+
+impl<I, O> fmt::Debug for Kind<I, O> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Kind").field("retry", &self.retry).finish_non_exhaustive()
+    }
+}
+
+const BUILD_BYTES_MAX: usize = 40;

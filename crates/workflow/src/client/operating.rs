@@ -1,0 +1,85 @@
+//! What an operator does with one run or schedule.
+
+use crate::client::{Command, Run};
+use crate::format::rewind::{Resume, Resumed};
+use crate::format::timetable::Overlap;
+use crate::format::wire::Control;
+
+impl<I, O> Run<I, O> {
+    /// Has the run's operations fail as [cancelled](crate::Failure::is_cancelled) from now on, except undo actions and those that are
+    /// [uncancellable](crate::Operation::uncancellable). **A step that was running may have taken effect.**
+    ///
+    /// In a [lenient](crate#strict-and-lenient-runs) run only the waiting operations fail, and it can be cancelled again after that.
+    /// The result is `false` if an earlier cancellation is still in force.
+    pub fn cancel(&self) -> Command<bool> {
+        self.control(Control::Cancel)
+    }
+
+    /// Ends the run at once. Its function is dropped, and does not compensate. A strict run's children are terminated too.
+    pub fn terminate(&self) -> Command<bool> {
+        self.control(Control::Terminate)
+    }
+
+    /// Resumes a paused run, and retries its failing operations now.
+    ///
+    /// It also replays a run that waits. Do that after a deploy which has removed its wait. The result is `false` for any other run.
+    pub fn retry(&self) -> Command<bool> {
+        self.control(Control::Retry)
+    }
+
+    /// Resumes a run that is paused for a divergence, or for a saga that could not undo its work. **Read its reason and its journal first.**
+    ///
+    /// The operations so far are not checked any more, so an effect may be repeated or stay uncompensated. The journal records that.
+    /// The result is `false` unless the run is [acceptable](crate::Summary::is_acceptable), which needs version 3 of the store.
+    pub fn accept(&self) -> Command<bool> {
+        self.control(Control::Accept)
+    }
+
+    /// Lets a run that has failed, or was cancelled or terminated, go on from where that happened. It also ends a pause.
+    ///
+    /// **No effect that still stands is repeated, and none that was undone is trusted.** The operation that has failed runs again,
+    /// with the same idempotency key unless it was [refused](crate::Failure::refused). So do those that a saga has
+    /// [reversed](crate::Undo::reverses), with new keys. Failed children are resumed too.
+    ///
+    /// It fails as [`Error::Invalid`](crate::Error::Invalid) for a child, and if other effects have followed the failure, because they
+    /// may have undone something. [`resume_with`](Self::resume_with) takes your answer to that. The run pauses for further choices if a
+    /// child refuses in that way, or if an operation's input has changed: see [`Resume::repeat`].
+    pub fn resume(&self) -> Command<Resumed> {
+        self.resume_with(Resume::new())
+    }
+
+    /// Like [`resume`](Self::resume), with choices.
+    pub fn resume_with(&self, choices: Resume) -> Command<Resumed> {
+        Command::of(self.address().call(choices))
+    }
+
+    /// Has a run that has ended repeat an operation and all later ones, as [`Resume::from`] describes.
+    pub fn rewind(&self, operation: &str) -> Command<Resumed> {
+        self.resume_with(Resume::new().from(operation))
+    }
+
+    /// Deletes the run with its input, journal and progress, and moments later its children. One that has not ended is
+    /// [terminated](Self::terminate) first. The result is whether there was one. A new run can then use its key.
+    pub fn delete(&self) -> Command<bool> {
+        self.control(Control::Delete)
+    }
+
+    /// Has a schedule start no runs until it is [resumed](Self::resume). The result is `false` if it was paused already.
+    pub fn pause(&self) -> Command<bool> {
+        self.control(Control::Pause)
+    }
+
+    /// Makes a schedule due now, even if it is paused. The result is `false` if its [`Overlap`] has skipped the run.
+    pub fn run_now(&self) -> Command<bool> {
+        self.control(Control::RunNow)
+    }
+
+    /// Changes what a schedule does while an earlier run has not ended. The result is whether it had another policy.
+    pub fn set_overlap(&self, overlap: Overlap) -> Command<bool> {
+        self.control(Control::SetOverlap(overlap))
+    }
+
+    fn control(&self, control: Control) -> Command<bool> {
+        Command::of(self.address().call(control))
+    }
+}

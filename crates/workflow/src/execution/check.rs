@@ -1,0 +1,137 @@
+//! Finds a function that depends on something which its journal does not have. Each check replays a copy, in which no operation runs.
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, MutexGuard};
+use std::task::Poll;
+
+use netkernel::host;
+
+use crate::execution::polling::Function;
+use crate::execution::{Execution, Shared};
+use crate::replay::{End, Replay, Rest};
+
+/// Runs the function from the top, as a new leader would.
+///
+/// # Panics
+///
+/// If it does not begin the same operations and end in the same way. The panic fails a simulation.
+pub(crate) fn assert_replays(
+    original: &Execution,
+    journal: &Replay,
+    begun: &BTreeMap<String, u64>,
+    end: Option<&End>,
+) {
+    let assert_same = |difference: Option<String>| {
+        if let Some(difference) = difference {
+            panic!(
+                "the workflow `{}/{}` is not deterministic: {difference}",
+                original.definition.name, original.key
+            );
+        }
+    };
+    let replayed = || difference(&copy(original, journal), begun, end);
+    // A simulation polls the branches of a `select!` in written order, and production does not.
+    if end.is_none() && !journal.history().entries().len().is_power_of_two() {
+        return assert_same(replayed());
+    }
+    for _ in 0..SAMPLES {
+        let (difference, has_selected) = host::with_random_select(replayed);
+        assert_same(difference);
+        if !has_selected {
+            return;
+        }
+    }
+}
+
+fn difference(copy: &Arc<Execution>, begun: &BTreeMap<String, u64>, end: Option<&End>) -> Option<String> {
+    const ADVICE: &str = "Read clocks, random numbers and shared state in a step";
+    let mut function = copy.function();
+    let replayed_end = replay(copy, &mut function);
+    if let Some(End::Paused(reason)) = replayed_end {
+        return Some(reason);
+    }
+    let replayed = copy.lock().replay.history().begun();
+    let count = |counts: &BTreeMap<String, u64>, name| counts.get(name).copied().unwrap_or(0);
+    match begun.keys().chain(replayed.keys()).find(|name| count(begun, *name) != count(&replayed, *name)) {
+        Some(name) => Some(format!(
+            "it began `{name}` {} times, and {} times in a replay. {ADVICE}",
+            count(begun, name),
+            count(&replayed, name)
+        )),
+        None => {
+            (!is_same(end, replayed_end.as_ref())).then(|| format!("a replay ended in another way. {ADVICE}"))
+        }
+    }
+}
+
+/// The function is about to leave memory. Objects if a timer of tokio would leave with it.
+pub(crate) fn search_for_timer(original: &Execution, shared: MutexGuard<'_, Shared>) {
+    if shared.replay.history().entries().len() > SEARCHED_ENTRIES_MAX {
+        return;
+    }
+    let copy = copy(original, &shared.replay);
+    drop(shared);
+    if catch_unwind(AssertUnwindSafe(|| has_timer(&copy))).unwrap_or(false) {
+        original.lock().replay.object(TIMER.to_owned());
+    }
+}
+
+/// Replays a copy on a runtime of its own, whose shutdown fires all its timers.
+pub(crate) fn has_timer(copy: &Arc<Execution>) -> bool {
+    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_time().build() else {
+        return false;
+    };
+    let mut function = copy.function();
+    let entered = runtime.enter();
+    let end = replay(copy, &mut function);
+    drop(entered);
+    runtime.shutdown_background();
+    end.is_none() && function.take_wake()
+}
+
+/// An execution that has no server.
+pub(crate) fn copy(original: &Execution, journal: &Replay) -> Arc<Execution> {
+    let run = (original.key.clone(), original.nonce);
+    Execution::new(Arc::clone(&original.definition), run, journal.copy(), None)
+}
+
+/// Gives a copy all the results that it takes. `None` if it then waits.
+pub(crate) fn replay(copy: &Execution, function: &mut Function) -> Option<End> {
+    let mut wakes = 0;
+    while wakes < WAKES_MAX {
+        if function.take_wake() {
+            if let Poll::Ready(end) = function.advance() {
+                return Some(copy.lock().replay.end().cloned().unwrap_or(end));
+            }
+            wakes += 1;
+            continue;
+        }
+        let replay = &mut copy.lock().replay;
+        match replay.rest() {
+            Rest::Woken => wakes = 0,
+            Rest::Doubtful => replay.lose_patience(),
+            Rest::Stopped(end) => return Some(end),
+            Rest::Settled | Rest::Held => return None,
+        }
+    }
+    Some(End::Paused("it keeps waking itself without any operation".to_owned()))
+}
+
+fn is_same(one: Option<&End>, other: Option<&End>) -> bool {
+    match (one, other) {
+        (Some(End::Returned(Ok(one))), Some(End::Returned(Ok(other))))
+        | (Some(End::Restarted(one)), Some(End::Restarted(other))) => one.digest() == other.digest(),
+        _ => one == other,
+    }
+}
+
+pub(crate) const TIMER: &str = "it waits for a timer of tokio, which would leave memory with it and never fire: use `wf.timeout` or `wf.sleep`";
+/// Each check replays the whole journal, so a longer one would make a test slow.
+pub(crate) const ENTRIES_MAX: usize = 200;
+/// The random order does not follow the seed. With this many replays, each run of a seed finds a difference at the same point.
+const SAMPLES: usize = 24;
+/// A search keeps its thread, for some milliseconds with this many.
+const SEARCHED_ENTRIES_MAX: usize = 1_000;
+/// A copy cannot yield its thread.
+const WAKES_MAX: usize = 1 << 20;

@@ -1,0 +1,186 @@
+//! A kind of workflows on one node, without its types.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use durable::{Caller, DurableAddr, Schedule};
+use genserver::cbor::Form;
+use genserver::{Resources, System};
+use netkernel::BoxFuture;
+use netkernel::statistics::Subject;
+use serde::de::DeserializeOwned;
+
+use crate::execution::Execution;
+use crate::execution::busy_keys::BusyKeys;
+use crate::execution::handover::Records;
+use crate::execution::polling::locked;
+use crate::execution::retry::Retry;
+use crate::execution::slots::Slots;
+use crate::execution::wave::Wave;
+use crate::format::error::Error;
+use crate::format::journal::check_name;
+use crate::format::payload::{Payload, Recorded};
+use crate::format::ticket::Place;
+use crate::format::timetable::Overlap;
+use crate::format::wire::{CheckFields, KIND_PREFIX, Signal};
+use crate::replay::Replay;
+
+pub(crate) type Function = Box<dyn Fn(Arc<Execution>, Payload) -> BoxFuture<'static, Recorded> + Send + Sync>;
+
+/// The queue that admits whole runs, and how an input gives a run its place there.
+#[derive(Default)]
+pub(crate) struct Admission {
+    pub(crate) queue: Option<&'static str>,
+    pub(crate) tenant: Option<OfInput<String>>,
+    pub(crate) priority: Option<OfInput<i32>>,
+}
+
+pub(crate) type OfInput<T> = Box<dyn Fn(&Payload, &System) -> Option<T> + Send + Sync>;
+
+/// The functions that need the type of a declared signal.
+pub(crate) struct Check {
+    pub(crate) fits: fn(&Payload, &System) -> Result<(), Error>,
+    pub(crate) unknown_field: fn(&Payload, &System) -> Option<String>,
+}
+
+impl Check {
+    pub(crate) fn of<T: DeserializeOwned>() -> Self {
+        Self {
+            fits: |value, system| value.decode_in::<T>(system).map(drop),
+            unknown_field: Payload::field_ignored_by::<T>,
+        }
+    }
+}
+
+/// The functions that need the type of the input.
+pub(crate) struct InputType {
+    /// An input as its type writes it.
+    pub(crate) canonical: fn(&Payload, &System) -> Result<Payload, Error>,
+    pub(crate) replacing: fn(&Payload, &Payload, Form, &System) -> Result<Payload, Error>,
+    pub(crate) unknown_field: fn(&Payload, &System) -> Option<String>,
+}
+
+/// A kind on one node, whatever its types.
+pub(crate) struct Definition {
+    pub(crate) name: String,
+    pub(crate) function: Function,
+    pub(crate) input: InputType,
+    pub(crate) signals: BTreeMap<String, Check>,
+    pub(crate) retry: Retry,
+    pub(crate) step_timeout: Duration,
+    pub(crate) steps: Slots,
+    pub(crate) retention: Duration,
+    pub(crate) journal_limit: usize,
+    pub(crate) checks_replay: bool,
+    pub(crate) resources: Resources,
+    pub(crate) store: Caller,
+    pub(crate) statistics: Arc<Subject>,
+    /// Random. A run that another process has paused is tried again.
+    pub(crate) process: u64,
+    pub(crate) build: String,
+    pub(crate) is_strict: bool,
+    pub(crate) early_signals: Duration,
+    pub(crate) admission: Admission,
+    /// By key, each with its input.
+    pub(crate) schedules: BTreeMap<String, (Schedule, Payload, Overlap)>,
+    pub(crate) records: Arc<Records>,
+    pub(crate) busy_keys: BusyKeys,
+    pub(crate) wave: Wave,
+    /// The hashes of the warnings that are in the log.
+    pub(crate) logged: Mutex<BTreeSet<u64>>,
+}
+
+impl Definition {
+    /// The run of this kind with a key.
+    pub(crate) fn run<S>(&self, key: &str) -> DurableAddr<S> {
+        self.store.kind(&[KIND_PREFIX, &self.name].concat()).key(key)
+    }
+
+    /// Where a run with this input waits, if the kind has a queue.
+    pub(crate) fn place(&self, input: &Payload) -> Option<Place> {
+        let (Admission { queue, tenant, priority }, system) = (&self.admission, self.store.system());
+        let priority = priority.as_ref().and_then(|priority| priority(input, system)).unwrap_or(0);
+        let mut place = Place { queue: (*queue)?.to_owned(), tenant: String::new(), priority };
+        place.set_tenant(&tenant.as_ref().and_then(|tenant| tenant(input, system)).unwrap_or_default());
+        Some(place)
+    }
+
+    pub(crate) fn check_signal(&self, Signal { name, value }: &Signal) -> Result<(), Error> {
+        check_name(name).map_err(Error::invalid)?;
+        value.check()?;
+        match self.signals.get(name) {
+            Some(check) => (check.fits)(value, self.store.system()).map_err(|error| {
+                Error::invalid(format_args!("the signal `{name}` has another type: {error}"))
+            }),
+            None if self.signals.is_empty() => Ok(()),
+            None => Err(Error::invalid(format_args!(
+                "`{}` has no signal `{name}`: expected {}",
+                self.name,
+                Vec::from_iter(self.signals.keys().map(|name| format!("`{name}`"))).join(" or ")
+            ))),
+        }
+    }
+
+    /// A field that the function would ignore in its input, or in a declared signal.
+    pub(crate) fn unknown_field(&self, CheckFields { signal, value }: &CheckFields) -> Option<String> {
+        match signal {
+            Some(name) => (self.signals.get(name)?.unknown_field)(value, self.store.system()),
+            None => (self.input.unknown_field)(value, self.store.system()),
+        }
+    }
+
+    /// Whether the function cannot tell the input of a run from a `repeated` one.
+    pub(crate) fn is_same_input(&self, first: &Payload, repeated: &Payload) -> bool {
+        first == repeated
+            || self.digest(first) == self.digest(repeated)
+            || (self.is_unsettled(repeated) && repeated.is_part_of(first))
+    }
+
+    /// An input with its defaults, if they are random. Otherwise each replay would have other ones.
+    pub(crate) fn settled(&self, input: Payload, form: Form) -> Payload {
+        let settled = self
+            .is_unsettled(&input)
+            .then(|| (self.input.replacing)(&input, &input, form, self.store.system()).ok());
+        settled.flatten().unwrap_or(input)
+    }
+
+    fn is_unsettled(&self, input: &Payload) -> bool {
+        let read = || {
+            catch_unwind(AssertUnwindSafe(|| (self.input.canonical)(input, self.store.system()))).ok()?.ok()
+        };
+        read()
+            .is_some_and(|once| once != *input && read().is_some_and(|again| again.digest() != once.digest()))
+    }
+
+    fn digest(&self, input: &Payload) -> u64 {
+        (self.input.canonical)(input, self.store.system()).as_ref().unwrap_or(input).digest()
+    }
+
+    /// Counts a warning of a replay. One cause often has thousands of runs, so each text is logged once.
+    pub(crate) fn report(&self, key: &str, warning: &str) {
+        self.statistics.series("warning").end(None, Some("warned"));
+        let logged = &mut *locked(&self.logged);
+        if logged.len() < LOGGED_MAX && logged.insert(xxhash_rust::xxh3::xxh3_64(warning.as_bytes())) {
+            tracing::warn!(kind = self.name, key, warning, "a run of a workflow has a warning");
+        }
+    }
+
+    /// The error is why the run must pause.
+    pub(crate) fn check_journal(&self, replay: &Replay) -> Result<(), String> {
+        let (entries, bytes) = replay.history().size();
+        if entries <= self.journal_limit && bytes <= self.journal_limit.saturating_mul(2 << 10).max(4 << 20) {
+            return Ok(());
+        }
+        if replay.is_cancelled() && replay.seen_cancellation().is_some_and(|place| place + 1 >= entries) {
+            return Err("its journal is over the limit, because its loop ignores the cancellation: return that failure".to_owned());
+        }
+        Err(format!(
+            "its journal is over the limit, with {entries} entries and {bytes} bytes: call `restart` in its loop, or raise `journal_limit`"
+        ))
+    }
+}
+
+/// Further warnings are still counted, and stored with their runs.
+const LOGGED_MAX: usize = 1_000;

@@ -1,0 +1,270 @@
+//! The gen_server through which a run's new leader reaches the attempts of an earlier one, and the leader's side of that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use durable::Committed;
+use genserver::{
+    Addr, CallError, Cx, GenServer, HandleCall, HandleCast, InitError, Outcome, ReplyTo, Request, Routes,
+    Stage, Wire,
+};
+use netkernel::BoxFuture;
+use netkernel::host::{self, StopGuard};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::{AttemptId, Executor, Piece, Record, Records};
+use crate::execution::Execution;
+use crate::execution::definition::Definition;
+use crate::execution::polling::locked;
+use crate::execution::report::Report;
+use crate::execution::step::Step;
+use crate::format::failure::{Again, Failure};
+use crate::format::journal::{Id, Pending};
+use crate::format::payload::{Payload, Recorded};
+use crate::format::wire::KIND_PREFIX;
+
+/// Each node has one for each kind. The kind's tasks end with it.
+pub(crate) struct Keeper {
+    definition: Arc<Definition>,
+    startup: Startup,
+    tasks: Option<StopGuard>,
+}
+
+/// A task of the kind that begins with its keeper.
+type Startup = fn(Arc<Definition>) -> BoxFuture<'static, ()>;
+
+/// What the earlier executions of a run know about the next attempt of a step.
+pub(crate) enum Inheritance {
+    NotBegun,
+    Ended(Recorded),
+    /// One of them is gone, and may have begun it.
+    Lost,
+}
+
+/// Asks for news of an attempt, and renews its lease.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Claim {
+    process: u64,
+    attempt: AttemptId,
+    /// How many of the step's pieces are committed.
+    emitted: u64,
+    /// How many parts of its result have arrived.
+    parts: usize,
+    /// The first claim does not wait for news.
+    waits: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum News {
+    /// The node has restarted.
+    Gone,
+    Unknown,
+    Running,
+    Piece(Piece),
+    Failed(Failure, Again),
+    Part {
+        part: Bytes,
+        is_last: bool,
+    },
+}
+
+/// Ends the attempts of an execution, except those of these steps.
+#[derive(Debug, Serialize, Deserialize)]
+struct Dismiss {
+    process: u64,
+    execution: u64,
+    kept: Vec<String>,
+}
+
+/// Follows the attempt to its end, if an earlier execution has it.
+pub(crate) async fn inherit(execution: &Arc<Execution>, id: &Id, pending: &Pending) -> Inheritance {
+    let predecessors = execution.lock().tenure.as_ref().map(|tenure| tenure.predecessors.clone());
+    let mut inheritance = Inheritance::NotBegun;
+    for executor in predecessors.unwrap_or_default().iter().rev() {
+        match follow(execution, executor, id, pending).await {
+            Inheritance::NotBegun => {}
+            Inheritance::Lost => inheritance = Inheritance::Lost,
+            ended @ Inheritance::Ended(_) => {
+                host::reached("an attempt outlasts its leader");
+                return ended;
+            }
+        }
+    }
+    inheritance
+}
+
+async fn follow(execution: &Arc<Execution>, executor: &Executor, id: &Id, pending: &Pending) -> Inheritance {
+    let (keeper, Executor(_, process, number)) = (address(&execution.definition, executor), executor);
+    let attempt = AttemptId::of(*number, id, pending);
+    let mut claim =
+        Claim { process: *process, attempt, emitted: pending.attempts.emitted, parts: 0, waits: false };
+    let (step, mut parts) = (Step::new(execution, id, 0, None), Vec::new());
+    loop {
+        match ask(&keeper, &claim).await {
+            News::Unknown if !claim.waits => return Inheritance::NotBegun,
+            News::Unknown | News::Gone => return Inheritance::Lost,
+            News::Failed(mut failure, again) => {
+                failure.again = again;
+                return Inheritance::Ended(Err(failure));
+            }
+            News::Part { part, is_last } => {
+                parts.push(part);
+                if is_last {
+                    return Inheritance::Ended(Ok(Payload::of_parts(&parts)));
+                }
+                claim.parts += 1;
+            }
+            News::Piece(piece) => {
+                if let Err(failure) = step.append(piece).await {
+                    return Inheritance::Ended(Err(failure));
+                }
+                claim.emitted += 1;
+            }
+            News::Running if !claim.waits => execution.report(id, Report::Continued),
+            News::Running => {}
+        }
+        claim.waits = true;
+    }
+}
+
+/// A node without a connection is given up sooner than one that is slow.
+async fn ask(keeper: &Addr<Keeper>, claim: &Claim) -> News {
+    let deadline = Instant::now() + PATIENCE;
+    let mut timeout = if claim.waits { PATIENCE } else { CONNECTED_WITHIN };
+    loop {
+        match keeper.call(claim.clone()).timeout(timeout).await {
+            Ok(news) => return news,
+            Err(CallError::Overloaded | CallError::Timeout { stage: Stage::Sent })
+                if Instant::now() < deadline =>
+            {
+                tokio::time::sleep(OVERLOAD_PAUSE).await;
+                timeout = deadline.saturating_duration_since(Instant::now());
+            }
+            Err(_) => return News::Gone,
+        }
+    }
+}
+
+/// After a turn has committed, ends the attempts of earlier executions that the run does not need. A lease would end them later.
+pub(crate) fn dismiss(definition: &Definition, executors: &[Executor], kept: &[String], turn: Committed) {
+    let message = |executor @ Executor(_, process, execution): &Executor| {
+        (
+            address(definition, executor),
+            Dismiss { process: *process, execution: *execution, kept: kept.to_vec() },
+        )
+    };
+    let messages = Vec::from_iter(executors.iter().map(message));
+    definition.records.tasks().spawn(async move {
+        if turn.await {
+            for (keeper, dismiss) in messages {
+                let _the_node_may_be_gone = keeper.try_cast(dismiss);
+            }
+        }
+    });
+}
+
+fn address(definition: &Definition, Executor(node, ..): &Executor) -> Addr<Keeper> {
+    definition.store.system().addr(node, [KIND_PREFIX, &definition.name].concat())
+}
+
+impl Keeper {
+    pub(crate) fn start(definition: &Arc<Definition>, startup: Startup) {
+        let name = [KIND_PREFIX, &definition.name].concat();
+        let keeper = Self { definition: Arc::clone(definition), startup, tasks: None };
+        if let Err(error) = definition.store.system().spawn(name, keeper).mailbox(MAILBOX).unlisted().begin()
+        {
+            tracing::warn!(
+                kind = definition.name,
+                error = error.to_string(),
+                "the steps of a workflow will not outlast a change of leader, and its schedules are not declared"
+            );
+        }
+    }
+
+    fn records(&self) -> &Arc<Records> {
+        &self.definition.records
+    }
+}
+
+impl GenServer for Keeper {
+    const VITAL_TO: Option<&'static str> = Some("the workflow layer");
+
+    async fn init(&mut self, _: &mut Cx<Self>) -> Result<(), InitError> {
+        let tasks = self.records().tasks();
+        tasks.spawn((self.startup)(Arc::clone(&self.definition)));
+        self.tasks = Some(tasks.guard());
+        Ok(())
+    }
+
+    fn routes(routes: &mut Routes<Self>) {
+        routes.call::<Claim>().cast::<Dismiss>();
+    }
+}
+
+impl HandleCall<Claim> for Keeper {
+    async fn call(&mut self, claim: Claim, reply: ReplyTo<News>, _: &mut Cx<Self>) -> Outcome {
+        if claim.process != self.definition.process {
+            return reply.send(News::Gone);
+        }
+        let record = locked(&self.records().all).get(&claim.attempt).map(|(record, _)| Arc::clone(record));
+        let Some(record) = record else { return reply.send(News::Unknown) };
+        self.records().lease(Arc::clone(&record));
+        record.forget_pieces(claim.emitted);
+        self.records().tasks().spawn(async move {
+            let has_news = record.until(|state| !state.pieces.is_empty() || state.outcome.is_some());
+            if claim.waits {
+                let _still_running = tokio::time::timeout(POLL, has_news).await;
+            }
+            reply.send(news(&record, claim.parts));
+        });
+        Outcome::Continue
+    }
+}
+
+fn news(record: &Record, parts: usize) -> News {
+    let state = locked(&record.state);
+    match (state.pieces.front(), &state.outcome) {
+        (Some(piece), _) => News::Piece(piece.clone()),
+        (None, Some(Ok(value))) => News::Part {
+            part: value.part(parts).unwrap_or_default(),
+            is_last: value.part(parts.saturating_add(1)).is_none(),
+        },
+        (None, Some(Err(failure))) => News::Failed(failure.clone(), failure.again),
+        (None, None) => News::Running,
+    }
+}
+
+impl HandleCast<Dismiss> for Keeper {
+    async fn cast(&mut self, Dismiss { process, execution, kept }: Dismiss, _: &mut Cx<Self>) -> Outcome {
+        for record in self.records().of(execution) {
+            if process == self.definition.process && !kept.contains(&record.name.step) {
+                self.records().remove(&record);
+            }
+        }
+        Outcome::Continue
+    }
+}
+
+impl Wire for Claim {
+    const TAG: &'static str = "workflow.claim";
+}
+
+impl Request for Claim {
+    type Reply = News;
+}
+
+impl Wire for Dismiss {
+    const TAG: &'static str = "workflow.dismiss";
+}
+
+/// A claim is answered within this time, with or without news.
+const POLL: Duration = Duration::from_secs(1);
+/// A node that is silent for this long counts as gone.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// A new leader has just had a connection to the old one, if that runs.
+const CONNECTED_WITHIN: Duration = Duration::from_millis(500);
+const OVERLOAD_PAUSE: Duration = Duration::from_millis(50);
+/// A claim for each step that a node may run by default.
+const MAILBOX: usize = 16_384;

@@ -1,0 +1,247 @@
+//! One execution of a workflow function, from its top until it returns, leaves memory or is lost.
+
+pub(crate) mod attempt;
+pub(crate) mod busy_keys;
+pub(crate) mod check;
+pub(crate) mod definition;
+pub(crate) mod driver;
+pub(crate) mod handover;
+pub(crate) mod perform;
+pub(crate) mod polling;
+pub(crate) mod report;
+pub(crate) mod retry;
+pub(crate) mod scope;
+pub(crate) mod slots;
+pub(crate) mod step;
+pub(crate) mod wave;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::task::{Context, Poll, Waker};
+
+use durable::{Committed, Conclusion};
+use genserver::cbor::Form;
+use netkernel::host::Tasks;
+
+use crate::execution::definition::Definition;
+use crate::execution::handover::{Begun, Tenure};
+use crate::execution::polling::{Function, Polls, locked};
+use crate::execution::report::Report;
+use crate::execution::scope::Scope;
+use crate::format::error::Error;
+use crate::format::journal::{Id, Nonce};
+use crate::format::mark::Mode;
+use crate::format::payload::Payload;
+use crate::replay::{End, Replay};
+
+pub(crate) struct Execution {
+    pub(crate) definition: Arc<Definition>,
+    pub(crate) key: String,
+    pub(crate) nonce: Nonce,
+    /// Of the values that it records and sends.
+    pub(crate) form: Form,
+    /// A step's own code is being polled.
+    pub(crate) is_in_step: AtomicBool,
+    /// Of the part of the function that is being polled.
+    pub(crate) scope: Mutex<Scope>,
+    /// How many sagas the function has created.
+    pub(crate) sagas: AtomicU64,
+    /// Likewise for each name of a `map`, with its scope.
+    pub(crate) maps: Mutex<BTreeMap<String, u64>>,
+    /// The first type that the function has read whose order is new in each replay.
+    pub(crate) unordered: OnceLock<&'static str>,
+    pub(crate) polls: Arc<Polls>,
+    /// They end with the execution.
+    pub(crate) tasks: Tasks,
+    shared: Mutex<Shared>,
+    /// `None` for a copy that checks a replay.
+    request_flush: Option<RequestFlush>,
+}
+
+/// The server changes it in its turns, and the function's task between them.
+#[derive(Default)]
+pub(crate) struct Shared {
+    pub(crate) replay: Replay,
+    /// The server's turns that are not known to have committed, oldest first, with the attempts whose outcomes they store.
+    uncommitted: VecDeque<(Committed, Vec<Begun>)>,
+    /// For the server, at most one from each operation, and one for each withdrawal.
+    pub(crate) reports: VecDeque<(Id, Report)>,
+    /// By name, the running transactions with their tickets.
+    conclusions: BTreeMap<String, (Id, u64, Conclude)>,
+    /// Of a turn that waits until the function has taken all its results.
+    concluding: Option<Waker>,
+    /// The label that the function has set.
+    pub(crate) label: Option<String>,
+    /// The label that the server has.
+    pub(crate) stored_label: Option<String>,
+    /// The function has been passive for long enough to leave memory.
+    pub(crate) is_idle: bool,
+    /// The function has been dropped.
+    pub(crate) end: Option<End>,
+    /// A request for a flush is on its way.
+    pub(crate) is_flushing: bool,
+    /// `None` for a copy that checks a replay.
+    pub(crate) tenure: Option<Tenure>,
+    /// By name, the attempts whose outcomes are among the reports.
+    pub(crate) finished: BTreeMap<String, Begun>,
+    /// The queues whose permits the run or its ancestors hold.
+    pub(crate) permits: Vec<String>,
+}
+
+/// Asks the run's server for a turn.
+pub(crate) type RequestFlush = Box<dyn Fn() + Send + Sync>;
+
+/// Encodes the replies of a transaction as its result.
+pub(crate) type Conclude = Box<dyn Fn(&Conclusion) -> Result<Payload, Error> + Send>;
+
+impl Shared {
+    /// Operations that begin from now on wait for this turn's commit.
+    pub(crate) fn begin_turn(&mut self, committed: Committed) {
+        self.replay.begin_turn();
+        self.uncommitted.push_back((committed, Vec::new()));
+    }
+
+    /// The present turn stores the outcome of this operation's attempt.
+    pub(crate) fn store_outcome(&mut self, name: &str, turn: impl FnOnce() -> Committed) {
+        if let Some((begun, (_, stored))) = self.finished.remove(name).zip(self.uncommitted.back_mut()) {
+            stored.push(begun.stored_in(turn()));
+        }
+    }
+
+    pub(crate) fn report(&mut self, id: &Id, report: Report) {
+        if !report.is_interim() {
+            self.replay.reported(id);
+        }
+        self.reports.push_back((id.clone(), report));
+    }
+
+    /// The function has dropped an operation. Returns whether the server must learn that.
+    pub(crate) fn withdraw(&mut self, name: &str) -> bool {
+        self.conclusions.remove(name);
+        let Some((id, withdrawal)) = self.replay.withdraw(name, std::thread::panicking()) else {
+            return false;
+        };
+        self.reports.push_back((id, Report::Withdrawn(withdrawal)));
+        true
+    }
+
+    /// Whether only the server can continue the run, so that the function may leave memory.
+    pub(crate) fn is_passive(&self) -> bool {
+        self.reports.is_empty() && self.replay.is_passive()
+    }
+
+    pub(crate) fn expect_conclusion(&mut self, id: &Id, ticket: u64, conclude: Conclude) {
+        self.conclusions.insert(id.name.clone(), (id.clone(), ticket, conclude));
+    }
+
+    /// An earlier attempt of this operation must not commit any more.
+    pub(crate) fn refuse_conclusion(&mut self, id: &Id) {
+        self.conclusions.remove(&id.name);
+    }
+
+    /// Wakes the turn that waits in [`Execution::conclude`], if it can go on.
+    pub(crate) fn release_conclusion(&mut self) {
+        if let Some(turn) = self.concluding.take_if(|_| !self.replay.is_replaying()) {
+            turn.wake();
+        }
+    }
+
+    pub(crate) fn poll_commits(&mut self, context: &mut Context<'_>) {
+        while let Some(Poll::Ready(is_committed)) =
+            self.uncommitted.front_mut().map(|(turn, _)| Pin::new(turn).poll(context))
+        {
+            let stored = self.uncommitted.pop_front().into_iter().flat_map(|(_, stored)| stored);
+            stored.for_each(|begun| begun.settle(is_committed));
+            self.replay.decide_turn(is_committed);
+        }
+    }
+}
+
+impl Execution {
+    pub(crate) fn new(
+        definition: Arc<Definition>,
+        (key, nonce): (String, Nonce),
+        replay: Replay,
+        request_flush: Option<RequestFlush>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            tasks: definition.store.system().tasks("the workflow layer"),
+            definition,
+            key,
+            nonce,
+            is_in_step: false.into(),
+            scope: Mutex::default(),
+            sagas: 0.into(),
+            maps: Mutex::default(),
+            form: if replay.mode() == Mode::Legacy { Form::Compact } else { Form::Readable },
+            unordered: OnceLock::new(),
+            polls: Arc::default(),
+            shared: Mutex::new(Shared { replay, ..Shared::default() }),
+            request_flush,
+        })
+    }
+
+    /// The user's function, before its first poll.
+    pub(crate) fn function(self: &Arc<Self>) -> Function {
+        let input = self.lock().replay.input();
+        let execution = Arc::clone(self);
+        let future = Box::pin(async move {
+            match input {
+                Some(input) => (execution.definition.function)(Arc::clone(&execution), input).await,
+                None => execution.stop(End::Paused("the journal has no input".to_owned())).await,
+            }
+        });
+        Function::new(future, Arc::clone(&self.polls))
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Shared> {
+        locked(&self.shared)
+    }
+
+    /// Has the server take a turn, in which it looks at everything shared.
+    pub(crate) fn flush(&self, shared: &mut Shared) {
+        if let Some(request_flush) = &self.request_flush
+            && !shared.is_flushing
+        {
+            shared.is_flushing = true;
+            request_flush();
+        }
+    }
+
+    /// Hands a report to the server.
+    pub(crate) fn report(&self, id: &Id, report: Report) {
+        let shared = &mut *self.lock();
+        shared.report(id, report);
+        self.flush(shared);
+    }
+
+    /// Ends the execution. The function is dropped at this `await`.
+    pub(crate) async fn stop<T>(&self, end: End) -> T {
+        self.lock().replay.stop(end);
+        std::future::pending().await
+    }
+
+    /// The operation that a transaction belongs to, and its result. `None` if it has a result already, or was dropped.
+    ///
+    /// It waits until the function has taken all earlier results. So a transaction that loses a `select!` does not commit.
+    pub(crate) async fn conclude(&self, conclusion: &Conclusion) -> Option<(Id, Result<Payload, Error>)> {
+        poll_fn(|context| {
+            let shared = &mut *self.lock();
+            let mut awaited = shared.conclusions.values();
+            let Some((id, _, conclude)) = awaited.find(|(_, ticket, _)| *ticket == conclusion.ticket())
+            else {
+                return Poll::Ready(None);
+            };
+            if shared.replay.is_replaying() {
+                shared.concluding = Some(context.waker().clone());
+                return Poll::Pending;
+            }
+            let is_awaited = shared.replay.end().is_none() && !shared.replay.is_recorded(id);
+            Poll::Ready(is_awaited.then(|| (id.clone(), conclude(conclusion))))
+        })
+        .await
+    }
+}

@@ -1,0 +1,72 @@
+//! What the operations of a function ask their run's server to store.
+
+use std::time::Duration;
+
+use durable::{Committed, PreparedCall, Value};
+use tokio::sync::oneshot;
+
+use crate::format::payload::{BYTES_MAX, Recorded};
+use crate::format::ticket::Place;
+use crate::format::wire::{RunAddr, Signal, Start};
+use crate::replay::Withdrawal;
+
+/// What an operation asks the server to store.
+pub(crate) enum Report {
+    Done(Recorded),
+    /// Its result is the time of day.
+    Now,
+    Failed {
+        error: String,
+        delay: Duration,
+        /// The failure has named the delay.
+        is_named: bool,
+    },
+    /// The node that may have begun its attempt is gone.
+    Lost,
+    /// Its attempt still runs on another node.
+    Continued,
+    /// It needs a permit.
+    Want(Place),
+    /// The function keeps its attempt without polling it, beyond its time. It has the permit of this ticket.
+    Overdue(u64),
+    /// The call is sent as a message.
+    Call(PreparedCall),
+    /// Too many steps of its kind wait already.
+    Crowded,
+    SleepFor(Duration),
+    SleepUntil(u64),
+    /// With a parent, the operation waits for that run's end.
+    Start(RunAddr, Start),
+    Signal(RunAddr, Signal),
+    /// `None` marks a new attempt. The step goes on running.
+    Progress(Option<(Value, usize)>, oneshot::Sender<Committed>),
+    /// A step's input, before its first attempt.
+    Announced,
+    /// The function has dropped the operation.
+    Withdrawn(Withdrawal),
+}
+
+impl Report {
+    /// Whether the attempt goes on after it.
+    pub(crate) fn is_interim(&self) -> bool {
+        matches!(self, Self::Progress(..) | Self::Continued | Self::Overdue(_))
+    }
+
+    /// About what it adds to a turn.
+    pub(crate) fn bytes(&self) -> usize {
+        REPORT_BYTES
+            + match self {
+                // A larger one is stored in parts.
+                Self::Done(Ok(value)) if value.len() > BYTES_MAX => 0,
+                Self::Done(Ok(value))
+                | Self::Start(_, Start { input: value, .. })
+                | Self::Signal(_, Signal { value, .. }) => value.len(),
+                Self::Done(Err(failure)) => failure.message().len(),
+                Self::Progress(Some((_, bytes)), _) => *bytes,
+                Self::Call(call) => call.bytes(),
+                _ => 0,
+            }
+    }
+}
+
+const REPORT_BYTES: usize = 1_024;

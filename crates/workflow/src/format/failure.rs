@@ -1,0 +1,166 @@
+//! The error of steps and of workflow functions.
+
+use std::error::Error;
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::format::summary::Status;
+
+/// Why a step or a run has failed. `?` converts any error or text into one, and a step that returns that is retried.
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use workflow::Failure;
+///
+/// fn check(status: u16) -> Result<(), Failure> {
+///     match status {
+///         200 => Ok(()),
+///         402 => Err(Failure::refused("the card was declined")),
+///         429 => Err(Failure::new("rate limited").retry_after(Duration::from_secs(30))),
+///         _ => Err(format!("status {status}").into()),
+///     }
+/// }
+/// ```
+///
+/// Only its text is recorded. Return an outcome that the function must tell apart as `Ok`, in a type of your own.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    message: String,
+    cause: Cause,
+    #[serde(skip)]
+    pub(crate) again: Again,
+    #[serde(skip)]
+    is_timeout: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum Cause {
+    Error,
+    Cancelled,
+    Terminated,
+}
+
+/// When a step that has returned a failure runs again.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Again {
+    #[default]
+    ByPolicy,
+    After(Duration),
+    Never,
+    /// Never, and the attempt has had no effect.
+    Refused,
+}
+
+impl Failure {
+    /// A failure after which a step is retried. Its text is cut at 4 KiB.
+    pub fn new(message: impl fmt::Display) -> Self {
+        Self {
+            message: shortened(&message.to_string(), MESSAGE_BYTES_MAX),
+            cause: Cause::Error,
+            again: Again::ByPolicy,
+            is_timeout: false,
+        }
+    }
+
+    /// A failure after which a step is not retried. The function gets it at once.
+    pub fn permanent(message: impl fmt::Display) -> Self {
+        Self { again: Again::Never, ..Self::new(message) }
+    }
+
+    /// A permanent failure of a step that has **certainly had no effect**, such as a declined card.
+    ///
+    /// If its run is [resumed](crate::Run::resume), the step gets a new idempotency key, so that the provider does not repeat its
+    /// stored answer. The step keeps its key after any other failure, and if it may have had an earlier attempt with that key.
+    pub fn refused(message: impl fmt::Display) -> Self {
+        Self { again: Again::Refused, ..Self::new(message) }
+    }
+
+    /// Retries the step after this delay, in place of its policy's. The attempt does not count towards pausing the run.
+    #[must_use]
+    pub fn retry_after(self, delay: Duration) -> Self {
+        Self { again: Again::After(delay), ..self }
+    }
+
+    /// Whether the run was [cancelled](crate::Run::cancel).
+    #[must_use]
+    pub fn is_cancelled(&self) -> bool {
+        self.cause == Cause::Cancelled
+    }
+
+    /// Whether the time of a [`timeout`](crate::Workflow::timeout) in this function has passed.
+    #[must_use]
+    pub fn is_timeout(&self) -> bool {
+        self.is_timeout
+    }
+
+    /// Its text.
+    #[must_use]
+    pub fn message(&self) -> &str {
+        &self.message
+    }
+
+    /// The status of a run that ends with it.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        match self.cause {
+            Cause::Error => Status::Failed,
+            Cause::Cancelled => Status::Cancelled,
+            Cause::Terminated => Status::Terminated,
+        }
+    }
+
+    pub(crate) fn cancelled() -> Self {
+        Self { cause: Cause::Cancelled, ..Self::new("the run was cancelled") }
+    }
+
+    pub(crate) fn timeout(name: &str, time: Duration) -> Self {
+        Self { is_timeout: true, ..Self::new(format_args!("`{name}` has passed, after {time:?}")) }
+    }
+
+    /// Whether it is, or was, the timeout of this name.
+    pub(crate) fn is_timeout_of(&self, name: &str) -> bool {
+        self.message.contains(&format!("`{name}` has passed"))
+    }
+
+    pub(crate) fn terminated() -> Self {
+        Self { cause: Cause::Terminated, ..Self::new("the run was terminated") }
+    }
+
+    /// As it is read from the journal, so that the function cannot tell a replay from the first time.
+    pub(crate) fn recorded(self) -> Self {
+        Self { again: Again::ByPolicy, is_timeout: false, ..self }
+    }
+}
+
+impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for Failure {
+    fn from(error: E) -> Self {
+        let error = error.into();
+        let causes = std::iter::successors(error.source(), |cause| (*cause).source());
+        Self::new(causes.take(CAUSES_MAX).fold(error.to_string(), |text, cause| format!("{text}: {cause}")))
+    }
+}
+
+/// It cannot be an [`Error`] itself, because every error converts into it.
+impl From<Failure> for anyhow::Error {
+    fn from(failure: Failure) -> Self {
+        Self::msg(failure)
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.message)
+    }
+}
+
+/// The start of a text, cut between two characters.
+pub(crate) fn shortened(text: &str, bytes_max: usize) -> String {
+    let end = (0..=bytes_max.min(text.len())).rfind(|end| text.is_char_boundary(*end));
+    text[..end.unwrap_or_default()].to_owned()
+}
+
+const MESSAGE_BYTES_MAX: usize = 4_096;
+const CAUSES_MAX: usize = 8;

@@ -1,0 +1,94 @@
+//! Which runs a bulk command selects, and what it does with them.
+
+use std::time::SystemTime;
+
+use serde::{Deserialize, Serialize};
+
+use crate::format::journal::since_1970_ms;
+use crate::format::rewind::Resume;
+use crate::format::summary::Status;
+
+/// Which runs of a kind a [`Selection`](crate::Selection) has. They must meet all its conditions.
+///
+/// A condition of time matches a schedule only together with [`Status::Scheduled`], and so does a resume.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[must_use]
+pub struct Filter {
+    pub(crate) status: Option<Status>,
+    pub(crate) label: Option<String>,
+    pub(crate) prefix: String,
+    pub(crate) since_ms: Option<u64>,
+    pub(crate) until_ms: Option<u64>,
+}
+
+/// What [`Selection::apply`](crate::Selection::apply) does with each run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Action {
+    /// As [`Run::cancel`](crate::Run::cancel).
+    Cancel,
+    /// As [`Run::terminate`](crate::Run::terminate).
+    Terminate,
+    /// As [`Run::retry`](crate::Run::retry).
+    Retry,
+    /// As [`Run::resume_with`](crate::Run::resume_with).
+    Resume(Resume),
+    /// As [`Run::delete`](crate::Run::delete).
+    Delete,
+}
+
+impl Filter {
+    /// All runs.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Those with this status.
+    pub fn status(self, status: Status) -> Self {
+        Self { status: Some(status), ..self }
+    }
+
+    /// Those with this [label](crate::Workflow::set_label). A run that has ended has none.
+    pub fn label(self, label: &str) -> Self {
+        Self { label: Some(label.to_owned()), ..self }
+    }
+
+    /// Those whose keys begin with this.
+    pub fn prefix(self, prefix: &str) -> Self {
+        Self { prefix: prefix.to_owned(), ..self }
+    }
+
+    /// Those that were started at this time or later.
+    pub fn since(self, time: SystemTime) -> Self {
+        Self { since_ms: Some(since_1970_ms(time)), ..self }
+    }
+
+    /// Those that were started before this time.
+    pub fn until(self, time: SystemTime) -> Self {
+        Self { until_ms: Some(since_1970_ms(time)), ..self }
+    }
+
+    /// Whether it has no condition.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Its prefix is not checked. A key that was never started has no status.
+    pub(crate) fn admits(&self, status: Option<Status>, label: Option<&str>, started_ms: u64) -> bool {
+        let is_in_time =
+            (self.since_ms.unwrap_or(0)..self.until_ms.unwrap_or(u64::MAX)).contains(&started_ms);
+        (self.status.is_none() || self.status == status)
+            && (self.label.is_none() || self.label.as_deref() == label)
+            && is_in_time
+            && (status != Some(Status::Scheduled) || !self.has_times() || self.names_schedules())
+    }
+
+    pub(crate) fn names_schedules(&self) -> bool {
+        self.status == Some(Status::Scheduled)
+    }
+
+    pub(crate) fn has_times(&self) -> bool {
+        self.since_ms.is_some() || self.until_ms.is_some()
+    }
+}

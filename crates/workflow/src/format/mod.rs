@@ -1,0 +1,13 @@
+//! The values that runs store and send. Other releases read them, and `wire.lock` keeps their shapes.
+
+pub(crate) mod error;
+pub(crate) mod failure;
+pub(crate) mod filter;
+pub(crate) mod journal;
+pub(crate) mod mark;
+pub(crate) mod payload;
+pub(crate) mod rewind;
+pub(crate) mod summary;
+pub(crate) mod ticket;
+pub(crate) mod timetable;
+pub(crate) mod wire;

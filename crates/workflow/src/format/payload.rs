@@ -1,0 +1,201 @@
+//! The user's values, as runs store and send them.
+
+use std::fmt;
+
+use bytes::Bytes;
+use durable::Value;
+use genserver::System;
+use genserver::cbor::{self, Form};
+use netkernel::input::quote::shortened;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::format::error::Error;
+use crate::format::failure::Failure;
+
+/// An input, result or signal, with its field names. It is displayed as JSON.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Payload(Bytes);
+
+/// What a function returns, or what an operation returns to it.
+pub(crate) type Recorded = Result<Payload, Failure>;
+
+impl Payload {
+    /// In the compact form, which any release reads.
+    pub(crate) fn of<T: Serialize + ?Sized>(value: &T) -> Result<Self, Error> {
+        Self::in_form(value, Form::Compact)
+    }
+
+    /// In that form, unless only the compact one is within the limit.
+    pub(crate) fn in_form<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Self, Error> {
+        let payload = Self::unlimited(value, form)?;
+        match payload.check() {
+            Err(_) if payload.form() == Form::Readable => Self::of(value),
+            checked => checked.map(|()| payload),
+        }
+    }
+
+    /// Like [`in_form`](Self::in_form), in the other form if only that one reads back.
+    pub(crate) fn read_back<T: Serialize + DeserializeOwned>(
+        value: &T,
+        form: Form,
+        system: &System,
+    ) -> Result<Self, Error> {
+        Self::read_back_within(value, (form, BYTES_MAX), system)
+    }
+
+    /// Like [`read_back`](Self::read_back), with another limit.
+    pub(crate) fn read_back_within<T: Serialize + DeserializeOwned>(
+        value: &T,
+        (form, bytes_max): (Form, usize),
+        system: &System,
+    ) -> Result<Self, Error> {
+        let write = |form| system.scope(|| durable::write_value(value, form));
+        // What no form gives back is recorded too. Its step has had its effect, and a deploy can repair the type.
+        let payload = match write(form).or_else(|_| write(Form::Readable)).map(Self) {
+            Ok(payload) => payload,
+            Err(_) => Self::in_form(value, form).or_else(|_| Self::unlimited(value, form))?,
+        };
+        match payload.len() {
+            bytes if bytes > bytes_max => Err(Error::TooLarge { bytes, max: bytes_max }),
+            _ => Ok(payload),
+        }
+    }
+
+    /// This value as a `T`, with the fields of `old` that a `T` does not have.
+    pub(crate) fn replacing<T: Serialize + DeserializeOwned>(
+        &self,
+        old: &Self,
+        form: Form,
+        system: &System,
+    ) -> Result<Self, Error> {
+        let value: T = self.decode_in(system)?;
+        let payload =
+            Self(system.scope(|| durable::replace_value(&old.0, &value, form)).map_err(Error::invalid)?);
+        payload.check().map(|()| payload)
+    }
+
+    pub(crate) fn unlimited<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Self, Error> {
+        cbor::encode_sorted(value, form).map(|bytes| Self(bytes.into())).map_err(Error::invalid)
+    }
+
+    pub(crate) fn form(&self) -> Form {
+        Form::of(&self.0)
+    }
+
+    /// The path of a field that a `T` would ignore.
+    pub(crate) fn field_unknown_to<T: Serialize + DeserializeOwned>(
+        &self,
+        system: &System,
+    ) -> Option<String> {
+        cbor::unknown_field(&self.to_string(), &|json| {
+            let value: T = Self::of(&Value::parse_exact(json).ok()?).ok()?.decode_in(system).ok()?;
+            Some(Self::unlimited(&value, Form::Readable).ok()?.to_string())
+        })
+    }
+
+    /// Like [`field_unknown_to`](Self::field_unknown_to) without `Serialize`, so it misses flattened and tagged parts.
+    pub(crate) fn field_ignored_by<T: DeserializeOwned>(&self, system: &System) -> Option<String> {
+        system.scope(|| cbor::decode::<T>(&self.0)).ok()?.1.with_value.as_deref().map(shortened)
+    }
+
+    pub(crate) fn unit() -> Self {
+        Self::of(&()).expect("it is null")
+    }
+
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        match self.len() {
+            0..=BYTES_MAX => Ok(()),
+            bytes => Err(Error::TooLarge { bytes, max: BYTES_MAX }),
+        }
+    }
+
+    /// From parts that [`part`](Self::part) has returned.
+    pub(crate) fn of_parts(parts: &[Bytes]) -> Self {
+        Self(parts.concat().into())
+    }
+
+    /// One of the parts in which a large value is stored or sent. `None` beyond its end.
+    pub(crate) fn part(&self, nth: usize) -> Option<Bytes> {
+        self.0.chunks(PART_BYTES).nth(nth).map(|part| self.0.slice_ref(part))
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Reads it as a `T`, or as a [`Value`] without its type.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unreadable`]
+    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        let decoded = cbor::decode(&self.0).map_err(|error| Error::Unreadable { reason: error.to_string() });
+        decoded.map(|(value, _)| value)
+    }
+
+    /// Like [`decode`](Self::decode), for a value that may hold addresses.
+    pub(crate) fn decode_in<T: DeserializeOwned>(&self, system: &System) -> Result<T, Error> {
+        system.scope(|| self.decode())
+    }
+
+    /// Like [`decode_in`](Self::decode_in), with whether the value has a `HashMap` or `HashSet`.
+    pub(crate) fn decode_noting_order<T: DeserializeOwned>(
+        &self,
+        system: &System,
+    ) -> Result<(T, bool), Error> {
+        let decoded = system.scope(|| cbor::decode_noting_hash_order(&self.0));
+        decoded.map_err(|error| Error::Unreadable { reason: error.to_string() })
+    }
+
+    /// Whether `whole` is this value with further fields.
+    pub(crate) fn is_part_of(&self, whole: &Self) -> bool {
+        use serde_json::Value::{Array, Object};
+        fn is_part(part: &serde_json::Value, whole: &serde_json::Value) -> bool {
+            match (part, whole) {
+                (Object(part), Object(whole)) => part
+                    .iter()
+                    .all(|(name, field)| whole.get(name).is_some_and(|whole| is_part(field, whole))),
+                (Array(part), Array(whole)) => {
+                    part.len() == whole.len()
+                        && part.iter().zip(whole).all(|(part, whole)| is_part(part, whole))
+                }
+                _ => part == whole,
+            }
+        }
+        matches!([self, whole].map(|payload| serde_json::from_str(&payload.to_string())), [Ok(part), Ok(whole)] if is_part(&part, &whole))
+    }
+
+    /// The same for equal values, whatever the order of their fields and map entries.
+    pub(crate) fn digest(&self) -> u64 {
+        let text = self.to_string();
+        let sorted = serde_json::from_str(&text).map(|mut json: serde_json::Value| {
+            json.sort_all_objects();
+            json.to_string()
+        });
+        xxhash_rust::xxh3::xxh3_64(sorted.unwrap_or(text).as_bytes())
+    }
+}
+
+impl fmt::Display for Payload {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.decode::<Value>() {
+            Ok(value) => value.fmt(formatter),
+            // Only a faulty caller stores such bytes.
+            Err(_) => write!(formatter, "{:?}", &self.0[..]),
+        }
+    }
+}
+
+impl fmt::Debug for Payload {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, formatter)
+    }
+}
+
+/// A quarter of what a turn may write, which also holds the run's state and its unread signals.
+pub(crate) const BYTES_MAX: usize = 256 << 10;
+/// The result of a step is stored over several turns.
+pub(crate) const STEP_BYTES_MAX: usize = 16 << 20;
+const PART_BYTES: usize = BYTES_MAX;

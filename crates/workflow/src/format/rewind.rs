@@ -1,0 +1,144 @@
+//! The choices of a resume, and what it stores in a journal. `resume` decides that.
+
+use serde::{Deserialize, Serialize};
+
+use crate::format::mark::Uses;
+
+/// The choices of [`Run::resume_with`](crate::Run::resume_with).
+///
+/// ```
+/// // After `ship` had failed, the function's own code ran `refund` and `alert`.
+/// let choices = workflow::Resume::new().undoes("refund", "charge").keep("alert");
+/// ```
+///
+/// A name matches an operation in any scope, and `charge#3` is its third use. It is no error if a run lacks a compensation, or an
+/// operation to keep or repeat, so one set of choices fits many runs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[must_use]
+pub struct Resume {
+    pub(crate) from: Option<String>,
+    pub(crate) undone: Vec<(String, String)>,
+    pub(crate) kept: Vec<String>,
+    pub(crate) keeps_all: bool,
+    pub(crate) repeated: Vec<String>,
+    pub(crate) is_dry_run: bool,
+}
+
+/// What a [resume](crate::Run::resume) has done, or would do.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Resumed {
+    /// It is false if the run had neither ended nor paused.
+    pub is_changed: bool,
+    /// The first 32 operations that run again if the function reaches them, in their recorded order.
+    pub repeated: Vec<String>,
+    /// Those of them that get new idempotency keys.
+    pub renewed: Vec<String>,
+    /// How many run again in all.
+    pub count: u64,
+}
+
+/// What a resume changes in a journal.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Rewind {
+    /// The entries that no longer count.
+    pub(crate) voided: Distances,
+    /// Those of them whose operations get new idempotency keys.
+    pub(crate) renewed: Distances,
+    /// Likewise, operations that were undone and have no entry.
+    pub(crate) unrecorded: Vec<Uses>,
+    /// They also apply to its failed children.
+    pub(crate) choices: Resume,
+}
+
+/// Entries, as runs of their distances before the note of the resume. Each has its farthest distance and its length.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Distances(Vec<(u64, u64)>);
+
+impl Resume {
+    /// From the operation that has failed.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Rewinds to the last use of an operation, or to one such as `ask#3`. **It and all later operations run again**, with new
+    /// idempotency keys unless they have failed. The function reads its signals again.
+    ///
+    /// A rewind undoes nothing. If a later operation has compensated for an earlier one, outside a saga, give [`undoes`](Self::undoes).
+    pub fn from(mut self, operation: &str) -> Self {
+        self.from = Some(operation.to_owned());
+        self
+    }
+
+    /// Says that `compensation` has reversed the effect of `operation`, which then runs again with a new idempotency key.
+    ///
+    /// If a loop makes that ambiguous, the run asks for `charge#3`, or `charge#*` for all uses.
+    pub fn undoes(mut self, compensation: &str, operation: &str) -> Self {
+        self.undone.push((compensation.to_owned(), operation.to_owned()));
+        self
+    }
+
+    /// Says that an operation which ran after the failure has reversed nothing, or that the function has handled its failure.
+    pub fn keep(mut self, operation: &str) -> Self {
+        self.kept.push(operation.to_owned());
+        self
+    }
+
+    /// Says that only the operations that are named in [`undoes`](Self::undoes) have reversed anything.
+    pub fn keep_all(mut self) -> Self {
+        self.keeps_all = true;
+        self
+    }
+
+    /// Has one operation run again **with a new idempotency key**, or as a new child, even if its effect stands.
+    ///
+    /// A resumed run pauses if an operation's input has changed, as it does when it follows from a result that was undone. This ends that
+    /// pause, or avoids it. Unlike the other choices, it does not apply to the operations of children.
+    pub fn repeat(mut self, operation: &str) -> Self {
+        self.repeated.push(operation.to_owned());
+        self
+    }
+
+    /// Changes nothing, and returns what would happen. Failed children are not asked: one that refuses pauses its parent later.
+    pub fn dry_run(mut self) -> Self {
+        self.is_dry_run = true;
+        self
+    }
+
+    pub(crate) fn has_choices(&self) -> bool {
+        *self != Self { is_dry_run: self.is_dry_run, ..Self::default() }
+    }
+}
+
+impl Resumed {
+    /// A pause has ended, or there was none.
+    pub(crate) fn without_repetitions(is_changed: bool) -> Self {
+        Self { is_changed, ..Self::default() }
+    }
+}
+
+impl Distances {
+    /// `places` ascend.
+    pub(crate) fn new(note: usize, places: impl IntoIterator<Item = usize>) -> Self {
+        let mut runs = Vec::<(u64, u64)>::new();
+        for distance in places.into_iter().map(|place| (note - place) as u64) {
+            match runs.last_mut() {
+                Some((farthest, length)) if *farthest - *length == distance => *length += 1,
+                _ => runs.push((distance, 1)),
+            }
+        }
+        Self(runs)
+    }
+
+    /// Their numbers, without those that a restart has dropped.
+    pub(crate) fn before(&self, note: u64) -> impl Iterator<Item = u64> {
+        self.0.iter().flat_map(move |(farthest, length)| {
+            note.saturating_sub(*farthest)..note.saturating_sub(farthest.saturating_sub(*length))
+        })
+    }
+
+    pub(crate) fn places(&self, note: usize) -> impl Iterator<Item = usize> {
+        self.before(note as u64).filter_map(|place| place.try_into().ok())
+    }
+}

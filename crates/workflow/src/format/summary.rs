@@ -1,0 +1,155 @@
+//! What an operator learns about a run.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::format::failure::Failure;
+use crate::format::journal::Pending;
+use crate::format::mark::Mode;
+use crate::format::payload::Payload;
+use crate::format::timetable::Timetable;
+
+/// Where a run stands. Runs are [listed](crate::Workflows::list) by it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Status {
+    /// It cannot go on, and is reported. [`retry`](crate::Run::retry) resumes it, and so does a deploy.
+    Paused,
+    /// An operation has failed, and is being retried.
+    Retrying,
+    /// Its function is in memory.
+    Running,
+    /// It waits for a time, a signal, a child or a permit, and takes no memory.
+    Waiting,
+    /// It is a [schedule](crate::Run::start_on), which starts other runs.
+    Scheduled,
+    /// Its function has returned a failure.
+    Failed,
+    /// Its function has returned the failure of a cancellation.
+    Cancelled,
+    /// It was ended from outside, and has not compensated.
+    Terminated,
+    /// Its function has returned a result.
+    Completed,
+}
+
+/// A run, from [`Run::describe`](crate::Run::describe). Its finished operations are in its [journal](crate::Run::journal).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Summary {
+    /// Its status.
+    pub status: Status,
+    /// Its [label](crate::Workflow::set_label).
+    pub label: Option<String>,
+    /// When it was started, in milliseconds since 1970.
+    pub started_ms: u64,
+    /// When it ended.
+    pub ended_ms: Option<u64>,
+    /// What it ended with.
+    pub outcome: Option<Result<Payload, Failure>>,
+    /// Why it is paused.
+    pub reason: Option<String>,
+    /// The operations that it waits for, by name.
+    pub pending: BTreeMap<String, Pending>,
+    /// The entries in its journal.
+    pub entries: u64,
+    /// How often it has [restarted](crate::Workflow::restart) with a new input.
+    pub restarts: u64,
+    /// Whether it was cancelled, and has not ended yet.
+    pub is_cancelling: bool,
+    /// The run that waits for it, as `kind/key` of the durable store.
+    pub parent: Option<String>,
+    /// The latest problem that has not stopped it.
+    #[serde(default)]
+    pub warning: Option<Warning>,
+    /// Whether it is paused for a reason that an operator may [accept](crate::Run::accept).
+    #[serde(default)]
+    pub is_acceptable: bool,
+    /// The [queue](crate::Kind::queue) for whose permit the whole run waits.
+    #[serde(default)]
+    pub queue: Option<String>,
+    /// For a schedule, from version 3 of the store on.
+    #[serde(default)]
+    pub timetable: Option<Timetable>,
+    /// The numbers of the journal's entries that record its latest [resumes](crate::Run::resume).
+    #[serde(default)]
+    pub resumed: Vec<u64>,
+    #[serde(default)]
+    pub(crate) mode: Mode,
+    #[serde(default)]
+    pub(crate) reconciled: Option<usize>,
+    #[serde(default)]
+    pub(crate) earlier_waits: BTreeMap<String, Pending>,
+}
+
+/// A problem that has not stopped its run, such as a signal that was set aside. `doctor` reports it for a day.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Warning {
+    /// When it happened, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// For people.
+    pub text: String,
+}
+
+impl Summary {
+    /// Whether it follows the [strict rules](crate#strict-and-lenient-runs).
+    #[must_use]
+    pub fn is_strict(&self) -> bool {
+        self.mode == Mode::Strict
+    }
+}
+
+impl Warning {
+    /// For how long a warning is reported.
+    pub const LIFE: Duration = Duration::from_secs(86_400);
+    /// The text of a warning begins with this if most recent runs of its kind have failed.
+    pub const WAVE: &str = "many runs fail";
+}
+
+impl Status {
+    /// All of them, the most urgent first.
+    pub const ALL: &[Self] = &[
+        Self::Paused,
+        Self::Retrying,
+        Self::Running,
+        Self::Waiting,
+        Self::Scheduled,
+        Self::Failed,
+        Self::Cancelled,
+        Self::Terminated,
+        Self::Completed,
+    ];
+
+    /// Whether the run has ended.
+    #[must_use]
+    pub fn has_ended(self) -> bool {
+        matches!(self, Self::Failed | Self::Cancelled | Self::Terminated | Self::Completed)
+    }
+
+    /// Its name in JSON, in metrics and on the command line.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Paused => "paused",
+            Self::Retrying => "retrying",
+            Self::Running => "running",
+            Self::Waiting => "waiting",
+            Self::Scheduled => "scheduled",
+            Self::Failed => "failed",
+            Self::Cancelled => "cancelled",
+            Self::Terminated => "terminated",
+            Self::Completed => "completed",
+        }
+    }
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.pad(self.name())
+    }
+}

@@ -1,0 +1,235 @@
+//! The messages of a run's server. Those that are cast are stored too.
+
+use bytes::Bytes;
+use durable::{Caller, DurableAddr, Schedule};
+use genserver::{Request, Wire};
+use serde::{Deserialize, Serialize};
+
+use crate::format::error::Error;
+use crate::format::filter::{Action, Filter};
+use crate::format::journal::Nonce;
+use crate::format::payload::{Payload, Recorded};
+use crate::format::rewind::{Resume, Resumed};
+use crate::format::summary::Status;
+use crate::format::timetable::Overlap;
+
+/// A kind of workflows is stored as the durable kind with this before its name.
+pub const KIND_PREFIX: &str = "workflow:";
+
+/// The address of a run, without the type of its server. Only its key is stored and sent.
+pub(crate) type RunAddr = DurableAddr<AnyRun>;
+
+/// Stands for the server of a run in the layers below it.
+pub(crate) enum AnyRun {}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Start {
+    pub(crate) input: Payload,
+    pub(crate) parent: Option<Parent>,
+    pub(crate) trace: Bytes,
+}
+
+/// A start by another run or by a schedule, which chooses the nonce. It needs version 3 of the store.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Launch {
+    pub(crate) start: Start,
+    pub(crate) nonce: Nonce,
+    pub(crate) origin: Origin,
+}
+
+/// What a run gets from the one that starts it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    /// The queues whose permits its ancestors hold.
+    pub(crate) permits: Vec<String>,
+    /// It is notified of the run's end.
+    pub(crate) schedule: Option<RunAddr>,
+    /// The child has failed before, and its parent was resumed with these choices.
+    pub(crate) resume: Option<Resume>,
+}
+
+/// The run that waits for a child, and the name of that operation.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Parent {
+    pub(crate) run: RunAddr,
+    pub(crate) name: String,
+}
+
+/// Waits for the run's end for a while, after starting it if there is a message for that.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Await(pub(crate) Option<Start>);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Signal {
+    pub(crate) name: String,
+    pub(crate) value: Payload,
+}
+
+/// Its reply is whether it has changed anything.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Control {
+    Cancel,
+    Terminate,
+    Retry,
+    Schedule(Schedule, Payload),
+    Accept,
+    Delete,
+    Pause,
+    RunNow,
+    SetOverlap(Overlap),
+    Declare(Schedule, Payload, Overlap),
+}
+
+/// Changes the run if it still matches. Its reply is `None` otherwise, and else whether it has changed anything.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct IfMatching {
+    pub(crate) filter: Filter,
+    pub(crate) action: Action,
+}
+
+/// To the schedule that has started the run. A status that is no end takes that back, after a resume.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RunEnded {
+    pub(crate) key: String,
+    pub(crate) status: Status,
+}
+
+/// Its reply is a [`Summary`](crate::Summary) with field names, so that later releases can add some.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Describe;
+
+/// Its reply is a field of an input, or of the signal of that name, that the kind's type ignores.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct CheckFields {
+    pub(crate) signal: Option<String>,
+    pub(crate) value: Payload,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ChildEnded {
+    pub(crate) name: String,
+    pub(crate) child: String,
+    pub(crate) outcome: Recorded,
+}
+
+/// A failed child cannot be resumed with its parent's choices.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ChildRefused {
+    pub(crate) name: String,
+    pub(crate) child: String,
+    pub(crate) reason: String,
+}
+
+/// A reminder of the server.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Alarm {
+    /// The sleeps and retries up to this time are due.
+    Due(u64),
+    /// The function was lost with its server.
+    Lost,
+    /// It fails while the run is paused, and is reported for that.
+    Paused,
+    /// A schedule starts a run.
+    Tick,
+    /// The retention has passed, or the time for which signals wait for the start.
+    Expired,
+    /// A run that is being deleted has further children.
+    Deleting,
+}
+
+impl Wire for Start {
+    const TAG: &'static str = "workflow.start";
+}
+
+impl Request for Start {
+    type Reply = Result<bool, Error>;
+}
+
+impl Wire for Launch {
+    const TAG: &'static str = "workflow.launch";
+}
+
+impl Wire for Await {
+    const TAG: &'static str = "workflow.await";
+}
+
+impl Request for Await {
+    type Reply = Result<Option<Recorded>, Error>;
+}
+
+impl Wire for Signal {
+    const TAG: &'static str = "workflow.signal";
+}
+
+impl Request for Signal {
+    type Reply = Result<(), Error>;
+}
+
+impl Wire for Control {
+    const TAG: &'static str = "workflow.control";
+}
+
+impl Request for Control {
+    type Reply = Result<bool, Error>;
+}
+
+impl Wire for Resume {
+    const TAG: &'static str = "workflow.resume";
+}
+
+impl Request for Resume {
+    type Reply = Result<Resumed, Error>;
+}
+
+impl Wire for IfMatching {
+    const TAG: &'static str = "workflow.if_matching";
+}
+
+impl Request for IfMatching {
+    type Reply = Result<Option<bool>, Error>;
+}
+
+impl Wire for RunEnded {
+    const TAG: &'static str = "workflow.run_ended";
+}
+
+impl Wire for Describe {
+    const TAG: &'static str = "workflow.describe";
+}
+
+impl Request for Describe {
+    type Reply = Result<Payload, Error>;
+}
+
+impl Wire for CheckFields {
+    const TAG: &'static str = "workflow.check_fields";
+}
+
+impl Request for CheckFields {
+    type Reply = Option<String>;
+}
+
+impl Wire for ChildEnded {
+    const TAG: &'static str = "workflow.child_ended";
+}
+
+impl Wire for ChildRefused {
+    const TAG: &'static str = "workflow.child_refused";
+}
+
+impl Wire for Alarm {
+    const TAG: &'static str = "workflow.alarm";
+}
+
+impl Start {
+    /// The run continues the current trace.
+    pub(crate) fn new(input: Payload, parent: Option<Parent>) -> Self {
+        Self { input, parent, trace: genserver::trace::encode(&genserver::trace::capture()).into() }
+    }
+}
+
+/// Converts to or from a [`RunAddr`]. A malformed address stays malformed.
+pub(crate) fn retyped<S, T>(run: &DurableAddr<S>, store: &Caller) -> DurableAddr<T> {
+    let (kind, key) = run.key().and_then(|key| key.as_str().split_once('/')).unwrap_or_default();
+    store.kind(kind).key(key)
+}

@@ -1,0 +1,127 @@
+//! The future of a step, call or transaction, with its options.
+
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use netkernel::BoxFuture;
+use serde::Serialize;
+
+use crate::execution::perform::Options;
+use crate::execution::polling::{Asked, Polls};
+use crate::execution::retry::Retry;
+use crate::format::error::Error;
+use crate::format::failure::Failure;
+use crate::format::mark::Target;
+use crate::names::Queue;
+
+/// A step, call or transaction of a workflow. Await it, or set its options first.
+///
+/// # Cancel safety
+///
+/// If it is dropped, as the loser of a `select!` is, it is not tried again. A step may already have taken effect. A call has not, unless
+/// the function had stopped polling it before.
+#[must_use = "nothing runs unless it is awaited"]
+pub struct Operation<'a, T> {
+    options: Options,
+    input: Option<Result<Target, Error>>,
+    /// Until the first poll.
+    start: Option<Start<'a, T>>,
+    running: Option<BoxFuture<'a, Result<T, Failure>>>,
+    polls: &'a Polls,
+    asked: Asked,
+}
+
+type Start<'a, T> =
+    Box<dyn FnOnce(Options, Option<Result<Target, Error>>) -> BoxFuture<'a, Result<T, Failure>> + Send + 'a>;
+
+impl<'a, T> Operation<'a, T> {
+    pub(crate) fn new(polls: &'a Polls, start: Start<'a, T>) -> Self {
+        Self {
+            options: Options::default(),
+            input: None,
+            start: Some(start),
+            running: None,
+            polls,
+            asked: None,
+        }
+    }
+
+    /// Records what it acts on, so that `show` displays that, and a replay with another input pauses the run.
+    ///
+    /// Give one to each step in a loop: `wf.step("pay", …).input(&person)`. It costs a step one more commit. A deploy may add and remove
+    /// fields, and the order of the elements of a list does not count. For a call it takes the place of the keys.
+    pub fn input<I: Serialize + ?Sized>(mut self, input: &I) -> Self {
+        self.input = Some(Target::input(None, input));
+        self
+    }
+
+    /// Its retry policy, in place of its [kind's](crate::Kind::retry).
+    pub fn retry(mut self, retry: Retry) -> Self {
+        self.options.retry = Some(retry);
+        self
+    }
+
+    /// How long one attempt may take. It is then dropped at its `await`, and counts as failed. By default a step gets its
+    /// [kind's time](crate::Kind::step_timeout), and a call or transaction 10 seconds.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.options.timeout = Some(timeout);
+        self
+    }
+
+    /// A [cancellation](crate::Run::cancel) does not fail it. The undo actions of a [`Saga`](crate::Saga) need no such mark.
+    pub fn uncancellable(mut self) -> Self {
+        self.options.is_uncancellable = true;
+        self
+    }
+
+    /// Each attempt first waits for a permit of this queue, whose [limits](crate::Limits) hold for the whole cluster.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow, names::Queue};
+    /// # async fn ask(_: &str) -> Result<String, Failure> { Ok(String::new()) }
+    /// const MODEL: Queue = Queue::named("model");
+    ///
+    /// async fn answer(wf: Workflow, (tenant, prompt): (String, String)) -> Result<String, Failure> {
+    ///     wf.step("ask", |_| ask(&prompt)).queue(MODEL).tenant(&tenant).await
+    /// }
+    /// ```
+    ///
+    /// The run takes no memory while it waits, and the attempt's timeout has not begun. The permit is returned when the attempt ends.
+    pub fn queue(mut self, queue: Queue) -> Self {
+        queue.name().clone_into(&mut self.options.place.queue);
+        self
+    }
+
+    /// Whose turn it takes in its [queue](Self::queue). Tenants are served in rotation, and each within its own limits.
+    pub fn tenant(mut self, tenant: impl AsRef<str>) -> Self {
+        self.options.place.set_tenant(tenant.as_ref());
+        self
+    }
+
+    /// Its [queue](Self::queue) serves higher priorities first, whatever their tenants. Default 0. A low priority can starve.
+    pub fn priority(mut self, priority: i32) -> Self {
+        self.options.place.priority = priority;
+        self
+    }
+}
+
+impl<T> Future for Operation<'_, T> {
+    type Output = Result<T, Failure>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let Self { options, input, start, running, polls, asked } = &mut *self;
+        if !polls.is_new_round(asked, context.waker()) {
+            return Poll::Pending;
+        }
+        let start = || start.take().expect("it begins once")(std::mem::take(options), input.take());
+        running.get_or_insert_with(start).as_mut().poll(context)
+    }
+}
+
+impl<T> fmt::Debug for Operation<'_, T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Operation").field("options", &self.options).finish_non_exhaustive()
+    }
+}
