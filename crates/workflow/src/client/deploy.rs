@@ -13,7 +13,9 @@ use crate::client::kind::Kind;
 use crate::execution::definition::Definition;
 use crate::execution::{Execution, check};
 use crate::format::error::Error;
-use crate::format::journal::{Entry, Pending, Sort};
+use crate::format::features::Features;
+use crate::format::journal::{Entry, Sort};
+use crate::format::pending::Pending;
 use crate::format::summary::{Status, Summary};
 use crate::format::wire::KIND_PREFIX;
 use crate::replay::{End, Replay, Setup};
@@ -174,9 +176,9 @@ fn impact(definition: &Arc<Definition>, key: &str, summary: &Summary, entries: V
         summary.earlier_waits.clone().into_iter().chain(summary.pending.clone()).partition(is_wait);
     let build = definition.build.clone();
     let setup = Setup {
-        mode: summary.mode,
+        policy: summary.policy(),
         build,
-        stores_marks: true,
+        features: Features::all(),
         unseen: entries.len(),
         reconciled: summary.reconciled,
         waits,
@@ -191,7 +193,7 @@ fn impact(definition: &Arc<Definition>, key: &str, summary: &Summary, entries: V
 
     let replay = &mut copy.lock().replay;
     if has_timer {
-        replay.object(check::TIMER.to_owned());
+        replay.pause_or_warn(check::TIMER.to_owned());
     }
     let end = end.map(|end| replay.finish(end)).or_else(|| replay.end().cloned());
     if let Some(End::Paused(reason)) = end {

@@ -25,6 +25,7 @@ use serde::de::DeserializeOwned;
 use crate::client::kind::Kind;
 use crate::client::updates::Updates;
 use crate::format::error::Error;
+use crate::format::features::Features;
 use crate::format::journal::{Entry, Progress, check_name};
 use crate::format::payload::{Payload, Recorded};
 use crate::format::summary::{Status, Summary};
@@ -115,7 +116,8 @@ impl<I: Serialize, O> Run<I, O> {
     ///
     /// [`Error::TooLarge`] or [`Error::Invalid`]. Nothing is sent.
     pub fn start_from<S: GenServer>(&self, cx: &mut Cx<S>, input: &I) -> Result<(), Error> {
-        self.checked(input, form(cx)).map(|(run, input)| cx.send(&run, Start::new(input, None)))
+        self.checked(input, Features::of(cx).form())
+            .map(|(run, input)| cx.send(&run, Start::new(input, None)))
     }
 
     /// Makes this key a schedule, which starts a run with the key `<key>/<time>` each time that it is due. The result is whether it is new.
@@ -223,7 +225,7 @@ impl<I, O> Run<I, O> {
         name: &str,
         value: &T,
     ) -> Result<(), Error> {
-        self.checked_signal(name, value, form(cx)).map(|(run, signal)| cx.send(&run, signal))
+        self.checked_signal(name, value, Features::of(cx).form()).map(|(run, signal)| cx.send(&run, signal))
     }
 
     /// Its status, and what it waits for.
@@ -343,11 +345,6 @@ impl Forms {
             None => call,
         }
     }
-}
-
-/// The newest form that a turn may store.
-pub(crate) fn form<S: GenServer>(cx: &mut Cx<S>) -> Form {
-    if cx.has_store_version(3) { Form::Readable } else { Form::Compact }
 }
 
 /// A request to a run. Await it. It is retried until its timeout, and takes effect at most once, as a [`DurableCall`] does.

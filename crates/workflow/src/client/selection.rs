@@ -157,7 +157,7 @@ impl Selection {
                 .runs
                 .key(&key)
                 .call(IfMatching { filter: self.filter.clone(), action: action.clone() });
-            async move { (key, call.timeout(PATIENCE).await.unwrap_or_else(|error| Err(error.into()))) }
+            async move { (key, call.timeout(CALL_TIMEOUT).await.unwrap_or_else(|error| Err(error.into()))) }
         };
         let mut outcomes = stream::iter(keys).map(change).buffer_unordered(RUNS_AT_ONCE);
         while let Some((key, outcome)) = outcomes.next().await {
@@ -266,5 +266,5 @@ const PAGE_RUNS: usize = 1_000;
 /// Few, so that other calls do not wait behind them.
 const RUNS_AT_ONCE: usize = 8;
 /// It outlasts a change of leader.
-const PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
+const CALL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 const REFUSALS_MAX: usize = 10;

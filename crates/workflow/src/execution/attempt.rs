@@ -14,15 +14,16 @@ use tokio::sync::{Mutex, oneshot};
 
 use crate::execution::Execution;
 use crate::execution::busy_keys::Mail;
-use crate::execution::handover::{self, Inheritance};
+use crate::execution::handover::{self, PriorAttempt};
 use crate::execution::perform::{Options, perform};
 use crate::execution::polling::locked;
 use crate::execution::report::Report;
 use crate::execution::retry::{Retry, Verdict};
 use crate::execution::step::Step;
 use crate::format::failure::{Again, Failure};
-use crate::format::journal::{Id, Pending, SentCall, Sort};
+use crate::format::journal::{Id, Sort};
 use crate::format::payload::Recorded;
+use crate::format::pending::{Pending, State};
 use crate::replay::{Begin, End};
 
 /// Makes one attempt. It is not generic, so that each step adds little code to a program.
@@ -81,10 +82,10 @@ impl Attempts<'_, '_> {
         let (execution, number) = (self.execution, pending.failures.saturating_add(1));
         if id.past.is_inherited && handover::has_predecessors(execution) {
             match Box::pin(handover::inherit(execution, id, pending)).await {
-                Inheritance::Ended(outcome) => return Ok(outcome),
+                PriorAttempt::Ended(outcome) => return Ok(outcome),
                 // Without a permit it has not begun.
-                Inheritance::Lost => return Err(self.wanted_permit(pending).unwrap_or(Report::Lost)),
-                Inheritance::NotBegun => {}
+                PriorAttempt::Lost => return Err(self.wanted_permit(pending).unwrap_or(Report::Lost)),
+                PriorAttempt::NotBegun => {}
             }
         }
         if let Some(want) = self.wanted_permit(pending) {
@@ -117,7 +118,7 @@ impl Attempts<'_, '_> {
 
     async fn of_transaction(&self, id: &Id, pending: &Pending) -> Attempted {
         let execution = self.execution;
-        if let Some(SentCall::Answered(answer)) = &pending.attempts.call {
+        if let State::CallAnswered(answer) = pending.state() {
             let read = self.mail.as_ref().map(|mail| mail.read(execution, answer));
             return match read.unwrap_or_else(|| Err("it was a single call".to_owned())) {
                 Ok(outcome) => Ok(outcome),
@@ -134,9 +135,9 @@ impl Attempts<'_, '_> {
             return Err(want);
         }
         // A message cannot be withdrawn, so the function must be willing to wait for its answer.
-        let is_patient = self.options.timeout.is_none() && self.retry.pauses();
+        let waits_indefinitely = self.options.timeout.is_none() && self.retry.pauses();
         if let Some(call) =
-            self.mail.as_ref().filter(|_| is_patient).and_then(|mail| mail.prepare(execution, id))
+            self.mail.as_ref().filter(|_| waits_indefinitely).and_then(|mail| mail.prepare(execution, id))
         {
             return Err(Report::Call(call));
         }

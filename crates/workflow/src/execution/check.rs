@@ -65,7 +65,7 @@ fn difference(copy: &Arc<Execution>, begun: &BTreeMap<String, u64>, end: Option<
     }
 }
 
-/// The function is about to leave memory. Objects if a timer of tokio would leave with it.
+/// The function is about to leave memory. Pauses or warns if a timer of tokio would leave with it.
 pub(crate) fn search_for_timer(original: &Execution, shared: MutexGuard<'_, Shared>) {
     if shared.replay.history().entries().len() > SEARCHED_ENTRIES_MAX {
         return;
@@ -73,7 +73,7 @@ pub(crate) fn search_for_timer(original: &Execution, shared: MutexGuard<'_, Shar
     let copy = copy(original, &shared.replay);
     drop(shared);
     if catch_unwind(AssertUnwindSafe(|| has_timer(&copy))).unwrap_or(false) {
-        original.lock().replay.object(TIMER.to_owned());
+        original.lock().replay.pause_or_warn(TIMER.to_owned());
     }
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn replay(copy: &Execution, function: &mut Function) -> Option<End> {
         let replay = &mut copy.lock().replay;
         match replay.rest() {
             Rest::Woken => wakes = 0,
-            Rest::Doubtful => replay.lose_patience(),
+            Rest::MaybeDiverged => replay.end_grace_period(),
             Rest::Stopped(end) => return Some(end),
             Rest::Settled | Rest::Held => return None,
         }

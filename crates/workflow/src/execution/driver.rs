@@ -29,7 +29,7 @@ async fn drive(execution: &Arc<Execution>) -> End {
         execution,
         function: execution.function(),
         linger: None,
-        patience: None,
+        grace_period: None,
         checked: 0,
         searched: 0,
     };
@@ -52,7 +52,7 @@ struct Driver<'a> {
     /// Runs while the function is passive.
     linger: Option<Pin<Box<Sleep>>>,
     /// Runs while it seems to have left its journal.
-    patience: Option<Pin<Box<Sleep>>>,
+    grace_period: Option<Pin<Box<Sleep>>>,
     /// The length of the journal at the last check of the replay, and at the last search for a timer.
     checked: usize,
     searched: usize,
@@ -96,8 +96,8 @@ impl Driver<'_> {
         shared.poll_commits(context);
         let rest = shared.replay.rest();
         shared.release_conclusion();
-        if rest != Rest::Doubtful {
-            self.patience = None;
+        if rest != Rest::MaybeDiverged {
+            self.grace_period = None;
         }
         match rest {
             Rest::Stopped(end) => Next::End(end),
@@ -106,11 +106,11 @@ impl Driver<'_> {
                 shared.is_idle = false;
                 Next::Again
             }
-            Rest::Doubtful if has_passed(&mut self.patience, PATIENCE, context) => {
-                shared.replay.lose_patience();
+            Rest::MaybeDiverged if has_passed(&mut self.grace_period, GRACE_PERIOD, context) => {
+                shared.replay.end_grace_period();
                 Next::Again
             }
-            Rest::Held | Rest::Doubtful => Next::Work,
+            Rest::Held | Rest::MaybeDiverged => Next::Work,
             Rest::Settled => self.settle(shared, context),
         }
     }
@@ -142,7 +142,7 @@ impl Driver<'_> {
             return Next::Again;
         }
         shared.is_idle = is_idle;
-        if must_cancel || is_idle || shared.label != shared.stored_label || shared.replay.has_news() {
+        if must_cancel || is_idle || shared.label != shared.stored_label || shared.replay.has_updates() {
             execution.flush(&mut shared);
         }
         Next::Work
@@ -187,5 +187,5 @@ const LINGER_PER_ENTRY: Duration = Duration::from_millis(1);
 /// A free permit and the answer to a call come within a few commits.
 const LINGER_FOR_MESSAGE: Duration = Duration::from_millis(250);
 /// No operation begins meanwhile, so a function that needs longer is only paused in vain.
-const PATIENCE: Duration = Duration::from_millis(50);
+const GRACE_PERIOD: Duration = Duration::from_millis(50);
 const STALL: Duration = Duration::from_secs(10);

@@ -33,7 +33,6 @@ use crate::execution::report::Report;
 use crate::execution::scope::Scope;
 use crate::format::error::Error;
 use crate::format::journal::{Id, Nonce};
-use crate::format::mark::Mode;
 use crate::format::payload::Payload;
 use crate::replay::{End, Replay};
 
@@ -176,7 +175,7 @@ impl Execution {
             scope: Mutex::default(),
             sagas: 0.into(),
             maps: Mutex::default(),
-            form: if replay.mode() == Mode::Legacy { Form::Compact } else { Form::Readable },
+            form: replay.policy().form(),
             unordered: OnceLock::new(),
             polls: Arc::default(),
             shared: Mutex::new(Shared { replay, ..Shared::default() }),

@@ -12,8 +12,9 @@ use crate::execution::Execution;
 use crate::execution::polling::{Asked, locked};
 use crate::execution::report::Report;
 use crate::execution::retry::Retry;
-use crate::format::journal::{Id, Pending};
+use crate::format::journal::Id;
 use crate::format::payload::Recorded;
+use crate::format::pending::Pending;
 use crate::format::ticket::Place;
 use crate::replay::{Begin, Decision, End};
 

@@ -51,9 +51,9 @@ pub enum Error {
 }
 
 impl Error {
-    pub(crate) fn needs_version_3(feature: &str) -> Self {
+    pub(crate) fn needs_version(version: u32, feature: &str) -> Self {
         Self::invalid(format_args!(
-            "{feature} need version 3 of the store: upgrade all members, and do not hold the version"
+            "{feature} need version {version} of the store: upgrade all members, and do not hold the version"
         ))
     }
 

@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use durable::Answered;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::format::failure::{Failure, shortened};
-use crate::format::mark::{Mark, Note, is_default};
+use crate::format::mark::{Mark, Note};
 use crate::format::payload::{Payload, Recorded};
-use crate::format::ticket::Ticket;
+use crate::format::policy::Policy;
 
 /// One entry of a run's [journal](crate::Run::journal): its input, a signal, or the result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,69 +66,6 @@ pub enum Sort {
     Value,
 }
 
-/// An operation that has begun and has no result yet.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Pending {
-    /// How many operations of its name had begun before.
-    pub nth: u64,
-    /// Its sort.
-    pub sort: Sort,
-    /// When it began, in milliseconds since 1970.
-    pub began_ms: u64,
-    /// How many attempts have failed.
-    pub failures: u32,
-    /// Why the latest of those failed, cut at 256 bytes.
-    pub last_error: Option<String>,
-    /// When a sleep ends, or when the next attempt begins.
-    pub due_ms: Option<u64>,
-    /// The child that it waits for, as `kind/key` of the durable store.
-    pub child: Option<String>,
-    /// When its delay began, or when its child was cancelled. `None` for a time of day.
-    pub(crate) set_ms: Option<u64>,
-    pub(crate) has_progress: bool,
-    /// It is stored from version 3 of the store on.
-    #[serde(default, skip_serializing_if = "Mark::is_empty")]
-    pub(crate) mark: Mark,
-    /// Likewise.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub(crate) attempts: Attempts,
-    /// Likewise. A deploy has put it before an operation that was recorded earlier.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub(crate) is_inserted: bool,
-}
-
-/// What is known about the attempts of a pending operation, besides its failures.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Attempts {
-    /// How many were lost with their node.
-    #[serde(skip_serializing_if = "is_default")]
-    pub(crate) lost: u32,
-    /// How many of the failures have named their own delay.
-    #[serde(skip_serializing_if = "is_default")]
-    pub(crate) delays: u32,
-    /// How many pieces of progress they have reported.
-    #[serde(skip_serializing_if = "is_default")]
-    pub(crate) emitted: u64,
-    /// Followers have been told to discard all values so far.
-    #[serde(skip_serializing_if = "is_default")]
-    pub(crate) is_discarded: bool,
-    /// For the permit of the next attempt, or of the running one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) ticket: Option<Ticket>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) call: Option<SentCall>,
-}
-
-/// The attempt of a call that was sent as a message. It cannot be withdrawn.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum SentCall {
-    /// With the ticket that its answer will have.
-    Sent(u64),
-    Answered(Answered),
-}
-
 /// What the steps of a run have [emitted](crate::Step::emit). Each names its step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -150,8 +86,8 @@ pub(crate) struct Id {
     pub(crate) sort: Sort,
     pub(crate) began_ms: u64,
     pub(crate) mark: Mark,
-    /// It belongs to a strict run or to a saga.
-    pub(crate) is_strict: bool,
+    /// The rules of its run, or the stricter ones of a saga.
+    pub(crate) policy: Policy,
     pub(crate) past: Past,
 }
 
@@ -284,101 +220,6 @@ impl Entry {
         let texts =
             [self.last_error.as_deref(), self.target(), self.child()].into_iter().flatten().map(str::len);
         ENTRY_BYTES + self.name.len() + texts.sum::<usize>() + result
-    }
-}
-
-impl Pending {
-    /// As [`Entry::build`].
-    #[must_use]
-    pub fn build(&self) -> Option<&str> {
-        self.mark.build.as_deref()
-    }
-
-    /// As [`Entry::target`].
-    #[must_use]
-    pub fn target(&self) -> Option<&str> {
-        self.mark.target.as_ref().map(|target| target.text.as_str())
-    }
-
-    /// Whether its child was cancelled, and has not ended yet. No other operation of the run begins meanwhile.
-    #[must_use]
-    pub fn is_cancelling(&self) -> bool {
-        self.child.is_some() && self.set_ms.is_some()
-    }
-
-    /// As [`Entry::lost_attempts`].
-    #[must_use]
-    pub fn lost_attempts(&self) -> u32 {
-        self.attempts.lost
-    }
-
-    /// The queue for whose permit it waits.
-    #[must_use]
-    pub fn queue(&self) -> Option<&str> {
-        self.attempts.ticket.as_ref().filter(|ticket| !ticket.is_granted).map(|ticket| ticket.queue.as_str())
-    }
-
-    /// Whether it waits for a queue or for the answer to a call, which usually come soon.
-    pub(crate) fn awaits_message(&self) -> bool {
-        self.queue().is_some() || matches!(self.attempts.call, Some(SentCall::Sent(_)))
-    }
-
-    /// Whether it may take effect whatever its run does.
-    pub(crate) fn is_sent(&self) -> bool {
-        self.attempts.call.is_some()
-    }
-
-    pub(crate) fn new(&Id { nth, sort, began_ms, ref mark, .. }: &Id) -> Self {
-        Self {
-            nth,
-            sort,
-            began_ms,
-            failures: 0,
-            last_error: None,
-            due_ms: None,
-            child: None,
-            set_ms: None,
-            has_progress: false,
-            is_inserted: false,
-            mark: mark.clone(),
-            attempts: Attempts::default(),
-        }
-    }
-
-    pub(crate) fn id(&self, name: &str) -> Id {
-        let Self { nth, sort, began_ms, ref mark, .. } = *self;
-        Id {
-            name: name.to_owned(),
-            nth,
-            sort,
-            began_ms,
-            mark: mark.clone(),
-            is_strict: false,
-            past: Past::default(),
-        }
-    }
-
-    pub(crate) fn is(&self, id: &Id) -> bool {
-        (self.nth, self.sort) == (id.nth, id.sort)
-    }
-
-    /// It gives up its permit meanwhile.
-    pub(crate) fn delay(&mut self, delay: Duration, now_ms: u64) {
-        self.attempts.ticket = None;
-        // The clock is rounded down, and a delay is never short.
-        (self.set_ms, self.due_ms) = (Some(now_ms), Some(now_ms + milliseconds(delay) + 1));
-    }
-
-    /// Begins a delay again if it was set by a clock that was ahead.
-    pub(crate) fn follow_clock(&mut self, now_ms: u64) {
-        if let Some((set_ms, due_ms)) = self.set_ms.zip(self.due_ms).filter(|(set_ms, _)| *set_ms > now_ms) {
-            (self.set_ms, self.due_ms) = (Some(now_ms), Some(now_ms + due_ms.saturating_sub(set_ms)));
-        }
-    }
-
-    /// Whether the server continues it, so that the function need not run.
-    pub(crate) fn is_parked(&self) -> bool {
-        self.due_ms.is_some() || self.child.is_some() || self.awaits_message()
     }
 }
 

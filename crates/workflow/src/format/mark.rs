@@ -15,18 +15,6 @@ use crate::format::failure::shortened;
 use crate::format::payload::Payload;
 use crate::format::rewind::Rewind;
 
-/// The rules of a journal. They are chosen when it begins.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Mode {
-    /// Begun below version 3 of the store. It is lenient, and operations get their numbers at their first poll, as in release 0.1.3.
-    #[default]
-    Legacy,
-    /// Of a kind that is spawned. Most divergences are only reported.
-    Lenient,
-    /// Of a kind that is declared. A divergence pauses the run, a cancellation stays, and children end before their parent.
-    Strict,
-}
-
 /// It is empty in what release 0.1.3 has written.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -2,10 +2,13 @@
 
 pub(crate) mod error;
 pub(crate) mod failure;
+pub(crate) mod features;
 pub(crate) mod filter;
 pub(crate) mod journal;
 pub(crate) mod mark;
 pub(crate) mod payload;
+pub(crate) mod pending;
+pub(crate) mod policy;
 pub(crate) mod rewind;
 pub(crate) mod summary;
 pub(crate) mod ticket;

@@ -7,9 +7,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::format::failure::Failure;
-use crate::format::journal::Pending;
-use crate::format::mark::Mode;
 use crate::format::payload::Payload;
+use crate::format::pending::Pending;
+use crate::format::policy::{Mode, Policy};
 use crate::format::timetable::Timetable;
 
 /// Where a run stands. Runs are [listed](crate::Workflows::list) by it.
@@ -101,6 +101,10 @@ impl Summary {
     #[must_use]
     pub fn is_strict(&self) -> bool {
         self.mode == Mode::Strict
+    }
+
+    pub(crate) fn policy(&self) -> Policy {
+        Policy::of(self.mode)
     }
 }
 

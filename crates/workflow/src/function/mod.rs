@@ -125,12 +125,12 @@ impl Workflow {
             let (name, attempt) = (step.id().name.clone(), work(step));
             Box::pin(async move {
                 let Execution { definition, form, .. } = &*self.execution;
-                let stores_parts = self.execution.lock().replay.stores_marks();
-                let bytes_max = if stores_parts { STEP_BYTES_MAX } else { BYTES_MAX };
+                let features = self.execution.lock().replay.features();
+                let bytes_max = if features.large_results { STEP_BYTES_MAX } else { BYTES_MAX };
                 let encoded =
                     Payload::read_back_within(&attempt.await?, (*form, bytes_max), definition.store.system());
                 match encoded {
-                    Err(Error::TooLarge { bytes, max }) if stores_parts => {
+                    Err(Error::TooLarge { bytes, max }) if features.large_results => {
                         Err(Failure::permanent(format_args!(
                             "`{name}` has run, but its result of {bytes} bytes is over the limit of {max}"
                         )))

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::limits::{Limits, Meter};
 use super::{Grant, Operate, Permit, QueueSummary, Release, TenantSummary, Want};
 use crate::format::error::Error;
+use crate::format::features::Features;
 use crate::format::journal::since_1970_ms;
 use crate::format::mark::is_default;
 use crate::format::payload::Payload;
@@ -297,7 +298,7 @@ impl QueueServer {
     async fn change(&mut self, operation: Operate, cx: &mut Cx<Self>) -> Result<(), Error> {
         match operation {
             Operate::Describe => return Ok(()),
-            _ if !cx.has_store_version(3) => return Err(Error::needs_version_3("queues")),
+            _ if !Features::of(cx).queues => return Err(Error::needs_version(3, "queues")),
             Operate::SetPaused(is_paused) => self.is_paused = is_paused,
             Operate::SetLimits(None, limits) => {
                 self.changed = limits.map(|limits| limits.or(self.changed)).unwrap_or_default();

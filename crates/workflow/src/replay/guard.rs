@@ -11,7 +11,7 @@ use netkernel::host;
 use super::rules::Rule;
 use super::{End, Replay};
 use crate::format::journal::{Entry, Id, Sort};
-use crate::format::mark::{Mark, Mismatch, Mode, Note};
+use crate::format::mark::{Mark, Mismatch, Note};
 use crate::format::payload::Payload;
 
 /// What the checks know about one execution.
@@ -28,9 +28,9 @@ pub(super) struct Guard {
     /// The answers of `patched` in this execution.
     pub(super) patches: BTreeMap<String, bool>,
     /// By name, a difference that matters only if the name is used again.
-    doubts: BTreeMap<String, String>,
+    deferred_mismatches: BTreeMap<String, String>,
     /// The latest one since the last review.
-    failure: Option<Setback>,
+    failure: Option<LatestFailure>,
     /// How many of the journal's failures the function has taken without a gap, and whether one of them is another build's.
     taken_failures: usize,
     has_foreign_failure: bool,
@@ -45,7 +45,7 @@ pub(super) struct Guard {
 }
 
 /// An operation or a saga has failed, so the function may take another path than the journal.
-struct Setback {
+struct LatestFailure {
     /// Of the operation's entry, or of the last result before the saga's failure.
     place: usize,
     /// How far the function had got in the journal before.
@@ -56,7 +56,7 @@ struct Setback {
 }
 
 /// Why an execution should not go on.
-pub(super) struct Objection {
+pub(super) struct Divergence {
     reason: String,
     /// Otherwise it is only reported.
     pauses: bool,
@@ -112,16 +112,16 @@ impl Guard {
             failure.is_passed |= is_recorded_later && begun_after >= failure.place;
         }
         match entry.sort {
-            _ if entry.result.is_err() => self.note_setback(place, frontier, false),
+            _ if entry.result.is_err() => self.track_failure(place, frontier, false),
             Sort::Signal => self.signal = self.signal.max(place),
             Sort::Sleep => self.sleep = self.sleep.max(place),
             _ => {}
         }
     }
 
-    fn note_setback(&mut self, place: usize, frontier: usize, is_of_saga: bool) {
+    fn track_failure(&mut self, place: usize, frontier: usize, is_of_saga: bool) {
         if self.failure.as_ref().is_none_or(|failure| failure.place < place) {
-            self.failure = Some(Setback { place, frontier, is_of_saga, is_passed: false });
+            self.failure = Some(LatestFailure { place, frontier, is_of_saga, is_passed: false });
         }
     }
 }
@@ -142,22 +142,22 @@ impl Replay {
     }
 
     pub(super) fn pause_acceptably(&mut self, reason: String) {
-        self.uphold(Objection { reason, pauses: true, blames_build: false });
+        self.enforce(Divergence { reason, pauses: true, blames_build: false });
     }
 
     /// A saga is about to undo its work. It may have failed for a value, of which the journal knows nothing.
     pub(crate) fn note_failed_saga(&mut self) {
         let place = self.guard.latest.max(self.history.input());
         if self.history.entries()[place].result.is_ok() {
-            self.guard.note_setback(place, self.place, true);
+            self.guard.track_failure(place, self.place, true);
         }
     }
 
     /// Pauses a strict run, and reports any other.
-    pub(crate) fn object(&mut self, reason: String) {
-        match self.setup.mode {
-            Mode::Strict => drop(self.pause_unless_accepted(reason)),
-            Mode::Legacy | Mode::Lenient => self.warn(reason),
+    pub(crate) fn pause_or_warn(&mut self, reason: String) {
+        match self.setup.policy.pauses_on_divergence {
+            true => drop(self.pause_unless_accepted(reason)),
+            false => self.warn(reason),
         }
     }
 
@@ -169,7 +169,7 @@ impl Replay {
         }
         let recorded = self.history.patches().get(&name).map(|patch| patch.answer);
         let answer = recorded.unwrap_or_else(|| {
-            let answer = self.is_on_new_ground();
+            let answer = self.is_ahead_of_other_builds();
             let result = Payload::of(&answer).map_err(Into::into);
             self.add_note(Note::Patch, name.clone(), result, self.place);
             answer
@@ -179,7 +179,7 @@ impl Replay {
     }
 
     /// Whether no other build can have passed the place where the function is.
-    fn is_on_new_ground(&self) -> bool {
+    fn is_ahead_of_other_builds(&self) -> bool {
         let input = self.history.entries().get(self.history.input());
         let is_this_build = |mark: &Mark| mark.build.as_ref() == Some(&self.setup.build);
         let is_only_build = input.is_some_and(|input| is_this_build(&input.mark))
@@ -190,8 +190,8 @@ impl Replay {
 
     /// Compares an operation that has just got its number with the stored one.
     pub(super) fn check_target(&mut self, id: &Id) {
-        if let Some(reason) = self.guard.doubts.remove(&id.name) {
-            self.uphold(Objection { reason, pauses: true, blames_build: true });
+        if let Some(reason) = self.guard.deferred_mismatches.remove(&id.name) {
+            self.enforce(Divergence { reason, pauses: true, blames_build: true });
         }
         let Some((mismatch, is_own, recorded, place)) = self.mismatch(id) else { return };
         if place.is_some_and(|place| self.history.is_before_resume(place)) {
@@ -208,7 +208,7 @@ impl Replay {
                 format!("{operation} was for {recorded}, and is for {new} in this build: {ROLL_BACK}")
             }
         };
-        let is_strict = self.setup.mode == Mode::Strict;
+        let is_strict = self.setup.policy.pauses_on_divergence;
         // Whether it pauses at once, and whether it does so if the name is used more than once.
         let (is_certain, is_certain_in_a_loop) = match mismatch {
             Mismatch::Arguments => (false, is_strict),
@@ -216,9 +216,9 @@ impl Replay {
         };
         let pauses = is_certain || (is_certain_in_a_loop && id.nth > 0);
         if is_certain_in_a_loop && !pauses {
-            self.guard.doubts.insert(id.name.clone(), reason.clone());
+            self.guard.deferred_mismatches.insert(id.name.clone(), reason.clone());
         }
-        self.uphold(Objection { reason, pauses, blames_build: is_own });
+        self.enforce(Divergence { reason, pauses, blames_build: is_own });
     }
 
     /// With whether this build has stored the operation, the text of that target, and its place unless it is pending.
@@ -239,28 +239,28 @@ impl Replay {
     }
 
     /// The function is at rest with no result left, or has come to `end`.
-    pub(super) fn objection(&self, end: Option<&End>) -> Option<Objection> {
+    pub(super) fn divergence(&self, end: Option<&End>) -> Option<Divergence> {
         if let Some(reason) = self.bypassed_undo() {
-            return Some(Objection { reason, pauses: true, blames_build: false });
+            return Some(Divergence { reason, pauses: true, blames_build: false });
         } else if self.guard.has_reached_all {
             return None;
         }
-        let pauses = self.setup.mode == Mode::Strict;
-        let of_deploy = |reason| Objection { reason, pauses, blames_build: false };
+        let pauses = self.setup.policy.pauses_on_divergence;
+        let of_deploy = |reason| Divergence { reason, pauses, blames_build: false };
         let missed = (end.is_some() || !self.guard.has_caught_up).then(|| self.missed_operation()).flatten();
         missed
-            .map(|reason| Objection { reason, pauses, blames_build: true })
-            .or_else(|| self.lost_patch().map(|reason| Objection { pauses: true, ..of_deploy(reason) }))
+            .map(|reason| Divergence { reason, pauses, blames_build: true })
+            .or_else(|| self.lost_patch().map(|reason| Divergence { pauses: true, ..of_deploy(reason) }))
             .or_else(|| self.inserted_failure().map(of_deploy))
             .or_else(|| self.early_end(end?))
     }
 
-    /// Acts on the [`objection`](Self::objection), or on there being none.
-    pub(super) fn conclude_review(&mut self, objection: Option<Objection>) {
+    /// Acts on the [`divergence`](Self::divergence), or on there being none.
+    pub(super) fn finish_check(&mut self, divergence: Option<Divergence>) {
         self.history.forget_reached_undos();
-        if let Some(objection) = objection {
+        if let Some(divergence) = divergence {
             self.guard.awaits_choices |= self.end().is_none() && self.bypassed_undo().is_some();
-            self.uphold(objection);
+            self.enforce(divergence);
         }
         if matches!(self.end(), Some(End::Paused(_))) {
             return;
@@ -274,7 +274,7 @@ impl Replay {
         self.guard.failure = None;
     }
 
-    fn uphold(&mut self, Objection { reason, pauses, blames_build }: Objection) {
+    fn enforce(&mut self, Divergence { reason, pauses, blames_build }: Divergence) {
         if !pauses {
             return self.warn(reason);
         }
@@ -359,7 +359,7 @@ impl Replay {
     /// The function has returned before the effects of other builds. A result counts only if it has also skipped the run's wait.
     ///
     /// A result that skips nothing but unfinished attempts is only reported: deploys often remove a step because it keeps failing.
-    fn early_end(&self, end: &End) -> Option<Objection> {
+    fn early_end(&self, end: &End) -> Option<Divergence> {
         let (build, Guard { signal, sleep, .. }) = (&self.setup.build, &self.guard);
         let has_failed = matches!(end, End::Returned(Err(_)));
         let after = if has_failed { *signal } else { *signal.max(sleep) };
@@ -378,7 +378,7 @@ impl Replay {
                 format!(
                     "it has ended before the recorded `{name}` was reached, which would not be compensated: {ROLL_BACK}"
                 ),
-                self.setup.mode == Mode::Strict,
+                self.setup.policy.pauses_on_divergence,
             ),
             None => (
                 format!(
@@ -388,7 +388,7 @@ impl Replay {
                 false,
             ),
         };
-        Some(Objection { reason, pauses, blames_build: false })
+        Some(Divergence { reason, pauses, blames_build: false })
     }
 
     /// The operations of other builds after a place. Those that were inserted up to `inserted_until` must not hold the run after a

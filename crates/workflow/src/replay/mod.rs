@@ -32,9 +32,12 @@ use self::rules::{Rule, Rules};
 pub(crate) use self::wait::{Begin, Decision, Fit, WAITS_MAX, Withdrawal};
 use self::wait::{Stage, Wait};
 use crate::format::failure::Failure;
-use crate::format::journal::{Entry, Id, Pending, Sort};
-use crate::format::mark::{Mode, Note, Uses};
+use crate::format::features::Features;
+use crate::format::journal::{Entry, Id, Sort};
+use crate::format::mark::{Note, Uses};
 use crate::format::payload::{Payload, Recorded};
+use crate::format::pending::Pending;
+use crate::format::policy::Policy;
 
 /// One execution of a function, beside the journal of its run.
 #[derive(Default)]
@@ -72,10 +75,10 @@ pub(crate) struct Replay {
 /// What an execution knows besides its journal.
 #[derive(Clone, Default)]
 pub(crate) struct Setup {
-    pub(crate) mode: Mode,
+    pub(crate) policy: Policy,
     pub(crate) build: String,
-    /// Whether the store's version lets pending operations keep their marks.
-    pub(crate) stores_marks: bool,
+    /// As of the start of the execution.
+    pub(crate) features: Features,
     /// No earlier execution has seen the entries from this place on.
     pub(crate) unseen: usize,
     /// A build that had reached all recorded failures has got to this place. So what was inserted before it has bypassed none.
@@ -108,8 +111,8 @@ pub(crate) enum Rest {
     Settled,
     /// Nothing, until a turn commits.
     Held,
-    /// It seems to have left its journal. After `yield_now` it may only seem to be at rest, so give it [time](Replay::lose_patience).
-    Doubtful,
+    /// It seems to have left its journal. After `yield_now` it may only seem to be at rest, so give it [time](Replay::end_grace_period).
+    MaybeDiverged,
     Stopped(End),
 }
 
@@ -163,7 +166,7 @@ impl Replay {
     pub(crate) fn finish(&mut self, end: End) -> End {
         if !matches!(end, End::Paused(_)) {
             self.phase = Phase::Replaying;
-            self.conclude_review(self.objection(Some(&end)));
+            self.finish_check(self.divergence(Some(&end)));
         }
         self.stop(end);
         self.end().expect("it has stopped").clone()
@@ -208,8 +211,8 @@ impl Replay {
         self.phase == Phase::Deposed
     }
 
-    pub(crate) fn stores_marks(&self) -> bool {
-        self.setup.stores_marks
+    pub(crate) fn features(&self) -> Features {
+        self.setup.features
     }
 
     /// Whether a permit or an answer is on its way.
@@ -238,8 +241,8 @@ impl Replay {
         self.history.entries().get(self.history.input())?.result.clone().ok()
     }
 
-    pub(crate) fn mode(&self) -> Mode {
-        self.setup.mode
+    pub(crate) fn policy(&self) -> Policy {
+        self.setup.policy
     }
 
     pub(crate) fn is_recorded(&self, id: &Id) -> bool {
@@ -252,7 +255,7 @@ impl Replay {
     }
 
     /// Whether the server must take a turn for a note or a warning.
-    pub(crate) fn has_news(&self) -> bool {
+    pub(crate) fn has_updates(&self) -> bool {
         !self.notes.is_empty() || self.guard.warning.is_some()
     }
 
@@ -291,11 +294,11 @@ impl Replay {
         }
         // With no operation waiting, nothing could run.
         if self.is_replaying() && self.waiting().next().is_some() {
-            let objection = self.objection(None);
-            if objection.is_some() && self.phase != Phase::Overdue {
-                return Rest::Doubtful;
+            let divergence = self.divergence(None);
+            if divergence.is_some() && self.phase != Phase::Overdue {
+                return Rest::MaybeDiverged;
             }
-            self.conclude_review(objection);
+            self.finish_check(divergence);
         }
         if let Some(end) = self.end() {
             return Rest::Stopped(end.clone());
@@ -304,8 +307,8 @@ impl Replay {
         Rest::Settled
     }
 
-    /// The function has stayed at rest since it was [doubtful](Rest::Doubtful).
-    pub(crate) fn lose_patience(&mut self) {
+    /// The function has stayed at rest since it [seemed to diverge](Rest::MaybeDiverged).
+    pub(crate) fn end_grace_period(&mut self) {
         if self.phase == Phase::Replaying {
             self.phase = Phase::Overdue;
         }
@@ -342,7 +345,7 @@ impl Replay {
             else {
                 break;
             };
-            match wait.misfit(&history.entries()[place]).filter(|_| self.rules.keep(Rule::SetAside)) {
+            match wait.type_mismatch(&history.entries()[place]).filter(|_| self.rules.keep(Rule::SetAside)) {
                 Some(reason) => self.set_aside(place, &reason),
                 None => {
                     wait.wake_as(Stage::Done(place));
@@ -409,7 +412,7 @@ impl Replay {
             // An operation is still allowed at rest only if nobody polls it.
             stage => matches!(stage, Stage::Unwatched | Stage::Shelved | Stage::Allowed),
         };
-        self.is_settled() && !self.has_news() && self.waits.values().all(is_passive)
+        self.is_settled() && !self.has_updates() && self.waits.values().all(is_passive)
     }
 
     /// The operations that have a number and no result.
@@ -435,7 +438,7 @@ impl Replay {
         let (is_first, stays) =
             (self.seen_cancellation().is_none(), self.rules.keep(Rule::CancellationStays));
         let waits = self.waits.values().filter(|wait| wait.is_open() && wait.is_cancellable);
-        let ids = waits.map(|wait| &wait.id).filter(|id| is_first || (id.is_strict && stays));
+        let ids = waits.map(|wait| &wait.id).filter(|id| is_first || (id.policy.cancellation_stays && stays));
         let must_end_itself = |stored: &Pending| stored.is_cancelling() || stored.is_sent();
         // An acceptance ends the checks, and the function may still be on its way to the recorded operations.
         let is_spared = |id| self.precedes_unreached(id, self.history.beginning());

@@ -4,6 +4,7 @@ use std::task::Poll;
 
 use super::*;
 use crate::format::mark::{Mark, Target};
+use crate::format::policy::Mode;
 
 /// Checks that a promise holds with all rules, and is broken without this one. The build `new` replays these entries in a strict run.
 #[track_caller]
@@ -17,9 +18,9 @@ fn needs(rule: Rule, recorded: &[Entry], holds: impl Fn(&mut Replay) -> bool) {
 fn replay_of(recorded: &[Entry]) -> Replay {
     let entries = [&[Entry::input(Payload::unit(), "old", 0)], recorded].concat();
     let setup = Setup {
-        mode: Mode::Strict,
+        policy: Policy::of(Mode::Strict),
         build: "new".to_owned(),
-        stores_marks: true,
+        features: Features::all(),
         unseen: entries.len(),
         ..Setup::default()
     };
@@ -67,8 +68,8 @@ fn replay_step(replay: &mut Replay, name: &str) {
 }
 
 fn runs_any(replay: &mut Replay) -> bool {
-    if replay.rest() == Rest::Doubtful {
-        replay.lose_patience();
+    if replay.rest() == Rest::MaybeDiverged {
+        replay.end_grace_period();
     }
     replay.rest() == Rest::Settled && !replay.allow().is_empty()
 }
@@ -280,5 +281,5 @@ fn a_signal_that_another_build_has_read_is_not_set_aside() {
     let mut replay = replay_of(&[entry(Sort::Signal, "go"), step_of("old", "ship")]);
     let fit: Fit = Box::new(|_| Some("is no `u8`".to_owned()));
     begin(&mut replay, Begin { fit: Some(fit), ..Begin::new("go".to_owned(), Sort::Wait) });
-    assert!(matches!(replay.rest(), Rest::Stopped(End::Paused(_))) && !replay.has_news());
+    assert!(matches!(replay.rest(), Rest::Stopped(End::Paused(_))) && !replay.has_updates());
 }

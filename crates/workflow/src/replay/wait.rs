@@ -5,9 +5,10 @@ use std::task::{Poll, Waker};
 
 use super::rules::Rule;
 use super::{End, Replay};
-use crate::format::journal::{Entry, Id, Past, Pending, Sort, check_name};
-use crate::format::mark::{Mark, Mode, Target, Uses};
+use crate::format::journal::{Entry, Id, Past, Sort, check_name};
+use crate::format::mark::{Mark, Target, Uses};
 use crate::format::payload::{Payload, Recorded};
+use crate::format::pending::Pending;
 
 /// An operation at its first poll.
 pub(crate) struct Begin {
@@ -118,7 +119,7 @@ impl Replay {
             sort,
             began_ms: self.clock_ms.max(self.history.last_resume().map_or(0, |(at_ms, _)| at_ms)),
             mark: Mark { build, target, after_failures, undoes, ..Mark::default() },
-            is_strict: !sagas.is_empty() || self.setup.mode == Mode::Strict,
+            policy: if sagas.is_empty() { self.setup.policy } else { self.setup.policy.in_saga() },
             past: Past { is_inherited: sort == Sort::Step && !self.guard.has_caught_up, ..Past::default() },
         };
         let begun_after = self.guard.latest().max(self.history.input());
@@ -134,7 +135,7 @@ impl Replay {
         };
         self.waits.insert(name.clone(), wait);
         self.unsettle();
-        if self.setup.mode == Mode::Legacy || !self.rules.keep(Rule::NumberAtRest) {
+        if !self.setup.policy.numbers_at_rest || !self.rules.keep(Rule::NumberAtRest) {
             self.number(&name);
         }
         Ok(())
@@ -189,7 +190,7 @@ impl Replay {
         let has_new_input = id.sort == Sort::Step
             && id.mark.target.is_some()
             && stored.is_none_or(|stored| stored.mark.target.is_none());
-        if has_new_input && self.setup.stores_marks && self.rules.keep(Rule::InputBeforeRun) {
+        if has_new_input && self.setup.features.marks && self.rules.keep(Rule::InputBeforeRun) {
             return Decision::Announce(Box::new(id));
         }
         let pending = stored.cloned().unwrap_or_else(|| Pending::new(&id));
@@ -254,7 +255,7 @@ impl Replay {
         if !self.is_under_way(&wait) {
             return None;
         }
-        if wait.id.sort == Sort::Child && wait.id.is_strict {
+        if wait.id.sort == Sort::Child && wait.id.policy.children_end_first {
             self.dropped_children += 1;
             return Some((wait.id, Withdrawal::CancelChild));
         }
@@ -336,7 +337,7 @@ impl Wait {
     }
 
     /// Why it cannot take this entry, if that is a signal of another type.
-    pub(super) fn misfit(&self, entry: &Entry) -> Option<String> {
+    pub(super) fn type_mismatch(&self, entry: &Entry) -> Option<String> {
         let value = entry.result.as_ref().ok().filter(|_| entry.sort == Sort::Signal)?;
         self.fit.as_ref()?(value)
     }

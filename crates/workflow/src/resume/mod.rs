@@ -46,7 +46,7 @@ struct Planner<'a> {
     /// All that undo actions and the operator have named.
     reversed: BTreeSet<Uses>,
     /// The names of the effects that the operator has yet to classify.
-    doubtful: BTreeSet<&'a str>,
+    unclassified: BTreeSet<&'a str>,
 }
 
 /// When the first failure was recorded, within each item of a `map` and within each `map`. The empty name is for all others.
@@ -96,7 +96,7 @@ pub(crate) fn plan(
         voided: BTreeSet::new(),
         renewed: BTreeSet::new(),
         reversed: BTreeSet::new(),
-        doubtful: BTreeSet::new(),
+        unclassified: BTreeSet::new(),
     };
     planner.judge_all(&operations)?;
     planner.finish()
@@ -163,14 +163,14 @@ impl<'a> Planner<'a> {
         let (is_cut, is_repeated) = (self.cut.contains(&place), self.repeated.contains(&place));
         let (is_origin, is_late) = (self.origins.contain(place), self.origins.cover((place, entry)));
         let is_undoing = entry.mark.undoes.is_some();
-        let is_doubtful = !entry.is_cancellation()
+        let may_be_compensation = !entry.is_cancellation()
             && (is_undoing || (is_late && !is_repeated && self.failures.precede(entry)));
         let is_compensation = match &entry.mark.undoes {
             Some(reversed) if !reversed.is_empty() => {
                 self.reversed.extend(reversed.iter().cloned());
                 true
             }
-            _ if may_have_effect(entry) => self.classify(entry, is_doubtful)? || is_undoing,
+            _ if may_have_effect(entry) => self.classify(entry, may_be_compensation)? || is_undoing,
             _ => is_undoing,
         };
         let is_failure = is_late && has_failed(entry) && !self.choices.keeps(entry);
@@ -195,15 +195,15 @@ impl<'a> Planner<'a> {
     }
 
     /// Follows the operator's choices for an effect. Returns whether it is compensation.
-    fn classify(&mut self, entry: &'a Entry, is_doubtful: bool) -> Result<bool, String> {
+    fn classify(&mut self, entry: &'a Entry, may_be_compensation: bool) -> Result<bool, String> {
         let mut is_compensation = false;
         for reversed in self.choices.reversed_by(entry) {
             let uses = self.uses(entry, reversed)?;
             self.reversed.extend(uses);
             is_compensation = true;
         }
-        if is_doubtful && !is_compensation && !self.choices.keeps_all && !self.choices.keeps(entry) {
-            self.doubtful.insert(unscoped(&entry.name));
+        if may_be_compensation && !is_compensation && !self.choices.keeps_all && !self.choices.keeps(entry) {
+            self.unclassified.insert(unscoped(&entry.name));
         }
         Ok(is_compensation)
     }
@@ -241,7 +241,7 @@ impl<'a> Planner<'a> {
 
     fn finish(mut self) -> Result<(Rewind, Resumed), String> {
         let entries = self.history.entries();
-        if let Some(first) = self.doubtful.first() {
+        if let Some(first) = self.unclassified.first() {
             let failed =
                 self.origins.first().filter(|failed| has_failed(failed) && failed.mark.undoes.is_none());
             let handled = failed.map(|failed| {
@@ -249,7 +249,7 @@ impl<'a> Planner<'a> {
             });
             return Err(format!(
                 "{} ran after the failure, and may have undone earlier operations: name those, as in `undoes {first}=NAME`, or give `keep {first}`{}",
-                listed(&self.doubtful),
+                listed(&self.unclassified),
                 handled.unwrap_or_default()
             ));
         }

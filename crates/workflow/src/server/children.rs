@@ -4,11 +4,12 @@ use durable::{DurableAddr, DurableCx};
 use genserver::Cx;
 
 use super::turn::Turn;
-use super::{Server, run_at, stores_checks};
+use super::{Server, run_at};
 use crate::format::failure::Failure;
-use crate::format::journal::{Id, Pending};
-use crate::format::mark::Mode;
+use crate::format::features::Features;
+use crate::format::journal::Id;
 use crate::format::payload::Payload;
+use crate::format::pending::{Pending, State};
 use crate::format::wire::{ChildEnded, Control, Launch, Origin, Start};
 
 impl Server {
@@ -16,7 +17,7 @@ impl Server {
     pub(super) fn cancel_children(&mut self, cx: &mut Cx<Self>) -> bool {
         let children = self.pending.iter().filter(|(_, pending)| pending.child.is_some());
         let ids = Vec::from_iter(children.map(|(name, pending)| pending.id(name)));
-        if self.checks.mode == Mode::Strict && !ids.is_empty() {
+        if self.policy().children_end_first && !ids.is_empty() {
             self.change(cx, |mut turn| ids.iter().for_each(|id| _ = turn.cancel_child(id)));
         }
         self.pending.values().any(Pending::is_cancelling)
@@ -31,7 +32,7 @@ impl Server {
     }
 
     pub(super) fn terminate_children(&self, cx: &mut Cx<Self>) {
-        for pending in self.pending.values().filter(|_| self.checks.mode == Mode::Strict) {
+        for pending in self.pending.values().filter(|_| self.policy().children_end_first) {
             if let Some(child) = address(pending, cx) {
                 cx.send_unlimited(&child, Control::Terminate);
             }
@@ -43,12 +44,12 @@ impl Turn<'_> {
     /// Starts another run. With a parent, the operation waits for that run's end.
     pub(super) fn start(&mut self, id: &Id, run: &DurableAddr<Server>, start: Start) {
         let mut origin = Origin::default();
-        if start.parent.is_some() {
-            let child = run.key().map(ToString::to_string);
+        if let Some(child) = start.parent.as_ref().and(run.key()).map(ToString::to_string) {
             let pending = self.pending(id);
-            // It may have waited for room, and `set_ms` would now mean that it is being cancelled.
-            (pending.child, pending.set_ms, pending.last_error) = (child.clone(), None, None);
-            if let Some(child) = child.filter(|_| stores_checks(self.cx)) {
+            pending.set_state(State::ChildRunning { child: &child });
+            // It may have waited for room.
+            pending.last_error = None;
+            if Features::of(self.cx).deletion {
                 let children = self.run.extras.children.get_or_insert_default();
                 children.push(child);
                 children.keep_last(CHILDREN_MAX);
@@ -59,7 +60,7 @@ impl Turn<'_> {
             self.record(id, Ok(Payload::unit()));
         }
         // Below version 3 of the store it chooses its own nonce, which a restore would not keep.
-        match stores_checks(self.cx) {
+        match Features::of(self.cx).launch {
             true => self.cx.send_unlimited(run, Launch { start, nonce: id.nonce(self.run.nonce), origin }),
             false => self.cx.send_unlimited(run, start),
         }
@@ -71,8 +72,9 @@ impl Turn<'_> {
             return false;
         };
         let Some(child) = address(pending, self.cx) else { return false };
-        if !pending.is_cancelling() {
-            pending.set_ms = Some(self.now_ms);
+        if let State::ChildRunning { child: key } = pending.state() {
+            let key = key.to_owned();
+            pending.set_state(State::ChildCancelling { child: &key, since_ms: self.now_ms });
             self.cx.send_unlimited(&child, Control::Cancel);
         }
         true

@@ -8,7 +8,6 @@ use genserver::{Cx, Outcome};
 use super::{Server, TIMER, run_at};
 use crate::format::failure::Failure;
 use crate::format::journal::{Entry, Sort, child_key, derived};
-use crate::format::mark::Mode;
 use crate::format::wire::{Alarm, Control, KIND_PREFIX};
 
 impl Server {
@@ -37,7 +36,7 @@ impl Server {
             return Some(page.into_iter().map(|(_, child)| child).collect());
         }
         // It may have started some before version 3 of the store, which only its operations show.
-        if self.checks.mode != Mode::Legacy {
+        if self.policy().lists_all_children {
             return None;
         }
         if let Some((_, pending)) = self.change(cx, |turn| turn.run.pending.pop_first()) {

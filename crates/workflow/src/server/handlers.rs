@@ -4,8 +4,9 @@ use durable::{Answered, Conclusion, DurableCx};
 use genserver::{Cx, GenServer, HandleCall, HandleCast, InitError, Outcome, ReplyTo, Routes};
 
 use super::signals::Sender;
-use super::{Dismiss, Flush, Phase, Server, Until, definition, now_ms, stores_checks};
+use super::{Dismiss, Flush, Phase, Server, Until, definition, now_ms};
 use crate::format::error::Error;
+use crate::format::features::Features;
 use crate::format::filter::Action;
 use crate::format::payload::{Payload, Recorded};
 use crate::format::rewind::{Resume, Resumed};
@@ -36,10 +37,14 @@ impl GenServer for Server {
 
 impl Server {
     /// Returns the reply, and whether the key is deleted.
-    async fn obey(&mut self, control: Control, cx: &mut Cx<Self>) -> (Result<bool, Error>, Outcome) {
+    async fn handle_control(
+        &mut self,
+        control: Control,
+        cx: &mut Cx<Self>,
+    ) -> (Result<bool, Error>, Outcome) {
         match control {
-            Control::Delete if !stores_checks(cx) => {
-                (Err(Error::needs_version_3("deletions")), Outcome::Continue)
+            Control::Delete if !Features::of(cx).deletion => {
+                (Err(Error::needs_version(3, "deletions")), Outcome::Continue)
             }
             Control::Delete => {
                 let exists = self.status().is_some() || !self.journal.is_empty();
@@ -141,7 +146,7 @@ impl HandleCall<Control> for Server {
         reply: ReplyTo<Result<bool, Error>>,
         cx: &mut Cx<Self>,
     ) -> Outcome {
-        let (changed, outcome) = self.obey(control, cx).await;
+        let (changed, outcome) = self.handle_control(control, cx).await;
         let _goes_on = answer(reply, changed, cx);
         outcome
     }
@@ -149,7 +154,7 @@ impl HandleCall<Control> for Server {
 
 impl HandleCast<Control> for Server {
     async fn cast(&mut self, control: Control, cx: &mut Cx<Self>) -> Outcome {
-        let (_the_child_may_have_ended, outcome) = self.obey(control, cx).await;
+        let (_the_child_may_have_ended, outcome) = self.handle_control(control, cx).await;
         outcome
     }
 }
@@ -198,7 +203,7 @@ impl HandleCall<IfMatching> for Server {
             Action::Retry => Control::Retry,
             Action::Delete => Control::Delete,
         };
-        let (changed, outcome) = self.obey(control, cx).await;
+        let (changed, outcome) = self.handle_control(control, cx).await;
         let _goes_on = reply.send(changed.map(Some));
         outcome
     }
@@ -213,7 +218,7 @@ impl HandleCast<Grant> for Server {
 
 impl HandleCast<Answered> for Server {
     async fn cast(&mut self, answer: Answered, cx: &mut Cx<Self>) -> Outcome {
-        if self.change(cx, |mut turn| turn.store_answer(answer)) {
+        if self.change(cx, |mut turn| turn.store_answer(&answer)) {
             self.wake(self.journal.len(), cx).await;
         }
         Outcome::Continue

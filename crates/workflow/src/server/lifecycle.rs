@@ -7,15 +7,15 @@ use durable::DurableCx;
 use genserver::{Cx, trace};
 use netkernel::host::StopGuard;
 
-use super::{
-    Flush, LOST, PAUSED_REMINDER, Phase, Server, TIMER, Until, definition, now_ms, stores_checks, tell,
-};
+use super::{Flush, LOST, PAUSED_REMINDER, Phase, Server, TIMER, Until, definition, notify_parent, now_ms};
 use crate::execution::handover::{self, Executor, Tenure};
 use crate::execution::{Execution, Shared, driver};
 use crate::format::failure::{Failure, shortened};
-use crate::format::journal::{Entry, Nonce, Pending};
-use crate::format::mark::Mode;
+use crate::format::features::Features;
+use crate::format::journal::{Entry, Nonce};
 use crate::format::payload::{self, Payload, Recorded};
+use crate::format::pending::Pending;
+use crate::format::policy::Mode;
 use crate::format::summary::{Status, Warning};
 use crate::format::wire::Alarm;
 use crate::replay::{Replay, Setup};
@@ -40,12 +40,7 @@ impl Server {
         self.nonce = nonce;
         self.checks.reconciled = None;
         self.checks.waits.clear();
-        // An earlier release would number the operations of a new journal otherwise.
-        self.checks.mode = match stores_checks(cx) {
-            false => Mode::Legacy,
-            true if definition(cx).is_strict => Mode::Strict,
-            true => Mode::Lenient,
-        };
+        self.checks.mode = Mode::new(Features::of(cx), definition(cx).is_strict);
         self.journal.keep_last(kept as u64);
         self.extras.large = super::Large::default();
         self.extras.resumed.clear();
@@ -72,7 +67,7 @@ impl Server {
 
     /// Resumes a paused run, and retries its failing operations now. Returns whether there was anything to do.
     pub(super) async fn retry(&mut self, cx: &mut Cx<Self>) -> bool {
-        let is_failing = self.change(cx, |mut turn| turn.hasten());
+        let is_failing = self.change(cx, |mut turn| turn.retry_now());
         self.renew_tickets(cx);
         if matches!(self.phase, Phase::Paused { .. }) {
             cx.cancel_reminder(PAUSED_REMINDER);
@@ -90,16 +85,22 @@ impl Server {
             return;
         }
         let (definition, key) = (definition(cx), cx.key().to_owned());
+        let features = Features::of(cx);
         let mut waits = self.checks.waits.clone();
-        if let Phase::Waiting(latest) = std::mem::replace(&mut self.phase, Phase::Active) {
+        if let Phase::Waiting(latest) = self.phase.transition(Phase::Active) {
             waits.extend(latest);
         }
-        if stores_checks(cx) {
+        if features.replay_checks {
             self.checks.waits.clone_from(&waits);
         }
-        let (mode, build) = (self.checks.mode, definition.build.clone());
-        let reconciled = self.checks.reconciled;
-        let setup = Setup { mode, build, stores_marks: stores_checks(cx), unseen, reconciled, waits };
+        let setup = Setup {
+            policy: self.policy(),
+            build: definition.build.clone(),
+            features,
+            unseen,
+            reconciled: self.checks.reconciled,
+            waits,
+        };
         let replay = Replay::of(entries, setup, self.checks.diverged.clone());
         let server = cx.addr();
         let request_flush = Box::new(move || {
@@ -111,7 +112,7 @@ impl Server {
         // Not `cx.spawn`: the function would inherit the deadline and the callers of this turn.
         let tasks = execution.tasks.clone();
         let alive = Arc::new(tasks.guard());
-        execution.lock().tenure = Some(self.begin_tenure(&alive, cx));
+        execution.lock().tenure = Some(self.begin_tenure(&alive, features, cx));
         execution.lock().permits = self.permits();
         self.extras.large.abandon_upload();
         self.running = Some(Running { execution: Arc::clone(&execution), _alive: alive });
@@ -122,18 +123,18 @@ impl Server {
     }
 
     /// Names a new execution in the state, so that a successor can ask it for its attempts.
-    fn begin_tenure(&mut self, alive: &Arc<StopGuard>, cx: &mut Cx<Self>) -> Tenure {
-        let (definition, is_named, executors) =
-            (definition(cx), stores_checks(cx), &mut self.extras.executors);
+    fn begin_tenure(&mut self, alive: &Arc<StopGuard>, features: Features, cx: &mut Cx<Self>) -> Tenure {
+        let definition = definition(cx);
+        let executors = &mut self.extras.executors;
         if executors.len() >= EXECUTORS_MAX {
             // The oldest is the most likely to have the attempt.
             executors.remove(1);
         }
         let (number, predecessors) = (definition.records.next_execution(), executors.clone());
-        if is_named {
+        if features.handover {
             executors.push(Executor(cx.system().node().clone(), definition.process, number));
         }
-        Tenure { number, alive: Arc::downgrade(alive), is_named, predecessors, kept: None }
+        Tenure { number, alive: Arc::downgrade(alive), predecessors, kept: None }
     }
 
     /// Ends the attempts of earlier executions that the function does not wait for.
@@ -168,7 +169,7 @@ impl Server {
 
     pub(super) fn leave(&mut self, phase: Phase, cx: &mut Cx<Self>) {
         self.stop_function(cx);
-        self.phase = phase;
+        self.phase.transition(phase);
         cx.cancel_reminder(LOST);
     }
 
@@ -185,16 +186,16 @@ impl Server {
         let (definition, at_ms) = (definition(cx), now_ms(cx));
         let status = outcome.as_ref().map_or_else(Failure::status, |_| Status::Completed);
         // Their outcomes are still to come, and a resume needs them.
-        let keeps_open = status == Status::Terminated && stores_checks(cx);
+        let keeps_open = status == Status::Terminated && Features::of(cx).resumes;
         let is_open = |pending: &Pending| pending.child.is_some() || pending.is_sent();
         self.change(cx, |mut turn| {
             turn.abandon_unless(|pending| keeps_open && is_open(pending));
             turn.run.extras.admission = None;
         });
         if self.extras.timetable.take().is_none() {
-            self.watch_for_wave(&outcome, cx);
+            self.watch_failure_rate(&outcome, cx);
         }
-        self.tell_schedule(status, cx);
+        self.notify_schedule(status, cx);
         if matches!(self.phase, Phase::Paused { .. }) {
             cx.cancel_reminder(PAUSED_REMINDER);
         }
@@ -202,7 +203,7 @@ impl Server {
         (self.label, self.is_cancelled) = (None, false);
         self.checks.waits.clear();
         cx.remind(TIMER, definition.retention, Alarm::Expired);
-        self.parent.iter().for_each(|parent| tell(parent, &outcome, cx));
+        self.parent.iter().for_each(|parent| notify_parent(parent, &outcome, cx));
         let error = outcome.as_ref().err().map(|failure| failure.status().name());
         definition
             .statistics
@@ -216,7 +217,7 @@ impl Server {
     }
 
     /// The run that completes a wave of failures reports it.
-    fn watch_for_wave(&mut self, outcome: &Recorded, cx: &mut Cx<Self>) {
+    fn watch_failure_rate(&mut self, outcome: &Recorded, cx: &mut Cx<Self>) {
         let failure = outcome.as_ref().err().filter(|failure| failure.status() == Status::Failed);
         let (Some((failed, all)), Some(failure)) = (definition(cx).wave.note(failure.is_some()), failure)
         else {

@@ -1,15 +1,6 @@
 //! The durable server of one run: its stored state, and the function that it keeps in memory.
 //!
-//! ```text
-//!   Absent ──start──▶ Active ◀──a signal, a time or a child──▶ Waiting
-//!     │                │  ▲
-//!     │                │  └──retry, or another process──▶ Paused
-//!     ▼                ▼
-//!   Scheduled ──────▶ Ended ──retention or deletion──▶ Absent
-//!                       └──resume──▶ Active
-//! ```
-//!
-//! `handlers` receives the messages, `requests` starts and controls a run, and `lifecycle` moves it between these phases. `turn` changes
+//! `handlers` receives the messages, `requests` starts and controls a run, and `lifecycle` moves it from one `phase` to the next. `turn` changes
 //! the state together with the function's view of it. Each other module has the rules for one part of the state.
 //!
 //! A turn that is rolled back takes the function with it, and its steps run again. So no limit may reject a run's messages. Those between
@@ -23,6 +14,7 @@ mod large;
 mod lifecycle;
 mod operations;
 mod permits;
+mod phase;
 mod reports;
 mod requests;
 mod resumes;
@@ -45,13 +37,17 @@ use self::large::Large;
 pub(crate) use self::large::parts_field;
 use self::lifecycle::Running;
 use self::operations::{Operations, Spill};
+use self::phase::{Phase, Until};
 use crate::execution::definition::Definition;
 use crate::execution::handover::{Executor, Keeper};
 use crate::format::error::Error;
 use crate::format::failure::{Failure, shortened};
-use crate::format::journal::{Entry, Nonce, Pending, Progress, since_1970_ms, time};
-use crate::format::mark::{Mode, is_default};
+use crate::format::features::Features;
+use crate::format::journal::{Entry, Nonce, Progress, since_1970_ms, time};
+use crate::format::mark::is_default;
 use crate::format::payload::{Payload, Recorded};
+use crate::format::pending::Pending;
+use crate::format::policy::{Mode, Policy};
 use crate::format::rewind::{Resume, Resumed};
 use crate::format::summary::{Status, Summary, Warning};
 use crate::format::ticket::Ticket;
@@ -154,34 +150,6 @@ struct Extras {
     is_deleting: bool,
 }
 
-#[derive(Default, Serialize, Deserialize)]
-enum Phase {
-    #[default]
-    Absent,
-    /// With the input of its runs.
-    Scheduled(Payload),
-    /// The function is in memory, or a reminder brings it back.
-    Active,
-    /// With its waits for signals.
-    Waiting(BTreeMap<String, Pending>),
-    Paused {
-        reason: String,
-        until: Until,
-    },
-    Ended {
-        at_ms: u64,
-        outcome: Recorded,
-    },
-}
-
-/// When a paused run is tried again without an operator.
-#[derive(Serialize, Deserialize)]
-enum Until {
-    /// In any process but this one, which may have another build.
-    OtherThan(u64),
-    Time(u64),
-}
-
 /// The callers that wait for the run's end.
 #[derive(Default)]
 struct Waiters {
@@ -220,6 +188,10 @@ impl Wire for Server {
 }
 
 impl Server {
+    fn policy(&self) -> Policy {
+        Policy::of(self.checks.mode)
+    }
+
     fn status(&self) -> Option<Status> {
         Some(match &self.phase {
             Phase::Absent => return None,
@@ -293,7 +265,7 @@ impl Server {
 
     /// Keeps a problem for `show` and `doctor`. The caller logs it.
     fn warn(&mut self, text: &str, cx: &mut Cx<Self>) {
-        if stores_checks(cx) {
+        if Features::of(cx).warnings {
             self.checks.warning =
                 Some(Warning { at_ms: now_ms(cx), text: shortened(text, WARNING_BYTES_MAX) });
         }
@@ -350,14 +322,9 @@ impl Waiters {
     }
 }
 
-fn tell(Parent { run, name }: &Parent, outcome: &Recorded, cx: &mut Cx<Server>) {
+fn notify_parent(Parent { run, name }: &Parent, outcome: &Recorded, cx: &mut Cx<Server>) {
     let child = own_key(cx);
     cx.send_unlimited(&typed(run, cx), ChildEnded { name: name.clone(), child, outcome: outcome.clone() });
-}
-
-/// Whether release 0.1.3 will never lead this run.
-fn stores_checks(cx: &mut Cx<Server>) -> bool {
-    cx.has_store_version(3)
 }
 
 fn definition(cx: &Cx<Server>) -> Arc<Definition> {

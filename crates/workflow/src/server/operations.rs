@@ -7,7 +7,8 @@ use durable::Log;
 use serde::{Deserialize, Serialize};
 
 use super::Server;
-use crate::format::journal::Pending;
+use crate::format::features::Features;
+use crate::format::pending::Pending;
 
 /// By name.
 #[derive(Default, Serialize, Deserialize)]
@@ -43,12 +44,12 @@ impl Server {
         self.pending = Operations { inline: BTreeMap::new(), spilled: Some(spill.stored.clone()) };
     }
 
-    /// A turn has changed the operations. `may_spill` needs version 3 of the store.
-    pub(super) fn write_spill(&mut self, may_spill: bool) {
+    /// A turn has changed the operations.
+    pub(super) fn write_spill(&mut self, features: Features) {
         let Operations { inline, spilled } = &mut self.pending;
         let inline_max = if spilled.is_some() { INLINE_MAX / 4 } else { INLINE_MAX };
         let all = spilled.take().unwrap_or_else(|| std::mem::take(inline));
-        if !may_spill || all.len() <= inline_max {
+        if !features.spill || all.len() <= inline_max {
             *inline = all;
             self.extras.spill = None;
             return;

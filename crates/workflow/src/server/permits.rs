@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use durable::DurableCx;
 use genserver::Cx;
 
-use super::{Phase, Server, Until, definition, now_ms, stores_checks};
+use super::{Phase, Server, Until, definition, now_ms};
+use crate::format::features::Features;
 use crate::format::payload::Payload;
+use crate::format::pending::State;
 use crate::format::ticket::Ticket;
 use crate::queue::{self, Grant, QUEUE_PREFIX, Release, Want};
 
@@ -44,7 +46,9 @@ impl Server {
     pub(super) fn renew_tickets(&mut self, cx: &mut Cx<Self>) {
         self.change(cx, |turn| {
             for pending in turn.run.pending.values_mut() {
-                pending.attempts.ticket.take_if(|ticket| !ticket.is_granted);
+                if let State::Queued(_) = pending.state() {
+                    pending.set_state(State::Ready);
+                }
             }
         });
         if let Some(ticket) = self.extras.admission.clone().filter(|ticket| is_declared(&ticket.queue, cx)) {
@@ -55,7 +59,7 @@ impl Server {
     /// The run starts or is resumed.
     pub(super) fn ask_for_admission(&mut self, input: &Payload, cx: &mut Cx<Self>) {
         let place = definition(cx).place(input).filter(|place| !self.extras.permits.contains(&place.queue));
-        let Some(place) = place.filter(|_| stores_checks(cx)) else { return };
+        let Some(place) = place.filter(|_| Features::of(cx).queues) else { return };
         let ticket = self.extras.admission.insert(place.ticket(now_ms(cx)));
         if is_declared(&ticket.queue, cx) {
             want(ticket.clone(), None, cx);
@@ -71,7 +75,7 @@ impl Server {
             return true;
         }
         match is_declared(&queue, cx) {
-            true => self.phase = Phase::Waiting(BTreeMap::new()),
+            true => _ = self.phase.transition(Phase::Waiting(BTreeMap::new())),
             false => self.pause(&undeclared(&queue), Until::OtherThan(definition(cx).process), cx),
         }
         false

@@ -6,13 +6,15 @@ use durable::{Answered, DurableCx};
 use netkernel::host;
 
 use super::turn::{BATCH_BYTES, Turn};
-use super::{definition, permits, stores_checks, typed};
+use super::{definition, permits, typed};
 use crate::execution::report::Report;
 use crate::execution::retry::Retry;
 use crate::format::error::Error;
 use crate::format::failure::{Failure, shortened};
-use crate::format::journal::{Id, Pending, Progress, SentCall};
+use crate::format::features::Features;
+use crate::format::journal::{Id, Progress};
 use crate::format::payload::{BYTES_MAX, Payload};
+use crate::format::pending::{Pending, State};
 use crate::format::ticket::Place;
 use crate::replay::{End, Withdrawal};
 
@@ -65,7 +67,7 @@ impl Turn<'_> {
             Report::Done(result) => self.record(id, result),
             Report::Now => self.record(id, Payload::of(&now_ms).map_err(Failure::from)),
             Report::Failed { error, delay, is_named } => {
-                let delays = u32::from(is_named && stores_checks(self.cx));
+                let delays = u32::from(is_named && Features::of(self.cx).attempt_counts);
                 let pending = self.discard_attempt(id);
                 pending.failures = pending.failures.saturating_add(1);
                 pending.attempts.delays = pending.attempts.delays.saturating_add(delays);
@@ -87,7 +89,7 @@ impl Turn<'_> {
             Report::Call(call) => {
                 host::reached("a call is sent as a message");
                 let ticket = host::random();
-                self.pending(id).attempts.call = Some(SentCall::Sent(ticket));
+                self.pending(id).set_state(State::CallSent { ticket });
                 self.cx.send_call(call, ticket);
             }
             Report::Crowded => self.postpone(id, CROWDED_DELAY),
@@ -97,7 +99,7 @@ impl Turn<'_> {
                 self.pending(id).last_error = Some(NO_ROOM.to_owned());
             }
             Report::SleepFor(duration) => self.pending(id).delay(duration, now_ms),
-            Report::SleepUntil(due_ms) => self.pending(id).due_ms = Some(due_ms),
+            Report::SleepUntil(due_ms) => self.pending(id).set_state(State::SleepingUntil { due_ms }),
             Report::Start(run, start) => self.start(id, &typed(&run, self.cx), start),
             Report::Signal(run, signal) => {
                 self.cx.send_unlimited(&typed(&run, self.cx), signal);
@@ -123,13 +125,14 @@ impl Turn<'_> {
 
     fn want(&mut self, id: &Id, place: Place) {
         let now_ms = self.now_ms;
-        if !stores_checks(self.cx) {
+        if !Features::of(self.cx).queues {
             let pending = self.pending(id);
-            pending.last_error = Some(Error::needs_version_3("queues").to_string());
+            pending.last_error = Some(Error::needs_version(3, "queues").to_string());
             pending.delay(UPGRADE_PAUSE, now_ms);
         } else if permits::is_declared(&place.queue, self.cx) {
             let pending = self.pending(id);
-            let ticket = pending.attempts.ticket.insert(place.ticket(pending.began_ms)).clone();
+            let ticket = place.ticket(pending.began_ms);
+            pending.set_state(State::Queued(&ticket));
             permits::want(ticket, Some(id.name.clone()), self.cx);
         } else if let Some(shared) = &mut self.shared {
             shared.replay.stop(End::Paused(permits::undeclared(&place.queue)));
@@ -137,10 +140,12 @@ impl Turn<'_> {
     }
 
     /// Returns whether an operation waits for it.
-    pub(super) fn store_answer(&mut self, answer: Answered) -> bool {
-        let mut calls = self.run.pending.values_mut().filter_map(|pending| pending.attempts.call.as_mut());
-        let Some(call) = calls.find(|call| **call == SentCall::Sent(answer.ticket)) else { return false };
-        *call = SentCall::Answered(answer);
+    pub(super) fn store_answer(&mut self, answer: &Answered) -> bool {
+        let sent = State::CallSent { ticket: answer.ticket };
+        let Some(pending) = self.run.pending.values_mut().find(|pending| pending.state() == sent) else {
+            return false;
+        };
+        pending.set_state(State::CallAnswered(answer));
         true
     }
 
@@ -150,10 +155,10 @@ impl Turn<'_> {
 
     /// `None` is the mark of a new attempt.
     fn store_piece(&mut self, id: &Id, value: Option<durable::Value>) {
-        let counts = stores_checks(self.cx);
+        let features = Features::of(self.cx);
         let pending = self.pending(id);
         pending.has_progress = true;
-        if counts {
+        if features.attempt_counts {
             pending.attempts.emitted += 1;
             pending.attempts.is_discarded = value.is_none();
         }
@@ -168,8 +173,8 @@ impl Turn<'_> {
     fn discard_attempt(&mut self, id: &Id) -> &mut Pending {
         let pending = self.pending(id);
         pending.attempts.ticket = None;
-        pending.attempts.call = None;
-        if pending.has_progress && !pending.attempts.is_discarded && stores_checks(self.cx) {
+        pending.set_state(State::Ready);
+        if pending.has_progress && !pending.attempts.is_discarded && Features::of(self.cx).attempt_counts {
             self.emit(Progress::Restarted(id.name.clone()));
             self.pending(id).attempts.is_discarded = true;
         }

@@ -6,13 +6,13 @@ use durable::DurableCx;
 use genserver::{Cx, trace};
 use netkernel::host;
 
-use super::{LOST, Phase, Server, Until, definition, now_ms, tell, typed};
-use crate::client::form;
+use super::{LOST, Phase, Server, Until, definition, notify_parent, now_ms, typed};
 use crate::execution::retry::Retry;
 use crate::format::error::Error;
 use crate::format::failure::Failure;
+use crate::format::features::Features;
 use crate::format::journal::{Entry, Nonce, Sort, milliseconds};
-use crate::format::mark::{Mode, Note};
+use crate::format::mark::Note;
 use crate::format::payload::Payload;
 use crate::format::wire::{Alarm, Control, Launch, Origin, RunEnded, Start};
 
@@ -30,7 +30,7 @@ impl Server {
             if self.trace.is_empty() {
                 self.trace = trace::encode(&trace::begin("workflow start", cx.key())).into();
             }
-            let input = definition(cx).settled(input, form(cx));
+            let input = definition(cx).settled(input, Features::of(cx).form());
             let mut entries = vec![Entry::input(input.clone(), &definition(cx).build, self.started_ms)];
             entries.extend(self.take_early_signals(cx).await);
             self.ask_for_admission(&input, cx);
@@ -39,14 +39,14 @@ impl Server {
         }
         if let (Some(parent), Phase::Ended { outcome, .. }) = (&parent, &self.phase) {
             // The parent had dropped its wait, and a deploy has brought that back.
-            tell(parent, outcome, cx);
+            notify_parent(parent, outcome, cx);
         }
         let is_same =
             self.first_input().await.is_some_and(|first| definition(cx).is_same_input(&first, &input));
         if is_same { Ok(false) } else { Err(Error::InputDiffers) }
     }
 
-    /// A caller learns that its input does not fit. A message has nobody to tell, so its run starts and is paused.
+    /// A caller learns that its input does not fit. A message has nobody to notify_parent, so its run starts and is paused.
     pub(super) async fn start_checked(&mut self, start: Start, cx: &mut Cx<Self>) -> Result<bool, Error> {
         check_input(&start.input, cx)?;
         self.start(start, None, cx).await
@@ -92,7 +92,7 @@ impl Server {
             Control::Cancel | Control::Terminate if is_declared => self.set_paused(true, cx)?,
             Control::RunNow => {
                 self.timetable(cx)?;
-                self.be_due(now_ms(cx), cx)
+                self.trigger(now_ms(cx), cx)
             }
             Control::SetOverlap(overlap) => {
                 std::mem::replace(&mut self.timetable(cx)?.overlap, overlap) != overlap
@@ -117,7 +117,7 @@ impl Server {
             return true;
         }
         let (seen, is_again) = (self.journal.len(), self.is_cancelled);
-        if is_again && (self.checks.mode == Mode::Strict || !self.has_used_cancellation().await) {
+        if is_again && (self.policy().cancellation_stays || !self.has_used_cancellation().await) {
             return false;
         }
         self.is_cancelled = true;

@@ -6,13 +6,13 @@ use durable::DurableCx;
 use genserver::Cx;
 
 use super::{
-    Checks, PAUSED_REMINDER, Phase, Server, TIMER, Until, definition, now_ms, own_key, stores_checks, tell,
-    typed,
+    Checks, PAUSED_REMINDER, Phase, Server, TIMER, Until, definition, notify_parent, now_ms, own_key, typed,
 };
 use crate::format::error::Error;
 use crate::format::failure::Failure;
+use crate::format::features::Features;
 use crate::format::journal::Entry;
-use crate::format::mark::{Mode, Note};
+use crate::format::mark::Note;
 use crate::format::payload::Payload;
 use crate::format::rewind::{Resume, Resumed, Rewind};
 use crate::format::summary::Status;
@@ -47,7 +47,7 @@ impl Server {
     /// Whether it was terminated, and a child has not reported its own end. A resumed function would take that for a new failure.
     pub(super) fn awaits_children(&self) -> bool {
         matches!(self.phase, Phase::Ended { .. })
-            && self.checks.mode == Mode::Strict
+            && self.policy().children_end_first
             && self.pending.values().any(|pending| pending.child.is_some())
     }
 
@@ -62,8 +62,8 @@ impl Server {
 
     /// A rejection changes nothing.
     async fn resume_ended(&mut self, choices: &Resume, cx: &mut Cx<Self>) -> Result<Resumed, Error> {
-        if !stores_checks(cx) {
-            return Err(Error::needs_version_3("resumes"));
+        if !Features::of(cx).resumes {
+            return Err(Error::needs_version(3, "resumes"));
         } else if self.journal.is_empty() || self.extras.is_deleting {
             return Err(refusal("it was a schedule, or is being deleted"));
         } else if self.awaits_children() {
@@ -80,7 +80,7 @@ impl Server {
         };
         self.note_resume(rewind, &text, cx);
         cx.cancel_reminder(TIMER);
-        self.tell_schedule(Status::Running, cx);
+        self.notify_schedule(Status::Running, cx);
         if let Some(input) = self.first_input().await {
             self.ask_for_admission(&input, cx);
         }
@@ -117,7 +117,7 @@ impl Server {
         self.extras.resumed.push(self.journal.push(note));
         self.checks = Checks { mode: self.checks.mode, ..Checks::default() };
         self.losses = 0;
-        self.phase = Phase::Waiting(BTreeMap::new());
+        self.phase.transition(Phase::Waiting(BTreeMap::new()));
         definition(cx).statistics.series("resume").end(None, None);
     }
 
@@ -126,7 +126,7 @@ impl Server {
         let reason = match &self.phase {
             // A new run would repeat its effects.
             Phase::Absent => "it no longer exists".to_owned(),
-            Phase::Ended { outcome: outcome @ Ok(_), .. } => return tell(parent, outcome, cx),
+            Phase::Ended { outcome: outcome @ Ok(_), .. } => return notify_parent(parent, outcome, cx),
             Phase::Ended { .. } => match self.resume_ended(choices, cx).await {
                 Ok(_) => return,
                 Err(error) => error.to_string(),

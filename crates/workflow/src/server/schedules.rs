@@ -7,10 +7,11 @@ use durable::{DurableCx, Schedule};
 use genserver::Cx;
 use netkernel::host;
 
-use super::{Phase, Server, TIMER, definition, now_ms, own_key, stores_checks, typed};
+use super::{Phase, Server, TIMER, definition, now_ms, own_key, typed};
 use crate::execution::definition::Definition;
 use crate::format::error::Error;
 use crate::format::failure::shortened;
+use crate::format::features::Features;
 use crate::format::journal::{derived, since_1970_ms, time};
 use crate::format::payload::Payload;
 use crate::format::summary::Status;
@@ -59,8 +60,8 @@ impl Server {
         cx: &mut Cx<Self>,
     ) -> Result<bool, Error> {
         super::requests::check_input(&input, cx)?;
-        if declared.is_some() && !stores_checks(cx) {
-            return Err(Error::needs_version_3("declared schedules"));
+        if declared.is_some() && !Features::of(cx).timetables {
+            return Err(Error::needs_version(3, "declared schedules"));
         }
         if matches!(self.phase, Phase::Absent) && !self.journal.is_empty() {
             self.lose_early_signals(self.journal.len(), "the key has become a schedule", cx);
@@ -69,8 +70,7 @@ impl Server {
         if !self.journal.is_empty() {
             return Err(Error::InputDiffers);
         }
-        let is_new =
-            !matches!(std::mem::replace(&mut self.phase, Phase::Scheduled(input)), Phase::Scheduled(_));
+        let is_new = !matches!(self.phase.transition(Phase::Scheduled(input)), Phase::Scheduled(_));
         if is_new {
             self.started_ms = now_ms(cx);
             self.nonce = [host::random(), host::random()];
@@ -91,8 +91,10 @@ impl Server {
     /// Fails unless the key is a schedule.
     pub(super) fn timetable(&mut self, cx: &mut Cx<Self>) -> Result<&mut Timetable, Error> {
         match self.phase {
-            Phase::Scheduled(_) if stores_checks(cx) => Ok(self.extras.timetable.get_or_insert_default()),
-            Phase::Scheduled(_) => Err(Error::needs_version_3("such changes of a schedule")),
+            Phase::Scheduled(_) if Features::of(cx).timetables => {
+                Ok(self.extras.timetable.get_or_insert_default())
+            }
+            Phase::Scheduled(_) => Err(Error::needs_version(3, "such changes of a schedule")),
             _ => Err(Error::invalid("it is a run, and no schedule")),
         }
     }
@@ -117,12 +119,12 @@ impl Server {
         if timetable.is_declared && !is_in_build {
             self.warn("it has started no run, because this build does not declare it: delete it", cx);
         } else if !timetable.is_paused {
-            self.be_due(due_ms, cx);
+            self.trigger(due_ms, cx);
         }
     }
 
     /// Follows the policy for overlap. Returns false if the run is skipped.
-    pub(super) fn be_due(&mut self, due_ms: u64, cx: &mut Cx<Self>) -> bool {
+    pub(super) fn trigger(&mut self, due_ms: u64, cx: &mut Cx<Self>) -> bool {
         let timetable = self.extras.timetable.as_mut().expect("the caller has made it");
         if timetable.overlap == Overlap::Allow || timetable.open.is_empty() {
             return self.start_run(due_ms, cx);
@@ -155,14 +157,14 @@ impl Server {
         let origin = Origin { schedule: Some(definition(cx).run(cx.key())), ..Origin::default() };
         let (run, start) = (definition(cx).run::<Server>(&key), Start::new(input.clone(), None));
         // No function is lost if this turn is rolled back, and its reminder is tried again.
-        match stores_checks(cx) {
+        match Features::of(cx).launch {
             true => cx.send(&run, Launch { start, nonce, origin }),
             false => cx.send(&run, start),
         }
         true
     }
 
-    pub(super) fn tell_schedule(&self, status: Status, cx: &mut Cx<Self>) {
+    pub(super) fn notify_schedule(&self, status: Status, cx: &mut Cx<Self>) {
         if let Some(schedule) = &self.extras.schedule {
             let key = cx.key().to_owned();
             cx.send_unlimited(&typed(schedule, cx), RunEnded { key, status });

@@ -66,18 +66,17 @@ impl Server {
 
     /// Drops the signals that have waited long enough for the start. The key stays for as long as that is reported.
     pub(super) async fn expire_early_signals(&mut self, cx: &mut Cx<Self>) -> Outcome {
-        let (signals, patience) = (self.entries().await, definition(cx).early_signals);
+        let (signals, ttl) = (self.entries().await, definition(cx).early_signals);
         let Some(first) = signals.first() else { return Outcome::Stop };
         // The reminder was for the first, whatever the clock says.
-        let now_ms = now_ms(cx).max(first.ended_ms.saturating_add(milliseconds(patience)));
+        let now_ms = now_ms(cx).max(first.ended_ms.saturating_add(milliseconds(ttl)));
         let left_ms =
-            |signal: &Entry| signal.ended_ms.saturating_add(milliseconds(patience)).saturating_sub(now_ms);
+            |signal: &Entry| signal.ended_ms.saturating_add(milliseconds(ttl)).saturating_sub(now_ms);
         let (lost, kept) = signals.split_at(signals.iter().take_while(|signal| left_ms(signal) == 0).count());
-        let reason = format!("the run has not started within {patience:?} of the signal `{}`", first.name);
+        let reason = format!("the run has not started within {ttl:?} of the signal `{}`", first.name);
         self.lose_early_signals(lost.len() as u64, &reason, cx);
         self.unread_bytes = kept.iter().map(Entry::bytes).sum();
-        let delay =
-            kept.first().map_or(Warning::LIFE, |next| Duration::from_millis(left_ms(next)).min(patience));
+        let delay = kept.first().map_or(Warning::LIFE, |next| Duration::from_millis(left_ms(next)).min(ttl));
         cx.remind(TIMER, delay, Alarm::Expired);
         Outcome::Continue
     }

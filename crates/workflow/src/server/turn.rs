@@ -6,12 +6,14 @@ use std::time::Duration;
 use durable::DurableCx;
 use genserver::Cx;
 
-use super::{Phase, Server, TIMER, Until, definition, now_ms, stores_checks};
+use super::{Phase, Server, TIMER, Until, definition, now_ms};
 use crate::execution::Shared;
 use crate::format::failure::{Again, Failure};
-use crate::format::journal::{Attempts, Entry, Id, Pending, Progress, Sort, derived};
-use crate::format::mark::{Mark, Mode, Note};
+use crate::format::features::Features;
+use crate::format::journal::{Entry, Id, Progress, Sort, derived};
+use crate::format::mark::{Mark, Note};
 use crate::format::payload::{Payload, Recorded};
+use crate::format::pending::{Attempts, Pending, State};
 use crate::format::rewind::Resume;
 use crate::format::wire::Alarm;
 use crate::replay::End;
@@ -46,7 +48,7 @@ impl Server {
             self.set_timer(cx);
         }
         self.release_missing(tickets, cx);
-        self.write_spill(stores_checks(cx));
+        self.write_spill(Features::of(cx));
         if let Some((execution, shared)) = execution.as_ref().zip(shared.as_deref_mut()) {
             self.dismiss_predecessors(shared, cx);
             shared.replay.end_turn(&self.pending, self.is_cancelled);
@@ -87,7 +89,7 @@ impl Server {
     async fn restart(&mut self, input: Payload, cx: &mut Cx<Self>) {
         let old = self.running.as_ref().expect("the function has asked for it").execution.clone();
         let has_seen_cancellation = old.lock().replay.seen_cancellation().is_some();
-        if has_seen_cancellation && self.checks.mode == Mode::Strict {
+        if has_seen_cancellation && self.policy().cancellation_stays {
             // Every operation of every further journal would fail.
             return self.end(Err(Failure::cancelled()), cx);
         }
@@ -175,11 +177,11 @@ impl Turn<'_> {
             definition(self.cx).report(self.cx.key(), &warning);
             self.run.warn(&warning, self.cx);
         }
-        if let Some(place) = replay.reconcile().filter(|_| stores_checks(self.cx)) {
+        if let Some(place) = replay.reconcile().filter(|_| Features::of(self.cx).replay_checks) {
             self.run.checks.reconciled = Some(place);
         }
         let (checks, (diverged, is_acceptable, awaits_choices)) = (&mut self.run.checks, replay.verdict());
-        if stores_checks(self.cx) {
+        if Features::of(self.cx).replay_checks {
             checks.diverged = diverged.cloned();
             checks.is_acceptable = is_acceptable;
             checks.awaits_choices = awaits_choices;
@@ -194,8 +196,9 @@ impl Turn<'_> {
     /// What is stored about an operation. It replaces an earlier one of its name.
     pub(super) fn pending(&mut self, id: &Id) -> &mut Pending {
         if !self.run.pending.get(&id.name).is_some_and(|pending| pending.is(id)) {
-            let is_inserted = self.is_inserted(id) && stores_checks(self.cx);
-            self.run.pending.insert(id.name.clone(), Pending { is_inserted, ..storable(id, self.cx) });
+            let mut pending = storable(id, self.cx);
+            pending.is_inserted = self.is_inserted(id) && Features::of(self.cx).marks;
+            self.run.pending.insert(id.name.clone(), pending);
         }
         self.run.pending.get_mut(&id.name).expect("it is there now")
     }
@@ -275,7 +278,7 @@ impl Turn<'_> {
 
     /// The function is at rest, so the operation cannot complete in another way.
     fn cancel(&mut self, id: &Id) {
-        let ends_itself = self.is_sent(id) || (self.cancel_child(id) && id.is_strict);
+        let ends_itself = self.is_sent(id) || (self.cancel_child(id) && id.policy.children_end_first);
         if !ends_itself {
             self.record(id, Err(Failure::cancelled()));
         }
@@ -283,9 +286,10 @@ impl Turn<'_> {
 
     /// Ends the sleeps, and releases the retries, that are due by a time.
     pub(super) fn fire(&mut self, until_ms: u64) {
-        let is_due = |pending: &Pending| {
-            let reached_ms = if pending.set_ms.is_some() { until_ms } else { until_ms.min(self.now_ms) };
-            pending.due_ms.is_some_and(|due_ms| due_ms <= reached_ms)
+        let is_due = |pending: &Pending| match pending.state() {
+            State::Delayed { due_ms, .. } => due_ms <= until_ms,
+            State::SleepingUntil { due_ms } => due_ms <= until_ms.min(self.now_ms),
+            _ => false,
         };
         let due = self.run.pending.iter().filter(|(_, pending)| is_due(pending));
         let mut due: Vec<_> = due.map(|(name, pending)| (pending.due_ms, pending.id(name))).collect();
@@ -293,15 +297,21 @@ impl Turn<'_> {
         for (_, id) in due {
             match id.sort {
                 Sort::Sleep => self.record(&id, Ok(Payload::unit())),
-                _ => self.pending(&id).due_ms = None,
+                _ => self.pending(&id).set_state(State::Ready),
             }
         }
     }
 
     /// Releases all retries. Returns whether there was one.
-    pub(super) fn hasten(&mut self) -> bool {
-        let failing = self.run.pending.values_mut().filter(|pending| pending.failures > 0);
-        failing.map(|pending| pending.due_ms = None).count() > 0
+    pub(super) fn retry_now(&mut self) -> bool {
+        let mut is_failing = false;
+        for pending in self.run.pending.values_mut().filter(|pending| pending.failures > 0) {
+            is_failing = true;
+            if let State::Delayed { .. } = pending.state() {
+                pending.set_state(State::Ready);
+            }
+        }
+        is_failing
     }
 
     /// Records the replies of a transaction in the transaction itself.
@@ -324,8 +334,11 @@ impl Turn<'_> {
 
 /// A pending operation as this version of the store may keep it.
 fn storable(id: &Id, cx: &mut Cx<Server>) -> Pending {
-    let pending = Pending::new(id);
-    if stores_checks(cx) { pending } else { Pending { mark: Mark::default(), ..pending } }
+    let mut pending = Pending::new(id);
+    if !Features::of(cx).marks {
+        pending.mark = Mark::default();
+    }
+    pending
 }
 
 /// A turn stores no further report after this much. The last may be of the largest size.

@@ -21,8 +21,9 @@ use crate::execution::polling::locked;
 use crate::execution::report::Report;
 use crate::execution::step::Step;
 use crate::format::failure::{Again, Failure};
-use crate::format::journal::{Id, Pending};
+use crate::format::journal::Id;
 use crate::format::payload::{Payload, Recorded};
+use crate::format::pending::Pending;
 use crate::format::wire::KIND_PREFIX;
 
 /// Each node has one for each kind. The kind's tasks end with it.
@@ -36,7 +37,7 @@ pub(crate) struct Keeper {
 type Startup = fn(Arc<Definition>) -> BoxFuture<'static, ()>;
 
 /// What the earlier executions of a run know about the next attempt of a step.
-pub(crate) enum Inheritance {
+pub(crate) enum PriorAttempt {
     NotBegun,
     Ended(Recorded),
     /// One of them is gone, and may have begun it.
@@ -57,7 +58,7 @@ struct Claim {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum News {
+enum ClaimReply {
     /// The node has restarted.
     Gone,
     Unknown,
@@ -79,23 +80,23 @@ struct Dismiss {
 }
 
 /// Follows the attempt to its end, if an earlier execution has it.
-pub(crate) async fn inherit(execution: &Arc<Execution>, id: &Id, pending: &Pending) -> Inheritance {
+pub(crate) async fn inherit(execution: &Arc<Execution>, id: &Id, pending: &Pending) -> PriorAttempt {
     let predecessors = execution.lock().tenure.as_ref().map(|tenure| tenure.predecessors.clone());
-    let mut inheritance = Inheritance::NotBegun;
+    let mut prior = PriorAttempt::NotBegun;
     for executor in predecessors.unwrap_or_default().iter().rev() {
         match follow(execution, executor, id, pending).await {
-            Inheritance::NotBegun => {}
-            Inheritance::Lost => inheritance = Inheritance::Lost,
-            ended @ Inheritance::Ended(_) => {
+            PriorAttempt::NotBegun => {}
+            PriorAttempt::Lost => prior = PriorAttempt::Lost,
+            ended @ PriorAttempt::Ended(_) => {
                 host::reached("an attempt outlasts its leader");
                 return ended;
             }
         }
     }
-    inheritance
+    prior
 }
 
-async fn follow(execution: &Arc<Execution>, executor: &Executor, id: &Id, pending: &Pending) -> Inheritance {
+async fn follow(execution: &Arc<Execution>, executor: &Executor, id: &Id, pending: &Pending) -> PriorAttempt {
     let (keeper, Executor(_, process, number)) = (address(&execution.definition, executor), executor);
     let attempt = AttemptId::of(*number, id, pending);
     let mut claim =
@@ -103,36 +104,36 @@ async fn follow(execution: &Arc<Execution>, executor: &Executor, id: &Id, pendin
     let (step, mut parts) = (Step::new(execution, id, 0, None), Vec::new());
     loop {
         match ask(&keeper, &claim).await {
-            News::Unknown if !claim.waits => return Inheritance::NotBegun,
-            News::Unknown | News::Gone => return Inheritance::Lost,
-            News::Failed(mut failure, again) => {
+            ClaimReply::Unknown if !claim.waits => return PriorAttempt::NotBegun,
+            ClaimReply::Unknown | ClaimReply::Gone => return PriorAttempt::Lost,
+            ClaimReply::Failed(mut failure, again) => {
                 failure.again = again;
-                return Inheritance::Ended(Err(failure));
+                return PriorAttempt::Ended(Err(failure));
             }
-            News::Part { part, is_last } => {
+            ClaimReply::Part { part, is_last } => {
                 parts.push(part);
                 if is_last {
-                    return Inheritance::Ended(Ok(Payload::of_parts(&parts)));
+                    return PriorAttempt::Ended(Ok(Payload::of_parts(&parts)));
                 }
                 claim.parts += 1;
             }
-            News::Piece(piece) => {
+            ClaimReply::Piece(piece) => {
                 if let Err(failure) = step.append(piece).await {
-                    return Inheritance::Ended(Err(failure));
+                    return PriorAttempt::Ended(Err(failure));
                 }
                 claim.emitted += 1;
             }
-            News::Running if !claim.waits => execution.report(id, Report::Continued),
-            News::Running => {}
+            ClaimReply::Running if !claim.waits => execution.report(id, Report::Continued),
+            ClaimReply::Running => {}
         }
         claim.waits = true;
     }
 }
 
 /// A node without a connection is given up sooner than one that is slow.
-async fn ask(keeper: &Addr<Keeper>, claim: &Claim) -> News {
-    let deadline = Instant::now() + PATIENCE;
-    let mut timeout = if claim.waits { PATIENCE } else { CONNECTED_WITHIN };
+async fn ask(keeper: &Addr<Keeper>, claim: &Claim) -> ClaimReply {
+    let deadline = Instant::now() + CLAIM_TIMEOUT;
+    let mut timeout = if claim.waits { CLAIM_TIMEOUT } else { CONNECTED_WITHIN };
     loop {
         match keeper.call(claim.clone()).timeout(timeout).await {
             Ok(news) => return news,
@@ -142,7 +143,7 @@ async fn ask(keeper: &Addr<Keeper>, claim: &Claim) -> News {
                 tokio::time::sleep(OVERLOAD_PAUSE).await;
                 timeout = deadline.saturating_duration_since(Instant::now());
             }
-            Err(_) => return News::Gone,
+            Err(_) => return ClaimReply::Gone,
         }
     }
 }
@@ -204,18 +205,18 @@ impl GenServer for Keeper {
 }
 
 impl HandleCall<Claim> for Keeper {
-    async fn call(&mut self, claim: Claim, reply: ReplyTo<News>, _: &mut Cx<Self>) -> Outcome {
+    async fn call(&mut self, claim: Claim, reply: ReplyTo<ClaimReply>, _: &mut Cx<Self>) -> Outcome {
         if claim.process != self.definition.process {
-            return reply.send(News::Gone);
+            return reply.send(ClaimReply::Gone);
         }
         let record = locked(&self.records().all).get(&claim.attempt).map(|(record, _)| Arc::clone(record));
-        let Some(record) = record else { return reply.send(News::Unknown) };
+        let Some(record) = record else { return reply.send(ClaimReply::Unknown) };
         self.records().lease(Arc::clone(&record));
         record.forget_pieces(claim.emitted);
         self.records().tasks().spawn(async move {
-            let has_news = record.until(|state| !state.pieces.is_empty() || state.outcome.is_some());
+            let has_updates = record.until(|state| !state.pieces.is_empty() || state.outcome.is_some());
             if claim.waits {
-                let _still_running = tokio::time::timeout(POLL, has_news).await;
+                let _still_running = tokio::time::timeout(POLL, has_updates).await;
             }
             reply.send(news(&record, claim.parts));
         });
@@ -223,16 +224,16 @@ impl HandleCall<Claim> for Keeper {
     }
 }
 
-fn news(record: &Record, parts: usize) -> News {
+fn news(record: &Record, parts: usize) -> ClaimReply {
     let state = locked(&record.state);
     match (state.pieces.front(), &state.outcome) {
-        (Some(piece), _) => News::Piece(piece.clone()),
-        (None, Some(Ok(value))) => News::Part {
+        (Some(piece), _) => ClaimReply::Piece(piece.clone()),
+        (None, Some(Ok(value))) => ClaimReply::Part {
             part: value.part(parts).unwrap_or_default(),
             is_last: value.part(parts.saturating_add(1)).is_none(),
         },
-        (None, Some(Err(failure))) => News::Failed(failure.clone(), failure.again),
-        (None, None) => News::Running,
+        (None, Some(Err(failure))) => ClaimReply::Failed(failure.clone(), failure.again),
+        (None, None) => ClaimReply::Running,
     }
 }
 
@@ -252,7 +253,7 @@ impl Wire for Claim {
 }
 
 impl Request for Claim {
-    type Reply = News;
+    type Reply = ClaimReply;
 }
 
 impl Wire for Dismiss {
@@ -262,7 +263,7 @@ impl Wire for Dismiss {
 /// A claim is answered within this time, with or without news.
 const POLL: Duration = Duration::from_secs(1);
 /// A node that is silent for this long counts as gone.
-const PATIENCE: Duration = Duration::from_secs(3);
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 /// A new leader has just had a connection to the old one, if that runs.
 const CONNECTED_WITHIN: Duration = Duration::from_millis(500);
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(50);

@@ -26,11 +26,12 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-pub(crate) use self::keeper::{Inheritance, Keeper, dismiss, inherit};
+pub(crate) use self::keeper::{Keeper, PriorAttempt, dismiss, inherit};
 use crate::execution::Execution;
 use crate::execution::polling::locked;
-use crate::format::journal::{Id, Pending};
+use crate::format::journal::Id;
 use crate::format::payload::{Payload, Recorded};
+use crate::format::pending::Pending;
 
 /// An execution, as its run's state names it: its node, its process and its number there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,8 +42,6 @@ pub(crate) struct Tenure {
     pub(crate) number: u64,
     /// The execution ends when neither its server nor a running attempt has this.
     pub(crate) alive: Weak<StopGuard>,
-    /// Its successors will ask it. That needs version 3 of the store.
-    pub(crate) is_named: bool,
     /// The lost executions that may have attempts, oldest first.
     pub(crate) predecessors: Vec<Executor>,
     /// How many attempts they were last told to keep.
@@ -112,7 +111,13 @@ pub(crate) fn begin(execution: &Execution, id: &Id, pending: &Pending) -> Option
     let record =
         Arc::new(Record { name: AttemptId::of(tenure.number, id, pending), state, changed: Notify::new() });
     locked(&records.all).insert(record.name.clone(), (Arc::clone(&record), work));
-    Some(Begun { records: Arc::clone(records), record, alive, may_be_claimed: tenure.is_named, turn: None })
+    Some(Begun {
+        records: Arc::clone(records),
+        record,
+        alive,
+        may_be_claimed: shared.replay.features().handover,
+        turn: None,
+    })
 }
 
 /// The execution has lost its server. It goes on only for the attempts that it has begun.
@@ -120,7 +125,7 @@ pub(crate) fn detach(execution: &Execution) {
     let (records, shared) = (&execution.definition.records, &mut *execution.lock());
     let is_passive = shared.is_passive();
     shared.replay.depose();
-    let Some(tenure) = shared.tenure.as_ref().filter(|tenure| tenure.is_named) else {
+    let Some(tenure) = shared.tenure.as_ref().filter(|_| shared.replay.features().handover) else {
         return execution.tasks.stop();
     };
     for record in records.of(tenure.number) {

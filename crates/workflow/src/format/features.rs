@@ -1,0 +1,76 @@
+//! What each version of the store lets a run write.
+
+use durable::DurableCx;
+use genserver::cbor::Form;
+use genserver::{Cx, GenServer};
+
+/// A feature is on once no release that lacks it can lead the shard. That may happen in the middle of a run, whereas its
+/// [`Policy`](super::policy::Policy) is fixed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Features {
+    /// Values are stored in the readable form.
+    pub(crate) readable_values: bool,
+    /// Pending operations keep their marks, and a step's input is committed before its first attempt.
+    pub(crate) marks: bool,
+    /// A run keeps its mode, and what the checks of its replays have found.
+    pub(crate) replay_checks: bool,
+    /// A run keeps its latest warning.
+    pub(crate) warnings: bool,
+    /// Pending operations count their named delays and their pieces of progress.
+    pub(crate) attempt_counts: bool,
+    /// A run names its executions, so that a new leader can claim their attempts.
+    pub(crate) handover: bool,
+    /// A large result of a step is stored in parts.
+    pub(crate) large_results: bool,
+    /// Many pending operations move from the state to a log.
+    pub(crate) spill: bool,
+    /// A call to a busy key is sent as a message.
+    pub(crate) sent_calls: bool,
+    /// A parent or a schedule gives a new run its nonce and its origin.
+    pub(crate) launch: bool,
+    /// Steps and runs wait for permits.
+    pub(crate) queues: bool,
+    /// A schedule can be declared and paused, and keeps its policy and its recent runs.
+    pub(crate) timetables: bool,
+    /// A run can go on after its end.
+    pub(crate) resumes: bool,
+    /// A run lists its children, and can be deleted with them.
+    pub(crate) deletion: bool,
+}
+
+impl Features {
+    /// The features that this turn may use.
+    pub(crate) fn of<S: GenServer>(cx: &mut Cx<S>) -> Self {
+        Self::new(|version| cx.has_store_version(version))
+    }
+
+    /// The features of the newest version.
+    pub(crate) fn all() -> Self {
+        Self::new(|_| true)
+    }
+
+    fn new(mut has_version: impl FnMut(u32) -> bool) -> Self {
+        let version_3 = has_version(3);
+        Self {
+            readable_values: version_3,
+            marks: version_3,
+            replay_checks: version_3,
+            warnings: version_3,
+            attempt_counts: version_3,
+            handover: version_3,
+            large_results: version_3,
+            spill: version_3,
+            sent_calls: version_3,
+            launch: version_3,
+            queues: version_3,
+            timetables: version_3,
+            resumes: version_3,
+            deletion: version_3,
+        }
+    }
+
+    /// The newest form that a turn may store.
+    pub(crate) fn form(self) -> Form {
+        if self.readable_values { Form::Readable } else { Form::Compact }
+    }
+}

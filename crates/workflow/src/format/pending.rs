@@ -1,0 +1,242 @@
+//! The operations that have no result yet. [`State`] says what each waits for, and [`Pending`] is its stored and public form.
+
+use std::time::Duration;
+
+use durable::Answered;
+use serde::{Deserialize, Serialize};
+
+use crate::format::journal::{Id, Past, Sort, milliseconds};
+use crate::format::mark::{Mark, is_default};
+use crate::format::policy::Policy;
+use crate::format::ticket::Ticket;
+
+/// An operation that has begun and has no result yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Pending {
+    /// How many operations of its name had begun before.
+    pub nth: u64,
+    /// Its sort.
+    pub sort: Sort,
+    /// When it began, in milliseconds since 1970.
+    pub began_ms: u64,
+    /// How many attempts have failed.
+    pub failures: u32,
+    /// Why the latest of those failed, cut at 256 bytes.
+    pub last_error: Option<String>,
+    /// When a sleep ends, or when the next attempt begins.
+    pub due_ms: Option<u64>,
+    /// The child that it waits for, as `kind/key` of the durable store.
+    pub child: Option<String>,
+    /// When its delay began, or when its child was cancelled. It means nothing without `due_ms` or `child`.
+    set_ms: Option<u64>,
+    pub(crate) has_progress: bool,
+    /// It is stored from version 3 of the store on.
+    #[serde(default, skip_serializing_if = "Mark::is_empty")]
+    pub(crate) mark: Mark,
+    /// Likewise.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) attempts: Attempts,
+    /// Likewise. A deploy has put it before an operation that was recorded earlier.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) is_inserted: bool,
+}
+
+/// What a pending operation waits for. Times are in milliseconds since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum State<'a> {
+    /// Only the function can continue it. An attempt may be running.
+    Ready,
+    /// It sleeps for a duration, or waits for its next attempt.
+    Delayed { since_ms: u64, due_ms: u64 },
+    /// It sleeps until a time of day.
+    SleepingUntil { due_ms: u64 },
+    /// It waits for a permit. The grant makes it ready.
+    Queued(&'a Ticket),
+    /// Its call was sent as a message, and the answer will have this ticket.
+    CallSent { ticket: u64 },
+    /// The function has yet to decode the answer.
+    CallAnswered(&'a Answered),
+    /// It waits for the end of this run.
+    ChildRunning { child: &'a str },
+    /// Its child was cancelled, and has not ended yet.
+    ChildCancelling { child: &'a str, since_ms: u64 },
+}
+
+/// What is known about the attempts of a pending operation, besides its failures.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Attempts {
+    /// How many were lost with their node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) lost: u32,
+    /// How many of the failures have named their own delay.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) delays: u32,
+    /// How many pieces of progress they have reported.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) emitted: u64,
+    /// Followers have been told to discard all values so far.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) is_discarded: bool,
+    /// For the permit of the next attempt, or of the running one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ticket: Option<Ticket>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    call: Option<SentCall>,
+}
+
+/// The attempt of a call that was sent as a message. It cannot be withdrawn.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+enum SentCall {
+    /// With the ticket that its answer will have.
+    Sent(u64),
+    Answered(Answered),
+}
+
+impl Pending {
+    /// As [`Entry::build`](crate::Entry::build).
+    #[must_use]
+    pub fn build(&self) -> Option<&str> {
+        self.mark.build.as_deref()
+    }
+
+    /// As [`Entry::target`](crate::Entry::target).
+    #[must_use]
+    pub fn target(&self) -> Option<&str> {
+        self.mark.target.as_ref().map(|target| target.text.as_str())
+    }
+
+    /// Whether its child was cancelled, and has not ended yet. No other operation of the run begins meanwhile.
+    #[must_use]
+    pub fn is_cancelling(&self) -> bool {
+        matches!(self.state(), State::ChildCancelling { .. })
+    }
+
+    /// As [`Entry::lost_attempts`](crate::Entry::lost_attempts).
+    #[must_use]
+    pub fn lost_attempts(&self) -> u32 {
+        self.attempts.lost
+    }
+
+    /// The queue for whose permit it waits.
+    #[must_use]
+    pub fn queue(&self) -> Option<&str> {
+        match self.state() {
+            State::Queued(ticket) => Some(&ticket.queue),
+            _ => None,
+        }
+    }
+
+    /// Decodes the stored fields.
+    pub(crate) fn state(&self) -> State<'_> {
+        match (&self.child, self.due_ms, self.set_ms) {
+            (Some(child), _, None) => State::ChildRunning { child },
+            (Some(child), _, Some(since_ms)) => State::ChildCancelling { child, since_ms },
+            (None, Some(due_ms), Some(since_ms)) => State::Delayed { since_ms, due_ms },
+            (None, Some(due_ms), None) => State::SleepingUntil { due_ms },
+            (None, None, _) => match (&self.attempts.call, &self.attempts.ticket) {
+                (Some(SentCall::Sent(ticket)), _) => State::CallSent { ticket: *ticket },
+                (Some(SentCall::Answered(answer)), _) => State::CallAnswered(answer),
+                (None, Some(ticket)) if !ticket.is_granted => State::Queued(ticket),
+                (None, _) => State::Ready,
+            },
+        }
+    }
+
+    /// Encodes a state in the stored fields. A permit that was granted stays, unless the operation asks for another.
+    pub(crate) fn set_state(&mut self, state: State<'_>) {
+        self.due_ms = None;
+        self.child = None;
+        self.attempts.call = None;
+        self.attempts.ticket.take_if(|ticket| !ticket.is_granted);
+        match state {
+            State::Ready => {}
+            State::Delayed { since_ms, due_ms } => {
+                self.set_ms = Some(since_ms);
+                self.due_ms = Some(due_ms);
+            }
+            State::SleepingUntil { due_ms } => {
+                self.set_ms = None;
+                self.due_ms = Some(due_ms);
+            }
+            State::Queued(ticket) => self.attempts.ticket = Some(ticket.clone()),
+            State::CallSent { ticket } => self.attempts.call = Some(SentCall::Sent(ticket)),
+            State::CallAnswered(answer) => self.attempts.call = Some(SentCall::Answered(answer.clone())),
+            State::ChildRunning { child } => {
+                self.set_ms = None;
+                self.child = Some(child.to_owned());
+            }
+            State::ChildCancelling { child, since_ms } => {
+                self.set_ms = Some(since_ms);
+                self.child = Some(child.to_owned());
+            }
+        }
+    }
+
+    /// Whether it waits for a queue or for the answer to a call, which usually come soon.
+    pub(crate) fn awaits_message(&self) -> bool {
+        matches!(self.state(), State::Queued(_) | State::CallSent { .. })
+    }
+
+    /// Whether it may take effect whatever its run does.
+    pub(crate) fn is_sent(&self) -> bool {
+        matches!(self.state(), State::CallSent { .. } | State::CallAnswered(_))
+    }
+
+    pub(crate) fn new(&Id { nth, sort, began_ms, ref mark, .. }: &Id) -> Self {
+        Self {
+            nth,
+            sort,
+            began_ms,
+            failures: 0,
+            last_error: None,
+            due_ms: None,
+            child: None,
+            set_ms: None,
+            has_progress: false,
+            is_inserted: false,
+            mark: mark.clone(),
+            attempts: Attempts::default(),
+        }
+    }
+
+    pub(crate) fn id(&self, name: &str) -> Id {
+        let Self { nth, sort, began_ms, ref mark, .. } = *self;
+        Id {
+            name: name.to_owned(),
+            nth,
+            sort,
+            began_ms,
+            mark: mark.clone(),
+            policy: Policy::default(),
+            past: Past::default(),
+        }
+    }
+
+    pub(crate) fn is(&self, id: &Id) -> bool {
+        (self.nth, self.sort) == (id.nth, id.sort)
+    }
+
+    /// It gives up its permit meanwhile.
+    pub(crate) fn delay(&mut self, delay: Duration, now_ms: u64) {
+        self.attempts.ticket = None;
+        // The clock is rounded down, and a delay is never short.
+        self.set_state(State::Delayed { since_ms: now_ms, due_ms: now_ms + milliseconds(delay) + 1 });
+    }
+
+    /// Begins a delay again if it was set by a clock that was ahead.
+    pub(crate) fn follow_clock(&mut self, now_ms: u64) {
+        if let State::Delayed { since_ms, due_ms } = self.state()
+            && since_ms > now_ms
+        {
+            let due_ms = now_ms + due_ms.saturating_sub(since_ms);
+            self.set_state(State::Delayed { since_ms: now_ms, due_ms });
+        }
+    }
+
+    /// Whether the server continues it, so that the function need not run.
+    pub(crate) fn is_parked(&self) -> bool {
+        !matches!(self.state(), State::Ready | State::CallAnswered(_))
+    }
+}

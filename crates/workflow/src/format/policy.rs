@@ -1,0 +1,78 @@
+//! The rules of a journal. They are chosen when it begins, and hold for all its replays.
+
+use genserver::cbor::Form;
+use serde::{Deserialize, Serialize};
+
+use crate::format::features::Features;
+
+/// The default has the rules of release 0.1.3.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Policy {
+    /// An operation gets its number when the function is at rest, and not at its first poll.
+    pub(crate) numbers_at_rest: bool,
+    /// The function records and sends values in the readable form.
+    pub(crate) readable_values: bool,
+    /// The run's list of children has all those of this journal.
+    pub(crate) lists_all_children: bool,
+    /// A divergence pauses the run. Otherwise most are only reported.
+    pub(crate) pauses_on_divergence: bool,
+    /// A cancellation fails every later operation, and not only those that wait.
+    pub(crate) cancellation_stays: bool,
+    /// Children end before their parent compensates or ends, and are terminated with it.
+    pub(crate) children_end_first: bool,
+}
+
+/// The stored form of a [`Policy`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Mode {
+    /// Begun below version 3 of the store. It is lenient, and operations get their numbers at their first poll, as in release 0.1.3.
+    #[default]
+    Legacy,
+    /// Of a kind that is spawned. Most divergences are only reported.
+    Lenient,
+    /// Of a kind that is declared. A divergence pauses the run, a cancellation stays, and children end before their parent.
+    Strict,
+}
+
+impl Policy {
+    pub(crate) fn of(mode: Mode) -> Self {
+        let lenient = Self {
+            numbers_at_rest: true,
+            readable_values: true,
+            lists_all_children: true,
+            ..Self::default()
+        };
+        match mode {
+            Mode::Legacy => Self::default(),
+            Mode::Lenient => lenient,
+            Mode::Strict => Self {
+                pauses_on_divergence: true,
+                cancellation_stays: true,
+                children_end_first: true,
+                ..lenient
+            },
+        }
+    }
+
+    /// The rules for an operation inside a saga.
+    pub(crate) fn in_saga(self) -> Self {
+        Self { cancellation_stays: true, children_end_first: true, ..self }
+    }
+
+    /// The form of the values that the function records and sends.
+    pub(crate) fn form(self) -> Form {
+        if self.readable_values { Form::Readable } else { Form::Compact }
+    }
+}
+
+impl Mode {
+    /// The mode of a journal that begins now.
+    pub(crate) fn new(features: Features, is_strict: bool) -> Self {
+        match features.replay_checks {
+            // An earlier release may lead the run, and would number its operations differently.
+            false => Self::Legacy,
+            true if is_strict => Self::Strict,
+            true => Self::Lenient,
+        }
+    }
+}

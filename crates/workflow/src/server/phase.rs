@@ -1,0 +1,90 @@
+//! The phases of a run, and the transitions between them.
+//!
+//! ```text
+//!   Absent ──start──▶ Active ◀──a signal, a time or a child──▶ Waiting
+//!     │                │  ▲
+//!     │                │  └──retry, or another process──▶ Paused
+//!     ▼                ▼
+//!   Scheduled ──────▶ Ended ──retention or deletion──▶ Absent
+//!                       └──resume──▶ Waiting
+//! ```
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::format::payload::{Payload, Recorded};
+use crate::format::pending::Pending;
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) enum Phase {
+    #[default]
+    Absent,
+    /// With the input of its runs.
+    Scheduled(Payload),
+    /// The function is in memory, or a reminder brings it back.
+    Active,
+    /// With its waits for signals.
+    Waiting(BTreeMap<String, Pending>),
+    Paused {
+        reason: String,
+        until: Until,
+    },
+    Ended {
+        at_ms: u64,
+        outcome: Recorded,
+    },
+}
+
+/// When a paused run is tried again without an operator.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Until {
+    /// In any process but this one, which may have another build.
+    OtherThan(u64),
+    Time(u64),
+}
+
+impl Phase {
+    /// Every change of a run's phase goes through here. Returns the previous phase.
+    pub(super) fn transition(&mut self, next: Self) -> Self {
+        let is_legal = match self {
+            // A start. The run may first wait for its queue, or pause because that is not declared.
+            Self::Absent => next.is_in_progress() || matches!(next, Self::Scheduled(_)),
+            Self::Active | Self::Waiting(_) | Self::Paused { .. } => {
+                next.is_in_progress() || matches!(next, Self::Ended { .. })
+            }
+            Self::Scheduled(_) => matches!(next, Self::Scheduled(_) | Self::Ended { .. }),
+            // A run is resumed, or a schedule is set again.
+            Self::Ended { .. } => matches!(next, Self::Waiting(_) | Self::Scheduled(_)),
+        };
+        debug_assert!(is_legal, "a run cannot go from {} to {}", self.name(), next.name());
+        std::mem::replace(self, next)
+    }
+
+    fn is_in_progress(&self) -> bool {
+        matches!(self, Self::Active | Self::Waiting(_) | Self::Paused { .. })
+    }
+
+    /// `Debug` would show the user's values.
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Absent => "absent",
+            Self::Scheduled(_) => "scheduled",
+            Self::Active => "active",
+            Self::Waiting(_) => "waiting",
+            Self::Paused { .. } => "paused",
+            Self::Ended { .. } => "ended",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[cfg_attr(debug_assertions, should_panic = "a run cannot go from ended to active")]
+    fn an_illegal_transition_panics_only_in_a_debug_build() {
+        Phase::Ended { at_ms: 0, outcome: Ok(Payload::unit()) }.transition(Phase::Active);
+    }
+}
