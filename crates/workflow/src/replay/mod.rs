@@ -13,8 +13,12 @@
 //! ```
 //!
 //! It is a state machine without I/O, clocks or tasks. The function and the server drive it.
-//! `wait` has the life of one operation, `history` the journal, `guard` the checks for a divergence, and `resumed` those after a resume.
+//! `wait` has the life of one operation, `history` the journal, and `cursor` the function's place in it.
+//! `comparison` and `resumed` find a `difference` between the two, and `guard` acts on it.
 
+mod comparison;
+mod cursor;
+mod difference;
 mod guard;
 mod history;
 mod resumed;
@@ -26,6 +30,8 @@ mod wait;
 use std::collections::{BTreeMap, VecDeque};
 use std::task::Waker;
 
+use self::cursor::Cursor;
+use self::difference::Difference;
 use self::guard::Guard;
 pub(crate) use self::history::{History, UNREAD_BYTES_MAX};
 use self::rules::{Rule, Rules};
@@ -48,8 +54,7 @@ pub(crate) struct Replay {
     waits: BTreeMap<String, Wait>,
     /// When the latest result that the function has seen was recorded.
     clock_ms: u64,
-    /// The place of the latest result that the function has seen, without inserted ones.
-    place: usize,
+    cursor: Cursor,
     /// How many turns the server has had, and how many of them are committed.
     turns: u64,
     committed: u64,
@@ -142,7 +147,7 @@ impl Replay {
 
     pub(crate) fn push(&mut self, entry: Entry) {
         if entry.sort == Sort::Input {
-            self.place = self.history.entries().len();
+            self.cursor = Cursor::at(self.history.entries().len());
             self.clock_ms = entry.ended_ms;
         }
         self.history.push(entry);
@@ -166,7 +171,7 @@ impl Replay {
     pub(crate) fn finish(&mut self, end: End) -> End {
         if !matches!(end, End::Paused(_)) {
             self.phase = Phase::Replaying;
-            self.finish_check(self.divergence(Some(&end)));
+            self.finish_check(self.difference(Some(&end)));
         }
         self.stop(end);
         self.end().expect("it has stopped").clone()
@@ -294,11 +299,11 @@ impl Replay {
         }
         // With no operation waiting, nothing could run.
         if self.is_replaying() && self.waiting().next().is_some() {
-            let divergence = self.divergence(None);
-            if divergence.is_some() && self.phase != Phase::Overdue {
+            let difference = self.difference(None);
+            if difference.is_some() && self.phase != Phase::Overdue {
                 return Rest::MaybeDiverged;
             }
-            self.finish_check(divergence);
+            self.finish_check(difference);
         }
         if let Some(end) = self.end() {
             return Rest::Stopped(end.clone());
@@ -360,8 +365,7 @@ impl Replay {
     fn set_aside(&mut self, place: usize, reason: &str) {
         let name = self.history.entries()[place].name.clone();
         if place > self.history.accepted() && self.has_unreached_after(place) {
-            return self
-                .pause_acceptably(format!("the signal `{name}`, which another build has read, {reason}"));
+            return self.enforce(&Difference::UnreadableSignal { name, reason: reason.to_owned() });
         }
         self.history.remove_signal(place);
         self.warn(format!("a signal `{name}` was set aside, because it {reason}"));
@@ -457,7 +461,7 @@ impl Replay {
         {
             return false;
         }
-        let later = self.history.entries().iter().skip(self.place.max(ignored) + 1);
+        let later = self.history.entries().iter().skip(self.cursor.frontier.max(ignored) + 1);
         let mut later = later.take_while(|entry| !entry.is_cancellation());
         let mut children =
             self.pending.iter().filter(|(_, pending)| pending.child.is_some() && !pending.mark.is_accepted);

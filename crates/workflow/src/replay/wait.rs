@@ -112,7 +112,7 @@ impl Replay {
                 "more than {WAITS_MAX} operations wait at the same time: run them in batches"
             ));
         }
-        let (build, after_failures) = (Some(self.setup.build.clone()), self.guard.after_failures());
+        let (build, after_failures) = (Some(self.setup.build.clone()), self.cursor.after_failures());
         let id = Id {
             name: name.clone(),
             nth: u64::MAX,
@@ -122,7 +122,7 @@ impl Replay {
             policy: if sagas.is_empty() { self.setup.policy } else { self.setup.policy.in_saga() },
             past: Past { is_inherited: sort == Sort::Step && !self.guard.has_caught_up, ..Past::default() },
         };
-        let begun_after = self.guard.latest().max(self.history.input());
+        let begun_after = self.cursor.latest;
         let wait = Wait {
             id,
             stage: Stage::New,
@@ -204,17 +204,14 @@ impl Replay {
             self.stop(End::Paused(reason));
             return Poll::Pending;
         }
-        self.guard.note_result(entry, place, begun_after, self.place);
+        self.cursor.advance(entry, place, begun_after);
         if let Some(rank) = self.history.rank_of_failure(place) {
-            self.guard.note_failure(rank, entry.build() != Some(&self.setup.build));
+            self.cursor.count_failure(rank, entry.build() != Some(&self.setup.build));
         }
         if entry.is_cancellation() {
             self.cancellation = self.cancellation.max(place);
         }
         self.clock_ms = self.clock_ms.max(entry.ended_ms);
-        if !entry.is_inserted {
-            self.place = self.place.max(place);
-        }
         let result = entry.result.clone();
         if entry.sort == Sort::Signal {
             assert_eq!(self.history.signal(&entry.name), Some(place), "signals are read in order");

@@ -1,0 +1,216 @@
+//! Compares the path of a function with the operations that its run has stored.
+//!
+//! Results are taken in the journal's order, so later entries cannot change what a build did with earlier ones. A build therefore
+//! begins every operation that it has ever begun, whichever builds have written in between. Another build may omit operations, but
+//! not because a new one has sent it on another path.
+
+use std::collections::BTreeSet;
+
+use netkernel::host;
+
+use super::cursor::Course;
+use super::difference::Difference;
+use super::rules::Rule;
+use super::{End, Replay};
+use crate::format::journal::{Entry, Sort};
+use crate::format::mark::Mark;
+
+/// An operation that an execution has recorded, or has left pending.
+#[derive(Clone, Copy)]
+struct Stored<'a> {
+    name: &'a str,
+    sort: Sort,
+    mark: &'a Mark,
+    is_reached: bool,
+    /// `None` while it is pending.
+    place: Option<usize>,
+    is_inserted: bool,
+    /// Not by a cancellation, which may have interrupted an effect.
+    has_failed: bool,
+    /// It has no result, and nothing goes on without the function, as a child or a sent call would.
+    is_only_attempted: bool,
+}
+
+impl Replay {
+    /// The function is at rest with no result left, or has come to `end`.
+    pub(super) fn difference(&self, end: Option<&End>) -> Option<Difference> {
+        let after_resume = self.bypassed_undo();
+        if after_resume.is_some() || self.guard.has_reached_all {
+            return after_resume;
+        }
+        let missed = (end.is_some() || !self.guard.has_caught_up).then(|| self.missed_operation()).flatten();
+        missed.or_else(|| self.lost_patch()).or_else(|| self.early_failure()).or_else(|| self.early_end(end?))
+    }
+
+    pub(super) fn has_reached_all(&self) -> bool {
+        self.stored_after(0).all(|stored| stored.is_reached)
+    }
+
+    /// Whether no other build can have passed the place where the function is.
+    pub(super) fn is_ahead_of_other_builds(&self) -> bool {
+        let input = self.history.entries().get(self.history.input());
+        let is_this_build = |mark: &Mark| mark.build.as_ref() == Some(&self.setup.build);
+        let is_only_build = input.is_some_and(|input| is_this_build(&input.mark))
+            && self.history.accepted() == self.history.input()
+            && self.stored_after(0).all(|stored| is_this_build(stored.mark));
+        is_only_build || (self.cursor.frontier >= self.setup.unseen && !self.has_unreached_after(0))
+    }
+
+    fn missed_operation(&self) -> Option<Difference> {
+        let mut stored = self.stored_after(0).filter(|_| self.rules.keep(Rule::ReachOwnOperations));
+        let name = stored.find(|stored| !stored.is_reached && self.is_own(stored.mark))?.name;
+        Some(Difference::MissedOperation { skipped: name.to_owned() })
+    }
+
+    fn lost_patch(&self) -> Option<Difference> {
+        let patches = self.history.patches().iter().filter(|_| self.rules.keep(Rule::KeepPatches));
+        let mut lost = patches.filter(|(name, patch)| {
+            let is_own = |entry: &Entry| self.is_own(&entry.mark);
+            // A build from before the patch takes the old branch too.
+            let agrees = || !patch.answer && self.history.entries()[..patch.place].iter().any(is_own);
+            let has_passed = self.cursor.frontier >= patch.asked && patch.place > self.history.accepted();
+            !self.guard.patches.contains_key(*name) && has_passed && !agrees()
+        });
+        lost.find_map(|(patch_name, patch)| {
+            let mut later = self.stored_after(patch.asked);
+            let name =
+                later.find(|stored| stored.is_effect() && !stored.is_reached && !stored.is_inserted)?.name;
+            Some(Difference::LostPatch { patch: patch_name.clone(), skipped: name.to_owned() })
+        })
+    }
+
+    fn early_failure(&self) -> Option<Difference> {
+        let fork = self.cursor.fork.as_ref().filter(|_| self.rules.keep(Rule::NoInsertedFailure))?;
+        if fork.place < self.history.accepted() {
+            return None;
+        }
+        let entry = &self.history.entries()[fork.place];
+        let build = if fork.is_of_saga && !entry.is_inserted {
+            &self.setup.build
+        } else {
+            entry.mark.build.as_ref()?
+        };
+        // A build that lacks the failed operation goes on without it, and all that it does then counts as inserted.
+        let inserted_until = fork.place.max(self.setup.reconciled.unwrap_or(0));
+        let informed = self.builds_that_took(fork.place);
+        let others = |after| {
+            let others = self.of_others(build, after, inserted_until);
+            others.filter(|stored| !informed.contains(&stored.mark.build))
+        };
+        let effects = || others(fork.frontier).filter(Stored::is_effect);
+        let skipped = match fork.course {
+            // Both paths may use one name, so a later entry that is reached proves nothing.
+            Course::Inserted => effects().find(|effect| !effect.is_reached),
+            Course::Followed => {
+                effects().find(|effect| !effect.is_reached && effect.is_inserted && effect.place.is_some())
+            }
+            // Both paths may read the same signals.
+            Course::Unknown => {
+                let skips_all = || effects().next().filter(|_| effects().all(|effect| !effect.is_reached));
+                left_behind(others(self.cursor.signal)).find(Stored::is_effect).or_else(skips_all)
+            }
+        }?;
+        host::reached("a failure has kept a workflow from the effects of another build");
+        let failed = (!fork.is_of_saga).then(|| entry.name.clone());
+        Some(Difference::EarlyFailure { failed, skipped: skipped.name.to_owned() })
+    }
+
+    /// The builds that have gone on from the failure at this place. It cannot be what keeps this build from their operations.
+    fn builds_that_took(&self, place: usize) -> BTreeSet<&Option<String>> {
+        let Some(rank) = self.history.rank_of_failure(place) else { return BTreeSet::new() };
+        let later = self.stored_after(place).filter(|stored| stored.mark.after_failures > rank);
+        later.map(|stored| &stored.mark.build).collect()
+    }
+
+    /// A success counts only if it has also skipped the run's wait.
+    fn early_end(&self, end: &End) -> Option<Difference> {
+        let build = &self.setup.build;
+        let has_failed = matches!(end, End::Returned(Err(_)));
+        let after = if has_failed { self.cursor.signal } else { self.cursor.wait };
+        // An operation that is reached and still pending, such as a deadline, says nothing about how far the function has got.
+        let is_abandoned = |stored: &Stored<'_>| stored.is_reached && stored.place.is_none();
+        let behind =
+            || left_behind(self.of_others(build, after, usize::MAX).filter(|stored| !is_abandoned(stored)));
+        let was_waiting =
+            behind().any(|stored| stored.place.is_none() || matches!(stored.sort, Sort::Sleep | Sort::Child));
+        if !((has_failed || was_waiting) && self.rules.keep(Rule::NoEarlyEnd)) {
+            return None;
+        }
+        let effects = || behind().filter(Stored::is_effect);
+        Some(match effects().find(|effect| has_failed || !effect.is_only_attempted) {
+            Some(effect) => Difference::EarlyEnd { skipped: effect.name.to_owned() },
+            None => Difference::AbandonedAttempt { skipped: effects().next()?.name.to_owned() },
+        })
+    }
+
+    /// The operations of other builds after a place. Those that were inserted up to `inserted_until` must not hold the run after a
+    /// rollback, and neither must those that have failed, because a child is not marked as inserted.
+    fn of_others<'a>(
+        &'a self,
+        build: &'a str,
+        after: usize,
+        inserted_until: usize,
+    ) -> impl DoubleEndedIterator<Item = Stored<'a>> {
+        self.stored_after(after).filter(move |stored| {
+            let is_inserted = stored.is_inserted && stored.place.unwrap_or(usize::MAX) <= inserted_until;
+            stored.mark.build.as_deref() != Some(build)
+                && !is_inserted
+                && (stored.is_reached || !stored.has_failed)
+        })
+    }
+
+    /// Whether an earlier execution has gone on from a place to an operation that this one has not begun.
+    pub(super) fn has_unreached_after(&self, place: usize) -> bool {
+        self.unreached_after(place).next().is_some()
+    }
+
+    /// The names of those operations.
+    pub(crate) fn unreached_after(&self, place: usize) -> impl Iterator<Item = &str> {
+        let unreached = self.stored_after(place).filter(|stored| !stored.is_reached && !stored.is_inserted);
+        unreached.map(|stored| stored.name)
+    }
+
+    /// The operations that are recorded after a place, and then the pending ones and the waits. Those that an operator has accepted are omitted.
+    fn stored_after(&self, place: usize) -> impl DoubleEndedIterator<Item = Stored<'_>> {
+        let entries = self.history.entries().iter().enumerate().skip(place.max(self.history.accepted()) + 1);
+        let operations = entries.filter(|(_, entry)| entry.sort != Sort::Signal && entry.mark.note.is_none());
+        let recorded = operations.map(|(place, entry)| Stored {
+            place: Some(place),
+            name: &entry.name,
+            sort: entry.sort,
+            mark: &entry.mark,
+            is_reached: self.history.is_reached(&entry.name, entry.nth),
+            is_inserted: entry.is_inserted,
+            has_failed: entry.result.is_err() && !entry.is_cancellation(),
+            is_only_attempted: false,
+        });
+        let pending = self.pending.iter().chain(&self.setup.waits).map(|(name, pending)| Stored {
+            name,
+            sort: pending.sort,
+            mark: &pending.mark,
+            is_reached: self.history.is_reached(name, pending.nth),
+            place: None,
+            is_inserted: pending.is_inserted,
+            has_failed: false,
+            is_only_attempted: pending.sort != Sort::Child && !pending.is_sent(),
+        });
+        recorded.chain(pending).filter(|stored| !stored.mark.is_accepted)
+    }
+
+    pub(super) fn is_own(&self, mark: &Mark) -> bool {
+        mark.build
+            .as_ref()
+            .is_some_and(|build| *build == self.setup.build || Some(build) == self.guard.diverged.as_ref())
+    }
+}
+
+impl Stored<'_> {
+    fn is_effect(&self) -> bool {
+        self.sort.is_effect()
+    }
+}
+
+/// Those beyond the last one that the function has reached, the latest first. Earlier ones were removed.
+fn left_behind<'a>(stored: impl DoubleEndedIterator<Item = Stored<'a>>) -> impl Iterator<Item = Stored<'a>> {
+    stored.rev().take_while(|stored| !stored.is_reached)
+}

@@ -1,0 +1,129 @@
+//! How a function differs from its journal, and the table that says what follows from it.
+
+use std::fmt;
+
+use crate::format::journal::Sort;
+use crate::format::mark::Mismatch;
+use crate::format::policy::Policy;
+
+/// What a replay has found. `skipped` names a stored operation that the function has not reached.
+#[derive(Debug, Clone)]
+pub(super) enum Difference {
+    /// An operation has another target than the stored one.
+    Target(Change),
+    /// Likewise across a resume, probably because the target follows from a new result. The old result would be for the wrong
+    /// target, and the old idempotency key would hide the new one.
+    TargetAfterResume(Change),
+    /// The same build began an operation before.
+    MissedOperation { skipped: String },
+    /// The function has passed the place of a patch without asking for it, and may have taken the other branch.
+    LostPatch { patch: String, skipped: String },
+    /// A failure keeps the function from an effect of another build. `failed` is `None` for a saga.
+    EarlyFailure { failed: Option<String>, skipped: String },
+    /// The function has returned before an effect of another build.
+    EarlyEnd { skipped: String },
+    /// It has succeeded, and has skipped only unfinished attempts.
+    AbandonedAttempt { skipped: String },
+    /// A signal does not fit its wait, and another build has gone on from it.
+    UnreadableSignal { name: String, reason: String },
+    /// The function has taken a result, and has not come to the undo action that has reversed it.
+    BypassedUndo { undo: String, reversed: String },
+}
+
+/// The two targets of one operation.
+#[derive(Debug, Clone)]
+pub(super) struct Change {
+    pub(super) name: String,
+    pub(super) nth: u64,
+    pub(super) sort: Sort,
+    pub(super) mismatch: Mismatch,
+    /// This build has stored the old one.
+    pub(super) is_own: bool,
+    /// The function has used the name more than once.
+    pub(super) is_in_loop: bool,
+    pub(super) old: String,
+    pub(super) new: String,
+}
+
+/// What becomes of the run. An operator may accept each of the pauses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Response {
+    /// It goes on.
+    Warn,
+    /// It pauses until a build fits the journal.
+    Pause,
+    /// The function is not deterministic. The next build must reach the operations of this one, or any deploy would end the pause.
+    PauseAndBlame,
+    /// Further choices of a resume may end the pause.
+    PauseAndAsk,
+}
+
+impl Difference {
+    pub(super) fn response(&self, policy: Policy) -> Response {
+        use Response::{Pause, PauseAndAsk, PauseAndBlame, Warn};
+
+        let (strict, lenient) = match self {
+            Self::Target(change) => match change {
+                Change { is_own: false, .. } => (Pause, Warn),
+                Change { mismatch: Mismatch::Arguments, is_in_loop: false, .. } => (Warn, Warn),
+                Change { mismatch: Mismatch::Arguments, .. }
+                | Change { sort: Sort::Child, is_in_loop: false, .. } => (PauseAndBlame, Warn),
+                Change { mismatch: Mismatch::Target, .. } => (PauseAndBlame, PauseAndBlame),
+            },
+            Self::MissedOperation { .. } => (PauseAndBlame, Warn),
+            Self::EarlyFailure { .. } | Self::EarlyEnd { .. } => (Pause, Warn),
+            Self::LostPatch { .. } | Self::UnreadableSignal { .. } => (Pause, Pause),
+            Self::TargetAfterResume(_) | Self::BypassedUndo { .. } => (PauseAndAsk, PauseAndAsk),
+            // Deploys often remove a step because it keeps failing.
+            Self::AbandonedAttempt { .. } => (Warn, Warn),
+        };
+        if policy.pauses_on_divergence { strict } else { lenient }
+    }
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&match self {
+            Self::Target(Change { name, nth, mismatch, is_own, old, new, .. }) => {
+                let change = match (mismatch, is_own) {
+                    (Mismatch::Arguments, _) => format!("has other arguments in a replay: {LOOK_FOR}"),
+                    (Mismatch::Target, true) => format!("was for {old}, and is for {new} in a replay: {LOOK_FOR}"),
+                    (Mismatch::Target, false) => format!("was for {old}, and is for {new} in this build: {ROLL_BACK}"),
+                };
+                format!("use {} of `{name}` {change}", nth + 1)
+            }
+            Self::TargetAfterResume(Change { name, old, new, .. }) => {
+                let change = match old == new {
+                    true => "has other arguments than before the resume".to_owned(),
+                    false => format!("was for {old} before the resume, and is for {new} now"),
+                };
+                format!("`{name}` {change}: resume it with `repeat {name}`, or accept its earlier result or idempotency key")
+            }
+            Self::MissedOperation { skipped } => {
+                format!("a replay has not reached `{skipped}`, which the same build began before: {LOOK_FOR}")
+            }
+            Self::LostPatch { patch, skipped } => format!(
+                "this build lacks the `{patch}`, and has not reached `{skipped}` after it: deploy one that has the patch"
+            ),
+            Self::EarlyFailure { failed, skipped } => format!(
+                "{} has failed before the recorded `{skipped}` was reached, which would not be compensated: {ROLL_BACK}",
+                failed.as_ref().map_or_else(|| "a saga".to_owned(), |name| format!("`{name}`"))
+            ),
+            Self::EarlyEnd { skipped } => format!(
+                "it has ended before the recorded `{skipped}` was reached, which would not be compensated: {ROLL_BACK}"
+            ),
+            Self::AbandonedAttempt { skipped } => format!(
+                "it has ended without `{skipped}`, which another build had begun: an attempt may have had its effect"
+            ),
+            Self::UnreadableSignal { name, reason } => {
+                format!("the signal `{name}`, which another build has read, {reason}")
+            }
+            Self::BypassedUndo { undo, reversed } => format!(
+                "the function goes on with `{reversed}`, which `{undo}` has undone before the resume: resume it with `repeat {reversed}`"
+            ),
+        })
+    }
+}
+
+const LOOK_FOR: &str = "look for a `HashMap`, a clock or shared state outside steps";
+const ROLL_BACK: &str = "roll back, or put the change under `patched`";
