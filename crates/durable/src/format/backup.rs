@@ -20,8 +20,8 @@ pub(crate) const MAGIC: &[u8] = b"clusterluck durable backup\n";
 /// That of release 0.1.2, which is written for a store of version 1. `wire.lock` keeps the records under this number.
 pub(crate) const FORMAT: u32 = 1;
 
-/// A backup's format is the version of its store. Format 2 adds values with field names, and the records after `End`. Format 3 has the
-/// same records, with journals of workflows that release 0.1.3 would misread.
+/// A backup's format is the version of its store. Format 2 adds values with field names, and the records after `End`. Formats 3 and 4
+/// have the same records, with runs of workflows that the release before would misread.
 pub(crate) const NEWEST_FORMAT: u32 = shards::STORE_VERSION;
 
 #[derive(Debug, Serialize, Deserialize)]

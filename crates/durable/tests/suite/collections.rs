@@ -304,7 +304,7 @@ fn collections_are_restored_into_other_shards() {
             assert_eq!(seen, ["Some(1199)", "Some(7)", "1200", &format!("(1, {first}..1201)")]);
         }
         assert_eq!(site.backup().await.1.rows, 2 * 1_202 + 3);
-        assert_eq!(site.with(async |store| store.status()).await.unwrap().version, 3);
+        assert_eq!(site.with(async |store| store.status()).await.unwrap().version, durable::STORE_VERSION);
         Ok(())
     });
 }

@@ -125,6 +125,7 @@ impl History {
             };
         let bytes_total = sources.iter().map(|source| self.bytes(source, stamp)).fold(0, u64::saturating_add);
         let (mut transfer, mut keys, mut factor) = (Transfer { bytes: 0, bytes_total }, 0, None);
+        let mut version = FIRST_VERSION;
         for source in &sources {
             let (shard, mut own) = (source.route.shard, Layer::new());
             let mut batches = self.replay(source, stamp, Vec::from_iter(0..source.chain.image.parts));
@@ -138,11 +139,16 @@ impl History {
             let mut counters: Counters = decoded(&own, &rows::COUNTERS).unwrap_or_default();
             counters.next_number = counters.next_number.saturating_add(store.skipped_numbers());
             keys = counters.keys.saturating_add(keys);
+            version = version.max(decoded(&own, &rows::VERSION).unwrap_or(version));
             factor = factor.max(decoded::<Factor>(&own, &rows::FACTOR));
             files = write(files, shard, vec![(rows::COUNTERS, Some(encode(&counters)))]).await?;
         }
         files.inherit_copies(factor.map_or(store.copies, |factor| factor.copies), settings);
-        files.upgrade_to(VERSION);
+        if version > VERSION {
+            return Err(ArchiveError::NewerFormat { location: self.archive.to_string() }.into());
+        }
+        // Not the newest, so that the release which has written the rows can open the files.
+        files.upgrade_to(version);
         let (copies, is_read_only) = (files.store().copies, settings.is_read_only);
         blocking(move || files.finish(is_read_only)).await??;
         Ok(Restored { time: self.time_of(stamp), keys, shards: sources.len(), copies })
@@ -365,8 +371,10 @@ fn decoded<T: serde::de::DeserializeOwned>(rows: &Layer, row: &Bytes) -> Option<
 }
 
 /// The rows that a new store does not take as they are.
-static OWN_ROWS: [Bytes; 6] =
-    [rows::COUNTERS, rows::REPLICATED, rows::FACTOR, rows::STAMP, rows::BORN, rows::READ_ONLY];
+static OWN_ROWS: [Bytes; 7] =
+    [rows::COUNTERS, rows::REPLICATED, rows::FACTOR, rows::STAMP, rows::BORN, rows::READ_ONLY, rows::VERSION];
+/// A store below this version has no archive.
+const FIRST_VERSION: u32 = 3;
 const ROWS_BYTES_MAX: usize = 128 << 20;
 /// What a row takes in memory besides its key and value.
 const ROW_BYTES: usize = 96;

@@ -197,8 +197,7 @@ impl NewFiles {
 
     pub(crate) fn finish(mut self, is_read_only: bool) -> Result<(), OpenError> {
         if is_read_only {
-            // An earlier release would run it.
-            self.upgrade_to(VERSION);
+            self.upgrade_to(self.version.max(READ_ONLY_VERSION));
         }
         let version = (self.version > 1).then(|| (rows::VERSION, Some(encode(&self.version))));
         let own = Vec::from_iter(
@@ -252,3 +251,5 @@ const UNFINISHED: &str = "restoring.redb";
 const COMMIT_BYTES: usize = 32 << 20;
 /// What a row takes in memory besides its key and value.
 const ROW_BYTES: usize = 128;
+/// A release without this version of the store would run one that is restored for reading only.
+const READ_ONLY_VERSION: u32 = 3;

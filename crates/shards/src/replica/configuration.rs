@@ -90,7 +90,7 @@ impl Node {
         self.below(VERSION, store, peers)
     }
 
-    fn below(&self, version: u32, store: StoreInfo, peers: &Peers) -> Vec<NodeId> {
+    pub(super) fn below(&self, version: u32, store: StoreInfo, peers: &Peers) -> Vec<NodeId> {
         let open = peers.open().filter(|(_, peer)| peer.store.is_none_or(|other| other == store));
         let mut nodes: BTreeSet<_> = open.map(|(node, _)| node).chain([&self.context.me]).collect();
         if self.disk.version() < version {

@@ -112,9 +112,9 @@ impl Node {
         .send(responder);
     }
 
-    /// A member of an earlier release would send to the shards as they were founded.
+    /// A member of release 0.1.3 would send to the shards as they were founded.
     fn version_obstacle(&self) -> Option<String> {
-        let outdated = self.outdated(self.disk.store()?, &locked(&self.peers));
+        let outdated = self.below(SPLIT_VERSION, self.disk.store()?, &locked(&self.peers));
         let names = Vec::from_iter(outdated.iter().map(|node| format!("`{node}`"))).join(", ");
         match outdated.is_empty() {
             true => (self.disk.version() < SPLIT_VERSION).then(|| VERSION_RISES.to_owned()),
