@@ -141,6 +141,16 @@ impl Host {
         Some(status)
     }
 
+    /// The members that were heard recently and have a [kind](crate::Application::kinds), sorted. This node may be among them.
+    /// There are none unless the store is open here.
+    #[must_use]
+    pub fn members_with(&self, kind: &str) -> Vec<NodeId> {
+        match self.0.phase() {
+            Phase::Running(node) => node.members_with(kind),
+            Phase::Closed | Phase::Failed(_) => Vec::new(),
+        }
+    }
+
     /// Whether the data directory has files of a store, open or not. It blocks.
     #[must_use]
     pub fn has_files(&self) -> bool {

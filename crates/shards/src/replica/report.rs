@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
+use netkernel::NodeId;
+
 use super::Node;
 use super::peers::Peers;
 use super::placement::{Layout, Placement};
@@ -12,6 +14,14 @@ use crate::status::{Part, Problem, ReplicaStatus, ShardStatus, Status};
 use crate::sync::locked;
 
 impl Node {
+    pub(crate) fn members_with(&self, kind: &str) -> Vec<NodeId> {
+        let has_kind = |kinds: &[String]| kinds.iter().any(|known| known == kind);
+        let this = has_kind(&self.context.application.kinds()).then_some(&self.context.me);
+        let peers = locked(&self.peers);
+        let others = peers.open().filter(|(_, peer)| has_kind(&peer.kinds)).map(|(node, _)| node);
+        BTreeSet::from_iter(others.chain(this)).into_iter().cloned().collect()
+    }
+
     pub(crate) fn status(&self) -> Status {
         let Some(map) = self.map() else {
             return Status { problems: self.founding_problems(), ..Status::default() };
