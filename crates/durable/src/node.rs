@@ -32,6 +32,8 @@ pub(crate) struct Node {
     /// Held while an item runs that is suspected of ending the process.
     pub(crate) suspects: Mutex<()>,
     kinds: watch::Sender<Kinds>,
+    /// By the prefix of the kinds that they [stand in](crate::Store::stand_in) for.
+    stand_ins: std::sync::Mutex<BTreeMap<&'static str, Arc<dyn AnyKind>>>,
     streams: watch::Sender<Streams>,
     registers: Arc<dyn AnyKind>,
     /// The tags of the declared registers' values, by the registers' name.
@@ -55,6 +57,7 @@ impl Node {
             dropped_publications: 0.into(),
             suspects: Mutex::default(),
             kinds: watch::Sender::new(Kinds::new()),
+            stand_ins: std::sync::Mutex::default(),
             streams: watch::Sender::new(Streams::new()),
             registers: Arc::new(Kind::new(|_| Register::default())),
             register_tags: std::sync::Mutex::default(),
@@ -87,6 +90,19 @@ impl Node {
         }
         let unknown = || Error::UnknownKind { kind: kind.to_owned(), node: self.system.node().clone() };
         self.kinds.borrow().get(kind).cloned().ok_or_else(unknown)
+    }
+
+    pub(crate) fn add_stand_in(&self, prefix: &'static str, how: Arc<dyn AnyKind>) {
+        locked(&self.stand_ins).insert(prefix, how);
+    }
+
+    pub(crate) fn stand_in(&self, kind: &str) -> Option<Arc<dyn AnyKind>> {
+        let stand_ins = locked(&self.stand_ins);
+        stand_ins.iter().find(|(prefix, _)| kind.starts_with(**prefix)).map(|(_, how)| Arc::clone(how))
+    }
+
+    pub(crate) fn kind_or_stand_in(&self, kind: &str) -> Result<Arc<dyn AnyKind>, Error> {
+        self.kind(kind).or_else(|unknown| self.stand_in(kind).ok_or(unknown))
     }
 
     /// A stored state and its collections, for an operator.

@@ -31,7 +31,7 @@ pub struct Service(Arc<Owner>);
 struct Owner {
     node: Arc<Node>,
     leaders: Arc<Leaders>,
-    host: Host,
+    host: Arc<Host>,
 }
 
 impl Drop for Owner {
@@ -63,7 +63,8 @@ impl Service {
     pub fn new(Parts { system, groups, topology, members, data_dir }: Parts) -> Self {
         let client = Client::new(system, members);
         let net = Arc::clone(client.system.net().expect("the client has checked it"));
-        let host = Host::new(net, Arc::clone(&client.router), topology, data_dir.as_deref());
+        let host = Arc::new(Host::new(net, Arc::clone(&client.router), topology, data_dir.as_deref()));
+        client.host.get_or_init(|| Arc::downgrade(&host));
         let node = Arc::new(Node::new(client, groups));
         Self(Arc::new(Owner { leaders: Arc::new(Leaders::new(Arc::clone(&node))), node, host }))
     }
@@ -89,7 +90,7 @@ impl Service {
     pub async fn open(&self, settings: Settings) -> Result<Store, OpenError> {
         let Owner { node, leaders, host } = &*self.0;
         host.open(settings, Arc::clone(leaders) as _).await?;
-        Ok(Store::new(Arc::clone(node), Arc::clone(leaders), host.clone()))
+        Ok(Store::new(Arc::clone(node), Arc::clone(leaders), Host::clone(host)))
     }
 
     /// As [`Store::spawn`], but the store may be opened later.
@@ -101,11 +102,17 @@ impl Service {
         self.0.node.add_kind(kind, Arc::new(how))
     }
 
+    /// As [`Store::stand_in`].
+    #[doc(hidden)]
+    pub fn stand_in<S: GenServer + Wire>(&self, prefix: &'static str, how: Kind<S>) {
+        self.0.node.add_stand_in(prefix, Arc::new(how));
+    }
+
     /// The store, if a program has opened it on this node.
     #[must_use]
     pub fn store(&self) -> Option<Store> {
         let Owner { node, leaders, host } = &*self.0;
-        host.was_opened().then(|| Store::new(Arc::clone(node), Arc::clone(leaders), host.clone()))
+        host.was_opened().then(|| Store::new(Arc::clone(node), Arc::clone(leaders), Host::clone(host)))
     }
 
     /// Whether a program has spawned this kind on this node.
@@ -130,7 +137,7 @@ impl Service {
     #[must_use]
     pub fn status(&self) -> Option<Status> {
         let Owner { node, leaders, host } = &*self.0;
-        Store::new(Arc::clone(node), Arc::clone(leaders), host.clone()).status()
+        Store::new(Arc::clone(node), Arc::clone(leaders), Host::clone(host)).status()
     }
 
     pub(crate) fn node(&self) -> &Node {

@@ -44,6 +44,13 @@ impl Store {
         Ok(self.caller.kind(kind))
     }
 
+    /// Lets `how` handle the reminders and stored messages of the kinds with this prefix that this node does not run. Calls to them
+    /// still fail. Its server leaves memory after each turn.
+    #[doc(hidden)]
+    pub fn stand_in<S: GenServer + Wire>(&self, prefix: &'static str, how: Kind<S>) {
+        self.node.add_stand_in(prefix, Arc::new(how));
+    }
+
     /// Lets the turns on this node [emit](crate::DurableCx::emit) to a stream, and runs its consumers. Every node that opens the
     /// store must declare the same streams, before it spawns the kinds that emit to them.
     ///

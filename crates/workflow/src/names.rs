@@ -14,7 +14,7 @@ use crate::client::kind::Kind;
 use crate::client::queue::QueueHandle;
 use crate::format::journal::NAME_BYTES_MAX;
 use crate::format::wire::KIND_PREFIX;
-use crate::queue::{self, Limits, QUEUE_PREFIX};
+use crate::queue::{self, Limits, QUEUE_PREFIX, Retired};
 use crate::server;
 
 /// A kind of workflows with the input `I` and the result `O`. Its handle is [`Workflows`].
@@ -50,6 +50,7 @@ impl<I, O> Flow<I, O> {
         let store = node.caller();
         let stored_as = [KIND_PREFIX, self.name].concat();
         let definition = Arc::new(kind.define(&store, self.name)?);
+        node.stand_in(QUEUE_PREFIX, Retired::kind(store));
         node.declare(&stored_as, server::kind(Arc::clone(&definition)))?;
         server::start_keeper(&definition);
         Ok(())
@@ -110,7 +111,9 @@ impl Queue {
     ///
     /// [`SpawnError::AlreadySpawned`]
     pub fn declare(self, node: &Service, limits: Limits) -> Result<(), SpawnError> {
-        node.declare(&[QUEUE_PREFIX, self.name].concat(), queue::kind(limits))
+        node.declare(&[QUEUE_PREFIX, self.name].concat(), queue::kind(limits))?;
+        queue::publish_limits(&node.caller(), self.name, limits);
+        Ok(())
     }
 
     /// The same, for a program that [spawns](Workflows::spawn) its workflows in an open store.
@@ -120,6 +123,7 @@ impl Queue {
     /// [`SpawnError::AlreadySpawned`]
     pub fn spawn(self, store: &Store, limits: Limits) -> Result<QueueHandle, SpawnError> {
         store.spawn(&[QUEUE_PREFIX, self.name].concat(), queue::kind(limits))?;
+        queue::publish_limits(store, self.name, limits);
         Ok(self.handle(store))
     }
 }

@@ -1,10 +1,11 @@
 //! The handle from which all others come.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use genserver::{System, Wire};
 use keyed::Owners;
+use netkernel::NodeId;
 use serde::de::DeserializeOwned;
 
 use super::Client;
@@ -113,6 +114,13 @@ impl Caller {
         let key = key.ok_or_else(|| Error::invalid("the id of an event looks like `kind/key#17`"))?;
         let [stream, consumer, event] = [stream, consumer, event].map(str::to_owned);
         self.0.ask_about(&key, &Operation::SkipEvent { stream, consumer, event }).await
+    }
+
+    /// The members that are up and run a kind, sorted. Only a node that has the store open knows any.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn members_with(&self, kind: &str) -> Vec<NodeId> {
+        self.0.host.get().and_then(Weak::upgrade).map(|host| host.members_with(kind)).unwrap_or_default()
     }
 
     /// Has [`Service::finish_work`](crate::Service::finish_work) wait.

@@ -171,7 +171,8 @@ pub(crate) async fn retry_once(leader: Arc<Leader>) -> Result<(), Broken> {
         let spawned: Vec<String> = kinds.borrow_and_update().keys().cloned().collect();
         let is_new = |kind: &str| spawned.iter().any(|new| new == kind && !done.contains(new));
         let is_wanted = |key: &Key, item: &Scheduled, trouble: &Trouble| {
-            is_new(key.kind()) && item.due_ms != NEVER_MS && trouble.crashes == 0
+            let has_server = is_new(key.kind()) || leader.node.stand_in(key.kind()).is_some();
+            has_server && item.due_ms != NEVER_MS && trouble.crashes == 0
         };
         let mut next = Some(failing(&[]));
         while let Some(from) = next.clone() {

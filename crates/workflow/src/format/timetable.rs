@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::format::summary::Status;
 
 /// What a schedule does when it is due while an earlier run of it has not ended.
+///
+/// With any policy but `Allow`, a run that is resumed or rewound waits until no other run of the schedule works.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -59,6 +61,13 @@ pub struct PastRun {
     pub key: Option<String>,
     /// How the run has ended. `None` until then.
     pub status: Option<Status>,
+}
+
+impl Timetable {
+    /// The keys of up to 64 of its runs that have not ended, without the resumed ones that wait for their turn.
+    pub fn open_runs(&self) -> impl Iterator<Item = &str> {
+        self.open.iter().map(String::as_str)
+    }
 }
 
 impl Overlap {

@@ -72,6 +72,19 @@ impl Limits {
         Self { tenant_rate: Some(Rate::new(permits, period)), ..self }
     }
 
+    /// For people.
+    pub(crate) fn describe(self) -> String {
+        let rate = |rate: Rate| format!("{}/{:?}", rate.permits, Duration::from_millis(rate.period_ms));
+        let parts = [
+            self.concurrency.map(|permits| format!("{permits} at once")),
+            self.rate.map(rate),
+            self.tenant_concurrency.map(|permits| format!("{permits} at once per tenant")),
+            self.tenant_rate.map(|each| format!("{} per tenant", rate(each))),
+        ];
+        let parts = Vec::from_iter(parts.into_iter().flatten());
+        if parts.is_empty() { "no limits".to_owned() } else { parts.join(" and ") }
+    }
+
     /// With those of `other` that it does not set.
     pub(super) fn or(self, other: Self) -> Self {
         Self {

@@ -15,11 +15,13 @@ use genserver::{Request, Wire};
 use serde::{Deserialize, Serialize};
 
 pub use self::limits::{Limits, Rate};
+pub(crate) use self::server::retired::Retired;
 pub(crate) use self::server::{QueueServer, kind};
 use crate::format::error::Error;
 use crate::format::payload::Payload;
 use crate::format::ticket::Ticket;
 use crate::server::Server;
+use crate::server::survey::{Declaration, Declarations};
 
 /// A queue is stored as the durable kind with this before its name.
 pub const QUEUE_PREFIX: &str = "workflow-queue:";
@@ -109,7 +111,13 @@ pub(crate) enum Operate {
 }
 
 pub(crate) fn address(store: &Caller, queue: &str) -> DurableAddr<QueueServer> {
-    store.kind(&[QUEUE_PREFIX, queue].concat()).key("queue")
+    store.kind(&[QUEUE_PREFIX, queue].concat()).key(KEY)
+}
+
+/// Lets `doctor` compare this node's limits with those of the other members.
+pub(crate) fn publish_limits(store: &Caller, queue: &str, limits: Limits) {
+    let declarations = Declarations([(KEY.to_owned(), Declaration::Queue(limits))].into());
+    declarations.serve(store, &[QUEUE_PREFIX, queue].concat());
 }
 
 impl Wire for Want {
@@ -131,3 +139,6 @@ impl Wire for Operate {
 impl Request for Operate {
     type Reply = Result<Payload, Error>;
 }
+
+/// The only key of its kind.
+const KEY: &str = "queue";

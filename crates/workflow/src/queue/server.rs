@@ -1,5 +1,7 @@
 //! The durable server of one queue. A grant reads only the first rows of its maps, however many tickets wait.
 
+pub(super) mod retired;
+
 use std::time::Duration;
 
 use durable::{DurableCx, Map};

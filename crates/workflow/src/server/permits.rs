@@ -1,13 +1,11 @@
 //! A run's side of its queues. Whatever removes a ticket from the state thereby releases it, so no end of an attempt can leak a permit.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use durable::DurableCx;
 use genserver::Cx;
 
-use super::{Phase, Server, Until, definition, now_ms};
-use crate::format::features::Features;
-use crate::format::payload::Payload;
+use super::{Server, definition};
 use crate::format::pending::State;
 use crate::format::ticket::Ticket;
 use crate::queue::{self, Grant, QUEUE_PREFIX, Release, Want};
@@ -29,16 +27,21 @@ impl Server {
     }
 
     pub(super) async fn grant(&mut self, Grant { ticket, operation }: Grant, cx: &mut Cx<Self>) {
+        // A function that has not begun has seen no entry.
+        let seen = if self.awaits_first_permit() { 0 } else { self.journal.len() };
         let stored = match &operation {
             Some(name) => self.pending.get_mut(name).and_then(|pending| pending.attempts.ticket.as_mut()),
             None => self.extras.admission.as_mut(),
         };
         let Some(stored) = stored.filter(|stored| stored.id == ticket.id) else { return release(ticket, cx) };
-        if !std::mem::replace(&mut stored.is_granted, true) {
-            self.change(cx, |_| ());
-            // A function that has not begun has seen no entry.
-            let is_new = operation.is_none() && self.extras.resumed.is_empty();
-            self.wake(if is_new { 0 } else { self.journal.len() }, cx).await;
+        if std::mem::replace(&mut stored.is_granted, true) {
+            // This is an audit. The run may have been paused below version 4 of the store.
+            return self.yield_if_idle(cx);
+        }
+        self.change(cx, |_| ());
+        match operation {
+            Some(_) => self.wake(seen, cx).await,
+            None => self.continue_admission(seen, cx).await,
         }
     }
 
@@ -51,38 +54,8 @@ impl Server {
                 }
             }
         });
-        if let Some(ticket) = self.extras.admission.clone().filter(|ticket| is_declared(&ticket.queue, cx)) {
-            want(ticket, None, cx);
-        }
-    }
-
-    /// The run starts or is resumed.
-    pub(super) fn ask_for_admission(&mut self, input: &Payload, cx: &mut Cx<Self>) {
-        let place = definition(cx).place(input).filter(|place| !self.extras.permits.contains(&place.queue));
-        let Some(place) = place.filter(|_| Features::of(cx).queues) else { return };
-        let ticket = self.extras.admission.insert(place.ticket(now_ms(cx)));
-        if is_declared(&ticket.queue, cx) {
-            want(ticket.clone(), None, cx);
-        }
-    }
-
-    /// Whether the function may run. Otherwise the run now waits, or is paused.
-    pub(super) fn is_admitted(&mut self, cx: &mut Cx<Self>) -> bool {
-        let Some(queue) = self.awaited_queue().map(str::to_owned) else { return true };
-        // A cancelled run may have to compensate.
-        if self.is_cancelled || definition(cx).admission.queue.is_none_or(|declared| declared != queue) {
-            self.change(cx, |turn| turn.run.extras.admission = None);
-            return true;
-        }
-        match is_declared(&queue, cx) {
-            true => _ = self.phase.transition(Phase::Waiting(BTreeMap::new())),
-            false => self.pause(&undeclared(&queue), Until::OtherThan(definition(cx).process), cx),
-        }
-        false
-    }
-
-    pub(super) fn awaited_queue(&self) -> Option<&str> {
-        self.extras.admission.as_ref().filter(|ticket| !ticket.is_granted).map(|ticket| ticket.queue.as_str())
+        self.ask_queue(cx);
+        self.ask_starter(cx);
     }
 
     /// The queues whose permits it or its ancestors hold.

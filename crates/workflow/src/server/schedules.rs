@@ -1,4 +1,4 @@
-//! A key that is a schedule: when it starts a run, and what it remembers of its runs.
+//! A key that is a schedule: whose declaration it follows, and when it starts a run.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,16 +7,18 @@ use durable::{DurableCx, Schedule};
 use genserver::Cx;
 use netkernel::host;
 
-use super::{Phase, Server, TIMER, definition, now_ms, own_key, typed};
+use super::survey::{Declaration, Declarations, Survey};
+use super::{Phase, Server, TIMER, definition, now_ms, own_key};
 use crate::execution::definition::Definition;
 use crate::format::error::Error;
 use crate::format::failure::shortened;
 use crate::format::features::Features;
 use crate::format::journal::{derived, since_1970_ms, time};
+use crate::format::links::Link;
 use crate::format::payload::Payload;
-use crate::format::summary::Status;
+use crate::format::summary::Warning;
 use crate::format::timetable::{Overlap, PastRun, Timetable};
-use crate::format::wire::{Alarm, Control, Launch, Origin, RunEnded, Start};
+use crate::format::wire::{Alarm, Control, KIND_PREFIX, Launch, Origin, Start};
 
 /// Stores the schedules that a kind declares, however long the store takes to accept them.
 pub(super) async fn declare_schedules(definition: Arc<Definition>) {
@@ -51,7 +53,82 @@ pub(super) async fn declare_schedules(definition: Arc<Definition>) {
     }
 }
 
+/// The schedules of this node's build.
+pub(super) fn declarations(definition: &Definition) -> Declarations {
+    let declare = |(key, (schedule, input, overlap))| (key, Declaration::Schedule(schedule, input, overlap));
+    Declarations(definition.schedules.clone().into_iter().map(declare).collect())
+}
+
 impl Server {
+    /// A node has started with this declaration. It replaces another one only if more members share it. Returns whether the
+    /// schedule is new.
+    pub(super) async fn declare(
+        &mut self,
+        schedule: Schedule,
+        input: Payload,
+        overlap: Overlap,
+        cx: &mut Cx<Self>,
+    ) -> Result<bool, Error> {
+        let declared = Declaration::Schedule(schedule.clone(), input.clone(), overlap);
+        let is_new = match self.stored_declaration() {
+            Some(stored) if stored != declared => false,
+            _ => self.schedule((schedule, input), Some(overlap), cx)?,
+        };
+        self.follow_declarations(cx).await;
+        // The node's heartbeat may not have arrived yet.
+        if Features::of(cx).surveys {
+            cx.remind(REVIEW, REVIEW_PAUSE, Link::Review);
+        }
+        Ok(is_new)
+    }
+
+    /// Adopts the declaration that most of the running members have. In a tie the stored one stays. Returns false if most have
+    /// none, so that no run is due. Below version 4 of the store only this node counts.
+    pub(super) async fn follow_declarations(&mut self, cx: &mut Cx<Self>) -> bool {
+        let Some(stored) = self.stored_declaration() else { return true };
+        let definition = definition(cx);
+        let key = cx.key().to_owned();
+        let survey = if Features::of(cx).surveys {
+            Survey::take(&definition.store, &[KIND_PREFIX, &definition.name].concat(), Some(&key)).await
+        } else {
+            Survey { answers: vec![(cx.system().node().clone(), declarations(&definition))], silent: 0 }
+        };
+        let groups = survey.groups(&key);
+        if groups.len() > 1 || survey.silent > 0 {
+            cx.remind(REVIEW, REVIEW_PAUSE, Link::Review);
+        }
+        // A slow member must not leave the decision to a canary.
+        let agreeing = groups.iter().find(|group| group.declaration == Some(&stored));
+        let votes = survey.silent + agreeing.map_or(0, |group| group.members.len());
+        let winner = groups.first().filter(|group| group.members.len() > votes);
+        let mut warning = survey.disagreement(&key).map(|text| format!("{}: {text}", Warning::DISAGREEMENT));
+        let is_declared = match winner.map(|group| group.declaration.cloned()) {
+            None => true,
+            // It fails if this build cannot read that input.
+            Some(Some(Declaration::Schedule(schedule, input, overlap))) => {
+                self.schedule((schedule, input), Some(overlap), cx).is_ok() || votes > 0
+            }
+            Some(_) => {
+                warning.get_or_insert_with(|| format!("{}: delete it", Warning::UNDECLARED));
+                false
+            }
+        };
+        self.checks.warning.take_if(|old| {
+            old.text.starts_with(Warning::DISAGREEMENT) || old.text.starts_with(Warning::UNDECLARED)
+        });
+        if let Some(warning) = warning {
+            self.warn(&warning, cx);
+        }
+        is_declared
+    }
+
+    /// `None` unless it is a declared schedule.
+    fn stored_declaration(&self) -> Option<Declaration> {
+        let Phase::Scheduled(input) = &self.phase else { return None };
+        let timetable = self.extras.timetable.as_ref()?;
+        Some(Declaration::Schedule(timetable.schedule.clone()?, input.clone(), timetable.declared_overlap?))
+    }
+
     /// Returns whether the schedule is new. `declared` has the policy of a declaration.
     pub(super) fn schedule(
         &mut self,
@@ -107,42 +184,30 @@ impl Server {
     }
 
     /// Its reminder is due.
-    pub(super) fn tick(&mut self, cx: &mut Cx<Self>) {
+    pub(super) async fn tick(&mut self, cx: &mut Cx<Self>) {
         let due_ms = cx.due().map_or_else(|| now_ms(cx), since_1970_ms);
-        let is_in_build = definition(cx).schedules.contains_key(cx.key());
         let Ok(timetable) = self.timetable(cx) else {
             self.start_run(due_ms, cx);
             return;
         };
-        let next = timetable.schedule.as_ref().and_then(|schedule| schedule.next_run(time(due_ms), cx.now()));
+        let before = timetable.schedule.clone();
+        let next = before.as_ref().and_then(|schedule| schedule.next_run(time(due_ms), cx.now()));
         timetable.next_ms = next.map(since_1970_ms);
-        if timetable.is_declared && !is_in_build {
-            self.warn("it has started no run, because this build does not declare it: delete it", cx);
-        } else if !timetable.is_paused {
+        let is_declared = self.follow_declarations(cx).await;
+        let timetable = self.extras.timetable.as_ref().expect("it is still a schedule");
+        // The declaration that it has just adopted may have other times.
+        let just_before = time(due_ms.saturating_sub(1));
+        let has_time =
+            |schedule: &Schedule| schedule.next_run(just_before, just_before) == Some(time(due_ms));
+        let is_due = timetable.schedule == before || timetable.schedule.as_ref().is_some_and(has_time);
+        if is_declared && is_due && !timetable.is_paused {
             self.trigger(due_ms, cx);
         }
     }
 
-    /// Follows the policy for overlap. Returns false if the run is skipped.
-    pub(super) fn trigger(&mut self, due_ms: u64, cx: &mut Cx<Self>) -> bool {
-        let timetable = self.extras.timetable.as_mut().expect("the caller has made it");
-        if timetable.overlap == Overlap::Allow || timetable.open.is_empty() {
-            return self.start_run(due_ms, cx);
-        }
-        if timetable.overlap == Overlap::Skip || timetable.waiting_ms.is_some() {
-            timetable.remember(PastRun { due_ms, key: None, status: None });
-            return false;
-        }
-        timetable.waiting_ms = Some(due_ms);
-        for key in timetable.open.iter().filter(|_| timetable.overlap == Overlap::Replace) {
-            cx.send(&definition(cx).run::<Server>(key), Control::Cancel);
-        }
-        true
-    }
-
     /// The run's nonce follows from when it was due, so that a restored schedule repeats it with the same idempotency keys.
     /// Returns false if it has started one in this millisecond already.
-    fn start_run(&mut self, due_ms: u64, cx: &mut Cx<Self>) -> bool {
+    pub(super) fn start_run(&mut self, due_ms: u64, cx: &mut Cx<Self>) -> bool {
         let Phase::Scheduled(input) = &self.phase else { return false };
         let time = i64::try_from(now_ms(cx)).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
         let key = format!("{}/{:.3}", shortened(cx.key(), 230), time.unwrap_or_default());
@@ -163,47 +228,10 @@ impl Server {
         }
         true
     }
-
-    pub(super) fn notify_schedule(&self, status: Status, cx: &mut Cx<Self>) {
-        if let Some(schedule) = &self.extras.schedule {
-            let key = cx.key().to_owned();
-            cx.send_unlimited(&typed(schedule, cx), RunEnded { key, status });
-        }
-    }
-
-    pub(super) fn run_ended(&mut self, RunEnded { key, status }: RunEnded, cx: &mut Cx<Self>) {
-        let Some(timetable) = &mut self.extras.timetable else { return };
-        timetable.open.retain(|open| *open != key);
-        if let Some(past) = timetable.past.iter_mut().find(|past| past.key.as_ref() == Some(&key)) {
-            past.status = status.has_ended().then_some(status);
-        }
-        if !status.has_ended() {
-            timetable.add_open(key);
-        }
-        if let Some(due_ms) = timetable.waiting_ms.take_if(|_| timetable.open.is_empty()) {
-            self.start_run(due_ms, cx);
-        }
-    }
 }
 
-impl Timetable {
-    fn add_open(&mut self, key: String) {
-        if self.open.len() >= OPEN_MAX {
-            self.open.pop_front();
-        }
-        self.open.push_back(key);
-    }
-
-    fn remember(&mut self, run: PastRun) {
-        if self.past.len() >= PAST_MAX {
-            self.past.pop_front();
-        }
-        self.past.push_back(run);
-    }
-}
-
-const PAST_MAX: usize = 20;
-/// Only [`Overlap::Allow`] and resumes lead to more than one.
-const OPEN_MAX: usize = 64;
+const REVIEW: &str = "review";
+/// While the members disagree, one that leaves may change the majority.
+const REVIEW_PAUSE: Duration = Duration::from_secs(5);
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(250);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
