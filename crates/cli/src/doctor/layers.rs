@@ -9,7 +9,7 @@ use crate::render::text::listed;
 use crate::survey::Survey;
 
 /// The codes that only nodes report. A code of a later release is shown as `other`.
-pub(super) const CODES: [&str; 47] = [
+pub(super) const CODES: [&str; 50] = [
     "cannot-open",
     "opening",
     "unresponsive",
@@ -57,6 +57,9 @@ pub(super) const CODES: [&str; 47] = [
     "workflow-warning",
     "workflow-abandoned",
     "workflows-unchecked",
+    "queue-stuck",
+    "schedule-stuck",
+    "declarations-differ",
 ];
 
 /// The findings of all members, and those of workflows. Equal ones are merged.

@@ -7,10 +7,10 @@ use std::time::Duration;
 use control::metrics::{Kind, Metric, Sample, metric, number};
 use control::{CheckWorkflows, Failure, Finding, NodeStatus, OperationInfo, RunInfo, Severity};
 use durable::{Error, KindInfo, Problem};
-use workflow::{KIND_PREFIX, PAUSED_REMINDER, Status, WARNING_INDEX, Warning};
+use workflow::{KIND_PREFIX, PAUSED_REMINDER, QUEUE_PREFIX, Status, WARNING_INDEX, Warning};
 
 use super::list::{Rows, Section, rows};
-use super::{now_ms, since_1970_ms};
+use super::{now_ms, since_1970_ms, stuck};
 use crate::durable::DurableLayer;
 
 /// The paused runs that the store reports: by kind, their keys and reasons.
@@ -86,6 +86,9 @@ impl Paused {
 
 impl DurableLayer {
     pub(super) async fn check_workflows(self: Arc<Self>, _: CheckWorkflows) -> Result<Vec<Finding>, Failure> {
+        let store = self.service.caller();
+        // Release 0.1.4 does not say what it declares.
+        let compares = self.service.status().is_some_and(|status| status.version >= 4);
         let mut findings = Vec::new();
         for kind in self.workflow_kinds().await?.iter().filter(|kind| kind.has_keys) {
             let checked =
@@ -97,6 +100,19 @@ impl DurableLayer {
                 && kind.indexes.iter().any(|index| index.name == WARNING_INDEX && index.is_complete)
             {
                 findings.extend(self.warned(&kind.name).await);
+                findings.extend(stuck::schedules(&store, &kind.name).await);
+                findings.extend(stuck::lost_request(&store, &kind.name).await);
+            }
+            if compares {
+                findings.extend(stuck::differing_schedules(&store, &kind.name).await);
+            }
+        }
+        for queue in self.kinds_after(QUEUE_PREFIX).await? {
+            if queue.is_spawned {
+                findings.extend(stuck::queue(&store, &queue.name).await);
+            }
+            if compares {
+                findings.extend(stuck::differing_limits(&store, &queue.name).await);
             }
         }
         Ok(findings)
@@ -168,7 +184,9 @@ fn wave(kind: &str, latest: &[Warned]) -> Option<Finding> {
 }
 
 fn warning(kind: &str, latest: &[Warned]) -> Option<Finding> {
-    let mut recent = latest.iter().filter(|warned| warned.age < Warning::LIFE);
+    let has_own_code =
+        |text: &str| text.starts_with(Warning::DISAGREEMENT) || text.starts_with(Warning::UNDECLARED);
+    let mut recent = latest.iter().filter(|warned| warned.age < Warning::LIFE && !has_own_code(&warned.text));
     let Warned { text, key, .. } = recent.next()?;
     let problem = format!("has a warning for its run {key:?}{}: {text:?}", others(recent.count()));
     let advice = format!(
@@ -195,21 +213,24 @@ fn finding(code: &str, severity: Severity, [kind, key]: [&str; 2], problem: Stri
 }
 
 /// People paste it into a shell, and a key is any user's text.
-fn command(action: &str, arguments: &[&str]) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.,:/@+".contains(letter);
-    let quoted = |argument: &&str| match argument.chars().all(is_plain) {
-        true => (*argument).to_owned(),
-        false => format!("'{}'", argument.replace('\'', r"'\''")),
-    };
+pub(super) fn command(action: &str, arguments: &[&str]) -> String {
     let end_of_options = if arguments.iter().any(|argument| argument.starts_with('-')) { "-- " } else { "" };
     format!(
         "`clusterluck workflow {action} {end_of_options}{}`",
-        Vec::from_iter(arguments.iter().map(quoted)).join(" ")
+        Vec::from_iter(arguments.iter().copied().map(quoted)).join(" ")
     )
 }
 
+pub(super) fn quoted(argument: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.,:/@+".contains(letter);
+    match argument.chars().all(is_plain) {
+        true => argument.to_owned(),
+        false => format!("'{}'", argument.replace('\'', r"'\''")),
+    }
+}
+
 /// The oldest retrying runs and the latest warnings of a kind that are checked. The dashboard asks every few seconds.
-const CHECKED_MAX: usize = 16;
+pub(super) const CHECKED_MAX: usize = 16;
 /// While a wave lasts, it is noted every minute.
 const WAVE_LIFE: Duration = Duration::from_secs(3_600);
 const MANY_FAILURES: u32 = 10;
