@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, MutexGuard};
 use std::task::Poll;
+use std::time::Duration;
 
 use netkernel::host;
 
@@ -88,6 +89,35 @@ pub(crate) fn has_timer(copy: &Arc<Execution>) -> bool {
     drop(entered);
     runtime.shutdown_background();
     end.is_none() && function.take_wake()
+}
+
+/// Pauses a resumed run whose function would not reach its own effects even with the results from before the resume.
+///
+/// After `yield_now` a copy only seems to be at rest, so it gets `grace_period` to go on.
+pub(crate) async fn replay_before_resumes(original: &Execution, grace_period: Duration) {
+    let unchecked = original.lock().replay.unchecked_effects();
+    for (resume, effects) in unchecked {
+        let journal = original.lock().replay.before(resume);
+        let copy = copy(original, &journal);
+        let mut function = copy.function();
+        let mut last_begun = None;
+        loop {
+            let has_ended = replay(&copy, &mut function).is_some();
+            let begun = copy.lock().replay.history().begun();
+            let missed = effects.iter().copied().find(|place| {
+                let entry = &journal.history().entries()[*place];
+                begun.get(&entry.name).is_none_or(|count| *count <= entry.nth)
+            });
+            if missed.is_none() {
+                break;
+            } else if has_ended || last_begun.as_ref() == Some(&begun) {
+                return original.lock().replay.finish_check_before_resumes(missed);
+            }
+            last_begun = Some(begun);
+            tokio::time::sleep(grace_period).await;
+        }
+    }
+    original.lock().replay.finish_check_before_resumes(None);
 }
 
 /// An execution that has no server.

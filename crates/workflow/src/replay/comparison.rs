@@ -34,7 +34,7 @@ struct Stored<'a> {
 impl Replay {
     /// The function is at rest with no result left, or has come to `end`.
     pub(super) fn difference(&self, end: Option<&End>) -> Option<Difference> {
-        let after_resume = self.bypassed_undo();
+        let after_resume = self.bypassed_undo().or_else(|| self.bypassed_effect());
         if after_resume.is_some() || self.guard.has_reached_all {
             return after_resume;
         }
@@ -52,8 +52,10 @@ impl Replay {
         let is_this_build = |mark: &Mark| mark.build.as_ref() == Some(&self.setup.build);
         let is_only_build = input.is_some_and(|input| is_this_build(&input.mark))
             && self.history.accepted() == self.history.input()
+            && self.history.recorded().all(|(_, entry)| is_this_build(&entry.mark))
             && self.stored_after(0).all(|stored| is_this_build(stored.mark));
-        is_only_build || (self.cursor.frontier >= self.setup.unseen && !self.has_unreached_after(0))
+        let has_unreached = || self.has_unreached_after(0) || self.displaced.has_unreached();
+        is_only_build || (self.cursor.frontier >= self.setup.unseen && !has_unreached())
     }
 
     fn missed_operation(&self) -> Option<Difference> {
@@ -69,7 +71,12 @@ impl Replay {
             // A build from before the patch takes the old branch too.
             let agrees = || !patch.answer && self.history.entries()[..patch.place].iter().any(is_own);
             let has_passed = self.cursor.frontier >= patch.asked && patch.place > self.history.accepted();
-            !self.guard.patches.contains_key(*name) && has_passed && !agrees()
+            let is_displaced = self
+                .history
+                .gaps()
+                .iter()
+                .any(|gap| gap.places.start <= patch.asked && patch.place < gap.places.end);
+            !self.guard.patches.contains_key(*name) && has_passed && !is_displaced && !agrees()
         });
         lost.find_map(|(patch_name, patch)| {
             let mut later = self.stored_after(patch.asked);
@@ -170,10 +177,15 @@ impl Replay {
         unreached.map(|stored| stored.name)
     }
 
-    /// The operations that are recorded after a place, and then the pending ones and the waits. Those that an operator has accepted are omitted.
+    /// The operations that are recorded after a place, and then the pending ones and the waits. Those that an operator has accepted,
+    /// or that a resume has displaced, are omitted.
     fn stored_after(&self, place: usize) -> impl DoubleEndedIterator<Item = Stored<'_>> {
         let entries = self.history.entries().iter().enumerate().skip(place.max(self.history.accepted()) + 1);
-        let operations = entries.filter(|(_, entry)| entry.sort != Sort::Signal && entry.mark.note.is_none());
+        let operations = entries.filter(|(place, entry)| {
+            entry.sort != Sort::Signal
+                && entry.mark.note.is_none()
+                && !self.history.is_displaced(Some(*place), entry.began_ms)
+        });
         let recorded = operations.map(|(place, entry)| Stored {
             place: Some(place),
             name: &entry.name,
@@ -184,7 +196,16 @@ impl Replay {
             has_failed: entry.result.is_err() && !entry.is_cancellation(),
             is_only_attempted: false,
         });
-        let pending = self.pending.iter().chain(&self.setup.waits).map(|(name, pending)| Stored {
+        let waits =
+            self.setup.waits.iter().filter(|(name, wait)| {
+                wait.sort == Sort::Wait || self.history.result(name, wait.nth).is_none()
+            });
+        let open = self
+            .pending
+            .iter()
+            .chain(waits)
+            .filter(|(_, pending)| !self.history.is_displaced(None, pending.began_ms));
+        let pending = open.map(|(name, pending)| Stored {
             name,
             sort: pending.sort,
             mark: &pending.mark,

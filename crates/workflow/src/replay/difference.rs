@@ -2,9 +2,10 @@
 
 use std::fmt;
 
+use crate::format::concern::Concern;
 use crate::format::journal::Sort;
-use crate::format::mark::Mismatch;
 use crate::format::policy::Policy;
+use crate::format::target::Mismatch;
 
 /// What a replay has found. `skipped` names a stored operation that the function has not reached.
 #[derive(Debug, Clone)]
@@ -27,7 +28,9 @@ pub(super) enum Difference {
     /// A signal does not fit its wait, and another build has gone on from it.
     UnreadableSignal { name: String, reason: String },
     /// The function has taken a result, and has not come to the undo action that has reversed it.
-    BypassedUndo { undo: String, reversed: String },
+    BypassedUndo { undo: String, nth: u64, reversed: String },
+    /// The function has repeated all that led to an effect which a resume has kept, and begins a new effect without it.
+    BypassedEffect { skipped: String, instead: String },
 }
 
 /// The two targets of one operation.
@@ -64,13 +67,16 @@ impl Difference {
 
         let (strict, lenient) = match self {
             Self::Target(change) => match change {
+                Change { mismatch: Mismatch::Unverified, .. }
+                | Change { mismatch: Mismatch::Arguments | Mismatch::Order, is_in_loop: false, .. } => {
+                    (Warn, Warn)
+                }
                 Change { is_own: false, .. } => (Pause, Warn),
-                Change { mismatch: Mismatch::Arguments, is_in_loop: false, .. } => (Warn, Warn),
-                Change { mismatch: Mismatch::Arguments, .. }
+                Change { mismatch: Mismatch::Arguments | Mismatch::Order, .. }
                 | Change { sort: Sort::Child, is_in_loop: false, .. } => (PauseAndBlame, Warn),
                 Change { mismatch: Mismatch::Target, .. } => (PauseAndBlame, PauseAndBlame),
             },
-            Self::MissedOperation { .. } => (PauseAndBlame, Warn),
+            Self::MissedOperation { .. } | Self::BypassedEffect { .. } => (PauseAndBlame, Warn),
             Self::EarlyFailure { .. } | Self::EarlyEnd { .. } => (Pause, Warn),
             Self::LostPatch { .. } | Self::UnreadableSignal { .. } => (Pause, Pause),
             Self::TargetAfterResume(_) | Self::BypassedUndo { .. } => (PauseAndAsk, PauseAndAsk),
@@ -78,6 +84,22 @@ impl Difference {
             Self::AbandonedAttempt { .. } => (Warn, Warn),
         };
         if policy.pauses_on_divergence { strict } else { lenient }
+    }
+
+    /// What an operator accepts with it.
+    pub(super) fn concern(&self) -> Concern {
+        match self {
+            Self::Target(change) => Concern::Targets(change.name.clone()),
+            Self::TargetAfterResume(change) => Concern::Target { name: change.name.clone(), nth: change.nth },
+            Self::BypassedUndo { undo, nth, .. } => Concern::BypassedUndo { name: undo.clone(), nth: *nth },
+            Self::MissedOperation { .. }
+            | Self::LostPatch { .. }
+            | Self::EarlyFailure { .. }
+            | Self::EarlyEnd { .. }
+            | Self::AbandonedAttempt { .. }
+            | Self::UnreadableSignal { .. }
+            | Self::BypassedEffect { .. } => Concern::Path,
+        }
     }
 }
 
@@ -87,8 +109,9 @@ impl fmt::Display for Difference {
             Self::Target(Change { name, nth, mismatch, is_own, old, new, .. }) => {
                 let change = match (mismatch, is_own) {
                     (Mismatch::Arguments, _) => format!("has other arguments in a replay: {LOOK_FOR}"),
-                    (Mismatch::Target, true) => format!("was for {old}, and is for {new} in a replay: {LOOK_FOR}"),
-                    (Mismatch::Target, false) => format!("was for {old}, and is for {new} in this build: {ROLL_BACK}"),
+                    (Mismatch::Unverified, _) => format!("was for {old}, and is for {new} in this build, with too many fields to compare"),
+                    (Mismatch::Target | Mismatch::Order, true) => format!("was for {old}, and is for {new} in a replay: {LOOK_FOR}"),
+                    (Mismatch::Target | Mismatch::Order, false) => format!("was for {old}, and is for {new} in this build: {ROLL_BACK}"),
                 };
                 format!("use {} of `{name}` {change}", nth + 1)
             }
@@ -118,7 +141,10 @@ impl fmt::Display for Difference {
             Self::UnreadableSignal { name, reason } => {
                 format!("the signal `{name}`, which another build has read, {reason}")
             }
-            Self::BypassedUndo { undo, reversed } => format!(
+            Self::BypassedEffect { skipped, instead } => format!(
+                "the function has left out `{skipped}`, whose effect from before the resume may stand, and begins `{instead}`: undo that effect by hand if need be, and accept"
+            ),
+            Self::BypassedUndo { undo, reversed, .. } => format!(
                 "the function goes on with `{reversed}`, which `{undo}` has undone before the resume: resume it with `repeat {reversed}`"
             ),
         })

@@ -5,17 +5,22 @@ use std::collections::BTreeMap;
 use super::difference::{Change, Difference, Response};
 use super::rules::Rule;
 use super::{End, Replay};
+use crate::format::concern::Concern;
 use crate::format::journal::Id;
-use crate::format::mark::Note;
+use crate::format::mark::{Mark, Note};
 use crate::format::payload::Payload;
+use crate::format::pending::Pending;
+use crate::format::target::Mismatch;
 
 /// What the checks know about one execution.
 #[derive(Default)]
 pub(super) struct Guard {
     /// The build whose replay has diverged. Its entries count as this build's until a replay fits, or any deploy would end the pause.
     pub(super) diverged: Option<String>,
-    /// An operator may accept the reason of the pause.
-    pub(super) is_acceptable: bool,
+    /// What an operator may accept to end the pause.
+    pub(super) concern: Option<Concern>,
+    /// By the place of an acceptance, that of the latest result when the function came to its concern.
+    used_acceptances: BTreeMap<usize, usize>,
     /// The pause follows from a resume.
     pub(super) awaits_choices: bool,
     /// The first one that the server does not have yet.
@@ -42,13 +47,22 @@ impl Replay {
         self.guard.warning.get_or_insert(reason);
     }
 
-    /// Pauses the run, unless an operator has accepted what has happened up to here. Returns whether it pauses.
-    pub(crate) fn pause_unless_accepted(&mut self, reason: String) -> bool {
-        let pauses = self.history.accepted() <= self.cursor.latest;
-        if pauses {
-            self.respond(Response::Pause, reason);
+    /// Pauses the run, unless an operator has accepted this. Returns whether it pauses.
+    ///
+    /// Each replay comes to such concerns in the same order, so each acceptance serves the first that it fits.
+    pub(crate) fn pause_unless_accepted(&mut self, concern: Concern, reason: String) -> bool {
+        let latest = self.cursor.latest;
+        let used = &mut self.guard.used_acceptances;
+        let acceptance = self.history.acceptances().find(|(note, accepted)| {
+            let is_free = used.get(note).is_none_or(|place| *place == latest);
+            *note > latest && accepted.is_none_or(|accepted| *accepted == concern && is_free)
+        });
+        if let Some((note, _)) = acceptance {
+            used.insert(note, latest);
+            return false;
         }
-        pauses
+        self.respond(Response::Pause, concern, reason);
+        true
     }
 
     /// A saga is about to undo its work. It may have failed for a value, of which the journal knows nothing.
@@ -59,10 +73,10 @@ impl Replay {
         }
     }
 
-    /// Pauses a strict run, and reports any other.
+    /// The function waits for a timer of tokio. Pauses a strict run, and reports any other.
     pub(crate) fn pause_or_warn(&mut self, reason: String) {
         match self.setup.policy.pauses_on_divergence {
-            true => drop(self.pause_unless_accepted(reason)),
+            true => drop(self.pause_unless_accepted(Concern::Timer, reason)),
             false => self.warn(reason),
         }
     }
@@ -104,27 +118,60 @@ impl Replay {
         let voided = || id.past.voided.filter(|_| self.stored(id).is_none());
         let place = self.history.result(&id.name, id.nth).or_else(voided);
         let (mark, result) = match place {
-            Some(place) if !self.history.is_target_checked(place) => return None,
             Some(place) => {
                 let entry = Some(&self.history.entries()[place]).filter(|entry| entry.sort == id.sort)?;
                 (&entry.mark, entry.result.as_ref().ok())
             }
-            None => (&self.stored(id)?.mark, None),
+            None => (&self.stored(id).or_else(|| self.abandoned(id))?.mark, None),
         };
-        let (old, is_own) = (mark.target.as_ref().filter(|_| !mark.is_accepted)?, self.is_own(mark));
+        let (old, is_own) = (mark.target.as_ref()?, self.is_own(mark));
+        let is_before_resume = place.is_some_and(|place| self.history.is_before_resume(place));
+        // A deploy may change arguments. But so may a result that is new since a resume, and nothing tells the two apart.
+        let follows_new_result = place.is_some_and(|place| {
+            self.history.resumes_before(place) < self.history.resumes_before(self.cursor.latest)
+        });
+        let mismatch = match old.mismatch(new, is_own, result) {
+            None if follows_new_result && old.has_other_arguments(new) => Mismatch::Arguments,
+            mismatch => mismatch?,
+        };
+        if self.is_target_accepted(id, place, mark) {
+            return None;
+        }
+        // No new result can explain it, so a repetition would be the wrong remedy.
+        let is_divergence = is_own
+            && mismatch == Mismatch::Target
+            && self.setup.policy.pauses_on_divergence
+            && place.is_some_and(|place| {
+                !self.history.is_displaced(Some(place), self.history.entries()[place].began_ms)
+            });
         let change = Change {
             name: id.name.clone(),
             nth: id.nth,
             sort: id.sort,
-            mismatch: old.mismatch(new, is_own, result)?,
+            mismatch,
             is_own,
             is_in_loop: id.nth > 0,
             old: old.text.clone(),
             new: new.text.clone(),
         };
-        Some(match place.is_some_and(|place| self.history.is_before_resume(place)) {
-            true => Difference::TargetAfterResume(change),
-            false => Difference::Target(change),
+        Some(match follows_new_result || (is_before_resume && mismatch != Mismatch::Unverified) {
+            true if !is_divergence => Difference::TargetAfterResume(change),
+            _ => Difference::Target(change),
+        })
+    }
+
+    /// What a termination has left of an operation that still has the same idempotency key.
+    fn abandoned(&self, id: &Id) -> Option<&Pending> {
+        let earlier = self.setup.waits.get(&id.name).filter(|earlier| earlier.is(id) && id.past.is_used)?;
+        (!self.history.is_displaced(None, earlier.began_ms)).then_some(earlier)
+    }
+
+    /// `place` and `mark` are those of the stored operation. A later resume may change the target again, which nobody has accepted.
+    fn is_target_accepted(&self, id: &Id, place: Option<usize>, mark: &Mark) -> bool {
+        self.history.acceptances().any(|(note, concern)| {
+            (mark.is_accepted || place.is_some_and(|place| place < note))
+                && concern.is_none_or(|concern| concern.covers_target(&id.name, id.nth))
+                && !self.history.has_new_values_since(note)
         })
     }
 
@@ -141,15 +188,17 @@ impl Replay {
             self.guard.has_reached_all = self.has_reached_all();
         }
         self.guard.has_caught_up = true;
-        self.guard.diverged = None;
+        if self.guard.diverged.is_some() && self.unchecked_effects().is_empty() {
+            self.guard.diverged = None;
+        }
         self.cursor.fork = None;
     }
 
     pub(super) fn enforce(&mut self, difference: &Difference) {
-        self.respond(difference.response(self.setup.policy), difference.to_string());
+        self.respond(difference.response(self.setup.policy), difference.concern(), difference.to_string());
     }
 
-    fn respond(&mut self, response: Response, reason: String) {
+    fn respond(&mut self, response: Response, concern: Concern, reason: String) {
         match response {
             Response::Warn => return self.warn(reason),
             _ if self.end().is_some() => return,
@@ -159,7 +208,7 @@ impl Replay {
             }
             Response::PauseAndAsk => self.guard.awaits_choices = true,
         }
-        self.guard.is_acceptable = true;
+        self.guard.concern = Some(concern);
         self.stop(End::Paused(reason));
     }
 

@@ -1,7 +1,9 @@
 //! A journal in memory, indexed by name, with how far the function has got in it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 
+use crate::format::concern::Concern;
 use crate::format::journal::{Entry, Past, Sort};
 use crate::format::mark::{Note, Uses};
 use crate::format::rewind::{Resume, Rewind};
@@ -14,21 +16,24 @@ pub(crate) struct History {
     bytes: usize,
     /// The place of the input. Before it there may be unread signals from before a restart.
     input: usize,
-    /// The number and the size of the signals that the function has not taken.
-    unread: usize,
+    /// The places and the size of the signals that the function has not taken.
+    unread: BTreeSet<usize>,
     unread_bytes: usize,
     names: BTreeMap<String, Name>,
     patches: BTreeMap<String, Patch>,
-    /// The places of the latest notes of these two sorts, or else of the input.
+    /// The place of the latest note that accepts another path, or else of the input.
     accepted: usize,
+    /// Likewise for a second cancellation or a resume.
     cancelled_again: usize,
     /// The place of the latest inserted operation, and those of the other operations that have failed.
     inserted: Option<usize>,
     failures: Vec<usize>,
     /// The places of the notes of its resumes.
     resumes: Vec<usize>,
-    /// The place of the latest note of an acceptance. The targets before it are not checked.
-    waived: usize,
+    /// Those of the resumes that have voided something.
+    gaps: Vec<Gap>,
+    /// The places of the notes of its acceptances.
+    acceptances: Vec<usize>,
     /// The places of the undo actions that the last resume has kept, and that the function may not have reached yet.
     kept_undos: Vec<usize>,
 }
@@ -43,6 +48,14 @@ struct Name {
     unread: VecDeque<usize>,
     /// What resumes have left of its operations.
     pasts: BTreeMap<u64, Past>,
+}
+
+/// The part of a journal from the first entry that a resume has voided up to its note. A replay passes it in another order.
+pub(super) struct Gap {
+    pub(super) voided: BTreeSet<usize>,
+    pub(super) places: Range<usize>,
+    /// From the earliest voided result up to the resume.
+    times_ms: Range<u64>,
 }
 
 pub(super) struct Patch {
@@ -60,7 +73,7 @@ impl History {
             (Sort::Input, None) => self.begin_again(&entry),
             (Sort::Signal, None) => {
                 self.name(&entry.name).unread.push_back(place);
-                self.unread += 1;
+                self.unread.insert(place);
                 self.unread_bytes += entry.bytes();
             }
             _ => {
@@ -90,26 +103,31 @@ impl History {
                 }
             }
             Note::Accepted => {
-                self.accepted = place;
-                self.waived = place;
-                self.kept_undos.clear();
+                self.acceptances.push(place);
+                if matches!(entry.mark.concern, None | Some(Concern::Path)) {
+                    self.accepted = place;
+                }
             }
             Note::CancelledAgain => self.cancelled_again = place,
             Note::Resumed => {
                 if let Some(rewind) = &entry.mark.rewind {
                     self.rewind(rewind);
+                    self.add_gap(rewind.voided.places(place).collect(), entry.ended_ms);
                 }
             }
         }
     }
 
-    /// The function will reach the remaining entries in another order, so it need not reach them.
     fn rewind(&mut self, Rewind { voided, renewed, unrecorded, .. }: &Rewind) {
         let note = self.entries.len();
         self.resumes.push(note);
         let renewal = Past { generation: self.resumes.len() as u64, ..Past::default() };
         for place in voided.places(note) {
             let entry = &self.entries[place];
+            if entry.sort == Sort::Signal {
+                self.remove_signal(place);
+                continue;
+            }
             let Some(name) = self.names.get_mut(&entry.name) else { continue };
             name.results.remove(&entry.nth);
             let past = name.pasts.entry(entry.nth).or_default();
@@ -125,25 +143,31 @@ impl History {
         for Uses { name, from, until } in unrecorded {
             self.name(name).pasts.extend((*from..*until).map(|nth| (nth, renewal)));
         }
-        self.failures.clear();
-        self.inserted = None;
-        let undos =
-            self.operations().filter(|(place, entry)| *place > self.waived && entry.mark.undoes.is_some());
+        let undos = self.operations().filter(|(_, entry)| entry.mark.undoes.is_some());
         self.kept_undos = undos.map(|(place, _)| place).collect();
-        self.accepted = note;
         self.cancelled_again = note;
+    }
+
+    fn add_gap(&mut self, voided: BTreeSet<usize>, resumed_ms: u64) {
+        let earliest_ms = voided.iter().map(|place| self.entries[*place].ended_ms).min();
+        let Some((&first, earliest_ms)) = voided.first().zip(earliest_ms) else { return };
+        self.failures.retain(|place| *place < first);
+        self.gaps.push(Gap { voided, places: first..self.entries.len(), times_ms: earliest_ms..resumed_ms });
     }
 
     fn begin_again(&mut self, input: &Entry) {
         for (text, name) in &mut self.names {
             let read = name.unread.len().saturating_sub(input.unread.get(text).copied().unwrap_or(0));
-            self.unread -= read;
-            self.unread_bytes -=
-                name.unread.drain(..read).map(|place| self.entries[place].bytes()).sum::<usize>();
+            for place in name.unread.drain(..read) {
+                self.unread.remove(&place);
+                self.unread_bytes -= self.entries[place].bytes();
+            }
             name.results.clear();
             name.pasts.clear();
         }
         self.resumes.clear();
+        self.gaps.clear();
+        self.acceptances.clear();
         self.kept_undos.clear();
         self.patches.clear();
         self.failures.clear();
@@ -164,7 +188,7 @@ impl History {
             && let Ok(at) = name.unread.binary_search(&place)
         {
             name.unread.remove(at);
-            self.unread -= 1;
+            self.unread.remove(&place);
             self.unread_bytes -= entry.bytes();
         }
     }
@@ -181,22 +205,46 @@ impl History {
     }
 
     /// The place of the input.
-    pub(super) fn input(&self) -> usize {
+    pub(crate) fn input(&self) -> usize {
         self.input
     }
 
-    /// The entries up to this place are not checked.
+    /// The function need not reach the entries up to this place.
     pub(super) fn accepted(&self) -> usize {
         self.accepted
     }
 
-    /// The place of the last resume's note, or else of the input.
-    pub(super) fn beginning(&self) -> usize {
-        self.resumes.last().copied().unwrap_or(self.input)
+    /// The acceptances with their places. One without a concern accepts everything before it.
+    pub(super) fn acceptances(&self) -> impl Iterator<Item = (usize, Option<&Concern>)> {
+        self.acceptances.iter().map(|place| (*place, self.entries[*place].mark.concern.as_ref()))
     }
 
-    pub(super) fn is_target_checked(&self, place: usize) -> bool {
-        place >= self.waived
+    pub(super) fn gaps(&self) -> &[Gap] {
+        &self.gaps
+    }
+
+    /// The places of the notes of its resumes.
+    pub(super) fn resumes(&self) -> &[usize] {
+        &self.resumes
+    }
+
+    /// Whether a resume has voided an operation, or a result that may have led to it. A replay then reaches it later, or never.
+    /// A pending operation has no place.
+    pub(super) fn is_displaced(&self, place: Option<usize>, began_ms: u64) -> bool {
+        self.gaps.iter().any(|gap| match place {
+            Some(place) if place < gap.places.start => false,
+            Some(place) if place < gap.places.end => {
+                began_ms >= gap.times_ms.start || gap.voided.contains(&place)
+            }
+            _ => gap.times_ms.contains(&began_ms),
+        })
+    }
+
+    /// Whether a resume after this place has voided a value from before it.
+    pub(super) fn has_new_values_since(&self, place: usize) -> bool {
+        let later = self.gaps.iter().filter(|gap| gap.places.contains(&place));
+        let mut voided = later.flat_map(|gap| gap.voided.range(..place)).map(|place| &self.entries[*place]);
+        voided.any(|entry| entry.result.is_ok() && entry.sort != Sort::Sleep)
     }
 
     pub(super) fn past(&self, name: &str, nth: u64) -> Past {
@@ -240,10 +288,14 @@ impl History {
         self.recorded().filter(|(place, entry)| self.result(&entry.name, entry.nth) == Some(*place))
     }
 
-    /// The latest operation of this name that the function has begun.
-    pub(crate) fn last_use(&self, name: &str) -> Option<Uses> {
-        let until = self.names.get(name)?.begun;
-        Some(Uses { name: name.to_owned(), from: until.checked_sub(1)?, until })
+    /// How many operations of this name the function has begun.
+    pub(crate) fn uses(&self, name: &str) -> u64 {
+        self.names.get(name).map_or(0, |name| name.begun)
+    }
+
+    /// The signals that the function has yet to read, with their places.
+    pub(crate) fn signals(&self) -> impl Iterator<Item = (usize, &Entry)> {
+        self.unread.iter().map(|place| (*place, &self.entries[*place]))
     }
 
     pub(super) fn cancelled_again(&self) -> usize {
@@ -295,14 +347,13 @@ impl History {
 
     /// Its entries and bytes, without unread signals, which have a limit of their own.
     pub(crate) fn size(&self) -> (usize, usize) {
-        (self.entries.len() - self.unread, self.bytes - self.unread_bytes)
+        (self.entries.len() - self.unread.len(), self.bytes - self.unread_bytes)
     }
 
     /// The journal after a restart, and how many of its entries the old one ends with. Few unread signals are copied, so that
     /// they do not keep the old entries. The turn also writes `other_bytes`.
     pub(crate) fn restart(&self, mut input: Entry, other_bytes: usize) -> (Vec<Entry>, usize) {
-        let mut places: Vec<_> = self.names.values().flat_map(|name| name.unread.iter().copied()).collect();
-        places.sort_unstable();
+        let places = Vec::from_iter(self.unread.iter().copied());
         if self.unread_bytes + other_bytes <= UNREAD_BYTES_MAX {
             let signals = places.into_iter().map(|place| self.entries[place].clone());
             return ([input].into_iter().chain(signals).collect(), 0);

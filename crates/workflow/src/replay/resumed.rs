@@ -1,10 +1,175 @@
-//! Checks that a resumed run uses nothing that its resume has made obsolete. Each pauses the run until the operator has chosen.
+//! The checks for the operations that a resume has [displaced](super::History::is_displaced). All others are checked as in any run.
+//!
+//! A replay comes to a displaced effect only after it has repeated something, and a new result may lead it elsewhere. So two checks
+//! replace the rule that a build reaches all its operations:
+//!
+//! - A copy of the function replays the journal as it was before the resume. There the rule holds.
+//! - While the repeated operations succeed as they did before, the function begins no new effect in place of a kept one.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Replay;
 use super::difference::Difference;
-use crate::format::mark::Uses;
+use crate::format::concern::Concern;
+use crate::format::journal::{Entry, Id};
+use crate::format::mark::{Note, Uses};
+use crate::format::payload::Payload;
+
+/// What a function has yet to pass of the entries before its run's last resume.
+#[derive(Default)]
+pub(super) struct Displaced {
+    /// By name and number, the places of an operation's entries.
+    places: BTreeMap<(String, u64), Vec<usize>>,
+    /// The effects that may stand, and that the function has not reached.
+    unreached: BTreeSet<usize>,
+    /// Those of them that are kept, until the function takes a result that is no repetition.
+    expected: BTreeSet<usize>,
+    /// By the place of each resume's note, the entries that it has voided, without the successes that were repeated.
+    unrepeated: BTreeMap<usize, BTreeSet<usize>>,
+    /// Copies of the function have replayed the earlier journals.
+    is_checked: bool,
+}
+
+impl Displaced {
+    pub(super) fn of(replay: &Replay) -> Self {
+        let history = &replay.history;
+        let unrepeated = history.gaps().iter().map(|gap| (gap.places.end, gap.voided.clone())).collect();
+        let mut displaced = Self { unrepeated, ..Self::default() };
+        for (place, entry) in history.recorded().take_while(|(place, _)| history.is_before_resume(*place)) {
+            if !history.is_displaced(Some(place), entry.began_ms) {
+                continue;
+            }
+            displaced.places.entry((entry.name.clone(), entry.nth)).or_default().push(place);
+            let is_renewed =
+                history.past(&entry.name, entry.nth).generation > history.resumes_before(place) as u64;
+            let is_accepted = place < history.accepted() || entry.mark.is_accepted;
+            if is_renewed || is_accepted || !entry.may_have_effect() || entry.mark.undoes.is_some() {
+                continue;
+            }
+            displaced.unreached.insert(place);
+            if !entry.has_failed() && history.result(&entry.name, entry.nth) == Some(place) {
+                displaced.expected.insert(place);
+            }
+        }
+        displaced
+    }
+
+    /// The function has begun this operation.
+    pub(super) fn reach(&mut self, id: &Id) {
+        if self.unreached.is_empty() {
+            return;
+        }
+        for place in self.places.get(&(id.name.clone(), id.nth)).into_iter().flatten() {
+            self.unreached.remove(place);
+            self.expected.remove(place);
+        }
+    }
+
+    /// Whether the function has yet to reach an effect from before a resume.
+    pub(super) fn has_unreached(&self) -> bool {
+        !self.unreached.is_empty()
+    }
+
+    /// The expected effects before which the function has repeated everything.
+    fn due(&self) -> impl Iterator<Item = usize> {
+        let mut from = 0;
+        std::iter::from_fn(move || {
+            loop {
+                let place = *self.expected.range(from..).next()?;
+                let mut later = self.unrepeated.range(place..);
+                let Some((note, _)) = later.rfind(|(_, voided)| voided.range(..place).next().is_some())
+                else {
+                    from = place + 1;
+                    return Some(place);
+                };
+                from = *note;
+            }
+        })
+    }
+}
 
 impl Replay {
+    /// The function takes the result at this place.
+    pub(super) fn track_repetition(&mut self, place: usize) {
+        let Displaced { places, expected, unrepeated, .. } = &mut self.displaced;
+        let resume = self.history.resumes().iter().rfind(|note| **note < place);
+        let Some(resume) = resume.filter(|_| !expected.is_empty()) else { return };
+        let entries = self.history.entries();
+        let entry = &entries[place];
+        let mut is_repetition = false;
+        for earlier in places.get(&(entry.name.clone(), entry.nth)).into_iter().flatten() {
+            if *earlier < place && !entry.has_failed() && !entries[*earlier].has_failed() {
+                is_repetition = true;
+                for voided in unrepeated.values_mut() {
+                    voided.remove(earlier);
+                }
+            }
+        }
+        if !is_repetition {
+            *expected = expected.split_off(resume);
+        }
+    }
+
+    pub(super) fn bypassed_effect(&self) -> Option<Difference> {
+        self.displaced.due().find_map(|place| {
+            let is_new = |id: &&Id| !self.displaced.places.contains_key(&(id.name.clone(), id.nth));
+            let instead =
+                self.waiting().filter(|id| id.sort.is_effect() && id.mark.undoes.is_none()).find(is_new)?;
+            let skipped = &self.history.entries()[place];
+            if self.is_own(&skipped.mark) {
+                return Some(Difference::BypassedEffect {
+                    skipped: skipped.name.clone(),
+                    instead: instead.name.clone(),
+                });
+            }
+            // Another build may omit it, but not for lack of a patch.
+            let (patch, _) = self.history.patches().iter().find(|(name, patch)| {
+                patch.answer && patch.asked < place && !self.guard.patches.contains_key(*name)
+            })?;
+            Some(Difference::LostPatch { patch: patch.clone(), skipped: skipped.name.clone() })
+        })
+    }
+
+    /// The unreached effects of this build, by the place of the first resume after them.
+    pub(crate) fn unchecked_effects(&self) -> BTreeMap<usize, Vec<usize>> {
+        let mut effects = BTreeMap::<_, Vec<_>>::new();
+        let entries = self.history.entries();
+        for place in self.displaced.unreached.iter().take_while(|_| !self.displaced.is_checked) {
+            let entry = &entries[*place];
+            let (earlier, later) = self.history.resumes().split_at(self.history.resumes_before(*place));
+            // A child or a sent call may end after a resume, although the function no longer begins it.
+            let has_outlasted_resume =
+                earlier.last().is_some_and(|note| entry.began_ms < entries[*note].ended_ms);
+            if self.is_own(&entry.mark) && !has_outlasted_resume {
+                effects.entry(later[0]).or_default().push(*place);
+            }
+        }
+        effects
+    }
+
+    /// The journal before the note of a resume. All its pauses are accepted, so that a copy of the function gets as far as it can.
+    pub(crate) fn before(&self, resume: usize) -> Self {
+        let mut entries = self.history.entries()[..resume].to_vec();
+        entries.push(Entry::note(
+            Note::Accepted,
+            "accepted".to_owned(),
+            Ok(Payload::unit()),
+            &self.setup.build,
+            0,
+        ));
+        Self::of(entries, self.setup.clone(), None)
+    }
+
+    /// `missed` is one of the [`unchecked_effects`](Self::unchecked_effects) that a copy has not reached either.
+    pub(crate) fn finish_check_before_resumes(&mut self, missed: Option<usize>) {
+        self.displaced.is_checked = true;
+        match missed.map(|place| self.history.entries()[place].name.clone()) {
+            Some(skipped) => self.enforce(&Difference::MissedOperation { skipped }),
+            None if self.guard.has_caught_up && self.end().is_none() => self.guard.diverged = None,
+            None => {}
+        }
+    }
+
     pub(super) fn bypassed_undo(&self) -> Option<Difference> {
         let history = &self.history;
         history.kept_undos().find_map(|(place, undo)| {
@@ -13,7 +178,12 @@ impl Replay {
                 (*from..*until).any(|nth| history.is_reached(name, nth) && is_taken(nth))
             };
             let name = &undo.mark.undoes.iter().flatten().find(is_trusted)?.name;
-            Some(Difference::BypassedUndo { undo: undo.name.clone(), reversed: name.clone() })
+            let difference =
+                Difference::BypassedUndo { undo: undo.name.clone(), nth: undo.nth, reversed: name.clone() };
+            let is_same = |concern: &Concern| *concern == difference.concern();
+            let is_accepted =
+                history.acceptances().any(|(note, concern)| note > place && concern.is_none_or(is_same));
+            (!is_accepted).then_some(difference)
         })
     }
 }
