@@ -23,7 +23,7 @@ use crate::format::journal::Progress;
 /// while let Some((_number, update)) = updates.next().await? {
 ///     match update {
 ///         Progress::Value(_step, token) => text += &token,
-///         Progress::Restarted(_step) => text.clear(), // that attempt has failed
+///         Progress::Restarted(_step) => text.clear(), // that attempt has failed, or a resume repeats the step
 ///         Progress::Ended(_step) => println!("{text}"),
 ///     }
 /// }

@@ -49,7 +49,7 @@ fn shown(json: &str) -> String {
         }
         Ok(Progress::Restarted(step)) => {
             format!(
-                "{BAD}{}  ✗ this attempt has failed, and its values do not count{BAD:#}",
+                "{BAD}{}  ✗ this attempt has failed, or a resume has voided it, and its values do not count{BAD:#}",
                 printable(&step)
             )
         }

@@ -1,0 +1,64 @@
+//! The log of the values that steps emit, and how its readers learn that a resume has voided some.
+
+use std::collections::BTreeSet;
+
+use durable::Value;
+use genserver::Cx;
+
+use super::{Flush, Server};
+use crate::format::features::Features;
+use crate::format::journal::{Progress, Sort};
+use crate::format::rewind::Rewind;
+
+impl Server {
+    pub(super) fn emit(&mut self, progress: Progress<Value>) {
+        self.progress.push(progress);
+        self.progress.keep_last(PROGRESS_MAX);
+    }
+
+    /// The note of this resume is the journal's next entry. The values of steps that have failed are discarded already.
+    ///
+    /// A step without values gets no mark, because a reader that ignores names would discard those of another step.
+    pub(super) async fn discard_progress(&mut self, rewind: &Rewind, cx: &mut Cx<Self>) {
+        let voided = BTreeSet::from_iter(rewind.voided.before(self.journal.numbers().end));
+        let Some(first) = voided.first().filter(|_| !self.progress.is_empty()) else { return };
+        let unmarked =
+            if self.policy().records_facts { BTreeSet::new() } else { self.emitting_steps().await };
+        for (number, entry) in self.journal.range(*first..).take(usize::MAX).await {
+            let has_values = entry.mark.has_progress
+                || (entry.sort == Sort::Step && entry.result.is_ok() && unmarked.contains(&entry.name));
+            if has_values && voided.contains(&number) {
+                self.extras.stale_progress.push(number);
+            }
+        }
+        self.discard_more_progress(cx).await;
+    }
+
+    /// Marks as many steps as fit into a turn, the latest first. No report is stored meanwhile, so no new value precedes its mark.
+    pub(super) async fn discard_more_progress(&mut self, cx: &mut Cx<Self>) {
+        let marks_max = if Features::of(cx).progress_backlog { MARKS_AT_ONCE } else { usize::MAX };
+        let stale = &mut self.extras.stale_progress;
+        for number in stale.split_off(stale.len().saturating_sub(marks_max)).into_iter().rev() {
+            if let Some(entry) = self.journal.get(number).await {
+                self.emit(Progress::Restarted(entry.name));
+            }
+        }
+        let _unless_the_server_has_ended = cx.addr().try_cast(Flush);
+    }
+
+    /// The names of all steps that have values in the log.
+    async fn emitting_steps(&self) -> BTreeSet<String> {
+        let mut names = BTreeSet::new();
+        let mut rows = self.progress.range(..);
+        while let Some((_, progress)) = rows.next().await {
+            if let Progress::Value(name, _) = progress {
+                names.insert(name);
+            }
+        }
+        names
+    }
+}
+
+const PROGRESS_MAX: u64 = 100_000;
+/// With the longest names and keys, they take an eighth of what a turn may write.
+const MARKS_AT_ONCE: usize = 256;
