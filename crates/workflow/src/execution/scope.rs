@@ -2,14 +2,18 @@
 
 use crate::format::journal::Sort;
 use crate::format::mark::Uses;
+use crate::format::path::Prefix;
 use crate::replay::Begin;
 
 #[derive(Clone, Default)]
 pub(crate) struct Scope {
-    pub(crate) prefix: String,
+    pub(crate) prefix: Prefix,
     pub(crate) is_uncancellable: bool,
+    /// A saga whose body succeeds ignores a cancellation. It differs from `is_uncancellable` only in a journal whose names do not nest.
+    pub(crate) shields_sagas: bool,
     /// In an undo action, the operations that it reverses.
     pub(crate) undoes: Option<Vec<Uses>>,
+    /// The numbers of the bodies, pairs and undo actions around it.
     pub(crate) sagas: Vec<u64>,
 }
 
@@ -17,7 +21,8 @@ impl Scope {
     pub(crate) fn apply(&self, begin: &mut Begin) {
         // A signal's name is the sender's.
         if begin.sort != Sort::Wait {
-            begin.name.insert_str(0, &self.prefix);
+            begin.name.insert_str(0, self.prefix.as_str());
+            begin.path.clone_from(self.prefix.lengths());
         }
         begin.is_cancellable &= !self.is_uncancellable;
         begin.sagas.clone_from(&self.sagas);

@@ -20,9 +20,15 @@ pub(crate) struct Policy {
     pub(crate) cancellation_stays: bool,
     /// Children end before their parent compensates or ends, and are terminated with it.
     pub(crate) children_end_first: bool,
+    /// Marks have the facts that release 0.1.4 does not record, such as paths. So an absent fact does not apply, and is not unknown.
+    pub(crate) records_facts: bool,
+    /// The names in a scope or map follow from the scope of its first poll, and not from that of its creation.
+    pub(crate) names_nest: bool,
+    /// The operations in a stream are woken after each result.
+    pub(crate) wakes_streams: bool,
 }
 
-/// The stored form of a [`Policy`].
+/// With its [`Edition`], the stored form of a [`Policy`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Mode {
     /// Begun below version 3 of the store. It is lenient, and operations get their numbers at their first poll, as in release 0.1.3.
@@ -34,12 +40,21 @@ pub(crate) enum Mode {
     Strict,
 }
 
+/// Counts the later changes of the rules. It is a number, because clients of earlier releases could not read a new [`Mode`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Edition(u8);
+
 impl Policy {
-    pub(crate) fn of(mode: Mode) -> Self {
+    pub(crate) fn of(mode: Mode, edition: Edition) -> Self {
+        let version_4 = edition >= Edition::OF_VERSION_4;
         let lenient = Self {
             numbers_at_rest: true,
             readable_values: true,
             lists_all_children: true,
+            records_facts: version_4,
+            names_nest: version_4,
+            wakes_streams: version_4,
             ..Self::default()
         };
         match mode {
@@ -62,6 +77,15 @@ impl Policy {
     /// The form of the values that the function records and sends.
     pub(crate) fn form(self) -> Form {
         if self.readable_values { Form::Readable } else { Form::Compact }
+    }
+}
+
+impl Edition {
+    const OF_VERSION_4: Self = Self(1);
+
+    /// The edition of a journal that begins now.
+    pub(crate) fn new(features: Features) -> Self {
+        if features.editions { Self::OF_VERSION_4 } else { Self::default() }
     }
 }
 

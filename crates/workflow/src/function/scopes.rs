@@ -3,6 +3,7 @@
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
@@ -13,6 +14,7 @@ use crate::execution::Execution;
 use crate::execution::polling::locked;
 use crate::execution::scope::Scope;
 use crate::format::failure::Failure;
+use crate::format::path::Segment;
 use crate::function::Workflow;
 use crate::replay::WAITS_MAX;
 
@@ -29,10 +31,11 @@ impl Workflow {
     /// }
     /// ```
     ///
+    /// Scopes nest: each adds to the scope in which it is first polled.
     /// A scope around deployed code renames its operations, so add it under [`patched`](Self::patched).
     pub fn scope<F: Future>(&self, name: impl fmt::Display, body: F) -> impl Future<Output = F::Output> {
-        let prefix = format!("{name}/");
-        within(&self.execution, move |scope| scope.prefix.push_str(&prefix), body)
+        let name = name.to_string();
+        within(&self.execution, move |scope| scope.prefix.push(Segment::Named(&name)), body)
     }
 
     /// Runs `body` for each item, at most `at_once` at a time, and returns the results in the order of the items.
@@ -63,22 +66,29 @@ impl Workflow {
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        // It is counted here, because a `select!` polls a branch only by chance.
-        let (name, maps) = (name.into(), &mut *locked(&self.execution.maps));
-        let count = maps.entry([locked(&self.execution.scope).prefix.as_str(), &name].concat()).or_default();
-        *count += 1;
-        let name = if *count == 1 { name } else { format!("{name}#{count}") };
-        self.run_items(name, items.into_iter(), at_once, body)
+        let name = name.into();
+        let numbering = Numbering::new(&self.execution, &name);
+        self.run_items(name, numbering, items.into_iter(), at_once, body)
     }
 
     async fn run_items<I, T, F: Future<Output = Result<T, Failure>>>(
         &self,
         name: String,
+        numbering: Numbering,
         mut items: impl Iterator<Item = I>,
         at_once: usize,
         mut body: impl FnMut(I) -> F,
     ) -> Result<Vec<T>, Failure> {
+        let execution = &*self.execution;
+        let outer = locked(&execution.scope).clone();
+        let is_direct = execution.polls.is_direct().await;
+        let name = match numbering.number(execution, &[outer.prefix.as_str(), &name].concat()).await {
+            1 => name,
+            number => format!("{name}#{number}"),
+        };
+        let names_nest = execution.lock().replay.policy().names_nest;
         let (mut running, mut results, mut failure) = (FuturesUnordered::new(), Vec::new(), None);
+        let mut causes = Vec::new();
         loop {
             while failure.is_none()
                 && running.len() < at_once.clamp(1, WAITS_MAX)
@@ -86,15 +96,24 @@ impl Workflow {
             {
                 let index = results.len();
                 results.push(None);
-                running.push(
-                    self.scope(format!("{name}[{index}]"), body(item)).map(move |result| (index, result)),
-                );
+                let mut scope = if names_nest { outer.clone() } else { locked(&execution.scope).clone() };
+                scope.prefix.push(Segment::Item { map: &name, index: index as u64 });
+                let item = if names_nest { enter(execution, &mut scope, || body(item)) } else { body(item) };
+                running.push(as_item(execution, scope, is_direct, item).map(move |result| (index, result)));
             }
             match running.next().await {
                 Some((index, Ok(value))) => results[index] = Some(value),
-                Some((_, Err(error))) => failure = failure.or(Some(error)),
-                None => return failure.map_or_else(|| Ok(results.into_iter().flatten().collect()), Err),
+                Some((_, Err(error))) => {
+                    causes.extend(execution.lock().replay.trace.causes_of(&error));
+                    failure = failure.or(Some(error));
+                }
+                None => break,
             }
+        }
+        match failure {
+            // It stands for all items that have failed.
+            Some(first) => Err(execution.lock().replay.trace.blame(first, causes)),
+            None => Ok(results.into_iter().flatten().collect()),
         }
     }
 
@@ -109,7 +128,11 @@ impl Workflow {
     /// }
     /// ```
     pub fn uncancellable<F: Future>(&self, body: F) -> impl Future<Output = F::Output> {
-        within(&self.execution, |scope| scope.is_uncancellable = true, body)
+        let shield = |scope: &mut Scope| {
+            scope.is_uncancellable = true;
+            scope.shields_sagas = true;
+        };
+        within(&self.execution, shield, body)
     }
 
     /// Runs `body` until a [sleep](Self::sleep) of this name ends, and then drops it. `tokio::time::timeout` would not survive a wait.
@@ -140,24 +163,100 @@ impl Workflow {
         // A cancellation reaches `body` itself, and must not drop the operations that it has made uncancellable.
         match select(pin!(body), pin!(self.uncancellable(self.sleep(name.clone(), duration)))).await {
             Either::Left((result, _)) => result,
-            Either::Right((slept, _)) => slept.and(Err(Failure::timeout(&name, duration))),
+            Either::Right((slept, _)) => {
+                slept?;
+                Err(self.execution.lock().replay.trace.blame_last_result(Failure::timeout(&name, duration)))
+            }
         }
     }
 }
 
-/// The body is boxed, or each scope around it would double the size of the function's future.
+/// How a map gets its number among those of its name.
+enum Numbering {
+    Known(u64),
+    /// With its ticket.
+    AtRest(u64),
+}
+
+/// A map that waits for its number.
+struct Unnumbered<'a> {
+    execution: &'a Execution,
+    ticket: u64,
+}
+
+impl Numbering {
+    fn new(execution: &Execution, name: &str) -> Self {
+        let full_name = [locked(&execution.scope).prefix.as_str(), name].concat();
+        let replay = &mut execution.lock().replay;
+        match replay.policy().names_nest {
+            true => Self::AtRest(replay.maps().create()),
+            false => Self::Known(replay.maps().number(&full_name)),
+        }
+    }
+
+    async fn number(self, execution: &Execution, full_name: &str) -> u64 {
+        match self {
+            Self::Known(number) => number,
+            // A replay skips the step, so this map must not count.
+            Self::AtRest(_) if execution.is_in_step.load(Ordering::Relaxed) => 1,
+            Self::AtRest(ticket) => {
+                let _withdrawn_on_drop = Unnumbered { execution, ticket };
+                poll_fn(|context| execution.lock().replay.poll_map(ticket, full_name, context.waker())).await
+            }
+        }
+    }
+}
+
+impl Drop for Unnumbered<'_> {
+    fn drop(&mut self) {
+        self.execution.lock().replay.maps().withdraw(self.ticket);
+    }
+}
+
+/// Runs `body` in the scope of its first poll, with a change.
 pub(crate) fn within<F: Future>(
     execution: &Execution,
     change: impl FnOnce(&mut Scope),
     body: F,
 ) -> impl Future<Output = F::Output> {
-    let mut scope = locked(&execution.scope).clone();
-    change(&mut scope);
+    let names_nest = execution.lock().replay.policy().names_nest;
+    let at_creation = (!names_nest).then(|| Box::new(locked(&execution.scope).clone()));
+    let mut unpolled = Some((change, at_creation));
+    let mut scope = Scope::default();
+    // Without the box, each scope would double the size of the function's future.
     let mut body = Box::pin(body);
     poll_fn(move |context| {
-        std::mem::swap(&mut *locked(&execution.scope), &mut scope);
-        let polled = body.as_mut().poll(context);
-        std::mem::swap(&mut *locked(&execution.scope), &mut scope);
-        polled
+        if let Some((change, at_creation)) = unpolled.take() {
+            scope.clone_from(&locked(&execution.scope));
+            // These two decide which recorded operations a replay reaches, so an older journal keeps them.
+            if let Some(at_creation) = at_creation {
+                scope.prefix = at_creation.prefix;
+                scope.shields_sagas = at_creation.shields_sagas;
+            }
+            change(&mut scope);
+        }
+        enter(execution, &mut scope, || body.as_mut().poll(context))
     })
+}
+
+/// Runs the item of a map. A map polls all its items until it ends, so they are as direct as the map is.
+fn as_item<F: Future>(
+    execution: &Execution,
+    mut scope: Scope,
+    is_direct: bool,
+    body: F,
+) -> impl Future<Output = F::Output> {
+    let mut body = Box::pin(body);
+    poll_fn(move |context| {
+        let waker = context.waker();
+        let mut poll = || enter(execution, &mut scope, || body.as_mut().poll(context));
+        if is_direct { execution.polls.directly(waker, poll) } else { poll() }
+    })
+}
+
+fn enter<T>(execution: &Execution, scope: &mut Scope, run: impl FnOnce() -> T) -> T {
+    std::mem::swap(&mut *locked(&execution.scope), scope);
+    let output = run();
+    std::mem::swap(&mut *locked(&execution.scope), scope);
+    output
 }
