@@ -4,7 +4,8 @@
 //! tokio would make that visible:
 //!
 //! - A task has a budget. Without any left, a `Semaphore` or a `select!` only seems to be at rest. So the function takes its results
-//!   without a budget. Attempts have wakers of their own, and advance in separate polls, which keep it.
+//!   without a budget. Attempts have wakers of their own, and advance in separate polls. Each may spend the task's budget, which
+//!   is then restored. So a busy attempt yields, and the function around it never finds the budget empty.
 //! - `tokio::join!` begins each poll at its next branch. So each of those polls is repeated until every `join!` has come full circle.
 
 use std::any::Any;
@@ -12,12 +13,13 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker, ready};
 
 use futures_util::task::AtomicWaker;
 use netkernel::BoxFuture;
+use tokio::task::coop;
 
 use crate::format::payload::Recorded;
 use crate::replay::End;
@@ -32,6 +34,8 @@ pub(crate) struct Polls {
     is_working: AtomicBool,
     /// It counts the polls that are no repetitions.
     round: AtomicU64,
+    /// The address of the waker that [`is_direct`](Self::is_direct) accepts.
+    direct: AtomicUsize,
 }
 
 /// The round in which an operation was last polled, and the waker that it has left.
@@ -103,6 +107,19 @@ impl Polls {
         is_new
     }
 
+    /// Whether the caller has the waker of the function or of a map's item, and not that of a stream such as `buffered`.
+    pub(crate) fn is_direct(&self) -> impl Future<Output = bool> {
+        poll_fn(|context| Poll::Ready(context.waker().data().addr() == self.direct.load(Ordering::Relaxed)))
+    }
+
+    /// During `poll`, this waker is the direct one.
+    pub(crate) fn directly<T>(&self, waker: &Waker, poll: impl FnOnce() -> T) -> T {
+        let outer = self.direct.swap(waker.data().addr(), Ordering::Relaxed);
+        let polled = poll();
+        self.direct.store(outer, Ordering::Relaxed);
+        polled
+    }
+
     pub(crate) fn has_work(&self) -> bool {
         !locked(&self.due).is_empty()
     }
@@ -131,7 +148,7 @@ impl Polls {
                 return Poll::Pending;
             }
             attempt.is_due.store(false, Ordering::SeqCst);
-            future.as_mut().poll(&mut Context::from_waker(&waker))
+            poll_and_restore_budget(future.as_mut(), &mut Context::from_waker(&waker))
         })
         .await
     }
@@ -159,6 +176,7 @@ impl Polls {
 impl Function {
     pub(crate) fn new(future: BoxFuture<'static, Recorded>, polls: Arc<Polls>) -> Self {
         let waker = Waker::from(Arc::clone(&polls.alarm));
+        polls.direct.store(waker.data().addr(), Ordering::Relaxed);
         waker.wake_by_ref();
         Self { future, polls, waker }
     }
@@ -174,8 +192,12 @@ impl Function {
         self.poll(false)
     }
 
-    /// Lets some of its attempts advance. It must be at rest, and the task should have a fresh budget.
+    /// Lets some of its attempts advance. It must be at rest, and the task must yield before the next call.
     pub(crate) fn work(&mut self) -> Poll<End> {
+        // A `select!` would poll no branch, so a `join!` inside it would miss a poll.
+        if !coop::has_budget_remaining() {
+            return Poll::Pending;
+        }
         let operations = self.polls.take_due();
         if operations.is_empty() {
             return Poll::Pending;
@@ -190,11 +212,6 @@ impl Function {
                 let is_working = repetition == 0 && nth == 0;
                 if let Poll::Ready(end) = self.poll(is_working) {
                     return Poll::Ready(end);
-                }
-                if is_working && !tokio::task::coop::has_budget_remaining() {
-                    // A `select!` has then polled no branch, and the count is lost.
-                    self.wake(&operations);
-                    return Poll::Pending;
                 }
             }
         }
@@ -220,6 +237,15 @@ impl Function {
     }
 }
 
+/// The future has the rest of the task's budget, and so has whatever is polled after it.
+pub(crate) fn poll_and_restore_budget<F: Future + ?Sized>(
+    future: Pin<&mut F>,
+    context: &mut Context<'_>,
+) -> Poll<F::Output> {
+    let _restores_on_drop = ready!(coop::poll_proceed(context));
+    future.poll(context)
+}
+
 pub(crate) fn text_of(panic: &(dyn Any + Send)) -> &str {
     let text =
         panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
@@ -232,7 +258,8 @@ pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// After this many polls, a `join!` of up to six branches begins at the same one again.
 const ROTATION: usize = 60;
-/// Each may then use eight of tokio's 128 units.
+/// Each may spend a whole budget before other tasks get the thread.
 const ATTEMPTS_AT_ONCE: usize = 16;
-/// A `FuturesUnordered` wakes itself once when all its futures were woken. More would be a function that never rests.
-const SELF_WAKES_MAX: usize = 16;
+/// A `FuturesUnordered` wakes itself once when all its futures were woken, and nested ones add up. More would be a function that
+/// never rests.
+const SELF_WAKES_MAX: usize = 256;
