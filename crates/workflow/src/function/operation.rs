@@ -13,7 +13,7 @@ use crate::execution::polling::{Asked, Polls};
 use crate::execution::retry::Retry;
 use crate::format::error::Error;
 use crate::format::failure::Failure;
-use crate::format::mark::Target;
+use crate::format::target::Target;
 use crate::names::Queue;
 
 /// A step, call or transaction of a workflow. Await it, or set its options first.
@@ -51,7 +51,8 @@ impl<'a, T> Operation<'a, T> {
     /// Records what it acts on, so that `show` displays that, and a replay with another input pauses the run.
     ///
     /// Give one to each step in a loop: `wf.step("pay", …).input(&person)`. It costs a step one more commit. A deploy may add and remove
-    /// fields, and the order of the elements of a list does not count. For a call it takes the place of the keys.
+    /// fields. Another order of a list pauses the run if the name repeats or the result has an order, so pass a set as a set.
+    /// For a call it takes the place of the keys.
     pub fn input<I: Serialize + ?Sized>(mut self, input: &I) -> Self {
         self.input = Some(Target::input(None, input));
         self

@@ -1,0 +1,373 @@
+//! The hashes by which a replay recognises what an operation acts on. They are stored, so none may change.
+
+use std::any::type_name;
+use std::collections::BTreeMap;
+
+use genserver::Tagged;
+use genserver::cbor::{self, Form};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::format::error::Error;
+use crate::format::failure::shortened;
+use crate::format::payload::Payload;
+
+/// What an operation acts on: the keys of a call, or the input of a step or child.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Target {
+    /// For people.
+    pub(crate) text: String,
+    whole: u64,
+    /// Of the paths of all its fields, or of its kinds.
+    shape: u64,
+    /// The hashes of some fields or kinds, each with that of its value. A deploy may add and remove those.
+    parts: Vec<Part>,
+    /// Of a transaction's keys in their order.
+    order: u64,
+    /// Of the bytes of a transaction's messages in any order. Older journals have only this hash of them.
+    arguments: u64,
+    /// Of its messages or its value. Only the order of maps and hash sets does not count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    exact: Option<u32>,
+    /// Of an input: which of its values belong to one element, and the position of each value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    layout: Option<(u32, u32)>,
+    /// The parts that are too many to store.
+    #[serde(skip)]
+    further_parts: Vec<Part>,
+}
+
+/// The hashes of a field's path and of its values, or the sums of several.
+type Part = (u32, u32);
+
+/// How the target of a replay differs from the recorded one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mismatch {
+    Target,
+    /// The keys are the same.
+    Arguments,
+    /// A list or an inner tuple has its elements in another order. It may stand for a set.
+    Order,
+    /// A deploy has changed the fields of a wide input, so that some of the others cannot be compared.
+    Unverified,
+}
+
+impl Target {
+    /// Each key is `kind/key`. `as_json` reads a message that is a JSON text.
+    pub(crate) fn calls<'a>(
+        calls: impl IntoIterator<Item = (&'a str, &'a Tagged)>,
+        as_json: impl Fn(&Tagged) -> Option<Value>,
+    ) -> Self {
+        let (mut parts, mut text, mut order, mut arguments) = (Parts::default(), String::new(), 0, 0_u64);
+        let mut exact = 0_u64;
+        for (key, message) in calls {
+            parts.add_key(key);
+            order = xxh3_64_with_seed(key.as_bytes(), order);
+            let seed = xxh3_64_with_seed(message.tag.as_bytes(), xxh3_64(key.as_bytes()));
+            let bytes = message.body.iter().map(|byte| xxh3_64_with_seed(&[*byte], seed));
+            arguments = bytes.fold(arguments.wrapping_add(seed), u64::wrapping_add);
+            // A JSON text may have a hash set in any order.
+            let digest = as_json(message).map_or_else(|| digest(message), |value| grouping(0, &value));
+            exact = exact.wrapping_add(xxh3_64_with_seed(&digest.to_le_bytes(), seed));
+            if text.len() <= TEXT_BYTES_MAX {
+                text.extend([if text.is_empty() { "" } else { ", " }, &message.tag, " ", key]);
+            }
+        }
+        Self { order, arguments, exact: Some(exact as u32), ..parts.into_target(&text) }
+    }
+
+    /// The run that is started or signalled, as `kind/key`, and its input or signal.
+    pub(crate) fn run<T: Serialize>(key: &str, value: &T) -> Self {
+        let mut parts = Parts::default();
+        parts.add_key(key);
+        // A value that cannot be encoded fails the operation.
+        let exact = Payload::unlimited(value, Form::Readable).ok().map(|value| value.digest() as u32);
+        Self { exact, ..parts.into_target(key) }
+    }
+
+    /// `kind` is that of a child.
+    pub(crate) fn input<T: Serialize + ?Sized>(kind: Option<&str>, input: &T) -> Result<Self, Error> {
+        let (mut parts, text) = (Parts::default(), Payload::unlimited(input, Form::Readable)?.to_string());
+        let mut value = serde_json::from_str(&text).unwrap_or_else(|_| Value::String(text.clone()));
+        value.sort_all_objects();
+        let root = xxh3_64(kind.unwrap_or_default().as_bytes());
+        match &value {
+            // Only its type tells a tuple from a set.
+            Value::Array(fields) if type_name::<T>().trim_start_matches('&').starts_with('(') => {
+                (1..)
+                    .zip(fields)
+                    .for_each(|(position, field)| parts.add_leaves(root.wrapping_add(position), field));
+            }
+            _ => parts.add_leaves(root, &value),
+        }
+        Ok(Self {
+            exact: Some(xxh3_64(value.to_string().as_bytes()) as u32),
+            layout: Some((grouping(0, &value) as u32, positions(0, &value) as u32)),
+            ..parts.into_target(&kind.map(|kind| format!("{kind} {text}")).unwrap_or(text))
+        })
+    }
+
+    /// Without the hashes that release 0.1.4 lacks.
+    pub(crate) fn for_older_journal(self) -> Self {
+        Self { exact: None, layout: None, ..self }
+    }
+
+    /// Whether an operation with the target `new` must not get the `result` of this one.
+    pub(crate) fn mismatch(
+        &self,
+        new: &Self,
+        is_same_build: bool,
+        result: Option<&Payload>,
+    ) -> Option<Mismatch> {
+        if self.whole != new.whole {
+            let has_other_fields = !is_same_build && self.shape != new.shape;
+            return if has_other_fields {
+                self.mismatch_of_common_fields(new)
+            } else {
+                Some(Mismatch::Target)
+            };
+        }
+        let ((old_grouping, old_positions), (grouping, positions)) =
+            self.layout.zip(new.layout).unwrap_or_default();
+        let is_reordered = self.order != new.order || old_positions != positions;
+        if old_grouping != grouping || (is_reordered && result.is_some_and(|result| has_order(&json(result))))
+        {
+            Some(Mismatch::Target)
+        } else if old_positions != positions {
+            Some(Mismatch::Order)
+        } else {
+            (is_same_build && self.has_other_arguments(new)).then_some(Mismatch::Arguments)
+        }
+    }
+
+    /// Whether its messages or its value differ in any way.
+    pub(crate) fn has_other_arguments(&self, new: &Self) -> bool {
+        self.arguments != new.arguments || self.exact.zip(new.exact).is_some_and(|(old, new)| old != new)
+    }
+
+    fn mismatch_of_common_fields(&self, new: &Self) -> Option<Mismatch> {
+        let new_parts = [&new.parts[..], &new.further_parts].concat();
+        let (common, others): (Vec<Part>, Vec<Part>) =
+            new_parts.iter().partition(|new| self.parts.iter().any(|old| old.0 == new.0));
+        if common.is_empty() || common.iter().any(|part| !self.parts.contains(part)) {
+            return Some(Mismatch::Target);
+        }
+        let unlisted = self.sums_without(&self.parts);
+        if unlisted == (0, 0) && new.sums_without(&new_parts) == (0, 0) {
+            return None;
+        }
+        // The unlisted fields are known only by their sums. The added fields must account for the difference.
+        match add_up_to(minus(new.sums_without(&common), unlisted), &others, ADDED_PARTS_MAX) {
+            Some(true) => None,
+            Some(false) => Some(Mismatch::Target),
+            None => Some(Mismatch::Unverified),
+        }
+    }
+
+    fn sums_without(&self, parts: &[Part]) -> Part {
+        parts.iter().copied().fold((self.shape as u32, self.whole as u32), minus)
+    }
+}
+
+/// For the hash of each field's path, the sum of the hashes of its values.
+#[derive(Default)]
+struct Parts(BTreeMap<u64, u64>);
+
+impl Parts {
+    fn add(&mut self, path: u64, text: &str) {
+        let sum = self.0.entry(path).or_default();
+        *sum = sum.wrapping_add(xxh3_64_with_seed(text.as_bytes(), path));
+    }
+
+    fn add_key(&mut self, key: &str) {
+        self.add(xxh3_64(key.split('/').next().unwrap_or_default().as_bytes()), key);
+    }
+
+    fn add_leaves(&mut self, path: u64, value: &Value) {
+        match value {
+            Value::Array(items) => items.iter().for_each(|item| self.add_leaves(path, item)),
+            Value::Object(fields) => {
+                for (name, field) in fields {
+                    self.add_leaves(xxh3_64_with_seed(name.as_bytes(), path), field);
+                }
+            }
+            leaf => self.add(path, &leaf.to_string()),
+        }
+    }
+
+    fn into_target(self, text: &str) -> Target {
+        let cut = if text.len() > TEXT_BYTES_MAX { "…" } else { "" };
+        let mut parts = self.0.iter().map(|(path, sum)| (*path as u32, *sum as u32)).take(COMPARED_PARTS_MAX);
+        Target {
+            text: shortened(text, TEXT_BYTES_MAX) + cut,
+            whole: self.0.values().fold(0, |sum, part| sum.wrapping_add(*part)),
+            shape: self.0.keys().fold(0, |sum, path| sum.wrapping_add(*path)),
+            parts: parts.by_ref().take(PARTS_MAX).collect(),
+            order: 0,
+            arguments: 0,
+            exact: None,
+            layout: None,
+            further_parts: parts.collect(),
+        }
+    }
+}
+
+/// The encoder has sorted the message's hash maps and hash sets, but for flattened ones, which only a body with field names can have.
+fn digest(message: &Tagged) -> u64 {
+    match cbor::in_body(&message.body) {
+        Some(named) => Payload::of_parts(&[message.body.slice_ref(named)]).digest(),
+        None => xxh3_64(&message.body),
+    }
+}
+
+/// It changes if a value moves to another element, and not if elements move. An empty list counts as absent, as it does in [`Parts`].
+fn grouping(path: u64, value: &Value) -> u64 {
+    let mut inner: Vec<_> = match value {
+        Value::Array(items) => items.iter().map(|item| grouping(path, item)).collect(),
+        Value::Object(fields) => fields
+            .iter()
+            .map(|(name, field)| grouping(xxh3_64_with_seed(name.as_bytes(), path), field))
+            .collect(),
+        leaf => return xxh3_64_with_seed(leaf.to_string().as_bytes(), path),
+    };
+    inner.retain(|hash| *hash != 0);
+    let sum = inner.iter().copied().fold(0, u64::wrapping_add);
+    if inner.len() > 1 { xxh3_64(&sum.to_le_bytes()) } else { sum }
+}
+
+/// It changes if any value moves.
+fn positions(path: u64, value: &Value) -> u64 {
+    let at = |key: &[u8], inner| positions(xxh3_64_with_seed(key, path), inner);
+    match value {
+        Value::Array(items) => (0_u64..)
+            .zip(items)
+            .map(|(index, item)| at(&index.to_le_bytes(), item))
+            .fold(0, u64::wrapping_add),
+        Value::Object(fields) => {
+            fields.iter().map(|(name, field)| at(name.as_bytes(), field)).fold(0, u64::wrapping_add)
+        }
+        leaf => xxh3_64_with_seed(leaf.to_string().as_bytes(), path),
+    }
+}
+
+fn minus(sums: Part, part: Part) -> Part {
+    (sums.0.wrapping_sub(part.0), sums.1.wrapping_sub(part.1))
+}
+
+/// Looks for at most `count` parts whose paths add up to those of `sums`. Returns whether their values do so too.
+fn add_up_to(sums: Part, parts: &[Part], count: usize) -> Option<bool> {
+    if sums.0 == 0 {
+        return Some(sums.1 == 0);
+    }
+    let count = count.checked_sub(1)?;
+    (0..parts.len()).find_map(|first| add_up_to(minus(sums, parts[first]), &parts[first + 1..], count))
+}
+
+fn json(payload: &Payload) -> Value {
+    serde_json::from_str(&payload.to_string()).unwrap_or_default()
+}
+
+/// Whether it matters which call or element gets which of these replies.
+fn has_order(replies: &Value) -> bool {
+    match replies {
+        Value::Array(items) => items.iter().any(|item| *item != items[0] || has_order(item)),
+        Value::Object(fields) => fields.values().any(has_order),
+        _ => false,
+    }
+}
+
+/// A run's state may hold a thousand targets, and one turn writes it.
+const PARTS_MAX: usize = 8;
+/// With these two, a search for the added fields tries at most 44,000 sets.
+const COMPARED_PARTS_MAX: usize = 64;
+const ADDED_PARTS_MAX: usize = 3;
+const TEXT_BYTES_MAX: usize = 160;
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn input(value: &Value) -> Target {
+        Target::input(None, value).unwrap()
+    }
+
+    fn calls(calls: &[(&'static str, &'static [u8])]) -> Target {
+        let message = |body: &'static [u8]| Tagged { tag: "add".to_owned(), version: 1, body: body.into() };
+        let calls = Vec::from_iter(calls.iter().map(|(key, body)| (*key, message(body))));
+        Target::calls(calls.iter().map(|(key, message)| (*key, message)), |_| None)
+    }
+
+    #[test]
+    fn a_deploy_may_add_a_field_to_an_input_and_may_not_change_one() {
+        let recorded = input(&json!({"to": "ada", "tags": [1, 2]}));
+        for (new, within_a_build, across_builds) in [
+            (json!({"tags": [1, 2], "to": "ada"}), false, false),
+            (json!({"to": "ada", "tags": [1, 2], "copies": []}), true, false),
+            (json!({"to": "ada", "tags": [1, 2], "urgent": true}), true, false),
+            (json!({"to": "bob", "tags": [1, 2]}), true, true),
+            (json!({"to": "bob", "tags": [1, 2], "urgent": true}), true, true),
+            (json!({"Bank": "ada"}), true, true),
+        ] {
+            let differs = |is_same_build| recorded.mismatch(&input(&new), is_same_build, None).is_some();
+            assert_eq!((differs(true), differs(false)), (within_a_build, across_builds), "{new}");
+        }
+    }
+
+    #[test]
+    fn any_field_of_a_wide_input_and_the_positions_of_a_tuple_count() {
+        let wide =
+            |changed| input(&Value::from_iter((0..20).map(|field| (field.to_string(), field == changed))));
+        assert!((0..20).all(|changed| wide(99).mismatch(&wide(changed), false, None).is_some()));
+        let pair = |pair: (&str, &str)| Target::input(None, &pair).unwrap();
+        assert!(pair(("ada", "bob")).mismatch(&pair(("bob", "ada")), true, None).is_some());
+    }
+
+    #[test]
+    fn the_order_of_calls_counts_only_if_their_replies_differ() {
+        let (recorded, new) = (calls(&[("a/1", b""), ("a/2", b"")]), calls(&[("a/2", b""), ("a/1", b"")]));
+        let mismatch = |replies: [u8; 2]| recorded.mismatch(&new, true, Payload::of(&replies).ok().as_ref());
+        assert_eq!((mismatch([7, 7]), mismatch([7, 8])), (None, Some(Mismatch::Target)));
+    }
+
+    #[test]
+    fn arguments_count_within_a_build() {
+        let recorded = calls(&[("a/1", b"12.50")]);
+        let differs = |recorded: &Target, body, is_same_build| {
+            recorded.mismatch(&calls(&[("a/1", body)]), is_same_build, None) == Some(Mismatch::Arguments)
+        };
+        assert!(differs(&recorded, b"21.50", true) && !differs(&recorded, b"21.50", false));
+        let older = recorded.for_older_journal();
+        assert!(differs(&older, b"13.50", true) && !differs(&older, b"12.50", true));
+    }
+
+    #[test]
+    fn another_order_of_a_list_is_another_target_if_the_result_has_an_order() {
+        let recorded = input(&json!([["ada", 1], ["bob", 2]]));
+        let mismatch =
+            |new, result: [u8; 2]| recorded.mismatch(&input(&new), false, Payload::of(&result).ok().as_ref());
+        assert_eq!(mismatch(json!([["bob", 2], ["ada", 1]]), [7, 7]), Some(Mismatch::Order));
+        assert_eq!(mismatch(json!([["bob", 2], ["ada", 1]]), [7, 8]), Some(Mismatch::Target));
+        assert_eq!(mismatch(json!([["ada", 2], ["bob", 1]]), [7, 7]), Some(Mismatch::Target));
+    }
+
+    #[test]
+    fn a_changed_field_of_a_wide_input_never_passes_in_silence() {
+        let wide = |fields, changed| {
+            input(&Value::from_iter((0..fields).map(|field| (format!("{field}"), field == changed))))
+        };
+        let mismatch = |fields, changed| wide(20, -1).mismatch(&wide(fields, changed), false, None);
+        for fields in [15, 19, 21, 23, 30, 100] {
+            assert!((0..15).all(|changed| mismatch(fields, changed).is_some()), "{fields}");
+            assert_ne!(mismatch(fields, -1), Some(Mismatch::Target), "{fields}");
+        }
+    }
+
+    #[test]
+    fn a_long_input_is_cut_between_two_characters() {
+        let text = input(&json!("é".repeat(500))).text;
+        assert!(text.ends_with("é…") && text.len() <= TEXT_BYTES_MAX + "…".len(), "{text}");
+    }
+}
