@@ -103,6 +103,14 @@ pub enum Error {
         /// The index.
         index: String,
     },
+    /// A deletion has made all its passes, and keys or messages are still left. It has deleted the keys that it found.
+    #[error(
+        "keys that begin with `{prefix}` keep coming back, or messages wait for them: stop what writes to them, retry or discard failing messages, and delete them again"
+    )]
+    NotErased {
+        /// The prefix, without the kind.
+        prefix: String,
+    },
 }
 
 impl Error {
@@ -126,7 +134,9 @@ impl Error {
     #[must_use]
     pub fn executed(&self) -> Executed {
         match self {
-            Self::Unknown { .. } | Self::NoReply | Self::IdempotencyKeyReused => Executed::Maybe,
+            Self::Unknown { .. } | Self::NoReply | Self::IdempotencyKeyReused | Self::NotErased { .. } => {
+                Executed::Maybe
+            }
             Self::UnreadableReply => Executed::Yes,
             _ => Executed::No,
         }
@@ -152,6 +162,11 @@ impl Error {
 
     pub(crate) fn rolled_back(reason: impl fmt::Display) -> Self {
         Self::RolledBack { reason: reason.to_string() }
+    }
+
+    /// Its text is part of the protocol. A sender of 0.1.4 could not decode a new variant, and retries after this one.
+    pub(crate) fn withdrawn() -> Self {
+        Self::unavailable("the call was withdrawn before it began")
     }
 
     pub(crate) fn timed_out_waiting() -> Self {

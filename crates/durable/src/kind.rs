@@ -71,6 +71,8 @@ pub(crate) struct Options {
     pub(crate) rolls_back_on_err: bool,
     /// Its states agree with those of other keys and with messages, so an older one alone would be wrong.
     pub(crate) forbids_put_back: bool,
+    /// Deleting a key frees its idempotency keys.
+    pub(crate) has_receipts_per_life: bool,
     build: Option<String>,
     resources: Resources,
     check_cast: Option<Box<CheckCast>>,
@@ -115,6 +117,7 @@ impl<S: GenServer + Wire> Kind<S> {
                 retry: Retry::default(),
                 rolls_back_on_err: false,
                 forbids_put_back: false,
+                has_receipts_per_life: false,
                 build: None,
                 resources: Resources::default(),
                 check_cast: None,
@@ -234,6 +237,15 @@ impl<S: GenServer + Wire> Kind<S> {
     #[must_use]
     pub fn forbid_put_back(mut self) -> Self {
         self.options.forbids_put_back = true;
+        self
+    }
+
+    /// Frees the idempotency keys of a key when its server stops, except that of the call which stops it. A call that is still being
+    /// retried takes effect once regardless. It is for a kind whose calls have no effect without a stored state.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn idempotency_keys_per_life(mut self) -> Self {
+        self.options.has_receipts_per_life = true;
         self
     }
 

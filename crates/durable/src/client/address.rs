@@ -1,12 +1,10 @@
 //! The addresses of durable servers: kinds, and single keys.
 
 use std::fmt;
-use std::future::ready;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt, stream};
 use genserver::{
     GenServer, HandleCall, HandleCast, JsonCast, JsonFailure, JsonRequest, Request, System, Tagged, Wire,
 };
@@ -97,23 +95,6 @@ impl<S> Durable<S> {
             Arc::clone(&self.client),
             Ok(Table::Index { kind: self.kind.to_string(), name: name.to_owned() }),
         )
-    }
-
-    /// [Deletes](DurableAddr::delete) the keys that begin with `prefix`, one by one. Returns how many there were.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Invalid`] for an empty prefix. After any other error some keys may be deleted, and it is safe to repeat.
-    pub async fn delete_prefix(&self, prefix: &str) -> Result<u64, Error> {
-        if prefix.is_empty() {
-            return Err(Error::invalid("an empty prefix would delete every key of the kind"));
-        }
-        let keys = stream::try_unfold(self.keys(prefix), |mut keys| async move {
-            Ok::<_, Error>(keys.next().await?.map(|key| (key, keys)))
-        });
-        let deleted =
-            keys.map(|key| async move { self.key(key?).delete().await }).buffer_unordered(DELETES_AT_ONCE);
-        deleted.try_fold(0, |count, had_state| ready(Ok(count + u64::from(had_state)))).await
     }
 
     /// Retries a key's failing reminders and its failing message now, including those that are held back or set aside. Returns
@@ -368,6 +349,3 @@ impl<S> fmt::Debug for DurableAddr<S> {
         formatter.debug_tuple("DurableAddr").field(&self.key()).finish()
     }
 }
-
-/// Few, so that other calls do not wait behind them.
-const DELETES_AT_ONCE: usize = 16;

@@ -8,6 +8,7 @@ pub(crate) mod call;
 pub(crate) mod caller;
 pub(crate) mod calls;
 pub(crate) mod conclusion;
+mod erasure;
 pub(crate) mod events;
 pub(crate) mod follow;
 pub(crate) mod into_stream;
@@ -25,7 +26,7 @@ use std::any::type_name;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -36,7 +37,7 @@ use netkernel::host::Limit;
 use netkernel::statistics::Subject;
 use netkernel::{Executed, NodeId, host};
 use serde::de::DeserializeOwned;
-use shards::{Failed, KeyHash, Members, Route, Router, ShardId, ShardMap, StoreInfo};
+use shards::{Failed, Host, KeyHash, Members, Route, Router, ShardId, ShardMap, StoreInfo};
 use tokio::time::Instant;
 
 use self::calls::Parts;
@@ -47,6 +48,7 @@ use crate::error::Error;
 use crate::format::backup::NEWEST_FORMAT;
 use crate::format::encoding::{READABLE_VERSION, unsorted};
 use crate::format::registers::without_names;
+use crate::format::rows::turns::SlotCall;
 use crate::format::wire::{Call, Identity, Operation, Part, TURN_BYTES_MAX};
 use crate::sync::locked;
 
@@ -59,6 +61,8 @@ pub(crate) struct Client {
     slots: Mutex<Vec<((u64, u64), u64)>>,
     version: Mutex<Option<KnownVersion>>,
     pub(crate) work: Arc<InFlight>,
+    /// On a member. It has no strong reference, because the host owns callers.
+    pub(crate) host: OnceLock<Weak<Host>>,
     /// The types of keys that this process has read in a wrong order, each with the wrapper that it lacks.
     pub(crate) unsorted: Mutex<BTreeMap<&'static str, &'static str>>,
 }
@@ -122,6 +126,7 @@ impl Client {
             slots: Mutex::default(),
             version: Mutex::default(),
             work: Arc::default(),
+            host: OnceLock::new(),
             unsorted: Mutex::default(),
         });
         // With a second client on one system, addresses in messages belong to the first.
@@ -231,12 +236,13 @@ impl Client {
             )));
         }
         let slot = self.slot();
+        let in_slot = idempotency_key.map(|_| SlotCall { slot: slot.id, number: slot.number });
         let operation = |is_retry| {
             let identity = match idempotency_key {
                 Some(name) => Identity::Named(name.to_owned()),
                 None => Identity::Slot { slot: slot.id, number: slot.number, is_retry },
             };
-            (operation(identity), callers, declared)
+            (operation(identity), callers, declared, in_slot)
         };
         let sent = loop {
             let store = self.store(deadline).await?;

@@ -9,12 +9,14 @@ use shards::rows::Span;
 
 use crate::error::Error;
 use crate::format::refusals::Refusals;
+use crate::format::rows::turns::SlotCall;
 use crate::status::Collection;
 
 /// The comments name what a successful [`Reply`] holds.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Operation {
-    /// The handler's reply. Since 0.1.3 a trailer has the [`Callers`], and since 0.1.4 the [`declared_tags`].
+    /// The handler's reply. Since 0.1.3 a trailer has the [`Callers`], since 0.1.4 the [`declared_tags`], and since 0.1.5 the
+    /// [`slot_call`].
     Call(Call),
     /// Each [`FullInbox`] among their keys, or nothing from 0.1.2. The messages are in the order of their numbers.
     Deliver { source: ShardId, generation: u64, messages: Vec<(u64, Message)> },
@@ -55,6 +57,14 @@ pub(crate) enum Operation {
     Settle { key: Key, commits: bool },
     /// Whether the event with this id was the consumer's next one.
     SkipEvent { stream: String, consumer: String, event: String },
+    /// Whether a message waits there for a key that begins with `prefix`. It needs version 4 of the store.
+    HasMessages { prefix: Key, place: MessagePlace },
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum MessagePlace {
+    Outbox,
+    Inbox,
 }
 
 impl Operation {
@@ -234,6 +244,24 @@ impl Wire for Ask {
     const TAG: &'static str = "clusterluck.durable.ask";
 }
 
+/// A message that no handler gets. It withdraws an [`Ask`] that has not begun, and has no answer of its own.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Withdraw {
+    pub(crate) from: Key,
+    pub(crate) ticket: u64,
+    /// It is delivered in place of the call.
+    pub(crate) replaces_call: bool,
+}
+
+impl Withdraw {
+    /// The version of the store that it needs.
+    pub(crate) const STORE_VERSION: u32 = 4;
+}
+
+impl Wire for Withdraw {
+    const TAG: &'static str = "clusterluck.durable.withdraw";
+}
+
 /// The outcome of a call that a turn has sent. After an error or a refusal it has not taken effect, and never will.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -243,6 +271,20 @@ pub struct Answered {
     pub(crate) reply: Result<Bytes, Error>,
 }
 
+impl Answered {
+    /// Whether the call has ended with an error, and so without an effect.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.reply.is_err()
+    }
+
+    /// Whether the call has had no turn. Its sender has withdrawn it, or the store has, after an outage or a change of leader.
+    #[must_use]
+    pub fn is_withdrawn(&self) -> bool {
+        self.reply.as_ref().is_err_and(|error| *error == Error::withdrawn())
+    }
+}
+
 impl Wire for Answered {
     const TAG: &'static str = "clusterluck.durable.answered";
 }
@@ -250,6 +292,11 @@ impl Wire for Answered {
 /// A message of this crate, as it is stored.
 pub(crate) fn tagged<M: Wire>(message: &M) -> Tagged {
     Tagged { tag: M::TAG.to_owned(), version: M::VERSION, body: shards::encode(message) }
+}
+
+/// Reverses [`tagged`]. `None` for a message of another type.
+pub(crate) fn untagged<M: Wire>(message: &Tagged) -> Option<M> {
+    message.is::<M>().then(|| postcard::from_bytes(&message.body).ok())?
 }
 
 /// How a leader recognises the retries of a call.
@@ -318,6 +365,11 @@ pub(crate) type Reply = shards::Reply<Error>;
 /// For each key of a call or transaction, the tag of the type that its sender has declared. Earlier releases send none.
 pub(crate) fn declared_tags(trailer: &[u8]) -> Vec<Option<&str>> {
     postcard::from_bytes::<(Callers, _)>(trailer).map(|(_, tags)| tags).unwrap_or_default()
+}
+
+/// What tells the retries of a call with an idempotency key from other calls with that key. Earlier releases send none.
+pub(crate) fn slot_call(trailer: &[u8]) -> Option<SlotCall> {
+    postcard::from_bytes::<(Callers, Vec<Option<&str>>, Option<SlotCall>)>(trailer).ok()?.2
 }
 
 pub(crate) fn reply(result: Result<Bytes, Error>) -> Reply {

@@ -47,7 +47,7 @@ pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
     }
 }
 
-/// A page of the index, whose rows only this task deletes. It prefetches what [`judge`] reads for them.
+/// A page of the index. It prefetches what [`judge`] reads for them.
 async fn expired(leader: &Leader, span: Span) -> Result<Page, Broken> {
     let reading = leader.state().gate.read(span, PAGE_ROWS.get());
     let (page, mut needed) = (reading.page().await?, Vec::new());

@@ -14,7 +14,8 @@ use tokio::time::Instant;
 
 use super::{LEADER_CHANGED, Leader};
 use crate::error::Error;
-use crate::format::wire::{self, Call, Delete, Discard, Identity, Ran, Reply};
+use crate::format::rows::turns::SlotCall;
+use crate::format::wire::{self, Call, Delete, Discard, Identity, Ran, Reply, slot_call};
 use crate::status::{Problem, REPORTED_MAX};
 use crate::turns::key;
 use crate::turns::running::Activity;
@@ -61,6 +62,8 @@ struct Mailbox {
 pub(crate) struct Job {
     pub(crate) call: Call,
     pub(crate) callers: Callers,
+    /// Of a call with an idempotency key.
+    pub(crate) in_slot: Option<SlotCall>,
     pub(crate) responder: Responder,
     pub(crate) trace: Trace,
 }
@@ -294,6 +297,7 @@ impl Job {
     /// The trailer of a call has its callers. Release 0.1.2 sends none.
     pub(super) fn new(call: Call, trailer: &[u8], responder: Responder) -> Self {
         Self {
+            in_slot: if matches!(call.identity, Identity::Named(_)) { slot_call(trailer) } else { None },
             call,
             callers: postcard::from_bytes(trailer).unwrap_or_default(),
             responder,

@@ -36,6 +36,7 @@ use crate::effects::Publication;
 use crate::format::rows::Write;
 use crate::format::wire::{Operation, Reply};
 use crate::indexes::{self, Indexes};
+use crate::messages::calls::{self, WaitingCalls};
 use crate::messages::inbox::Inboxes;
 use crate::messages::outbox::{self, Outbox};
 use crate::node::Node;
@@ -68,7 +69,7 @@ pub(crate) struct Leader {
     pub(crate) unlocked: Notify,
     /// Ends this leader, so that another begins from the committed rows.
     pub(crate) restart: Notify,
-    running_reads: Semaphore,
+    pub(crate) running_reads: Semaphore,
     waiting_reads: Semaphore,
     /// The shard is known to have at least this version of the store.
     version: AtomicU32,
@@ -84,6 +85,7 @@ pub(crate) struct State {
     pub(crate) overdue: Overdue,
     pub(crate) marks: Marks,
     pub(crate) inboxes: Inboxes,
+    pub(crate) waiting_calls: WaitingCalls,
     pub(crate) outbox: Outbox,
     pub(crate) feed: Option<Feed>,
     pub(crate) backups: Backups,
@@ -142,6 +144,7 @@ impl Leader {
             overdue: Overdue::default(),
             marks: Marks::default(),
             inboxes: Inboxes::default(),
+            waiting_calls: WaitingCalls::default(),
             outbox: Outbox::new(term.store),
             feed: None,
             backups: Backups::default(),
@@ -181,6 +184,7 @@ impl Leader {
             leader.spawn(failing::retry_once(Arc::clone(&leader)));
             leader.spawn(overdue::watch(Arc::clone(&leader)));
             leader.spawn(standby::take_over(Arc::clone(&leader)));
+            leader.spawn(calls::withdraw_inherited(Arc::clone(&leader)));
             leader.spawn(expiry::run(Arc::clone(&leader)));
             leader.spawn(streams::run(Arc::clone(&leader)));
         }

@@ -10,7 +10,7 @@ use crate::collections::leader as collections;
 use crate::error::Error;
 use crate::format::wire::{Operation, Reply, Table, declared_tags};
 use crate::indexes;
-use crate::messages::inbox;
+use crate::messages::{inbox, search};
 use crate::registers::feed;
 use crate::reminders::failing;
 use crate::streams::leader as streams;
@@ -103,6 +103,9 @@ impl Leader {
             }
             Operation::SkipEvent { stream, consumer, event } => {
                 self.spawn(streams::skip_event(leader(), (stream, consumer), event, responder));
+            }
+            Operation::HasMessages { prefix, place } => {
+                self.spawn(search::answer(leader(), prefix, place, responder));
             }
             Operation::Catalog => self.spawn(catalog::answer(leader(), responder)),
             Operation::Transact { parts, identity } => {

@@ -87,7 +87,13 @@ impl Transaction {
         };
         let reply = if is_local {
             // Not through the router: the lock must be in the memory of this very leader.
-            let job = |responder| Job { call: call(false), callers, responder, trace: trace::capture() };
+            let job = |responder| Job {
+                call: call(false),
+                callers,
+                in_slot: None,
+                responder,
+                trace: trace::capture(),
+            };
             let left = self.deadline.saturating_duration_since(Instant::now());
             let reply = host::select! {
                 biased;

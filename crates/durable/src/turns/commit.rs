@@ -21,6 +21,7 @@ use crate::collections::{garbage, with_form};
 use crate::error::{Error, unanswered};
 use crate::format::refusals::Refusals;
 use crate::format::rows::transactions::{StateFate, TurnRecord};
+use crate::format::rows::turns::Origin;
 use crate::format::rows::{self, Expiring, Write};
 use crate::format::wire::{self, TURN_BYTES_MAX};
 use crate::leader::{Cached, Release, State};
@@ -61,7 +62,12 @@ impl Active {
         let mut changes = self.run_handler(is_retry, Duration::MAX).await;
         let mut answers = poll_fn(|context| Poll::Ready(self.poll_deferred(context))).await;
         let (earlier, mut waiter) = (answers.len(), None);
+        let ends_life =
+            changes.as_ref().is_ok_and(|changes| changes.state.is_none()) && self.has_receipts_per_life();
         if let Cause::Call(mut call, refusals) = cause {
+            if ends_life && call.request.is_named {
+                call.request.origin = Origin::Deletion;
+            }
             match poll_fn(|context| Poll::Ready(Pin::new(&mut call.reply).poll(context))).await {
                 Poll::Ready(reply) => {
                     let reply = reply.map_err(unanswered);
@@ -95,6 +101,9 @@ impl Active {
         };
         let Err(failure) = result else {
             self.deferred.extend(waiter);
+            if ends_life {
+                Box::pin(self.remove_void_receipts()).await?;
+            }
             return Ok(Ok(()));
         };
         let (own, error) =

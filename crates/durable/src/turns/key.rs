@@ -24,12 +24,13 @@ use crate::error::{Error, unanswered};
 use crate::format::refusals::Refusals;
 use crate::format::registers::KIND_PREFIX;
 use crate::format::rows::reminders::{mark, scheduled};
-use crate::format::rows::turns::{Receipt, state};
+use crate::format::rows::turns::{Origin, Receipt, named_receipt, state};
 use crate::format::rows::{Expiring, indexes};
 use crate::format::wire::{self, Ask, Call, Delete, Identity, PutBack};
 use crate::kind::AnyKind;
 use crate::leader::Leader;
 use crate::leader::mailbox::{Job, Work};
+use crate::messages::calls;
 use crate::reminders::crashes::{Verdict, Watch};
 use crate::reminders::failing::Failure;
 use crate::reminders::items::{Item, Items};
@@ -211,8 +212,15 @@ impl Active {
         if let Identity::Part { attempt, refusals, prepares, .. } = job.call.identity {
             return Box::pin(self.run_part(job, (attempt, refusals, prepares))).await;
         }
-        let (is_discard, Job { call, callers, responder, trace }) = (job.is_discard(), job);
+        let (is_discard, Job { call, callers, in_slot, responder, trace }) = (job.is_discard(), job);
         let mut request = RequestId::of(&call);
+        if request.is_named && self.has_receipts_per_life() {
+            request.origin = in_slot.map_or(Origin::Unknown, Origin::Slot);
+            if let Some(reply) = Box::pin(self.replay_earlier_life(&request)).await? {
+                self.refuse(responder, reply);
+                return Ok(());
+            }
+        }
         if let Some(reply) = self.replay(&call, &mut request).await? {
             match self.deferred.iter_mut().find(|waiter| waiter.request.is_same(&request)) {
                 Some(waiter) => waiter.responder = responder,
@@ -319,10 +327,15 @@ impl Active {
             self.watch.end();
             return Ok(false);
         };
-        // A node may lead before its program spawns the kind. That attempt runs no code, and so clears no suspicion.
-        if let Err(error) = self.leader.node.kind(self.key.kind()) {
-            return self.fail(&item, Failure::Turn(error)).await.map(|()| true);
+        if calls::is_stale(&self.leader, &item) {
+            return Box::pin(calls::withdraw_stale(&self.leader, &self.key, item.row)).await.map(|()| true);
         }
+        // A node may lead before its program spawns the kind. That attempt runs no code, and so clears no suspicion.
+        let is_stand_in = match self.leader.node.kind(self.key.kind()) {
+            Ok(_) => false,
+            Err(_) if self.leader.node.stand_in(self.key.kind()).is_some() => true,
+            Err(error) => return self.fail(&item, Failure::Turn(error)).await.map(|()| true),
+        };
         match self.watch.examine(&mut self.items, &item, until_ms).await? {
             Verdict::Later => return Ok(false),
             Verdict::Hold(item, crashes) => self.fail(&item, Failure::Crashes(crashes)).await?,
@@ -330,6 +343,10 @@ impl Active {
                 self.run_item(&item, until_ms).await?;
                 alone.into_iter().for_each(|alone| self.watch.finish(alone));
             }
+        }
+        // The program may spawn the kind at any time.
+        if is_stand_in {
+            self.unload(Vec::new());
         }
         Ok(true)
     }
@@ -367,7 +384,7 @@ impl Active {
     async fn fail(&mut self, item: &Item, failure: Failure) -> Result<(), Broken> {
         self.report(&failure.error());
         match Ask::of(item) {
-            Some(ask) => Box::pin(self.answer_ask(item, &ask, Err(failure.error()))).await,
+            Some(ask) => Box::pin(self.reject_ask(item, &ask, failure.error())).await,
             None => Box::pin(self.items.postpone(item, failure)).await,
         }
     }
@@ -385,7 +402,8 @@ impl Active {
     /// not expire while the task runs.
     fn find(&self) -> impl Future<Output = Result<Found, Broken>> + use<> {
         let key = &self.key;
-        let beside = vec![scheduled(key), mark(key), indexes::of_key(key)];
+        let mut beside = vec![scheduled(key), mark(key), indexes::of_key(key)];
+        beside.extend(self.has_receipts_per_life().then(|| named_receipt(key, "")));
         let lookup = self.leader.state().gate.look_up(state(key.as_str())).prefetching(beside);
         async { lookup.get().await.map(Found) }
     }
@@ -399,10 +417,13 @@ impl Active {
                 Some(found) => found,
                 None => self.find().await?,
             };
+            if row.is_none() && self.has_receipts_per_life() {
+                Box::pin(self.remove_void_receipts()).await?;
+            }
             let numbers = self.leader.state().gate.numbers();
             let (system, has_names, newest) =
                 (&self.leader.node.system, self.has_names()?, self.leader.form()?);
-            let loaded = self.leader.node.kind(self.key.kind()).and_then(|kind| {
+            let loaded = self.leader.node.kind_or_stand_in(self.key.kind()).and_then(|kind| {
                 let effects = Effects::new(self.key.clone(), Arc::clone(&numbers), &self.leader);
                 let (key, leader) = (self.key.clone(), Arc::downgrade(&self.leader));
                 let source = Arc::new(Source { key, leader, activity: Arc::clone(&self.activity), numbers });

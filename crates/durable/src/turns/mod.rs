@@ -5,6 +5,7 @@ mod changes;
 mod commit;
 mod delete;
 pub(crate) mod key;
+mod lives;
 mod naming;
 mod part;
 mod put_back;

@@ -29,7 +29,7 @@ impl Active {
         job: Job,
         (attempt, refusals, prepares): (Attempt, Refusals, bool),
     ) -> Result<(), Broken> {
-        let Job { call, callers, responder, trace } = job;
+        let Job { call, callers, responder, trace, .. } = job;
         if attempt.home != self.leader.term.shard && self.leader.state().refuses_prepares() {
             // It could not be prepared.
             Reply::done(&Ran::Again).send(responder);

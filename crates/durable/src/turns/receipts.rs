@@ -15,7 +15,7 @@ use shards::{Unread, encode};
 use crate::client::RETRY_TIME_MAX;
 use crate::error::Error;
 use crate::format::registers::without_names;
-use crate::format::rows::turns::{Receipt, meaning, named_receipt, slot_receipt};
+use crate::format::rows::turns::{Origin, Receipt, SlotCall, meaning, named_receipt, slot_receipt};
 use crate::format::rows::{self, Expiring, Write};
 use crate::format::wire::{Call, Identity, Part};
 use crate::leader::{Cached, State};
@@ -31,6 +31,7 @@ pub(crate) struct RequestId {
     pub(crate) needs_receipt: bool,
     /// Of a message in JSON with an idempotency key.
     pub(super) meaning: Option<Meaning>,
+    pub(super) origin: Origin,
 }
 
 /// Recognises a JSON message however it is written. Two messages are the same if either hash is.
@@ -102,7 +103,20 @@ impl RequestId {
             Identity::Named(name) => (named_receipt(key, name), hash(), true, true),
             Identity::Part { .. } => return None,
         };
-        Some(Self { row, call, is_named, needs_receipt, meaning: None })
+        Some(Self { row, call, is_named, needs_receipt, meaning: None, origin: Origin::Unknown })
+    }
+
+    /// A call with an idempotency key, as if it had none.
+    pub(super) fn in_slot(SlotCall { slot, number }: SlotCall) -> Self {
+        let row = slot_receipt(slot);
+        Self {
+            row,
+            call: number,
+            is_named: false,
+            needs_receipt: true,
+            meaning: None,
+            origin: Origin::Unknown,
+        }
     }
 
     pub(super) fn is_same(&self, other: &Self) -> bool {
@@ -146,14 +160,19 @@ pub(crate) fn write_receipt(
     // Twice as long as a caller may retry.
     let life = if request.is_named { IDEMPOTENCY_KEY_LIFE } else { 2 * RETRY_TIME_MAX.millis() };
     let expires_ms = state.gate.time_ms() + schedule::milliseconds(life);
-    let mut write = |row: Bytes, is_new: bool, reply| {
+    let mut write = |row: Bytes, is_new: bool, reply, origin| {
         writes.extend(is_new.then(|| (rows::expiry(expires_ms, &row), Some(Bytes::new()))));
         let value = Receipt { call: request.call, reply };
-        writes.push((row, Some(encode(&Expiring { expires_ms: Some(expires_ms), value }))));
+        let receipt = Expiring { expires_ms: Some(expires_ms), value };
+        let stored = match origin {
+            Origin::Unknown => encode(&receipt),
+            origin => encode(&(receipt, origin)),
+        };
+        writes.push((row, Some(stored)));
     };
-    write(request.row.clone(), old.is_none(), reply.clone());
+    write(request.row.clone(), old.is_none(), reply.clone(), request.origin);
     if let Some(Meaning { value, message }) = request.meaning {
-        write(meaning(&request.row), old.is_none(), Ok(encode(&(value, message))));
+        write(meaning(&request.row), old.is_none(), Ok(encode(&(value, message))), Origin::Unknown);
     }
 }
 

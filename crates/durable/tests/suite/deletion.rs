@@ -6,6 +6,7 @@ use durable::Error;
 use sim::SECOND;
 
 use super::builds::{Site, on_build};
+use super::notebook::{self, Do, on_nodes, write};
 use super::shelf::{KIND, Shelf, Step, Steps, build, kind};
 
 fn secret() -> Vec<Step> {
@@ -61,6 +62,38 @@ fn the_keys_of_a_kind_that_no_build_has_can_be_deleted() {
         assert_eq!(site.with(async |store| store.kind::<()>(KIND).delete_prefix("old/").await).await?, 40);
         site.world.run_for(SECOND).await;
         assert_eq!((keys(&site).await.len(), site.backup().await.1.rows), (0, 0));
+        Ok(())
+    });
+}
+
+async fn erase_acme(site: &notebook::Site) -> Result<u64, Error> {
+    site.on("n1", async |app| app.store.kind::<()>("notes").delete_prefix("acme/").await).await.unwrap()
+}
+
+#[test]
+fn an_erasure_waits_for_a_message_that_begins_a_key() {
+    use notebook::Step::{Send, Sleep, Write};
+    on_nodes(1, async |site| {
+        let slow = |seconds: u32| Do(vec![Sleep(seconds * SECOND), Write("a secret".to_owned())]);
+        let others = ["a", "abc/long", "acne/longer"].map(|key| Send(key.to_owned(), slow(60)));
+        site.call("n1", "sender", others).await?;
+        site.call("n1", "sender", [Send("acme/new".to_owned(), slow(1))]).await?;
+        assert_eq!(erase_acme(&site).await, Ok(1));
+        Ok(())
+    });
+}
+
+#[test]
+fn an_erasure_fails_while_a_failing_message_could_begin_a_key() {
+    use notebook::Step::{Panic, Send};
+    on_nodes(1, async |site| {
+        let messages = [Do(vec![Panic]), write("a secret")].map(|then| Send("acme/new".to_owned(), then));
+        site.call("n1", "sender", messages).await?;
+        let erased = erase_acme(&site).await;
+        assert!(
+            erased.as_ref().is_err_and(|error| error.to_string().contains("keep coming back")),
+            "{erased:?}"
+        );
         Ok(())
     });
 }

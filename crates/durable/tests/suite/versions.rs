@@ -3,9 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use durable::{Error, ShardStatus};
+use durable::{Archive, ArchiveError, Error, ShardStatus, Store};
+use shards::MemoryObjects;
 use sim::{SECOND, Simulation};
 
+use super::builds::{self, empty_backup, shards};
+use super::node;
 use super::notebook::Step::Write;
 use super::notebook::{App, Site, on_nodes};
 use super::one_seed::in_a_world;
@@ -67,7 +70,7 @@ fn the_version_rises_only_when_every_node_with_a_replica_is_up_and_allows_it() {
         world.run_for(4 * SECOND).await;
         for node in world.members() {
             let status = site.status(&node).await;
-            assert!(status.version == 3 && status.outdated.is_empty(), "{status:?}");
+            assert!(status.version == durable::STORE_VERSION && status.outdated.is_empty(), "{status:?}");
         }
         assert_eq!(site.lines("n3", "ada").await, ["before"]);
         Ok(())
@@ -141,4 +144,52 @@ fn shards_that_grow_to_their_replication_factor_delete_none_of_their_new_replica
     });
     let report = simulation.self_check(0).try_run(0..2).unwrap_err().to_string();
     assert!(report.contains(&format!("`{DELETED}` held in none of 2 seeds")), "{report}");
+}
+
+#[test]
+fn a_store_that_is_held_at_version_3_splits() {
+    in_a_world(|world| async move {
+        let held = shards(2).hold_version(true);
+        let site = builds::Site::start(&world, 1, (Arc::new(|_| Ok(())), held), Some(empty_backup(3).into()))
+            .await?;
+        world.run_for(30 * SECOND).await;
+        Ok(site.with(async |store| store.split(0, 0).await).await?)
+    });
+}
+
+#[test]
+fn a_store_that_is_restored_from_an_archive_keeps_its_version() {
+    /// Its first start founds a store with an archive, and its second restores that.
+    async fn start(
+        builder: node::Builder,
+        version: u32,
+        archive: Archive,
+    ) -> sim::Result<(Store, node::Cluster)> {
+        let member = node::start(builder).await?;
+        let id = member.caller().system().node().clone();
+        let mut held = shards(2).hold_version(true);
+        match archive.history().await {
+            Err(ArchiveError::Empty { .. }) => {
+                durable::restore(&empty_backup(version)[..], "/data".as_ref(), &id, &held, drop)?;
+                held = held.archive(archive);
+            }
+            history => _ = history?.restore(None, ("/data".as_ref(), &id), &held, drop).await?,
+        }
+        Ok((member.open(held).await?, member))
+    }
+    for version in [3, durable::STORE_VERSION] {
+        in_a_world(move |world| async move {
+            let objects = MemoryObjects::default();
+            let archive = objects.archive();
+            let nodes = world.start(1, move |builder| start(builder, version, objects.archive())).await?;
+            world.run_for(30 * SECOND).await;
+            archive.history().await?;
+            world.kill("n1");
+            world.lose_disk("n1");
+            world.restart("n1");
+            world.run_for(5 * SECOND).await;
+            assert_eq!(nodes.on("n1", async |node| node.0.status()).await?.unwrap().version, version);
+            Ok(())
+        });
+    }
 }

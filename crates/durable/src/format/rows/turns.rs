@@ -2,7 +2,7 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `I` key, idempotency key | an expiring [`Receipt`] |
+//! | `I` key, idempotency key | an expiring [`Receipt`], which its [`Origin`] may follow |
 //! | `R` slot of a caller | an expiring [`Receipt`] |
 //! | `S` key | the expiring [`Tagged`](genserver::Tagged) state of a server |
 
@@ -19,6 +19,23 @@ pub(crate) struct Receipt {
     /// The call's number in its slot, or the hash of the message that an idempotency key belongs to.
     pub(crate) call: u64,
     pub(crate) reply: Result<Bytes, Error>,
+}
+
+/// Which call has left a receipt, in a kind whose idempotency keys end with their key. Earlier releases ignore it, and a backup omits it.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Origin {
+    /// It is not stored.
+    Unknown,
+    Slot(SlotCall),
+    /// The call has deleted the key. Its receipt stays, or a repetition would delete the next life.
+    Deletion,
+}
+
+/// One call of one caller, with all its retries.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct SlotCall {
+    pub(crate) slot: (u64, u64),
+    pub(crate) number: u64,
 }
 
 pub(crate) fn state(key: &str) -> Bytes {

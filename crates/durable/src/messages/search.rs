@@ -1,0 +1,64 @@
+//! Finds out whether a message is on its way to any key with a prefix.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use keyed::Key;
+use netkernel::Responder;
+use shards::Broken;
+use shards::rows::Span;
+
+use crate::format::rows::end_of;
+use crate::format::rows::reminders::{message, parse_scheduled};
+use crate::format::wire::{Message, MessagePlace, Reply};
+use crate::leader::Leader;
+
+pub(crate) async fn answer(
+    leader: Arc<Leader>,
+    prefix: Key,
+    place: MessagePlace,
+    responder: Responder,
+) -> Result<(), Broken> {
+    let _permit = leader.running_reads.acquire().await;
+    let is_found = match place {
+        MessagePlace::Outbox => is_in_outbox(&leader, prefix.as_str()).await?,
+        MessagePlace::Inbox => is_in_an_inbox(&leader, prefix.as_str()).await?,
+    };
+    leader.reply(&mut leader.state(), responder, Reply::done(&is_found));
+    Ok(())
+}
+
+async fn is_in_outbox(leader: &Leader, prefix: &str) -> Result<bool, Broken> {
+    let mut span = Span::new(Bytes::from_static(b"O"), end_of(b"O"));
+    while !span.is_empty() {
+        let reading = leader.state().gate.read(span.clone(), PAGE_ROWS);
+        let page = reading.page().await?;
+        for (_, value) in &page.rows {
+            if leader.term.health.decode::<Message>(value)?.to.as_str().starts_with(prefix) {
+                return Ok(true);
+            }
+        }
+        span.advance(page.next);
+    }
+    Ok(false)
+}
+
+/// The rows are sorted by the length of their keys first, so it seeks the prefix once for each length.
+async fn is_in_an_inbox(leader: &Leader, prefix: &str) -> Result<bool, Broken> {
+    let mut from = Bytes::from_static(b"M");
+    while let Some((row, _)) = leader.first(from, &end_of(b"M")).await? {
+        let (key, reminder) = leader.term.health.parsed(parse_scheduled(&row))?;
+        let same_length = &row[..=size_of::<u16>()];
+        let wanted = Bytes::from([same_length, prefix.as_bytes()].concat());
+        from = match key.as_str().starts_with(prefix) {
+            true if reminder.is_none() => return Ok(true),
+            true => message(&key, 0),
+            false if row < wanted => wanted,
+            false => end_of(same_length),
+        };
+        tokio::task::coop::consume_budget().await;
+    }
+    Ok(false)
+}
+
+const PAGE_ROWS: usize = 256;
