@@ -1,8 +1,10 @@
 //! The handles by which a program starts, signals and lists runs.
 
+mod commands;
 pub(crate) mod deploy;
 pub(crate) mod kind;
 mod operating;
+mod pages;
 pub(crate) mod queue;
 pub(crate) mod selection;
 pub(crate) mod updates;
@@ -31,6 +33,7 @@ use crate::format::payload::{Payload, Recorded};
 use crate::format::summary::{Status, Summary};
 use crate::format::wire::{Await, CheckFields, Control, Describe, KIND_PREFIX, Signal, Start};
 use crate::names;
+use crate::queue::{QUEUE_PREFIX, Retired};
 use crate::server::{self, Server};
 
 /// The runs of one kind, with the input `I` and the result `O`. Cloning is cheap.
@@ -58,6 +61,7 @@ impl<I, O> Workflows<I, O> {
     {
         let workflows = Self::new(store, name);
         let definition = Arc::new(kind.define(store, name)?);
+        store.stand_in(QUEUE_PREFIX, Retired::kind(Caller::clone(store)));
         store.spawn(&[KIND_PREFIX, name].concat(), server::kind(Arc::clone(&definition)))?;
         server::start_keeper(&definition);
         Ok(workflows)
@@ -107,7 +111,9 @@ impl<I: Serialize, O> Run<I, O> {
     /// Starts the run, and returns when that is committed. A key starts once, so this is safe to repeat: the result is then
     /// `false`, or [`Error::InputDiffers`].
     pub fn start(&self, input: &I) -> Command<bool> {
-        Command(Forms::of(input).map(|input| input.call(&self.address(), |input| Start::new(input, None))))
+        Command::checked(
+            Forms::of(input).map(|input| input.call(&self.address(), |input| Start::new(input, None))),
+        )
     }
 
     /// Starts the run exactly once, if the turn of this durable server commits. If its key has another input, that is reported.
@@ -125,7 +131,7 @@ impl<I: Serialize, O> Run<I, O> {
     /// It is for schedules that a program creates while it runs. [Declare](Kind::schedule) the others. Calling it again replaces the
     /// schedule and the input, and begins one again that was [cancelled](Self::cancel). A [pause](Self::pause) stays.
     pub fn start_on(&self, schedule: &Schedule, input: &I) -> Command<bool> {
-        Command(
+        Command::checked(
             Forms::of(input)
                 .map(|input| input.call(&self.address(), |input| Control::Schedule(schedule.clone(), input))),
         )
@@ -208,7 +214,9 @@ impl<I, O> Run<I, O> {
         let value = check_name(name)
             .map_err(Error::invalid)
             .and_then(|()| Ok((self.checked_address()?, Forms::of(value)?)));
-        Command(value.map(|(run, value)| value.call(&run, |value| Signal { name: name.to_owned(), value })))
+        Command::checked(
+            value.map(|(run, value)| value.call(&run, |value| Signal { name: name.to_owned(), value })),
+        )
     }
 
     /// Sends a signal exactly once, if the turn of this durable server commits.
@@ -350,23 +358,38 @@ impl Forms {
 /// A request to a run. Await it. It is retried until its timeout, and takes effect at most once, as a [`DurableCall`] does.
 #[derive(Debug)]
 #[must_use = "nothing is sent unless it is awaited"]
-pub struct Command<T>(Result<DurableCall<Result<T, Error>>, Error>);
+pub struct Command<T> {
+    call: Result<DurableCall<Result<T, Error>>, Error>,
+    /// It is sent in place of `call`, unless the leader's release lacks it.
+    newer: Option<Newer<T>>,
+}
+
+/// A call, and how its reply is read.
+type Newer<T> = (DurableCall<Result<Payload, Error>>, fn(&Payload) -> Result<T, Error>);
 
 impl<T> Command<T> {
     pub(crate) fn of(call: DurableCall<Result<T, Error>>) -> Self {
-        Self(Ok(call))
+        Self::checked(Ok(call))
+    }
+
+    fn checked(call: Result<DurableCall<Result<T, Error>>, Error>) -> Self {
+        Self { call, newer: None }
     }
 
     /// As [`DurableCall::timeout`].
     pub fn timeout(self, timeout: Duration) -> Self {
-        Self(self.0.map(|call| call.timeout(timeout)))
+        let newer = self.newer.map(|(call, read)| (call.timeout(timeout), read));
+        Self { call: self.call.map(|call| call.timeout(timeout)), newer }
     }
 
     /// As [`DurableCall::idempotency_key`], for a signal that its sender may repeat.
     ///
     /// [`Error::NotFound`], [`Error::Backlog`] and [`Error::Invalid`] leave the key unused, so that a repetition can succeed.
+    /// A run that is deleted or expires frees its idempotency keys for the next run, except that of the deletion itself.
     pub fn idempotency_key(self, key: impl Into<String>) -> Self {
-        Self(self.0.map(|call| call.idempotency_key(key)))
+        let key = key.into();
+        let newer = self.newer.map(|(call, read)| (call.idempotency_key(&key), read));
+        Self { call: self.call.map(|call| call.idempotency_key(key)), newer }
     }
 }
 
@@ -375,8 +398,18 @@ impl<T: 'static> IntoFuture for Command<T> {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let call = self.0.map(IntoFuture::into_future);
-        Box::pin(async move { call?.await? })
+        let call = self.call.map(IntoFuture::into_future);
+        let newer = self.newer.map(|(call, read)| (call.into_future(), read));
+        Box::pin(async move {
+            if let Some((newer, read)) = newer {
+                match newer.await {
+                    // The leader runs an earlier release, or the older message has used the idempotency key.
+                    Err(durable::Error::Invalid { .. } | durable::Error::IdempotencyKeyReused) => {}
+                    reply => return read(&reply??),
+                }
+            }
+            call?.await?
+        })
     }
 }
 

@@ -2,16 +2,14 @@
 
 use std::fmt;
 
-use durable::Query;
 use futures_util::{StreamExt, stream};
-use serde::de::DeserializeOwned;
 
 use crate::client::Workflows;
+use crate::client::commands::Registration;
+use crate::client::pages::Position;
+use crate::format::command::{Applied, CommandId};
 use crate::format::error::Error;
 use crate::format::filter::{Action, Filter};
-use crate::format::journal::time;
-use crate::format::summary::Status;
-use crate::format::wire::IfMatching;
 
 /// What an [`Action`] has done.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -22,6 +20,8 @@ pub struct Tally {
     pub changed: u64,
     /// Those that needed no change, or had ceased to match.
     pub unchanged: u64,
+    /// Those of the unchanged runs that the same command had changed before it was repeated.
+    pub already_changed: u64,
     /// Those that have refused it, and are as they were.
     pub refused: u64,
     /// The first ten of those, each with its key.
@@ -41,21 +41,25 @@ pub struct Tally {
 /// # Ok(()) }
 /// ```
 ///
-/// They are read in pages, so a run whose status changes meanwhile may be missed, unless the filter is only a prefix.
+/// They are read in pages, and each at most once. A run whose status or label changes meanwhile may be missed, unless the filter is only a prefix.
 #[must_use = "nothing is read until a method is awaited"]
 pub struct Selection {
     kind: Workflows<(), ()>,
     filter: Filter,
     /// `None` at the end.
     position: Option<Position>,
+    /// From [`command_id`](Self::command_id).
+    name: Option<String>,
+    begun: Option<Begun>,
 }
 
-#[derive(Clone, Default)]
-struct Position {
-    /// Of the status that is being read, if the filter has only times.
-    section: usize,
-    /// The last key, or the cursor of the index.
-    after: Option<String>,
+/// The command that the pages so far belong to. The cursor carries it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Begun {
+    /// With the id of its [`Registration`].
+    Registered(u64),
+    /// It has deleted every run with the prefix so far.
+    Erasure,
 }
 
 impl<I, O> Workflows<I, O> {
@@ -65,32 +69,47 @@ impl<I, O> Workflows<I, O> {
             kind: Workflows::new(&self.store, self.name()),
             filter,
             position: Some(Position::default()),
+            name: None,
+            begun: None,
         }
     }
 }
 
 impl Selection {
-    /// Continues at the [`cursor`](Self::cursor) of a selection with the same filter.
+    /// Names the command. A run that the same action has changed under this id is not changed again, whatever the filter.
+    ///
+    /// Use it if the program may repeat a command that has finished: after a crash, or with further choices for the runs that have refused.
+    /// A run keeps the ids of its last 32 commands, and each for at least a day. Below version 4 of the store it keeps them for a day.
+    /// A deleted run keeps none.
+    pub fn command_id(self, id: impl Into<String>) -> Self {
+        Self { name: Some(id.into()), ..self }
+    }
+
+    /// Continues at the [`cursor`](Self::cursor) of a selection with the same filter, and continues its command.
     ///
     /// # Errors
     ///
     /// [`Error::Invalid`] for any other text.
     pub fn after(self, cursor: &str) -> Result<Self, Error> {
-        let parsed = cursor.split_once(':').and_then(|(section, after)| {
-            let section = section.parse().ok().filter(|section| *section < Status::ALL.len())?;
-            Some(Position { section, after: Some(after.to_owned()).filter(|after| !after.is_empty()) })
-        });
-        Ok(Self {
-            position: Some(parsed.ok_or_else(|| Error::invalid("the cursor is not one of a selection"))?),
-            ..self
-        })
+        let malformed = || Error::invalid("the cursor is not one of a selection");
+        let (begun, position) = match cursor.strip_prefix('c').and_then(|rest| rest.split_once(':')) {
+            None => (None, cursor),
+            Some(("", position)) => (Some(Begun::Erasure), position),
+            Some((id, position)) => (Some(Begun::Registered(id.parse().map_err(|_| malformed())?)), position),
+        };
+        let position = Position::parse(position, &self.filter).ok_or_else(malformed)?;
+        Ok(Self { position: Some(position), begun, ..self })
     }
 
     /// Where the next page begins. `None` at the end.
     #[must_use]
     pub fn cursor(&self) -> Option<String> {
-        let Position { section, after } = self.position.as_ref()?;
-        Some(format!("{section}:{}", after.as_deref().unwrap_or_default()))
+        let position = self.position.as_ref()?;
+        Some(match self.begun {
+            None => position.to_string(),
+            Some(Begun::Erasure) => format!("c:{position}"),
+            Some(Begun::Registered(id)) => format!("c{id}:{position}"),
+        })
     }
 
     /// The keys that match among the next `limit` runs, which may be none. `None` at the end.
@@ -99,12 +118,10 @@ impl Selection {
     ///
     /// [`Error::Store`]. The next call reads the same page.
     pub async fn next_page(&mut self, limit: usize) -> Result<Option<Vec<String>>, Error> {
-        let Some(position) = self.position.clone() else { return Ok(None) };
-        let (mut keys, next) = self.read(position, limit.max(1)).await?;
-        keys.retain(|key| key.starts_with(&self.filter.prefix));
-        if self.filter.label.is_some() && (self.filter.status.is_some() || self.filter.has_times()) {
-            keys = self.described(keys).await?;
-        }
+        let Some(position) = &self.position else { return Ok(None) };
+        let (keys, next) = self.read(position, limit).await?;
+        // The caller may want to keep these runs.
+        self.begun.take_if(|begun| *begun == Begun::Erasure);
         self.position = next;
         Ok(Some(keys))
     }
@@ -122,12 +139,17 @@ impl Selection {
         Ok(count)
     }
 
-    /// Changes all runs, a few at a time. Each is changed only if it still matches.
+    /// Changes all runs, a few at a time. Each is changed once, and only if it still matches.
+    ///
+    /// If it fails or is dropped before its last page, the store remembers that. The same action with the same filter then continues it, from
+    /// any process, even if its times have moved. After that it is a new command, unless it has a [`command_id`](Self::command_id).
+    ///
+    /// A deletion whose filter is only a prefix repeats until nothing is left, as [`durable::Durable::delete_prefix`] does.
     ///
     /// # Errors
     ///
     /// [`Error::Invalid`] if it would cancel, terminate or delete with an empty filter. After [`Error::Store`] some runs are changed,
-    /// and it is safe to repeat, except for a rewind or a [repetition](Resume::repeat).
+    /// and it is safe to repeat.
     pub async fn apply(mut self, action: &Action) -> Result<Tally, Error> {
         let mut tally = Tally::default();
         while self.apply_to_page(action, PAGE_RUNS, &mut tally).await? {}
@@ -148,59 +170,117 @@ impl Selection {
         if self.filter.is_empty() && matches!(action, Action::Cancel | Action::Terminate | Action::Delete) {
             return Err(Error::invalid("the filter is empty, so this would end every run of the kind"));
         }
-        let before = self.position.clone();
-        let Some(keys) = self.next_page(limit).await? else { return Ok(false) };
-        let next = std::mem::replace(&mut self.position, before);
-        let change = |key: String| {
-            let call = self
-                .kind
-                .runs
-                .key(&key)
-                .call(IfMatching { filter: self.filter.clone(), action: action.clone() });
-            async move { (key, call.timeout(CALL_TIMEOUT).await.unwrap_or_else(|error| Err(error.into()))) }
+        let Some(position) = &self.position else { return Ok(false) };
+        let is_first = position.is_first();
+        let (keys, next) = self.read(position, limit).await?;
+        match action {
+            Action::Delete => self.delete_page(keys, is_first, next.is_none(), tally).await?,
+            action => self.change_page(keys, action, next.is_none(), tally).await?,
+        }
+        self.position = next;
+        Ok(true)
+    }
+
+    async fn change_page(
+        &mut self,
+        keys: Vec<String>,
+        action: &Action,
+        is_last: bool,
+        tally: &mut Tally,
+    ) -> Result<(), Error> {
+        if let Some(name) = &self.name {
+            return self.change(keys, action, Some(CommandId::new(name, action)), tally).await;
+        }
+        let registration = Registration::of(&self.kind, &self.filter, action);
+        let id = match self.begun {
+            Some(Begun::Registered(id)) => Some(id),
+            _ if keys.is_empty() => None,
+            _ => Some(registration.begin(action.is_dry_run()).await?),
+        };
+        self.begun = id.filter(|_| !action.is_dry_run()).map(Begun::Registered);
+        self.change(keys, action, id.map(|id| CommandId::new(&id.to_string(), action)), tally).await?;
+        // After an error the caller would repeat a command that may count as finished.
+        if is_last
+            && !action.is_dry_run()
+            && let Err(error) = registration.finish(id).await
+        {
+            tracing::warn!(
+                kind = self.kind.name(),
+                error = error.to_string(),
+                "a bulk command has finished, but the next one like it may skip its runs"
+            );
+        }
+        Ok(())
+    }
+
+    async fn delete_page(
+        &mut self,
+        keys: Vec<String>,
+        is_first: bool,
+        is_last: bool,
+        tally: &mut Tally,
+    ) -> Result<(), Error> {
+        let is_erasure = self.filter.is_only_prefix() && (is_first || self.begun == Some(Begun::Erasure));
+        let refused = tally.refused;
+        self.change(keys, &Action::Delete, None, tally).await?;
+        self.begun = (is_erasure && tally.refused == refused).then_some(Begun::Erasure);
+        if is_last && self.begun.is_some() {
+            self.delete_leftovers(tally).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the runs that have begun behind the first pass. A refusal ends that, because its run stays.
+    async fn delete_leftovers(&self, tally: &mut Tally) -> Result<(), Error> {
+        let Tally { unchanged, refused, .. } = *tally;
+        let mut passes = 1;
+        while tally.refused == refused && !self.kind.runs.is_erased(&self.filter.prefix, passes).await? {
+            let mut position = Some(Position::default());
+            while let Some(current) = position {
+                let (keys, next) = self.read(&current, PAGE_RUNS).await?;
+                self.change(keys, &Action::Delete, None, tally).await?;
+                position = next;
+            }
+            // Those were counted before, and are still deleting their children.
+            tally.unchanged = unchanged;
+            passes += 1;
+        }
+        Ok(())
+    }
+
+    async fn change(
+        &self,
+        keys: Vec<String>,
+        action: &Action,
+        command: Option<CommandId>,
+        tally: &mut Tally,
+    ) -> Result<(), Error> {
+        let change = |key: String| async move {
+            let run = self.kind.key(&key);
+            let outcome = match command {
+                Some(command) => run.apply_once(&self.filter, action, command).await,
+                None => run.apply(&self.filter, action, None).await,
+            };
+            (key, outcome)
         };
         let mut outcomes = stream::iter(keys).map(change).buffer_unordered(RUNS_AT_ONCE);
         while let Some((key, outcome)) = outcomes.next().await {
             tally.add(key, outcome)?;
         }
-        drop(outcomes);
-        self.position = next;
-        Ok(true)
+        Ok(())
     }
 
-    /// Reads the one index that narrows the runs most.
+    /// The keys of a page that match, and the next position.
     async fn read(
         &self,
-        Position { section, after }: Position,
+        position: &Position,
         limit: usize,
     ) -> Result<(Vec<String>, Option<Position>), Error> {
-        let (Filter { status, label, prefix, since_ms, until_ms }, after) = (&self.filter, after.as_deref());
-        let is_by_section = label.is_none() && status.is_none() && self.filter.has_times();
-        let (keys, last) = match (label, status.or(is_by_section.then(|| Status::ALL[section]))) {
-            (Some(label), _) => page(self.kind.labelled(label), after, limit).await?,
-            (None, Some(Status::Scheduled)) if is_by_section => (Vec::new(), None),
-            (None, Some(status)) => {
-                let [since, until] =
-                    [since_ms.unwrap_or(0), until_ms.unwrap_or(u64::MAX)].map(|ms| (status, time(ms)));
-                page(self.kind.list(status).range(since..until), after, limit).await?
-            }
-            (None, None) => {
-                let keys = after
-                    .into_iter()
-                    .fold(self.kind.runs.keys(prefix), durable::Keys::after)
-                    .take(limit)
-                    .await?;
-                let last = keys.last().cloned();
-                (keys, last)
-            }
-        };
-        let next = match keys.len() < limit {
-            false => Some(Position { section, after: last }),
-            true if is_by_section && section + 1 < Status::ALL.len() => {
-                Some(Position { section: section + 1, after: None })
-            }
-            true => None,
-        };
+        let (mut keys, next) = position.read(&self.kind, &self.filter, limit.max(1)).await?;
+        keys.retain(|key| key.starts_with(&self.filter.prefix));
+        if self.filter.label.is_some() && (self.filter.status.is_some() || self.filter.has_times()) {
+            keys = self.described(keys).await?;
+        }
         Ok((keys, next))
     }
 
@@ -221,23 +301,17 @@ impl Selection {
     }
 }
 
-async fn page<K: DeserializeOwned>(
-    query: Query<K, String>,
-    after: Option<&str>,
-    limit: usize,
-) -> Result<(Vec<String>, Option<String>), Error> {
-    let mut query = after.into_iter().fold(query, Query::after);
-    let keys = query.take(limit).await?.into_iter().map(|(_, key)| key).collect();
-    Ok((keys, query.cursor()))
-}
-
 impl Tally {
     /// One run's trouble stays with that run. The store's ends the whole action.
-    fn add(&mut self, key: String, outcome: Result<Option<bool>, Error>) -> Result<(), Error> {
+    fn add(&mut self, key: String, outcome: Result<Applied, Error>) -> Result<(), Error> {
         use durable::Error::{Unavailable, Unknown, UnknownKind};
         match outcome {
-            Ok(Some(true)) => self.changed += 1,
-            Ok(_) | Err(Error::NotFound | Error::Ended(_)) => self.unchanged += 1,
+            Ok(Applied::Changed) => self.changed += 1,
+            Ok(Applied::AlreadyChanged) => {
+                self.unchanged += 1;
+                self.already_changed += 1;
+            }
+            Ok(Applied::Unchanged) | Err(Error::NotFound | Error::Ended(_)) => self.unchanged += 1,
             Err(error @ Error::Store(Unavailable { .. } | Unknown { .. } | UnknownKind { .. })) => {
                 return Err(error);
             }
@@ -265,6 +339,4 @@ impl fmt::Debug for Selection {
 const PAGE_RUNS: usize = 1_000;
 /// Few, so that other calls do not wait behind them.
 const RUNS_AT_ONCE: usize = 8;
-/// It outlasts a change of leader.
-const CALL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 const REFUSALS_MAX: usize = 10;

@@ -24,7 +24,7 @@ pub(crate) struct Features {
     pub(crate) large_results: bool,
     /// Many pending operations move from the state to a log.
     pub(crate) spill: bool,
-    /// A call to a busy key is sent as a message.
+    /// A call to a busy key is sent as a message, and can be withdrawn. Release 0.1.4 sends them at version 3, and withdraws none.
     pub(crate) sent_calls: bool,
     /// A parent or a schedule gives a new run its nonce and its origin.
     pub(crate) launch: bool,
@@ -34,8 +34,24 @@ pub(crate) struct Features {
     pub(crate) timetables: bool,
     /// A run can go on after its end.
     pub(crate) resumes: bool,
+    /// Marks say what the function had taken, a run keeps its ending, and a resume may void signals.
+    pub(crate) resume_facts: bool,
     /// A run lists its children, and can be deleted with them.
     pub(crate) deletion: bool,
+    /// A run yields its permits, and asks its schedule or its parent before it goes on. They ask it whether it has ended.
+    pub(crate) links: bool,
+    /// A schedule asks the members what they declare.
+    pub(crate) surveys: bool,
+    /// A run records the bulk commands that have changed it.
+    pub(crate) command_ids: bool,
+    /// A run keeps the edition of its journal.
+    pub(crate) editions: bool,
+    /// Pauses and acceptances record their concerns, and a terminated run keeps the operations that it has abandoned.
+    pub(crate) concerns: bool,
+    /// A resume may take several turns to discard the progress of its voided steps.
+    pub(crate) progress_backlog: bool,
+    /// A run that restarts asks its oldest children whether they still exist.
+    pub(crate) child_probes: bool,
 }
 
 impl Features {
@@ -51,6 +67,7 @@ impl Features {
 
     fn new(mut has_version: impl FnMut(u32) -> bool) -> Self {
         let version_3 = has_version(3);
+        let version_4 = has_version(4);
         Self {
             readable_values: version_3,
             marks: version_3,
@@ -60,12 +77,20 @@ impl Features {
             handover: version_3,
             large_results: version_3,
             spill: version_3,
-            sent_calls: version_3,
+            sent_calls: version_4,
             launch: version_3,
             queues: version_3,
             timetables: version_3,
             resumes: version_3,
+            resume_facts: version_4,
             deletion: version_3,
+            links: version_4,
+            surveys: version_4,
+            command_ids: version_4,
+            editions: version_4,
+            concerns: version_4,
+            progress_backlog: version_4,
+            child_probes: version_4,
         }
     }
 

@@ -1,5 +1,6 @@
 //! Which runs a bulk command selects, and what it does with them.
 
+use std::ops::Range;
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,12 @@ pub enum Action {
     Resume(Resume),
     /// As [`Run::delete`](crate::Run::delete).
     Delete,
+}
+
+impl Action {
+    pub(crate) fn is_dry_run(&self) -> bool {
+        matches!(self, Self::Resume(choices) if choices.is_dry_run)
+    }
 }
 
 impl Filter {
@@ -76,16 +83,27 @@ impl Filter {
 
     /// Its prefix is not checked. A key that was never started has no status.
     pub(crate) fn admits(&self, status: Option<Status>, label: Option<&str>, started_ms: u64) -> bool {
-        let is_in_time =
-            (self.since_ms.unwrap_or(0)..self.until_ms.unwrap_or(u64::MAX)).contains(&started_ms);
         (self.status.is_none() || self.status == status)
             && (self.label.is_none() || self.label.as_deref() == label)
-            && is_in_time
+            && self.times_ms().contains(&started_ms)
             && (status != Some(Status::Scheduled) || !self.has_times() || self.names_schedules())
     }
 
     pub(crate) fn names_schedules(&self) -> bool {
         self.status == Some(Status::Scheduled)
+    }
+
+    pub(crate) fn times_ms(&self) -> Range<u64> {
+        self.since_ms.unwrap_or(0)..self.until_ms.unwrap_or(u64::MAX)
+    }
+
+    pub(crate) fn is_only_prefix(&self) -> bool {
+        self.status.is_none() && self.label.is_none() && !self.has_times()
+    }
+
+    /// Whether its runs are found by their start, under each status.
+    pub(crate) fn spans_statuses(&self) -> bool {
+        self.status.is_none() && self.label.is_none() && self.has_times()
     }
 
     pub(crate) fn has_times(&self) -> bool {

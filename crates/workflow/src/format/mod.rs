@@ -1,16 +1,22 @@
 //! The values that runs store and send. Other releases read them, and `wire.lock` keeps their shapes.
 
+pub(crate) mod command;
+pub(crate) mod concern;
+pub(crate) mod ending;
 pub(crate) mod error;
 pub(crate) mod failure;
 pub(crate) mod features;
 pub(crate) mod filter;
 pub(crate) mod journal;
+pub(crate) mod links;
 pub(crate) mod mark;
+pub(crate) mod path;
 pub(crate) mod payload;
 pub(crate) mod pending;
 pub(crate) mod policy;
 pub(crate) mod rewind;
 pub(crate) mod summary;
+pub(crate) mod target;
 pub(crate) mod ticket;
 pub(crate) mod timetable;
 pub(crate) mod wire;

@@ -6,6 +6,7 @@ use durable::DurableCx;
 use genserver::{Cx, Outcome};
 
 use super::{Server, TIMER, run_at};
+use crate::format::error::Error;
 use crate::format::failure::Failure;
 use crate::format::journal::{Entry, Sort, child_key, derived};
 use crate::format::wire::{Alarm, Control, KIND_PREFIX};
@@ -14,6 +15,9 @@ impl Server {
     pub(super) async fn delete(&mut self, cx: &mut Cx<Self>) -> Outcome {
         if self.check_open().is_ok() {
             self.end(Err(Failure::terminated()), cx);
+        } else {
+            // It may have ended before the store could withdraw calls.
+            self.withdraw_calls(cx);
         }
         let mut sent = 0;
         while sent < CHILDREN_AT_ONCE {
@@ -26,6 +30,16 @@ impl Server {
         self.extras.is_deleting = true;
         cx.remind(TIMER, Duration::ZERO, Alarm::Deleting);
         Outcome::Continue
+    }
+
+    /// A start is meant for the key's next life, and must not vanish with this one. A message stays in the inbox, and is retried.
+    pub(super) fn check_not_deleting(&self) -> Result<(), Error> {
+        match self.extras.is_deleting {
+            true => {
+                Err(Error::invalid("the key's earlier run is still being deleted, so try again in a moment"))
+            }
+            false => Ok(()),
+        }
     }
 
     /// Some of its children, which it then forgets. `None` if there are no more.

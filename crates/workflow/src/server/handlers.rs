@@ -3,16 +3,18 @@
 use durable::{Answered, Conclusion, DurableCx};
 use genserver::{Cx, GenServer, HandleCall, HandleCast, InitError, Outcome, ReplyTo, Routes};
 
+use super::resumes::ResumeReply;
 use super::signals::Sender;
 use super::{Dismiss, Flush, Phase, Server, Until, definition, now_ms};
+use crate::format::command::Apply;
 use crate::format::error::Error;
 use crate::format::features::Features;
-use crate::format::filter::Action;
+use crate::format::links::Link;
 use crate::format::payload::{Payload, Recorded};
 use crate::format::rewind::{Resume, Resumed};
 use crate::format::wire::{
-    Alarm, Await, CheckFields, ChildEnded, ChildRefused, Control, Describe, IfMatching, Launch, RunEnded,
-    Signal, Start,
+    Alarm, Await, CheckFields, ChildEnded, ChildRefused, Control, Describe, IfMatching, Launch, Probe,
+    Probed, ResumeInDetail, RunEnded, Signal, Start,
 };
 use crate::queue::Grant;
 
@@ -24,12 +26,16 @@ impl GenServer for Server {
 
     fn routes(routes: &mut Routes<Self>) {
         routes.call::<Start>().call::<Await>().call::<Signal>().call::<Describe>().call::<CheckFields>();
-        routes.call::<Control>().call::<Resume>().call::<IfMatching>().call::<Conclusion>();
+        routes.call::<Control>().call::<IfMatching>().call::<Apply>().call::<Conclusion>();
+        routes.call::<Resume>().call::<ResumeInDetail>();
         routes.cast::<Start>().cast::<Launch>().cast::<Signal>().cast::<Control>().cast::<Alarm>();
         routes
             .cast::<ChildEnded>()
             .cast::<ChildRefused>()
             .cast::<RunEnded>()
+            .cast::<Link>()
+            .cast::<Probe>()
+            .cast::<Probed>()
             .cast::<Grant>()
             .cast::<Answered>();
     }
@@ -37,7 +43,7 @@ impl GenServer for Server {
 
 impl Server {
     /// Returns the reply, and whether the key is deleted.
-    async fn handle_control(
+    pub(super) async fn handle_control(
         &mut self,
         control: Control,
         cx: &mut Cx<Self>,
@@ -81,6 +87,9 @@ impl HandleCall<Start> for Server {
 
 impl HandleCast<Start> for Server {
     async fn cast(&mut self, start: Start, cx: &mut Cx<Self>) -> Outcome {
+        if let Err(error) = self.check_not_deleting() {
+            return Outcome::fail(error);
+        }
         self.start_unchecked(start, None, cx).await;
         Outcome::Continue
     }
@@ -88,6 +97,9 @@ impl HandleCast<Start> for Server {
 
 impl HandleCast<Launch> for Server {
     async fn cast(&mut self, launch: Launch, cx: &mut Cx<Self>) -> Outcome {
+        if let Err(error) = self.check_not_deleting() {
+            return Outcome::fail(error);
+        }
         self.launch(launch, cx).await;
         Outcome::Continue
     }
@@ -166,46 +178,22 @@ impl HandleCall<Resume> for Server {
         reply: ReplyTo<Result<Resumed, Error>>,
         cx: &mut Cx<Self>,
     ) -> Outcome {
-        if self.awaits_children() {
-            if let Some(earlier) = self.held_resume.replace(Box::new((choices, reply))) {
-                earlier.1.send(Err(Error::invalid("a later resume has taken its place")));
-            }
-            return Outcome::Continue;
-        }
-        let resumed = self.resume(&choices, cx).await;
-        answer(reply, resumed, cx)
+        self.resume_or_hold(choices, ResumeReply::Plain(reply), cx).await
     }
 }
 
-impl HandleCall<IfMatching> for Server {
+impl HandleCall<ResumeInDetail> for Server {
     async fn call(
         &mut self,
-        IfMatching { filter, action }: IfMatching,
-        reply: ReplyTo<Result<Option<bool>, Error>>,
+        ResumeInDetail { choices, is_from_parent }: ResumeInDetail,
+        reply: ReplyTo<Result<Payload, Error>>,
         cx: &mut Cx<Self>,
     ) -> Outcome {
-        if !filter.admits(
-            self.status(),
-            self.label.as_ref().map(|(label, _)| label.as_str()),
-            self.started_ms,
-        ) {
-            return reply.send(Ok(None));
+        if is_from_parent {
+            let plan = self.resume_as_child(&choices.dry_run(), cx).await;
+            return reply.send(plan.and_then(|resumed| resumed.to_payload()));
         }
-        let control = match action {
-            Action::Resume(_) if matches!(self.phase, Phase::Scheduled(_)) && !filter.names_schedules() => {
-                return reply.send(Ok(None));
-            }
-            Action::Resume(choices) => {
-                return reply.send(self.resume(&choices, cx).await.map(|resumed| Some(resumed.is_changed)));
-            }
-            Action::Cancel => Control::Cancel,
-            Action::Terminate => Control::Terminate,
-            Action::Retry => Control::Retry,
-            Action::Delete => Control::Delete,
-        };
-        let (changed, outcome) = self.handle_control(control, cx).await;
-        let _goes_on = reply.send(changed.map(Some));
-        outcome
+        self.resume_or_hold(choices, ResumeReply::Detailed(reply), cx).await
     }
 }
 
@@ -227,7 +215,7 @@ impl HandleCast<Answered> for Server {
 
 impl HandleCast<RunEnded> for Server {
     async fn cast(&mut self, ended: RunEnded, cx: &mut Cx<Self>) -> Outcome {
-        self.run_ended(ended, cx);
+        self.run_ended(ended, cx).await;
         Outcome::Continue
     }
 }
@@ -308,7 +296,7 @@ impl HandleCast<Alarm> for Server {
                 Until::Time(until_ms) if now_ms(cx) < *until_ms => return Outcome::fail(reason),
                 _ => drop(self.retry(cx).await),
             },
-            (Alarm::Tick, Phase::Scheduled(_)) => self.tick(cx),
+            (Alarm::Tick, Phase::Scheduled(_)) => self.tick(cx).await,
             (Alarm::Deleting, _) => return self.delete(cx).await,
             (Alarm::Expired, Phase::Absent) => return self.expire_early_signals(cx).await,
             (Alarm::Expired, Phase::Ended { .. }) => return Outcome::Stop,

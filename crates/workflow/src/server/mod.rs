@@ -6,20 +6,30 @@
 //! A turn that is rolled back takes the function with it, and its steps run again. So no limit may reject a run's messages. Those between
 //! a parent and its children are as few as its stored operations, and a start or signal waits until there is room.
 
+mod admission;
+mod bulk;
+mod calls;
 mod children;
 mod deletion;
 mod handlers;
 mod inert;
 mod large;
 mod lifecycle;
+mod links;
 mod operations;
+mod overlap;
+mod pauses;
 mod permits;
 mod phase;
+mod plans;
+mod probes;
+mod progress;
 mod reports;
 mod requests;
 mod resumes;
 mod schedules;
 mod signals;
+pub(crate) mod survey;
 mod turn;
 
 use std::collections::BTreeMap;
@@ -27,19 +37,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use durable::{DurableAddr, DurableCx, Log, Value};
+use durable::{DurableAddr, DurableCx, Log, Map, Value};
 use genserver::cbor::Form;
 use genserver::{Cx, ReplyTo, Timer, Wire};
 use serde::{Deserialize, Deserializer, Serialize};
 
+use self::admission::Readmission;
 pub(crate) use self::inert::Inert;
 use self::large::Large;
 pub(crate) use self::large::parts_field;
 use self::lifecycle::Running;
 use self::operations::{Operations, Spill};
 use self::phase::{Phase, Until};
+use self::resumes::HeldResume;
 use crate::execution::definition::Definition;
 use crate::execution::handover::{Executor, Keeper};
+use crate::format::command::CommandId;
+use crate::format::concern::Concern;
+use crate::format::ending::Ending;
 use crate::format::error::Error;
 use crate::format::failure::{Failure, shortened};
 use crate::format::features::Features;
@@ -47,8 +62,7 @@ use crate::format::journal::{Entry, Nonce, Progress, since_1970_ms, time};
 use crate::format::mark::is_default;
 use crate::format::payload::{Payload, Recorded};
 use crate::format::pending::Pending;
-use crate::format::policy::{Mode, Policy};
-use crate::format::rewind::{Resume, Resumed};
+use crate::format::policy::{Edition, Mode, Policy};
 use crate::format::summary::{Status, Summary, Warning};
 use crate::format::ticket::Ticket;
 use crate::format::timetable::Timetable;
@@ -98,6 +112,8 @@ pub(crate) struct Server {
 #[serde(default)]
 struct Checks {
     mode: Mode,
+    #[serde(skip_serializing_if = "is_default")]
+    edition: Edition,
     /// The build whose replay has diverged, until a replay fits.
     #[serde(skip_serializing_if = "Option::is_none")]
     diverged: Option<String>,
@@ -110,11 +126,17 @@ struct Checks {
     /// If the run is paused, an operator may accept the reason.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_acceptable: bool,
+    /// What that accepts. Both outlast a termination.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    concern: Option<Concern>,
     /// If the run is paused, that follows from a resume, and further choices may end it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     awaits_choices: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<Warning>,
+    /// From the end of the run until its resume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ending: Option<Box<Ending>>,
 }
 
 /// The parts that few runs have. They need version 3 of the store too.
@@ -128,17 +150,22 @@ struct Extras {
     spill: Option<Spill>,
     #[serde(skip_serializing_if = "Large::is_empty")]
     large: Large,
-    /// All that it has started, also before a restart, as `kind/key`.
+    /// Those that it has started, also before a restart, and that may still exist. Each is `kind/key`.
     #[serde(skip_serializing_if = "Option::is_none")]
     children: Option<Log<String>>,
     /// For the permit of the whole run.
     #[serde(skip_serializing_if = "Option::is_none")]
     admission: Option<Ticket>,
+    #[serde(skip_serializing_if = "is_default")]
+    readmission: Readmission,
     /// The queues whose permits its ancestors hold.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     permits: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     timetable: Option<Box<Timetable>>,
+    /// A schedule's resumed runs that wait for their turn, by key, with the tickets of their requests.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    line: Option<Map<String, u64>>,
     /// The one that has started this run.
     #[serde(skip_serializing_if = "Option::is_none")]
     schedule: Option<RunAddr>,
@@ -148,6 +175,12 @@ struct Extras {
     /// It has ended, and waits to delete its remaining children.
     #[serde(skip_serializing_if = "is_default")]
     is_deleting: bool,
+    /// The numbers of the voided steps whose values the readers of its progress have yet to discard.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    stale_progress: Vec<u64>,
+    /// The latest bulk commands that have changed it. They outlast a restart.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    commands: Vec<CommandId>,
 }
 
 /// The callers that wait for the run's end.
@@ -156,8 +189,6 @@ struct Waiters {
     replies: Vec<ReplyTo<Result<Option<Recorded>, Error>>>,
     timer: Option<Timer>,
 }
-
-type HeldResume = (Resume, ReplyTo<Result<Resumed, Error>>);
 
 /// The function has something for its server.
 struct Flush;
@@ -174,12 +205,14 @@ pub(crate) fn kind(definition: Arc<Definition>) -> durable::Kind<Server> {
         })
         .idle(IDLE)
         .forbid_put_back()
+        .idempotency_keys_per_life()
         .build_id(&definition.build)
         .resource(definition)
 }
 
 /// Starts the kind's [`Keeper`] on this node, and declares its schedules.
 pub(crate) fn start_keeper(definition: &Arc<Definition>) {
+    schedules::declarations(definition).serve(&definition.store, &[KIND_PREFIX, &definition.name].concat());
     Keeper::start(definition, |definition| Box::pin(schedules::declare_schedules(definition)));
 }
 
@@ -189,7 +222,7 @@ impl Wire for Server {
 
 impl Server {
     fn policy(&self) -> Policy {
-        Policy::of(self.checks.mode)
+        Policy::of(self.checks.mode, self.checks.edition)
     }
 
     fn status(&self) -> Option<Status> {
@@ -231,9 +264,11 @@ impl Server {
             warning: self.checks.warning.clone(),
             is_acceptable: self.is_acceptable(),
             queue: self.awaited_queue().map(str::to_owned),
+            awaited_run: self.awaited_starter().and_then(|(run, _)| run.key()).map(ToString::to_string),
             timetable: self.extras.timetable.as_deref().cloned(),
             resumed: self.extras.resumed.clone(),
             mode: self.checks.mode,
+            edition: self.checks.edition,
             reconciled: self.checks.reconciled,
             earlier_waits: self.checks.waits.clone(),
         };
@@ -280,16 +315,28 @@ impl Extras {
             large,
             children,
             admission,
+            readmission,
             permits,
             timetable,
+            line,
             schedule,
             resumed,
             is_deleting,
+            stale_progress,
+            commands,
         } = self;
         let has_rows = spill.is_some() || !large.is_empty() || children.is_some();
         let has_links =
             !executors.is_empty() || admission.is_some() || !permits.is_empty() || schedule.is_some();
-        !has_rows && !has_links && timetable.is_none() && resumed.is_empty() && !is_deleting
+        !has_rows
+            && !has_links
+            && is_default(readmission)
+            && timetable.is_none()
+            && line.is_none()
+            && resumed.is_empty()
+            && !is_deleting
+            && stale_progress.is_empty()
+            && commands.is_empty()
     }
 }
 

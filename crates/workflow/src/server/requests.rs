@@ -46,9 +46,10 @@ impl Server {
         if is_same { Ok(false) } else { Err(Error::InputDiffers) }
     }
 
-    /// A caller learns that its input does not fit. A message has nobody to notify_parent, so its run starts and is paused.
+    /// A caller learns that its input does not fit. A message has nobody to notify, so its run starts and is paused.
     pub(super) async fn start_checked(&mut self, start: Start, cx: &mut Cx<Self>) -> Result<bool, Error> {
         check_input(&start.input, cx)?;
+        self.check_not_deleting()?;
         self.start(start, None, cx).await
     }
 
@@ -84,25 +85,24 @@ impl Server {
         let is_declared = self.extras.timetable.as_ref().is_some_and(|timetable| timetable.is_declared);
         Ok(match control {
             Control::Schedule(schedule, input) => self.schedule((schedule, input), None, cx)?,
-            Control::Declare(schedule, input, overlap) => {
-                self.schedule((schedule, input), Some(overlap), cx)?
-            }
+            Control::Declare(schedule, input, overlap) => self.declare(schedule, input, overlap, cx).await?,
             Control::Pause => self.set_paused(true, cx)?,
             // The next start of a node would bring it back.
             Control::Cancel | Control::Terminate if is_declared => self.set_paused(true, cx)?,
             Control::RunNow => {
                 self.timetable(cx)?;
+                self.follow_declarations(cx).await;
                 self.trigger(now_ms(cx), cx)
             }
-            Control::SetOverlap(overlap) => {
-                std::mem::replace(&mut self.timetable(cx)?.overlap, overlap) != overlap
-            }
+            Control::SetOverlap(overlap) => self.set_overlap(overlap, cx).await?,
             Control::Cancel => self.cancel(cx).await,
-            Control::Retry => self.retry(cx).await,
+            Control::Retry => {
+                self.check_children(cx);
+                self.retry(cx).await
+            }
             Control::Accept => self.accept(cx).await,
             Control::Terminate => {
-                self.terminate_children(cx);
-                self.end(Err(Failure::terminated()), cx);
+                self.terminate(cx);
                 true
             }
             Control::Delete => unreachable!("the handler deletes"),
@@ -110,9 +110,8 @@ impl Server {
     }
 
     /// Returns false if an earlier cancellation is in force.
-    async fn cancel(&mut self, cx: &mut Cx<Self>) -> bool {
-        let has_not_begun = self.awaited_queue().is_some() && self.extras.resumed.is_empty();
-        if matches!(self.phase, Phase::Scheduled(_)) || has_not_begun {
+    pub(super) async fn cancel(&mut self, cx: &mut Cx<Self>) -> bool {
+        if matches!(self.phase, Phase::Scheduled(_)) || self.awaits_first_permit() {
             self.end(Err(Failure::cancelled()), cx);
             return true;
         }
@@ -121,6 +120,7 @@ impl Server {
             return false;
         }
         self.is_cancelled = true;
+        self.withdraw_calls(cx);
         self.change(cx, |mut turn| {
             if is_again {
                 turn.note(Note::CancelledAgain, "cancelled again", "");
@@ -147,20 +147,6 @@ impl Server {
             }
         }
         false
-    }
-
-    /// Returns false unless the run is paused for something that can be accepted.
-    async fn accept(&mut self, cx: &mut Cx<Self>) -> bool {
-        let reason = match &self.phase {
-            Phase::Paused { reason, .. } if self.is_acceptable() => reason.clone(),
-            _ => return false,
-        };
-        self.checks.diverged = None;
-        self.checks.waits.clear();
-        self.checks.is_acceptable = false;
-        self.pending.values_mut().for_each(|pending| pending.mark.is_accepted = true);
-        self.change(cx, |mut turn| turn.note(Note::Accepted, "accepted", &reason));
-        self.retry(cx).await
     }
 
     /// A step may end its process, and would then end that of each new leader. So its run waits ever longer.

@@ -413,7 +413,7 @@ fn below_version_3_a_run_is_lenient_and_stays_so() {
         let program = declared(&ran, wait, defaults);
         // An empty backup of release 0.1.3 makes a store of version 2.
         let held = (std::sync::Arc::clone(&program), shards(2).hold_version(true));
-        let site = Site::start(&world, 1, held, Some(super::restores::empty_backup(2).into())).await?;
+        let site = Site::start(&world, 1, held, Some(super::builds::empty_backup(2).into())).await?;
         site.begin("old", 0).await;
         assert!(!site.after(1, "old").await.is_strict());
         let stored =

@@ -1,9 +1,12 @@
 //! Workflows on a fixed list of members, in the simulation.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod admission;
 #[path = "../../../durable/tests/suite/builds.rs"]
 mod builds;
+mod bulk_commands;
 mod busy_keys;
+mod canaries;
 mod cancelling;
 mod deploy_check;
 mod deploys;
@@ -18,17 +21,30 @@ mod many_runs;
 mod node;
 #[path = "../../../durable/tests/suite/one_seed.rs"]
 mod one_seed;
+mod overlap;
 mod patches;
+mod polling;
 mod pressure;
 mod queues;
+mod restarts;
 mod restores;
 mod resume_choices;
+mod resume_guards;
 mod resume_maps;
+mod resume_progress;
+mod resume_rows;
+mod resume_versions;
 mod resumes;
+mod reused_keys;
 mod rollbacks;
 mod runs;
 mod schedules;
+mod scopes;
 mod signals;
 mod sizes;
 mod spans;
+mod targets;
 mod values;
+mod versions;
+mod with_undo;
+mod withdrawals;

@@ -7,10 +7,9 @@ use netkernel::host;
 use sim::SECOND;
 use workflow::{Action, Error, Failure, Filter, Resume, Status, Warning, Workflow};
 
-use super::builds::{Site, shards};
+use super::builds::{Site, empty_backup, shards};
 use super::flows::*;
 use super::one_seed::in_a_world;
-use super::restores::empty_backup;
 
 const COMPLETES: u64 = 0;
 const FAILS: u64 = 1;

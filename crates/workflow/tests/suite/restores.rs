@@ -10,15 +10,6 @@ use super::builds::{Site, shards};
 use super::flows::*;
 use super::one_seed::in_a_world;
 
-/// A backup without keys, as a store of this version writes it.
-pub(super) fn empty_backup(version: u32) -> Vec<u8> {
-    // One record, which is the end, with the next number 0.
-    let frame = [1, 4, 0];
-    let bytes =
-        [&b"clusterluck durable backup\n"[..], &version.to_le_bytes(), &3_u32.to_le_bytes(), &frame].concat();
-    [&bytes[..], blake3::hash(&bytes).as_bytes()].concat()
-}
-
 async fn plan(wf: Workflow, Outside { ran, flows, .. }: Outside, case: u64) -> Outcome {
     if case < 10 {
         wf.sleep("trial", 30 * SECOND).await?;
