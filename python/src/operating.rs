@@ -105,11 +105,14 @@ pub(crate) fn resume((from, undone, kept, keeps_all, repeated, is_dry_run): Choi
     if is_dry_run { resume.dry_run() } else { resume }
 }
 
-pub(crate) async fn apply(selection: Selection, action: Action) -> Outcome {
+pub(crate) async fn apply(mut selection: Selection, action: Action, id: Option<String>) -> Outcome {
+    if let Some(id) = id {
+        selection = selection.command_id(id);
+    }
     let tally = selection.apply(&action).await?;
     let refusals =
         serde_json::Value::from_iter(tally.refusals.into_iter().map(|(key, error)| (key, error.to_string())));
-    Ok(json!({"changed": tally.changed, "unchanged": tally.unchanged, "refused": tally.refused, "refusals": refusals}).to_string())
+    Ok(json!({"changed": tally.changed, "unchanged": tally.unchanged, "refused": tally.refused, "refusals": refusals, "already_changed": tally.already_changed}).to_string())
 }
 
 /// The variant of this name.

@@ -107,7 +107,8 @@ impl Runs {
     fn resume(&self, py: Python<'_>, key: String, choices: Choices, timeout: f64) -> PyResult<Job> {
         let (run, timeout) = (self.run(key)?, seconds(timeout)?);
         Ok(Job::new(py, &self.peer, async move {
-            Ok(json!(run.resume_with(operating::resume(choices)).timeout(timeout).await?).to_string())
+            let resumed = run.resume_with(operating::resume(choices)).timeout(timeout).await?;
+            Ok(json!([resumed, resumed.details]).to_string())
         }))
     }
 
@@ -122,13 +123,29 @@ impl Runs {
     }
 
     /// `action` is `Cancel`, `Terminate` or `Delete`.
-    fn end_all(&self, py: Python<'_>, conditions: Conditions, action: &str) -> PyResult<Job> {
-        Ok(Job::new(py, &self.peer, operating::apply(self.selection(conditions)?, named("action", action)?)))
+    fn end_all(
+        &self,
+        py: Python<'_>,
+        conditions: Conditions,
+        action: &str,
+        id: Option<String>,
+    ) -> PyResult<Job> {
+        Ok(Job::new(
+            py,
+            &self.peer,
+            operating::apply(self.selection(conditions)?, named("action", action)?, id),
+        ))
     }
 
-    fn resume_all(&self, py: Python<'_>, conditions: Conditions, choices: Choices) -> PyResult<Job> {
+    fn resume_all(
+        &self,
+        py: Python<'_>,
+        conditions: Conditions,
+        choices: Choices,
+        id: Option<String>,
+    ) -> PyResult<Job> {
         let action = Action::Resume(operating::resume(choices));
-        Ok(Job::new(py, &self.peer, operating::apply(self.selection(conditions)?, action)))
+        Ok(Job::new(py, &self.peer, operating::apply(self.selection(conditions)?, action, id)))
     }
 
     fn describe(&self, py: Python<'_>, key: String) -> PyResult<Job> {

@@ -35,10 +35,15 @@ def test_failed_runs_are_counted_resumed_rewound_and_deleted(client: Client) -> 
     )
     plan = prints["acme/1"].resume(dry_run=True)
     assert (plan.repeated, plan.renewed, failed.count()) == (["print"], ["print"], 3)
+    assert (plan.awaited_signals, plan.questions) == ([], [])
     assert failed.resume() == Tally(3, 0, 0, {})
     first = prints["acme/1"].result()
     prints["acme/1"].rewind("print")
     assert prints["acme/1"].result() != first
+    named = prints.matching(prefix="acme/1").command_id("reprint")
+    for expected in [Tally(1, 0, 0, {}), Tally(0, 1, 0, {}, already_changed=1)]:
+        assert named.rewind("print") == expected
+        prints["acme/1"].result()
     assert "it has completed" in prints.matching(prefix="acme/1").resume().refusals["acme/1"]
     with pytest.raises(CallFailed, match="no operation `scan`"):
         prints["acme/1"].rewind("scan")

@@ -57,9 +57,9 @@ pub use protocol::durable::{
     SplitShard, StoreInfo, StoredKey,
 };
 pub use protocol::durable_data::{
-    ConsumerInfo, DeleteKeys, DurableKindInfo, EventInfo, EventPage, FollowLog, IndexInfo, KeyPage,
-    ListDurableKeys, LogPage, PAGE_ITEMS_MAX, QueryIndex, ReadCatalog, ReadRows, ReadStream, RemoveConsumer,
-    RowPage, Selection, SkipEvent, StoreCatalog, StreamInfo,
+    ConsumerInfo, DeleteKeys, DeletePrefix, DurableKindInfo, EventInfo, EventPage, FollowLog, IndexInfo,
+    KeyPage, ListDurableKeys, LogPage, PAGE_ITEMS_MAX, QueryIndex, ReadCatalog, ReadRows, ReadStream,
+    RemoveConsumer, RowPage, Selection, SkipEvent, StoreCatalog, StreamInfo,
 };
 pub use protocol::durable_past::{
     DifferenceInfo, KeysPutBack, MakeWritable, PastKeyInfo, PutBackKeys, ReadPastKey,
@@ -95,7 +95,9 @@ pub use protocol::table_admin::{AlterTable, TableAltered, TableChange};
 pub use protocol::table_bulk::{
     ClearTable, DumpTable, LoadTable, TableLoaded, TablePage, TableRecord, TableValue, UploadValue,
 };
-pub use protocol::workflow_bulk::{ChangeRuns, CountRuns, FindRuns, RunFilter, RunsAction, RunsChanged};
+pub use protocol::workflow_bulk::{
+    ChangeRuns, ChangeRunsOnce, CountRuns, FindRuns, RunFilter, RunsAction, RunsChanged,
+};
 pub use protocol::workflow_queues::{
     ListQueues, OperateQueue, PermitInfo, QueueChange, QueueInfo, QueueLimits, TenantInfo,
 };

@@ -136,8 +136,13 @@ class Run(Generic[T]):
 class Selection:
     """The runs that match a filter. As `clusterluck.Selection`."""
 
-    def __init__(self, runs: _native.Runs, wait: Wait, conditions: Conditions) -> None:
+    def __init__(self, runs: _native.Runs, wait: Wait, conditions: Conditions, command_id: str | None = None) -> None:
         self._runs, self._wait, self._conditions = runs, wait, conditions
+        self._id = command_id
+
+    def command_id(self, name: str) -> "Selection":
+        """The same runs, for a command with this id. It skips those that the same change has changed under that id."""
+        return Selection(self._runs, self._wait, self._conditions, name)
 
     def keys(self) -> AsyncIterator[str]:
         """Their keys."""
@@ -149,15 +154,15 @@ class Selection:
 
     async def cancel(self) -> Tally:
         """As `Run.cancel`."""
-        return _operating.tally(await self._wait(self._runs.end_all(self._conditions, "Cancel").begin))
+        return _operating.tally(await self._wait(self._runs.end_all(self._conditions, "Cancel", self._id).begin))
 
     async def terminate(self) -> Tally:
         """As `Run.terminate`."""
-        return _operating.tally(await self._wait(self._runs.end_all(self._conditions, "Terminate").begin))
+        return _operating.tally(await self._wait(self._runs.end_all(self._conditions, "Terminate", self._id).begin))
 
     async def delete(self) -> Tally:
         """As `Run.delete`."""
-        return _operating.tally(await self._wait(self._runs.end_all(self._conditions, "Delete").begin))
+        return _operating.tally(await self._wait(self._runs.end_all(self._conditions, "Delete", self._id).begin))
 
     async def resume(
         self,
@@ -170,7 +175,7 @@ class Selection:
     ) -> Tally:
         """As `Run.resume`."""
         choices = _operating.choices(None, undoes, keep, keep_all, repeat, dry_run)
-        return _operating.tally(await self._wait(self._runs.resume_all(self._conditions, choices).begin))
+        return _operating.tally(await self._wait(self._runs.resume_all(self._conditions, choices, self._id).begin))
 
     async def rewind(
         self,
@@ -184,7 +189,7 @@ class Selection:
     ) -> Tally:
         """As `Run.rewind`."""
         choices = _operating.choices(to, undoes, keep, keep_all, repeat, dry_run)
-        return _operating.tally(await self._wait(self._runs.resume_all(self._conditions, choices).begin))
+        return _operating.tally(await self._wait(self._runs.resume_all(self._conditions, choices, self._id).begin))
 
 
 class Workflows(Kind[Run[T]]):

@@ -1,7 +1,7 @@
 """What an operator says and learns about resumed runs, many runs and queues."""
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 
 from clusterluck import _native, _values
@@ -28,6 +28,18 @@ class Resumed:
     """Those of them that get new idempotency keys."""
     count: int
     """How many run again in all."""
+    kept_signals: list[str] = field(default_factory=list)
+    """The signals that may answer a repeated operation, and are kept."""
+    awaited_signals: list[str] = field(default_factory=list)
+    """The signals that are discarded, so that the run waits for new ones."""
+    passed_deadlines: list[str] = field(default_factory=list)
+    """The sleeps until a time that has passed."""
+    replaced_runs: list[str] = field(default_factory=list)
+    """The runs that are deleted and started again."""
+    repeated_in_children: list[str] = field(default_factory=list)
+    """The operations that run again in children."""
+    questions: list[str] = field(default_factory=list)
+    """Why children cannot be resumed. The run pauses when it reaches such a child."""
 
 
 @dataclass(frozen=True)
@@ -41,6 +53,8 @@ class Tally:
     """Those that have refused the change, and are as they were."""
     refusals: dict[str, str]
     """The reasons of the first ten of those, by key."""
+    already_changed: int = 0
+    """Those of the unchanged runs that the same command had changed before it was repeated."""
 
 
 @dataclass(frozen=True)
@@ -101,7 +115,8 @@ def choices(
 
 def resumed(text: str) -> Resumed:
     """Decodes the answer to a resume."""
-    return Resumed(**_values.load(text))
+    plan, details = _values.load(text)
+    return Resumed(**plan, **details)
 
 
 def tally(text: str) -> Tally:

@@ -91,6 +91,7 @@ class Run(Generic[T]):
         """Lets a run that has failed, or was cancelled or terminated, go on from there. It also ends a pause.
 
         If other effects have followed the failure, it raises until `undoes` or `keep` names each of them.
+        A signal that may answer undone work needs `keep`, or `repeat` to wait for a new one.
         """
         choices = _operating.choices(None, undoes, keep, keep_all, repeat, dry_run)
         return _operating.resumed(run(self._runs.resume(self._key, choices, timeout)))
@@ -165,12 +166,19 @@ class Run(Generic[T]):
 class Selection:
     """The runs that match a filter. They are read in pages, and each is changed only if it still matches.
 
-    After `CallFailed` some runs may be changed. A change is safe to repeat, except for a rewind. Without any
-    condition, runs are not cancelled, terminated or deleted.
+    After `CallFailed` or an interruption, the same change with the same filter continues, and changes each run once.
+    When it has finished, it is a new command, unless it has a `command_id`.
+
+    Without any condition, runs are not cancelled, terminated or deleted.
     """
 
-    def __init__(self, caller: Base, kind: str, conditions: Conditions) -> None:
+    def __init__(self, caller: Base, kind: str, conditions: Conditions, command_id: str | None = None) -> None:
         self._caller, self._kind, self._conditions = caller, kind, conditions
+        self._id = command_id
+
+    def command_id(self, name: str) -> "Selection":
+        """The same runs, for a command with this id. It skips those that the same change has changed under that id."""
+        return Selection(self._caller, self._kind, self._conditions, name)
 
     @property
     def _runs(self) -> _native.Runs:
@@ -186,15 +194,15 @@ class Selection:
 
     def cancel(self) -> Tally:
         """As `Run.cancel`."""
-        return _operating.tally(run(self._runs.end_all(self._conditions, "Cancel")))
+        return _operating.tally(run(self._runs.end_all(self._conditions, "Cancel", self._id)))
 
     def terminate(self) -> Tally:
         """As `Run.terminate`."""
-        return _operating.tally(run(self._runs.end_all(self._conditions, "Terminate")))
+        return _operating.tally(run(self._runs.end_all(self._conditions, "Terminate", self._id)))
 
     def delete(self) -> Tally:
         """As `Run.delete`."""
-        return _operating.tally(run(self._runs.end_all(self._conditions, "Delete")))
+        return _operating.tally(run(self._runs.end_all(self._conditions, "Delete", self._id)))
 
     def resume(
         self,
@@ -207,7 +215,7 @@ class Selection:
     ) -> Tally:
         """As `Run.resume`."""
         choices = _operating.choices(None, undoes, keep, keep_all, repeat, dry_run)
-        return _operating.tally(run(self._runs.resume_all(self._conditions, choices)))
+        return _operating.tally(run(self._runs.resume_all(self._conditions, choices, self._id)))
 
     def rewind(
         self,
@@ -221,7 +229,7 @@ class Selection:
     ) -> Tally:
         """As `Run.rewind`."""
         choices = _operating.choices(to, undoes, keep, keep_all, repeat, dry_run)
-        return _operating.tally(run(self._runs.resume_all(self._conditions, choices)))
+        return _operating.tally(run(self._runs.resume_all(self._conditions, choices, self._id)))
 
 
 class Workflows(Kind[Run[T]]):

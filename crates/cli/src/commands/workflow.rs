@@ -13,6 +13,7 @@ use clap::{Args, Subcommand, value_parser};
 use clusterluck::control::{self, PAGE_ITEMS_MAX, RUNS_MAX, RunChange, RunFilter};
 use clusterluck::workflow::{Overlap, Status};
 
+pub(crate) use self::bulk::default_id;
 use self::bulk::{Change, Filter, Target};
 use self::documents::{Changed, Retried, Runs, Shown};
 use self::queues::Queue;
@@ -237,7 +238,9 @@ impl Run {
             }
             let show =
                 control::ShowRun { kind: self.kind.clone(), key: self.key.clone(), before: None, limit: 1 };
-            let reason = ask(session, show).await.ok().and_then(|shown| shown.run.reason);
+            let run = ask(session, show).await.ok().map(|shown| shown.run);
+            let paused = run.filter(|run| run.status.as_deref() == Some("paused"));
+            let reason = paused.and_then(|run| run.reason);
             progress.show(reason.map_or_else(
                 || "waiting for the run's end; ctrl-c does not affect the run".to_owned(),
                 |reason| format!("the run is paused: {reason}"),

@@ -267,9 +267,20 @@ pub struct DeleteKeys {
     pub keys: Vec<String>,
 }
 
+/// Deletes the keys with a prefix until none is left. The answer is how many. It has no pages, so delete most with [`DeleteKeys`] first.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct DeletePrefix {
+    /// The kind.
+    pub kind: String,
+    /// It must not be empty.
+    pub prefix: String,
+}
+
 /// The most keys, rows or events in one page.
 pub const PAGE_ITEMS_MAX: u32 = 10_000;
 
 growing!(ReadCatalog, StoreCatalog, DurableKindInfo, IndexInfo, StreamInfo, ConsumerInfo);
 growing!(ListDurableKeys, KeyPage, ReadRows, QueryIndex, Selection, RowPage);
-growing!(FollowLog, LogPage, ReadStream, EventPage, EventInfo, RemoveConsumer, SkipEvent, DeleteKeys);
+growing!(FollowLog, LogPage, ReadStream, EventPage, EventInfo, RemoveConsumer, SkipEvent);
+growing!(DeleteKeys, DeletePrefix);

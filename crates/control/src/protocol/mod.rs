@@ -49,8 +49,8 @@ use self::durable::{
     SetGrowing, SetReplicationFactor, Shards, SplitShard, StoreInfo, StoredKey,
 };
 use self::durable_data::{
-    DeleteKeys, EventPage, FollowLog, KeyPage, ListDurableKeys, LogPage, QueryIndex, ReadCatalog, ReadRows,
-    ReadStream, RemoveConsumer, RowPage, SkipEvent, StoreCatalog,
+    DeleteKeys, DeletePrefix, EventPage, FollowLog, KeyPage, ListDurableKeys, LogPage, QueryIndex,
+    ReadCatalog, ReadRows, ReadStream, RemoveConsumer, RowPage, SkipEvent, StoreCatalog,
 };
 use self::durable_past::{KeysPutBack, MakeWritable, PastKeyInfo, PutBackKeys, ReadPastKey};
 use self::durable_transactions::{Atomically, ResolvePrepared, TransactionOutcome};
@@ -74,7 +74,7 @@ use self::status::{Finding, NodeStatus, Status};
 use self::table::{Table, TableAnswer, TableInfo, Tables};
 use self::table_admin::{AlterTable, TableAltered};
 use self::table_bulk::{ClearTable, DumpTable, LoadTable, TableLoaded, TablePage, UploadValue};
-use self::workflow_bulk::{ChangeRuns, CountRuns, FindRuns, RunsChanged};
+use self::workflow_bulk::{ChangeRuns, ChangeRunsOnce, CountRuns, FindRuns, RunsChanged};
 use self::workflow_queues::{ListQueues, OperateQueue, QueueInfo};
 use self::workflows::{
     AwaitRun, ChangeRun, CheckWorkflows, ListRuns, ResumeRun, RunJournal, RunPage, RunResumed, ShowRun,
@@ -194,6 +194,7 @@ commands! {
     "durable-remove-consumer" RemoveConsumer => (),
     "durable-skip-event" SkipEvent => bool,
     "durable-delete" DeleteKeys => u64,
+    "durable-delete-prefix" DeletePrefix => u64,
     "durable-past-key" ReadPastKey => PastKeyInfo,
     "durable-put-back" PutBackKeys => KeysPutBack,
     "durable-writable" MakeWritable => (),
@@ -207,6 +208,7 @@ commands! {
     "workflow-resume" ResumeRun => RunResumed,
     "workflow-find" FindRuns => RunPage,
     "workflow-change-all" ChangeRuns => RunsChanged,
+    "workflow-change-once" ChangeRunsOnce => RunsChanged,
     "workflow-count" CountRuns => Vec<(String, u64)>,
     "workflow-queues" ListQueues => Vec<QueueInfo>,
     "workflow-queue" OperateQueue => QueueInfo,

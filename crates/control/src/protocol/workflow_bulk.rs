@@ -51,6 +51,16 @@ pub struct ChangeRuns {
     pub limit: u32,
 }
 
+/// Like [`ChangeRuns`], but it skips the runs that the same action has changed under this id.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct ChangeRunsOnce {
+    /// The page.
+    pub change: ChangeRuns,
+    /// The id of the command.
+    pub id: String,
+}
+
 /// What to do with each run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -82,6 +92,8 @@ pub struct RunsChanged {
     pub refusals: Vec<(String, String)>,
     /// The cursor for the next page; `None` at the end.
     pub next: Option<String>,
+    /// Those of the unchanged runs that the same command had changed before it was repeated.
+    pub already_changed: u64,
 }
 
 /// Counts runs by status. The answer has each status with its count, which stops at [`RUNS_MAX`](crate::RUNS_MAX).
@@ -92,4 +104,4 @@ pub struct CountRuns {
     pub kind: Option<String>,
 }
 
-growing!(RunFilter, FindRuns, ChangeRuns, RunsChanged, CountRuns);
+growing!(RunFilter, FindRuns, ChangeRuns, ChangeRunsOnce, RunsChanged, CountRuns);

@@ -285,6 +285,7 @@ fn built_in() -> Commands {
     commands.lacks::<crate::RemoveConsumer>("durable");
     commands.lacks::<crate::SkipEvent>("durable");
     commands.lacks::<crate::DeleteKeys>("durable");
+    commands.lacks::<crate::DeletePrefix>("durable");
     commands.lacks::<crate::ReadPastKey>("durable");
     commands.lacks::<crate::PutBackKeys>("durable");
     commands.lacks::<crate::MakeWritable>("durable");
@@ -296,6 +297,7 @@ fn built_in() -> Commands {
     commands.lacks::<crate::ResumeRun>("workflow");
     commands.lacks::<crate::FindRuns>("workflow");
     commands.lacks::<crate::ChangeRuns>("workflow");
+    commands.lacks::<crate::ChangeRunsOnce>("workflow");
     commands.lacks::<crate::CountRuns>("workflow");
     commands.lacks::<crate::ListQueues>("workflow");
     commands.lacks::<crate::OperateQueue>("workflow");

@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use control::server::Commands;
 use control::{
-    BackUpStore, BackupPart, CallKey, CollectionInfo, DeleteKeys, DiscardFailing, EndTurn, Failure,
-    InspectKey, JsonMessage, LostShard, PendingInfo, RecoverStore, RetryFailing, SetGrowing,
+    BackUpStore, BackupPart, CallKey, CollectionInfo, DeleteKeys, DeletePrefix, DiscardFailing, EndTurn,
+    Failure, InspectKey, JsonMessage, LostShard, PendingInfo, RecoverStore, RetryFailing, SetGrowing,
     SetReplicationFactor, ShardInfo, ShardReplica, Shards, SplitShard, StoreInfo, StoredKey,
 };
 use durable::{Collection, DurableCall, Pending, Recovery, ReplicaStatus, ShardStatus};
@@ -24,6 +24,7 @@ impl DurableLayer {
         commands.add(self, Self::inspect);
         commands.add(self, Self::discard);
         commands.add(self, Self::delete);
+        commands.add(self, Self::delete_prefix);
         commands.add(self, Self::retry);
         commands.add(self, Self::end_turn);
         commands.add(self, Self::back_up);
@@ -74,13 +75,27 @@ impl DurableLayer {
         self.service.caller().kind::<()>(&kind).key(key).discard_failing().await.map_err(failed)
     }
 
-    async fn delete(self: Arc<Self>, DeleteKeys { kind, keys }: DeleteKeys) -> Result<u64, Failure> {
-        self.check_kind(&kind).await?;
+    async fn check_deletion(&self, kind: &str) -> Result<(), Failure> {
         if kind.starts_with('$') {
             return Err(invalid("nothing was deleted: only their programs delete registers"));
         }
         #[cfg(feature = "workflow")]
-        self.check_plain_deletion(&kind).await?;
+        self.check_plain_deletion(kind).await?;
+        Ok(())
+    }
+
+    /// The kind may have vanished with its last key.
+    async fn delete_prefix(
+        self: Arc<Self>,
+        DeletePrefix { kind, prefix }: DeletePrefix,
+    ) -> Result<u64, Failure> {
+        self.check_deletion(&kind).await?;
+        self.service.caller().kind::<()>(&kind).delete_prefix(&prefix).await.map_err(failure)
+    }
+
+    async fn delete(self: Arc<Self>, DeleteKeys { kind, keys }: DeleteKeys) -> Result<u64, Failure> {
+        self.check_kind(&kind).await?;
+        self.check_deletion(&kind).await?;
         let kind = self.service.caller().kind::<()>(&kind);
         let deleted = stream::iter(keys)
             .map(|key| kind.key(key).delete().into_future())

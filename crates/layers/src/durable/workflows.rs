@@ -5,6 +5,7 @@ pub(super) mod findings;
 mod info;
 mod list;
 mod queues;
+mod stuck;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -37,6 +38,7 @@ impl DurableLayer {
         commands.add(self, Self::resume_run);
         commands.add(self, Self::find_runs);
         commands.add(self, Self::change_runs);
+        commands.add(self, Self::change_runs_once);
         commands.add(self, Self::count_runs);
         commands.add(self, Self::list_queues);
         commands.add(self, Self::operate_queue);
@@ -144,6 +146,12 @@ impl DurableLayer {
             (resumed.map_err(|error| failure(&kind, &key, error))?, RunResumed::default());
         (info.is_changed, info.count) = (resumed.is_changed, resumed.count);
         (info.repeated, info.renewed) = (resumed.repeated, resumed.renewed);
+        info.kept_signals = resumed.details.kept_signals;
+        info.awaited_signals = resumed.details.awaited_signals;
+        info.passed_deadlines = resumed.details.passed_deadlines;
+        info.replaced_runs = resumed.details.replaced_runs;
+        info.repeated_in_children = resumed.details.repeated_in_children;
+        info.questions = resumed.details.questions;
         Ok(info)
     }
 

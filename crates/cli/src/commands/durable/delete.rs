@@ -1,13 +1,13 @@
 //! `durable delete`.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
-use clusterluck::control::{DeleteKeys, InspectKey, KeyPage, ListDurableKeys, PAGE_ITEMS_MAX};
+use clusterluck::control::{DeleteKeys, DeletePrefix, InspectKey, KeyPage, ListDurableKeys, PAGE_ITEMS_MAX};
 
 use super::ask;
 use super::documents::Deleted;
-use crate::client::Session;
+use crate::client::{Session, if_known};
 use crate::confirmation::Confirmation;
 use crate::output::Answer;
 use crate::progress_bar::ProgressBar;
@@ -44,7 +44,8 @@ impl Delete {
 
     async fn delete_prefix(&self, session: &Session) -> Result<u64> {
         let all = self.count(session).await?;
-        if all == 0 || self.confirmation.dry_run {
+        // With `--yes` it also waits for a message that would begin the first key.
+        if (all == 0 && !self.confirmation.is_given()) || self.confirmation.dry_run {
             return Ok(all);
         }
         self.confirmation.obtain(&format!(
@@ -65,9 +66,22 @@ impl Delete {
             let (more, next) = page.await.with_context(stopped)?;
             (deleted, after) = (deleted + more, next);
             if after.is_none() {
-                return Ok(deleted);
+                let leftovers = self.delete_leftovers(session).await;
+                return Ok(deleted
+                    + leftovers.with_context(|| format!("deleted at least {}", counted(deleted, "key")))?);
             }
         }
+    }
+
+    /// Messages may have begun some keys again.
+    async fn delete_leftovers(&self, session: &Session) -> Result<u64> {
+        let prefix = self.prefix.clone().expect("the arguments have a key or a prefix");
+        let deleted = if_known(ask(session, DeletePrefix { kind: self.kind.clone(), prefix }).await)?;
+        ensure!(
+            deleted.is_some() || self.count(session).await? == 0,
+            "some keys have come back, and the node runs an earlier release: repeat the command"
+        );
+        Ok(deleted.unwrap_or(0))
     }
 
     async fn count(&self, session: &Session) -> Result<u64> {

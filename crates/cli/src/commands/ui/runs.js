@@ -32,10 +32,10 @@ function enterRuns(query) {
 
 /** Handles all pages of the open view's runs. It stops if the view is left. An age is read once, so that no later run comes to match it. */
 async function sweep(action, began, times, onPage) {
-  const tally = { changed: 0, unchanged: 0, refused: 0, refusals: [], times };
+  const tally = { changed: 0, unchanged: 0, already_changed: 0, refused: 0, refusals: [], times };
   for (let after = ""; after !== null && began === visit;) {
     const page = JSON.parse(await ask(`workflows/all/${action}?${new URLSearchParams({ ...began.query, ...tally.times, after, limit: 256 })}`, ""));
-    for (const name of ["changed", "unchanged", "refused"]) tally[name] += page[name];
+    for (const name of ["changed", "unchanged", "already_changed", "refused"]) tally[name] += page[name];
     tally.refusals = [...tally.refusals, ...page.refusals].slice(0, 10);
     tally.times = Object.fromEntries(["since", "until"].filter(name => page[name]).map(name => [name, page[name]]));
     after = page.next;
@@ -54,8 +54,9 @@ async function changeAll({ target: { value: action, textContent: verb, dataset: 
     if (!matched) return say(`no run${started} matches`, "note");
     if (began !== visit || !confirm(`${verb} ${counted(matched, "run")} of ${began.query.kind}${started}? ${warning}`)) return;
     Object.assign($("progress"), { max: matched, value: 0, hidden: false });
-    const { changed, refused, refusals } = await sweep(action, began, times, done => $("progress").value = done);
+    const { changed, already_changed: skipped, refused, refusals } = await sweep(action, began, times, done => $("progress").value = done);
     const lines = [`${past} ${counted(changed, "run")}${started}${refused ? `; ${whole(refused)} refused:` : ""}`, ...refusals.map(([key, reason]) => `${key}: ${reason}`)];
+    if (skipped) lines.push(`skipped ${counted(skipped, "run")} that the same command had changed before`);
     say(lines.join("\n"), refused ? "bad" : "good");
   } catch ({ message }) {
     say(`${message}\nSome runs may have changed. Repeat it for the rest.`, "bad");

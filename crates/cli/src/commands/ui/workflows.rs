@@ -15,7 +15,7 @@ use crate::clock::{rfc_3339, typed_ms};
 use crate::commands::durable::documents::Json;
 use crate::commands::workflow::documents::{Queue, Queues, Runs, Shown};
 use crate::commands::workflow::queues::parsed_rate;
-use crate::commands::workflow::{Run, Search, checked, outcome, resume};
+use crate::commands::workflow::{Run, Search, checked, default_id, outcome, resume};
 use crate::render::json::each;
 
 /// A valid request.
@@ -26,7 +26,8 @@ pub(super) enum Request {
     /// With its idempotency key.
     Change(Run, RunChange, Option<String>),
     Resume(Run, ResumeChoices),
-    ChangeAll(control::ChangeRuns),
+    /// With the id of its command.
+    ChangeAll(control::ChangeRuns, Option<String>),
     Queues,
     Queue(control::OperateQueue),
 }
@@ -78,7 +79,11 @@ impl Request {
                 };
                 let (kind, filter, after) =
                     (query.required("kind")?, query.filter()?, query.optional("after")?);
-                Self::ChangeAll(control::ChangeRuns { kind, filter, action, after, limit: limit(target)? })
+                let id = query.optional("command_id")?.or_else(|| default_id(&action));
+                Self::ChangeAll(
+                    control::ChangeRuns { kind, filter, action, after, limit: limit(target)? },
+                    id,
+                )
             }
             (&Method::POST, ["queue", change]) => {
                 let change = match *change {
@@ -120,12 +125,20 @@ impl Request {
                     &resume::outcome(&command, ask(session, member, &command).await?).map_err(rejected)?,
                 )?
             }
-            Self::ChangeAll(command) => {
-                let control::RunsChanged { changed, unchanged, refused, refusals, next, .. } =
-                    ask(session, member, &command).await?;
+            Self::ChangeAll(command, id) => {
+                let answer = match id {
+                    Some(id) => {
+                        ask(session, member, &control::ChangeRunsOnce { change: command.clone(), id }).await?
+                    }
+                    None => ask(session, member, &command).await?,
+                };
+                let control::RunsChanged {
+                    changed, unchanged, already_changed, refused, refusals, next, ..
+                } = answer;
                 let page = json!({
                     "changed": changed,
                     "unchanged": unchanged,
+                    "already_changed": already_changed,
                     "refused": refused,
                     "refusals": refusals,
                     "next": next,

@@ -47,6 +47,9 @@ pub(crate) struct Target {
     key: Option<String>,
     #[command(flatten)]
     filter: Filter,
+    /// Names this command: runs that it has changed before are skipped. A second rewind or --repeat of the same runs needs a new one
+    #[arg(long, value_name = "ID", conflicts_with = "name", value_parser = NonEmptyStringValueParser::new())]
+    command_id: Option<String>,
     #[command(flatten)]
     confirmation: Confirmation,
 }
@@ -91,7 +94,7 @@ impl Target {
     }
 
     async fn change_all(self, session: &Session, change: &Change) -> Result<Answer> {
-        let (Self { kind, filter, confirmation, .. }, (verb, past)) = (self, change.verbs());
+        let (Self { kind, filter, command_id, confirmation, .. }, (verb, past)) = (self, change.verbs());
         let (filter, dry_run) = (RunFilter::from(filter), confirmation.dry_run);
         let matched = matching(session, &kind, &filter).await?;
         let mut tally = Tally {
@@ -99,13 +102,19 @@ impl Target {
             dry_run,
             changed: 0,
             unchanged: 0,
+            already_changed: 0,
             refused: 0,
             refusals: Vec::new(),
             since: filter.since_ms.map(rfc_3339),
             until: filter.until_ms.map(rfc_3339),
         };
         let started = started(&tally);
-        if matched == 0 {
+        // An erasure also waits for a message that would start the first run.
+        let is_erasing = matches!(change, Change::Delete)
+            && confirmation.is_given()
+            && !dry_run
+            && is_only_prefix(&filter);
+        if matched == 0 && !is_erasing {
             return Ok(Answer::new(tally, format!("no run{started} matches")));
         }
         confirmation.obtain(&format!(
@@ -127,14 +136,19 @@ impl Target {
             Change::Delete => RunsAction::Delete,
         };
         let command = control::ChangeRuns { kind, filter, action, after: None, limit: RUNS_AT_ONCE };
-        apply(session, command, &mut tally).await.with_context(|| {
+        let is_named = command_id.is_some();
+        let id = command_id.or_else(|| default_id(&command.action));
+        let has_default_id = id.is_some() && !is_named;
+        apply(session, command, id, &mut tally).await.with_context(|| {
             format!(
                 "stopped after at least {}{started}; repeat the command for the rest",
                 counted(tally.changed, "run")
             )
         })?;
         let text = tally_text(&tally, &if dry_run { format!("would {verb}") } else { past.to_owned() });
-        let has_failed = tally.refused > 0;
+        // Only the operator knows whether this was meant as a second command.
+        let is_in_doubt = has_default_id && tally.changed == 0 && tally.already_changed > 0;
+        let has_failed = tally.refused > 0 || is_in_doubt;
         Ok(Answer::new(tally, text).failing(has_failed))
     }
 }
@@ -180,13 +194,33 @@ async fn matching(session: &Session, kind: &str, filter: &RunFilter) -> Result<u
     }
 }
 
-async fn apply(session: &Session, mut command: control::ChangeRuns, tally: &mut Tally) -> Result<()> {
+/// An operator whose terminal has died cannot know whether the command has finished. So all those that would repeat the same effects are
+/// one command, until the operator names another.
+pub(crate) fn default_id(action: &RunsAction) -> Option<String> {
+    let RunsAction::Resume(choices) = action else { return None };
+    (choices.from.is_some() || !choices.repeated.is_empty()).then(String::new)
+}
+
+fn is_only_prefix(filter: &RunFilter) -> bool {
+    *filter == RunFilter { prefix: filter.prefix.clone(), ..RunFilter::default() }
+}
+
+async fn apply(
+    session: &Session,
+    mut command: control::ChangeRuns,
+    id: Option<String>,
+    tally: &mut Tally,
+) -> Result<()> {
     let mut bar = ProgressBar::new(session.format);
     loop {
         let done = tally.changed + tally.unchanged + tally.refused;
         bar.show(done, tally.matched, || format!("{} of {}", count(done), counted(tally.matched, "run")));
-        let page = ask(session, command.clone()).await?;
+        let page = match id.clone() {
+            Some(id) => ask(session, control::ChangeRunsOnce { change: command.clone(), id }).await?,
+            None => ask(session, command.clone()).await?,
+        };
         tally.changed += page.changed;
+        tally.already_changed += page.already_changed;
         tally.unchanged += page.unchanged;
         tally.refused += page.refused;
         tally.refusals.extend(page.refusals.into_iter().map(|(key, reason)| Refusal { key, reason }));
@@ -220,7 +254,8 @@ fn started(tally: &Tally) -> String {
 }
 
 fn tally_text(tally: &Tally, verb: &str) -> String {
-    let unchanged = (tally.unchanged > 0).then(|| format!("; {} needed no change", count(tally.unchanged)));
+    let unchanged = tally.unchanged.saturating_sub(tally.already_changed);
+    let unchanged = (unchanged > 0).then(|| format!("; {} needed no change", count(unchanged)));
     let refused = (tally.refused > 0).then(|| format!("; {BAD}{} refused{BAD:#}:", count(tally.refused)));
     let mut text = format!("{verb} {}{}", counted(tally.changed, "run"), started(tally));
     text.extend(unchanged.into_iter().chain(refused).chain(["\n".to_owned()]));
@@ -229,6 +264,12 @@ fn tally_text(tally: &Tally, verb: &str) -> String {
         .iter()
         .map(|Refusal { key, reason }| format!("  {}: {}\n", printable(key), on_one_line(reason)));
     text.extend(refusals.chain(and_more(tally.refused, tally.refusals.len())));
+    if tally.already_changed > 0 {
+        text.push_str(&format!(
+            "skipped {} that the same command had changed before; to change them again, give a new --command-id\n",
+            counted(tally.already_changed, "run")
+        ));
+    }
     text
 }
 

@@ -158,9 +158,22 @@ document! {
         renewed: Vec<String>,
         /// How many run again in all.
         operations: u64,
+        /// The signals that may answer a repeated operation, and are kept.
+        kept_signals: Vec<String>,
+        /// The signals that are discarded, so that the run waits for new ones.
+        awaited_signals: Vec<String>,
+        /// The sleeps until a time that has passed.
+        passed_deadlines: Vec<String>,
+        /// The runs that are deleted and started again.
+        replaced_runs: Vec<String>,
+        /// The operations that run again in children.
+        repeated_in_children: Vec<String>,
+        /// Why children cannot be resumed. The run pauses when it reaches such a child.
+        questions: Vec<String>,
     }
 
-    /// workflow resume, rewind, cancel, terminate and delete, with a filter. The exit code is 1 if a run has refused.
+    /// workflow resume, rewind, cancel, terminate and delete, with a filter. The exit code is 1 if a run has refused, or if a rewind
+    /// or `--repeat` without `--command-id` has only skipped runs.
     struct Tally {
         /// The runs that matched at the beginning.
         matched: u64,
@@ -169,6 +182,8 @@ document! {
         changed: u64,
         /// Those that needed no change, or had ceased to match.
         unchanged: u64,
+        /// Those of the unchanged runs that the same command had changed before.
+        already_changed: u64,
         refused: u64,
         /// The first ten of those.
         refusals: Vec<Refusal>,

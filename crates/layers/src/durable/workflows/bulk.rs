@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use control::{
-    ChangeRuns, CountRuns, Failure, FindRuns, RUNS_MAX, RunFilter, RunPage, RunsAction, RunsChanged,
+    ChangeRuns, ChangeRunsOnce, CountRuns, Failure, FindRuns, RUNS_MAX, RunFilter, RunPage, RunsAction,
+    RunsChanged,
 };
 use durable::KindInfo;
 use futures_util::future::try_join_all;
@@ -44,6 +45,17 @@ impl DurableLayer {
     }
 
     pub(super) async fn change_runs(self: Arc<Self>, command: ChangeRuns) -> Result<RunsChanged, Failure> {
+        self.change_page(command, None).await
+    }
+
+    pub(super) async fn change_runs_once(
+        self: Arc<Self>,
+        command: ChangeRunsOnce,
+    ) -> Result<RunsChanged, Failure> {
+        self.change_page(command.change, Some(command.id)).await
+    }
+
+    async fn change_page(&self, command: ChangeRuns, id: Option<String>) -> Result<RunsChanged, Failure> {
         let ChangeRuns { kind, filter, action, after, limit } = command;
         let action = match action {
             RunsAction::Count => None,
@@ -55,6 +67,9 @@ impl DurableLayer {
         };
         let (mut selection, mut tally) =
             (self.selection(&kind, &filter, after.as_deref())?, Tally::default());
+        if let Some(id) = id {
+            selection = selection.command_id(id);
+        }
         let limit = limit.clamp(1, RUNS_MAX) as usize;
         if let Some(action) = action {
             self.spawned(&kind).await?;
@@ -67,6 +82,7 @@ impl DurableLayer {
         (changed.changed, changed.unchanged, changed.refused) =
             (tally.changed, tally.unchanged, tally.refused);
         changed.refusals = tally.refusals.into_iter().map(|(key, error)| (key, error.to_string())).collect();
+        changed.already_changed = tally.already_changed;
         changed.next = selection.cursor();
         Ok(changed)
     }
