@@ -14,6 +14,7 @@ mod deposits;
 mod durable;
 mod nodes;
 mod orders;
+mod repairs;
 mod voters;
 
 use std::path::Path;

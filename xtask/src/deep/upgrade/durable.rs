@@ -1,7 +1,7 @@
 //! A rolling upgrade of the durable store under load, with rollbacks. If the release has an older store, its version must rise.
 //!
 //! Only the two `clusterluck` binaries take part. Their nodes run the demo's accounts, and their command lines make the deposits.
-//! From version 2 on they also run its workflow.
+//! From version 2 on they also run its workflow, and from version 3 on an operator [repairs](super::repairs) some runs.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,6 +15,7 @@ use testkit::{PATIENCE, Site, until};
 use super::deposits::{self, Deposits};
 use super::nodes::IDS;
 use super::orders::Orders;
+use super::repairs::{Batch, Operator};
 use crate::stopwatch::Stopwatch;
 
 /// One upgrade from a version of the store. Returns the numbers of acknowledged deposits and of workflow runs.
@@ -26,12 +27,27 @@ pub(super) fn upgrade(released: &Path, version: u64, new: &Path, folder: &Path) 
         site.start(released, id, &flags)?;
     }
     let deposits = Deposits::start(&site, [released, new], &IDS);
-    let mut store =
-        Store { site, deposits, orders: None, released, new, flags, version, stopwatch: Stopwatch::start() };
+    let mut store = Store {
+        site,
+        deposits,
+        orders: None,
+        waiting: Vec::new(),
+        finished: Vec::new(),
+        released,
+        new,
+        flags,
+        version,
+        stopwatch: Stopwatch::start(),
+    };
     store.settle(ash, "three released nodes serve deposits")?;
     if version > 1 {
         store.orders = Some(Orders::new(&store.site, released, ash)?);
         store.settle(ash, "they have begun runs")?;
+    }
+    if version > 2 {
+        let operator = Operator { site: &store.site, program: released, via: ash };
+        store.waiting = (0..BATCHES).map(|number| Batch::begin(number, &operator)).collect::<Result<_>>()?;
+        store.settle(ash, "they have cancelled, resumed and rewound runs")?;
     }
 
     let late = if version < VERSION {
@@ -40,8 +56,8 @@ pub(super) fn upgrade(released: &Path, version: u64, new: &Path, folder: &Path) 
         mix_builds(&mut store)?;
         None
     };
-    let Store { site, deposits, orders, .. } = store;
-    let runs = orders.map_or(Ok(0), |orders| orders.audit(&site, new, ash))?;
+    let Store { site, deposits, orders, finished, .. } = store;
+    let runs = orders.map_or(Ok(0), |orders| orders.audit(&site, new, ash, &finished))?;
     let mut receipts = deposits.stop()?;
     if let Some(late) = late {
         receipts.extend(late.stop()?);
@@ -50,7 +66,7 @@ pub(super) fn upgrade(released: &Path, version: u64, new: &Path, folder: &Path) 
         until(PATIENCE, || site.ask(new, ash, &["call", "accounts", "balance", "--key", key]))
     })?;
     println!(
-        "{audited} deposits were acknowledged, and each was applied once; {runs} runs have each paid once"
+        "{audited} deposits were acknowledged, and each was applied once; {runs} runs have paid once, and once for each rewind"
     );
     Ok((audited, runs))
 }
@@ -61,19 +77,28 @@ fn mix_builds(store: &mut Store<'_>) -> Result<()> {
     store.replace(ash, Stop::Graceful, Run::New)?;
     store.replace(birch, Stop::Kill, Run::New)?;
     store.splits(ash)?;
+    store.finish_batch(ash, Run::New)?;
     store.replace(cedar, Stop::Graceful, Run::New)?;
+    store.finish_batch(ash, Run::New)?;
     store.replace(ash, Stop::Kill, Run::Released)?;
     store.replace(birch, Stop::Graceful, Run::Released)?;
-    store.replace(cedar, Stop::Kill, Run::Released)
+    store.replace(cedar, Stop::Kill, Run::Released)?;
+    store.finish_batch(ash, Run::Released)
 }
 
 /// Returns the deposits through a released node that joins last.
 fn raise_version(store: &mut Store<'_>) -> Result<Deposits> {
     let [ash, birch, cedar] = IDS;
     store.replace(ash, Stop::Graceful, Run::New)?;
+    store.finish_batch(ash, Run::New)?;
     store.replace(birch, Stop::Graceful, Run::New)?;
     store.keeps_its_version(ash, "cedar runs the release")?;
-    store.rejects_split(ash, cedar)?;
+    if store.version < 3 {
+        store.rejects_split(ash, cedar)?;
+    } else {
+        store.split(ash, 0).context("splitting beside a release that knows splits")?;
+        store.settle(ash, "a shard has split beside cedar")?;
+    }
     if store.version == 1 {
         store.rejects_transactions(ash, cedar)?;
     }
@@ -83,12 +108,15 @@ fn raise_version(store: &mut Store<'_>) -> Result<Deposits> {
     store.keeps_its_version(ash, "birch holds it")?;
     store.replace(ash, Stop::Kill, Run::Released)?;
     store.replace(cedar, Stop::Graceful, Run::Released)?;
+    store.replace(birch, Stop::Graceful, Run::Released)?;
+    store.finish_batch(ash, Run::Released)?;
     store.replace(ash, Stop::Graceful, Run::New)?;
     store.replace(cedar, Stop::Kill, Run::New)?;
     store.replace(birch, Stop::Graceful, Run::New)?;
     until(RISES_WITHIN, || has_version(&store.status(ash)?, VERSION)).context("the version has not risen")?;
     store.settle(ash, &format!("the version has risen to {VERSION}"))?;
     until(PATIENCE, || store.transact(ash, 0)).context("a transaction fails at the new version")?;
+    store.finish_batch(ash, Run::New)?;
 
     store.release_refuses(ash, Stop::Graceful)?;
     store.release_refuses(cedar, Stop::Kill)?;
@@ -114,6 +142,8 @@ struct Store<'a> {
     site: Site,
     deposits: Deposits,
     orders: Option<Orders>,
+    waiting: Vec<Batch>,
+    finished: Vec<Batch>,
     released: &'a Path,
     new: &'a Path,
     /// Of each node with the store.
@@ -164,6 +194,20 @@ impl Store<'_> {
         }
         println!("{:>4} s, {acknowledged:>6} deposits: {step}", self.stopwatch.passed().as_secs());
         Ok(())
+    }
+
+    /// Lets one batch of the release's runs finish, if it has any. `via` runs that build.
+    fn finish_batch(&mut self, via: &str, run: Run) -> Result<()> {
+        let Some(mut batch) = self.waiting.pop() else { return Ok(()) };
+        let is_new = !matches!(run, Run::Released);
+        let operator =
+            Operator { site: &self.site, program: if is_new { self.new } else { self.released }, via };
+        batch.finish(&operator).context("finishing runs that the release has begun or resumed")?;
+        if is_new {
+            batch.rewind(&operator).context("rewinding runs of the release")?;
+        }
+        self.finished.push(batch);
+        self.settle(via, "runs that the release has begun or resumed have finished rightly")
     }
 
     fn keeps_its_version(&mut self, via: &str, because: &str) -> Result<()> {
@@ -323,7 +367,9 @@ fn is_intact(before: &Files, after: &Files) -> Result<()> {
 }
 
 /// The store's version in today's build.
-const VERSION: u64 = 3;
+const VERSION: u64 = 4;
+/// They finish among both builds, after the rollback of all nodes, and after the upgrade of all.
+const BATCHES: usize = 3;
 const STORE: &[&str] = &["--durable", IDS[0], "--demo-accounts"];
 const REFUSAL: &str = "which a newer release wrote";
 /// The released node that joins after the version has risen.

@@ -11,6 +11,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use testkit::{PATIENCE, Site, until};
 
+use super::repairs::{self, Batch};
+
 pub(super) struct Orders {
     warehouse: TcpListener,
     /// The steps by their idempotency keys, with whether they get an answer.
@@ -50,7 +52,10 @@ impl Orders {
     }
 
     /// Lets all runs end, and checks that each has paid once and has had one idempotency key for each step. Returns their number.
-    pub(super) fn audit(mut self, site: &Site, program: &Path, via: &str) -> Result<u64> {
+    ///
+    /// The finished `batches` have the same kind, and have paid the same shop.
+    pub(super) fn audit(mut self, site: &Site, program: &Path, via: &str, batches: &[Batch]) -> Result<u64> {
+        let runs = self.started + repairs::RUNS * batches.len() as u64;
         let ask = |words: &[&str]| site.ask(program, via, words);
         until(PATIENCE, || {
             self.steps.values_mut().for_each(|is_answered| *is_answered = true);
@@ -58,15 +63,16 @@ impl Orders {
             let _nothing_may_be_retrying = ask(&["workflow", "retry", KIND]);
             let completed = ask(&["workflow", "list", KIND, "--status", "completed", "--max", "1000"])?;
             let count = completed["runs"].as_array().map_or(0, Vec::len) as u64;
-            ensure!(count == self.started, "{count} of {} runs have completed", self.started);
+            ensure!(count == runs, "{count} of {runs} runs have completed");
             Ok(())
         })?;
         check(
             self.started,
             self.steps.len() as u64,
+            self.started + batches.iter().map(Batch::payments).sum::<u64>(),
             &ask(&["call", "accounts", "balance", "--key", "shop"])?,
         )?;
-        Ok(self.started)
+        Ok(runs)
     }
 
     /// A request that gets no answer fails, and is retried.
@@ -82,7 +88,7 @@ impl Orders {
 }
 
 /// `None` if the node has stopped before it wrote its request.
-fn idempotency_key(connection: &TcpStream) -> Result<Option<String>> {
+pub(super) fn idempotency_key(connection: &TcpStream) -> Result<Option<String>> {
     connection.set_nonblocking(false)?;
     connection.set_read_timeout(Some(PATIENCE))?;
     let mut request = String::new();
@@ -90,16 +96,16 @@ fn idempotency_key(connection: &TcpStream) -> Result<Option<String>> {
     Ok(request.split_whitespace().nth(2).filter(|_| is_whole).map(str::to_owned))
 }
 
-fn check(runs: u64, idempotency_keys: u64, shop: &Value) -> Result<()> {
+fn check(runs: u64, idempotency_keys: u64, payments: u64, shop: &Value) -> Result<()> {
     ensure!(
         idempotency_keys == 2 * runs,
         "{runs} runs of two steps have used {idempotency_keys} idempotency keys"
     );
-    ensure!(shop["deposits"] == runs, "{runs} runs have paid {} times", shop["deposits"]);
+    ensure!(shop["deposits"] == payments, "the runs have paid {} times, not {payments}", shop["deposits"]);
     Ok(())
 }
 
-const KIND: &str = "orders";
+pub(super) const KIND: &str = "orders";
 const AT_ONCE: u64 = 4;
 
 #[cfg(test)]
@@ -110,7 +116,7 @@ mod tests {
 
     #[test]
     fn a_further_idempotency_key_and_a_further_payment_are_found() {
-        let passes = |keys, payments: u64| check(3, keys, &json!({"deposits": payments})).is_ok();
+        let passes = |keys, payments: u64| check(3, keys, 3, &json!({"deposits": payments})).is_ok();
         assert_eq!([passes(6, 3), passes(7, 3), passes(6, 4), passes(6, 2)], [true, false, false, false]);
     }
 }
